@@ -19,7 +19,7 @@ const FLIGHT: &str = "arrow.flight.protocol";
 const PUBLIC: [&str; 3] = ["covey.v1", "inference", FLIGHT];
 
 /// Message-typed values, boxed so that they do not increase the memory of numeric tables.
-const LONG_VALUES: [&str; 11] = [
+const BOXED_VALUES: [&str; 11] = [
     "bytes_value",
     "vector",
     "bool_list",
@@ -48,7 +48,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let lists = services(&served) + &streams(&served) + &boxed();
     fs::write(out.join("services.rs"), lists)?;
     descriptors.file.retain(|file| file.package() != FLIGHT);
-    let boxed = LONG_VALUES
+    let boxed = BOXED_VALUES
         .iter()
         .map(|field| format!(".covey.v1.Value.kind.{field}"));
     boxed
@@ -61,7 +61,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Generates the list of boxed values.
 fn boxed() -> String {
-    let names = LONG_VALUES.map(|field| format!("Value.{field}"));
+    let names = BOXED_VALUES.map(|field| format!("Value.{field}"));
     format!(
         "/// The boxed message fields, as `Message.field`.\npub const BOXED: &[&str] = &{names:?};\n"
     )
@@ -80,7 +80,7 @@ fn services(served: &FileDescriptorSet) -> String {
 
 /// Generates the lists of client-streaming and server-streaming method paths.
 fn streams(served: &FileDescriptorSet) -> String {
-    let list = |name: &str, whose: &str, streams: fn(&MethodDescriptorProto) -> bool| {
+    let list = |name: &str, direction: &str, streams: fn(&MethodDescriptorProto) -> bool| {
         let mut paths = Vec::new();
         for file in &served.file {
             for service in &file.service {
@@ -92,7 +92,7 @@ fn streams(served: &FileDescriptorSet) -> String {
             }
         }
         format!(
-            "/// The paths of the calls whose {whose} is a stream.\npub const {name}: &[&str] = &{paths:?};\n"
+            "/// The paths of the calls whose {direction} is a stream.\npub const {name}: &[&str] = &{paths:?};\n"
         )
     };
     list(
@@ -106,10 +106,10 @@ fn streams(served: &FileDescriptorSet) -> String {
     )
 }
 
-/// Adds the `.proto` files below `folder`, and tells cargo to watch each directory.
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed={}", folder.display());
-    for entry in fs::read_dir(folder)? {
+/// Adds the `.proto` files below `directory`, and tells cargo to watch each directory.
+fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed={}", directory.display());
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
             collect(&path, files)?;

@@ -6,17 +6,17 @@ use std::time::Duration;
 use covey_cli_core::error::{CliError, chain};
 use covey_cli_core::output::Output;
 use covey_client::{Builder, Client, ConnectError, Files, Identity};
-use covey_state::Length;
+use covey_state::TimeSpan;
 use tokio::time::{Instant, sleep};
 
 use crate::contexts::{Context, Contexts, unknown};
 
 /// How long to wait for a local node to start listening, in case it was just started.
-const STARTING: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The default client endpoint of a node.
-const ENDPOINT: &str = "http://127.0.0.1:7400";
+const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:7400";
 
 /// How to reach the cluster and how to print what it says; the same for every client verb.
 #[derive(Debug, Clone, clap::Args)]
@@ -67,7 +67,7 @@ pub struct Access {
         default_value = "30s",
         value_name = "LENGTH"
     )]
-    pub(crate) timeout: Length,
+    pub(crate) timeout: TimeSpan,
     /// User name to send when authentication is disabled [default: the current OS user]
     #[arg(long, global = true, env = "COVEY_USER", value_name = "NAME")]
     pub(crate) user: Option<String>,
@@ -85,30 +85,30 @@ pub struct Access {
 impl Access {
     /// Connects to the cluster specified by the options or the context.
     pub async fn connect(&self) -> Result<Client, CliError> {
-        let known = Contexts::load();
+        let contexts = Contexts::load();
         let context = match (&self.endpoint, &self.context) {
             // An invalid contexts file is ignored if the endpoint is given explicitly.
-            (Some(endpoint), None) => known.unwrap_or_default().of_endpoint(endpoint),
-            (_, name) => known?.chosen(name.as_deref())?.cloned(),
+            (Some(endpoint), None) => contexts.unwrap_or_default().find_by_endpoint(endpoint),
+            (_, name) => contexts?.resolve(name.as_deref())?.cloned(),
         };
-        self.connect_to(&self.completed(context)).await
+        self.connect_to(&self.resolve_context(context)).await
     }
 
     /// Connects to the cluster of a context, using only its own token and certificate.
     pub(crate) async fn connect_to_context(&self, name: &str) -> Result<Client, CliError> {
-        let known = Contexts::load()?;
-        let context = known.contexts.get(name).ok_or_else(|| unknown(name))?;
+        let contexts = Contexts::load()?;
+        let context = contexts.contexts.get(name).ok_or_else(|| unknown(name))?;
         self.connect_to(context).await
     }
 
     /// Fills in unset options from the context. A context's token and certificate are never sent to a different endpoint.
-    pub(crate) fn completed(&self, context: Option<Context>) -> Context {
-        let of_context = || context.as_ref().map(|context| context.endpoint.clone());
-        let endpoint = self.endpoint.clone().or_else(of_context);
-        let endpoint = endpoint.unwrap_or_else(|| ENDPOINT.to_owned());
-        let kept = context.filter(|context| context.endpoint == endpoint);
-        let (token, ca, certificate) = match kept {
-            Some(kept) => (kept.token, kept.ca, kept.certificate),
+    pub(crate) fn resolve_context(&self, context: Option<Context>) -> Context {
+        let context_endpoint = || context.as_ref().map(|context| context.endpoint.clone());
+        let endpoint = self.endpoint.clone().or_else(context_endpoint);
+        let endpoint = endpoint.unwrap_or_else(|| DEFAULT_ENDPOINT.to_owned());
+        let saved = context.filter(|context| context.endpoint == endpoint);
+        let (token, ca, certificate) = match saved {
+            Some(saved) => (saved.token, saved.ca, saved.certificate),
             None => (None, None, None),
         };
         Context {
@@ -121,50 +121,50 @@ impl Access {
 
     /// The value of `--user` if it was given on the command line. The environment variable is ignored, because it applies to all
     /// commands.
-    pub(crate) fn typed_user(&self) -> Option<String> {
-        let is_option = |word: &str| word == "--user" || word.starts_with("--user=");
-        let is_typed = std::env::args_os().any(|word| word.to_str().is_some_and(is_option));
-        self.user.clone().filter(|_| is_typed)
+    pub(crate) fn explicit_user(&self) -> Option<String> {
+        let is_option = |arg: &str| arg == "--user" || arg.starts_with("--user=");
+        let is_explicit = std::env::args_os().any(|arg| arg.to_str().is_some_and(is_option));
+        self.user.clone().filter(|_| is_explicit)
     }
 
     /// Connects to a cluster. The client does not retry: errors are reported immediately, and the user decides whether to rerun
     /// the command.
-    pub(crate) async fn connect_to(&self, to: &Context) -> Result<Client, CliError> {
+    pub(crate) async fn connect_to(&self, context: &Context) -> Result<Client, CliError> {
         let account = || std::env::var("USER").ok().filter(|name| !name.is_empty());
         let user = self.user.clone().or_else(account);
-        let mut client = Client::builder(&to.endpoint)
+        let mut client = Client::builder(&context.endpoint)
             .timeout(self.timeout.duration())
             .user(user.as_deref().unwrap_or("cli"))
             .without_retries();
-        if let Some(token) = &to.token {
+        if let Some(token) = &context.token {
             client = client.token(token);
         }
-        match (&to.ca, &to.certificate) {
+        match (&context.ca, &context.certificate) {
             (Some(ca), own) => {
                 let (ca, own) = (ca.clone(), own.clone());
                 client = client.tls(Identity::open(Files { ca, own })?);
             }
             (None, Some(_)) => {
-                let next = "specify the cluster's CA certificate with --ca";
-                return Err(CliError::usage("--cert needs --ca", next));
+                let hint = "specify the cluster's CA certificate with --ca";
+                return Err(CliError::usage("--cert needs --ca", hint));
             }
             (None, None) => {}
         }
-        Ok(connected(client, &to.endpoint).await?)
+        Ok(connect_with_retry(client, &context.endpoint).await?)
     }
 }
 
-/// Connects, waiting up to [`STARTING`] for a local node to start listening.
-async fn connected(client: Builder, endpoint: &str) -> Result<Client, ConnectError> {
-    let begun = Instant::now();
+/// Connects, waiting up to [`STARTUP_TIMEOUT`] for a local node to start listening.
+async fn connect_with_retry(client: Builder, endpoint: &str) -> Result<Client, ConnectError> {
+    let started = Instant::now();
     loop {
-        let connected = client.clone().connect().await;
+        let result = client.clone().connect().await;
         let is_refused = |error: &ConnectError| chain(error).contains("refused");
-        if !is_local(endpoint) || begun.elapsed() > STARTING || !connected.as_ref().is_err_and(is_refused) {
-            return connected;
+        if !is_local(endpoint) || started.elapsed() > STARTUP_TIMEOUT || !result.as_ref().is_err_and(is_refused) {
+            return result;
         }
         // sleep: no event signals that the node is listening.
-        sleep(LOOK_EVERY).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_on_this_machine_are_waited_for() {
+    fn only_loopback_endpoints_are_local() {
         for local in ["http://127.0.0.1:7400", "localhost:7400", "https://[::1]:7400"] {
             assert!(is_local(local), "{local}");
         }

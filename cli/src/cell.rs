@@ -7,12 +7,12 @@ use covey_ml::algorithm::ALGORITHMS;
 use covey_state::{Timestamp, Value};
 
 /// Parses a timestamp option, in any notation that is accepted in data files.
-pub(crate) fn moment_option(text: &str) -> Result<Timestamp, String> {
+pub(crate) fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
     covey_files::moment_of_text(text).map_err(|reason| format!("`{text}` {reason}"))
 }
 
 /// Parses a `key=value` argument.
-pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
+pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err(format!("`{text}` is not NAME=VALUE")),
@@ -22,7 +22,7 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
 /// The value of a hyper-parameter.
 #[derive(Debug, Clone, PartialEq, serde::Deserialize)]
 #[serde(untagged, expecting = "expected a number or a string")]
-pub(crate) enum Setting {
+pub(crate) enum ParameterValue {
     /// A number.
     Number(f64),
     /// A string.
@@ -30,45 +30,45 @@ pub(crate) enum Setting {
 }
 
 /// Parses a `name=value` argument, whose value is a number or a string.
-pub(crate) fn setting(text: &str) -> Result<(String, Setting), String> {
-    let (name, value) = pair(text)?;
+pub(crate) fn parse_parameter(text: &str) -> Result<(String, ParameterValue), String> {
+    let (name, value) = parse_pair(text)?;
     match value.parse::<f64>() {
-        Ok(number) if number.is_finite() => Ok((name, Setting::Number(number))),
+        Ok(number) if number.is_finite() => Ok((name, ParameterValue::Number(number))),
         Ok(_) => Err(format!("`{value}` for `{name}` is not finite")),
         Err(_) if value.is_empty() => Err(format!("`{name}` has no value")),
         Err(_) if is_number(&name) => Err(format!("`{value}` for `{name}` is not a number")),
-        Err(_) => Ok((name, Setting::Text(value.to_owned()))),
+        Err(_) => Ok((name, ParameterValue::Text(value.to_owned()))),
     }
 }
 
 /// Whether any algorithm has a numeric hyper-parameter with this name. No name is both numeric and a string.
 fn is_number(name: &str) -> bool {
-    ALGORITHMS.iter().any(|known| {
-        let alias = known.aliases.iter().find(|(alias, _)| *alias == name);
-        let name = alias.map_or(name, |(_, meant)| *meant);
-        known.parameters.iter().any(|(number, _)| *number == name)
+    ALGORITHMS.iter().any(|algorithm| {
+        let alias = algorithm.aliases.iter().find(|(alias, _)| *alias == name);
+        let name = alias.map_or(name, |(_, canonical)| *canonical);
+        algorithm.parameters.iter().any(|(number, _)| *number == name)
     })
 }
 
 /// Separates numeric from string hyper-parameters.
-pub(crate) fn settings(
-    given: impl IntoIterator<Item = (String, Setting)>,
+pub(crate) fn split_parameters(
+    parameters: impl IntoIterator<Item = (String, ParameterValue)>,
 ) -> (BTreeMap<String, f64>, BTreeMap<String, String>) {
-    let (mut numbers, mut texts) = (BTreeMap::new(), BTreeMap::new());
-    for (name, setting) in given {
+    let (mut numbers, mut strings) = (BTreeMap::new(), BTreeMap::new());
+    for (name, setting) in parameters {
         match setting {
-            Setting::Number(number) => drop(numbers.insert(name, number)),
-            Setting::Text(text) => drop(texts.insert(name, text)),
+            ParameterValue::Number(number) => drop(numbers.insert(name, number)),
+            ParameterValue::Text(text) => drop(strings.insert(name, text)),
         }
     }
-    (numbers, texts)
+    (numbers, strings)
 }
 
 /// Decodes the named columns of a table returned by a node.
 pub(crate) fn columns_of(table: covey_proto::v1::Table) -> Result<Vec<(String, Vec<Value>)>, CliError> {
-    let (names, columns) = covey_proto::convert::table::from_wire(table).map_err(|fault| {
-        CliError::refused(
-            format!("invalid response from the node: {fault}"),
+    let (names, columns) = covey_proto::convert::table::from_wire(table).map_err(|error| {
+        CliError::rejected(
+            format!("invalid response from the node: {error}"),
             "check that the client and node versions are compatible",
         )
     })?;
@@ -80,32 +80,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_take_the_moments_that_files_have() {
+    fn options_accept_the_same_timestamps_as_files() {
         let noon = Ok(Timestamp::from_micros(1_372_680_000_000_000));
         for text in [
             "2013-07-01T12:00:00Z",
             "2013-07-01T08:00:00-04:00",
             "2013-07-01 12:00:00",
         ] {
-            assert_eq!(moment_option(text), noon, "{text}");
+            assert_eq!(parse_timestamp(text), noon, "{text}");
         }
-        assert!(moment_option("noon").unwrap_err().contains("`noon`"));
+        assert!(parse_timestamp("noon").unwrap_err().contains("`noon`"));
     }
 
     #[test]
-    fn a_hyper_parameter_is_a_number_or_a_word() {
-        let given = ["eta=0.3", "objective=quantile", "trees=1e2"].map(|text| setting(text).unwrap());
-        let (numbers, texts) = settings(given);
+    fn hyper_parameter_is_a_number_or_a_string() {
+        let parameters = ["eta=0.3", "objective=quantile", "trees=1e2"].map(|text| parse_parameter(text).unwrap());
+        let (numbers, strings) = split_parameters(parameters);
         assert_eq!(
             numbers,
             [("eta".to_owned(), 0.3), ("trees".to_owned(), 100.0)].into()
         );
-        assert_eq!(texts, [("objective".to_owned(), "quantile".to_owned())].into());
-        assert_eq!(setting("eta=").unwrap_err(), "`eta` has no value");
+        assert_eq!(strings, [("objective".to_owned(), "quantile".to_owned())].into());
+        assert_eq!(parse_parameter("eta=").unwrap_err(), "`eta` has no value");
         for name in ["clusters", "n_estimators"] {
-            let refused = setting(&format!("{name}=many")).unwrap_err();
-            assert_eq!(refused, format!("`many` for `{name}` is not a number"));
+            let error = parse_parameter(&format!("{name}=many")).unwrap_err();
+            assert_eq!(error, format!("`many` for `{name}` is not a number"));
         }
-        assert_eq!(setting("eta=inf").unwrap_err(), "`inf` for `eta` is not finite");
+        assert_eq!(parse_parameter("eta=inf").unwrap_err(), "`inf` for `eta` is not finite");
     }
 }

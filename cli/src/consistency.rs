@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use covey_proto::v1;
 use covey_proto::v1::consistency::{AtLeast, Kind, Linearizable, Local};
-use covey_state::Length;
+use covey_state::TimeSpan;
 
-use crate::verbs::group::group_number;
+use crate::commands::group::group_number;
 
 /// Parses the option `--consistency`.
 pub(crate) fn consistency(text: &str) -> Result<v1::Consistency, String> {
@@ -20,31 +20,31 @@ pub(crate) fn consistency(text: &str) -> Result<v1::Consistency, String> {
             positions: positions.split(',').map(position).collect::<Result<_, _>>()?,
         }),
         _ => {
-            let known = "linearizable, local, bounded=500ms or at-least=g1:120,g3:88";
-            return Err(format!("invalid consistency `{text}`; expected {known}"));
+            let expected = "linearizable, local, bounded=500ms or at-least=g1:120,g3:88";
+            return Err(format!("invalid consistency `{text}`; expected {expected}"));
         }
     };
     Ok(v1::Consistency { kind: Some(kind) })
 }
 
 fn bound(text: &str) -> Result<u64, String> {
-    let length: Length = text.parse()?;
+    let length: TimeSpan = text.parse()?;
     u64::try_from(length.duration().as_millis()).map_err(|_| format!("`{text}` is too long"))
 }
 
 fn position(text: &str) -> Result<v1::LogPosition, String> {
-    let wrong = || format!("`{text}` is not a log position such as g1:120");
-    let (group, index) = text.split_once(':').ok_or_else(wrong)?;
+    let invalid = || format!("`{text}` is not a log position such as g1:120");
+    let (group, index) = text.split_once(':').ok_or_else(invalid)?;
     Ok(v1::LogPosition {
         group: group_number(group)?,
-        index: index.parse().map_err(|_| wrong())?,
+        index: index.parse().map_err(|_| invalid())?,
     })
 }
 
 /// Log positions by group, in the notation that `at-least` accepts.
-pub(crate) fn places(positions: &BTreeMap<u64, u64>) -> String {
-    let places = positions.iter().map(|(group, index)| format!("g{group}:{index}"));
-    places.collect::<Vec<_>>().join(",")
+pub(crate) fn format_positions(positions: &BTreeMap<u64, u64>) -> String {
+    let entries = positions.iter().map(|(group, index)| format!("g{group}:{index}"));
+    entries.collect::<Vec<_>>().join(",")
 }
 
 /// Formats the staleness of a read. It is unknown if the replica has not heard from a leader since it started.
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_staleness_that_nobody_knows_is_no_number() {
+    fn unknown_staleness_is_not_shown_as_a_number() {
         let point = |staleness_micros| v1::ReadPoint {
             staleness_micros,
             ..v1::ReadPoint::default()
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_read_can_be_written() {
+    fn every_consistency_level_parses() {
         let kind = |text: &str| consistency(text).unwrap().kind.unwrap();
         assert_eq!(kind("linearizable"), Kind::Linearizable(Linearizable {}));
         assert_eq!(kind("local"), Kind::Local(Local {}));
@@ -78,11 +78,11 @@ mod tests {
         let position = |group, index| v1::LogPosition { group, index };
         let positions = vec![position(1, 120), position(3, 88)];
         assert_eq!(kind("at-least=g1:120,3:88"), Kind::AtLeast(AtLeast { positions }));
-        assert_eq!(places(&BTreeMap::from([(3, 88), (1, 120)])), "g1:120,g3:88");
+        assert_eq!(format_positions(&BTreeMap::from([(3, 88), (1, 120)])), "g1:120,g3:88");
     }
 
     #[test]
-    fn what_is_no_consistency_is_named() {
+    fn invalid_consistency_is_named_in_the_error() {
         for text in [
             "",
             "bounded",

@@ -14,7 +14,7 @@ use covey_cli_core::error::CliError;
 use serde::{Deserialize, Serialize};
 
 /// The permission bits for group and others, which must be clear.
-const OF_OTHERS: u32 = 0o077;
+const GROUP_OTHER_MASK: u32 = 0o077;
 
 /// A cluster, and how to reach it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,25 +48,25 @@ pub(crate) struct Contexts {
 /// The file's path: `COVEY_CONTEXTS`, or `covey/contexts.json` in the user's config directory. `None` if there is no such
 /// directory.
 pub(crate) fn path() -> Option<PathBuf> {
-    let set = |name: &str| {
+    let env_path = |name: &str| {
         env::var_os(name)
             .filter(|value| !value.is_empty())
             .map(PathBuf::from)
     };
-    set("COVEY_CONTEXTS").or_else(|| {
-        let folder = set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")));
-        folder.map(|folder| folder.join("covey/contexts.json"))
+    env_path("COVEY_CONTEXTS").or_else(|| {
+        let directory = env_path("XDG_CONFIG_HOME").or_else(|| env_path("HOME").map(|home| home.join(".config")));
+        directory.map(|directory| directory.join("covey/contexts.json"))
     })
 }
 
 impl Context {
     /// Makes the paths independent of the working directory.
     pub(crate) fn make_absolute(&mut self) -> Result<(), CliError> {
-        let own = self
+        let client_files = self
             .certificate
             .iter_mut()
             .flat_map(|(certificate, key)| [certificate, key]);
-        for path in own.chain(&mut self.ca) {
+        for path in client_files.chain(&mut self.ca) {
             *path = std::path::absolute(&*path).map_err(|error| CliError::file(path, &error))?;
         }
         Ok(())
@@ -83,31 +83,31 @@ impl Contexts {
     }
 
     fn read(path: &Path) -> Result<Self, CliError> {
-        let found = fs::metadata(path).and_then(|about| Ok((about.permissions().mode(), fs::read(path)?)));
+        let found = fs::metadata(path).and_then(|metadata| Ok((metadata.permissions().mode(), fs::read(path)?)));
         let (mode, bytes) = match found {
             Ok(found) => found,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(CliError::file(path, &error)),
         };
-        let shown = path.display();
-        if mode & OF_OTHERS != 0 {
-            return Err(CliError::refused(
-                format!("other users can read `{shown}`, which contains tokens"),
+        let display = path.display();
+        if mode & GROUP_OTHER_MASK != 0 {
+            return Err(CliError::rejected(
+                format!("other users can read `{display}`, which contains tokens"),
                 format!(
-                    "chmod 600 {shown}; if it was exposed, create new tokens with `covey token create`"
+                    "chmod 600 {display}; if it was exposed, create new tokens with `covey token create`"
                 ),
             ));
         }
         serde_json::from_slice(&bytes).map_err(|error| {
-            let next = "correct the file, or remove it and use `covey login` again";
-            CliError::refused(format!("`{shown}` is not valid: {error}"), next)
+            let hint = "correct the file, or remove it and use `covey login` again";
+            CliError::rejected(format!("`{display}` is not valid: {error}"), hint)
         })
     }
 
     /// Writes the file without ever making it readable by other users.
     pub(crate) fn store(&self) -> Result<(), CliError> {
         let path = path().ok_or_else(|| {
-            CliError::refused(
+            CliError::rejected(
                 "no config directory found",
                 "set HOME or COVEY_CONTEXTS, then retry",
             )
@@ -116,11 +116,11 @@ impl Contexts {
     }
 
     fn write(&self, path: &Path) -> std::io::Result<()> {
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let folder = folder.unwrap_or(Path::new("."));
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+        let directory = directory.unwrap_or(Path::new("."));
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         // Temporary files are created with owner-only permissions.
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
         serde_json::to_writer_pretty(&mut file, self)?;
         file.write_all(b"\n")?;
         file.as_file().sync_all()?;
@@ -129,14 +129,14 @@ impl Contexts {
     }
 
     /// A context with this endpoint.
-    pub(crate) fn of_endpoint(self, endpoint: &str) -> Option<Context> {
+    pub(crate) fn find_by_endpoint(self, endpoint: &str) -> Option<Context> {
         self.contexts
             .into_values()
             .find(|context| context.endpoint == endpoint)
     }
 
     /// The context with this name, or the current one; `None` if there is no current one.
-    pub(crate) fn chosen(&self, name: Option<&str>) -> Result<Option<&Context>, CliError> {
+    pub(crate) fn resolve(&self, name: Option<&str>) -> Result<Option<&Context>, CliError> {
         let Some(name) = name.or(self.current.as_deref()) else {
             return Ok(None);
         };
@@ -147,8 +147,8 @@ impl Contexts {
 
 /// The error for an unknown context name.
 pub(crate) fn unknown(name: &str) -> CliError {
-    let next = "see `covey context list`, or create it with `covey login`";
-    CliError::refused(format!("context `{name}` does not exist"), next)
+    let hint = "see `covey context list`, or create it with `covey login`";
+    CliError::rejected(format!("context `{name}` does not exist"), hint)
 }
 
 #[cfg(test)]
@@ -169,32 +169,32 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_its_owners_alone_and_not_used_otherwise() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("settings/contexts.json");
+    fn file_is_owner_only_and_rejected_otherwise() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("settings/contexts.json");
         assert_eq!(Contexts::read(&path).unwrap(), Contexts::default());
         contexts().write(&path).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(Contexts::read(&path).unwrap(), contexts());
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-        let refused = Contexts::read(&path).unwrap_err().to_string();
+        let error = Contexts::read(&path).unwrap_err().to_string();
         assert!(
-            refused.contains("chmod 600") && !refused.contains("covey_1"),
-            "{refused}"
+            error.contains("chmod 600") && !error.contains("covey_1"),
+            "{error}"
         );
     }
 
     #[test]
-    fn the_current_context_counts_unless_another_one_is_named() {
+    fn current_context_is_the_default() {
         let known = contexts();
-        assert_eq!(known.chosen(None).unwrap(), known.contexts.get("prod"));
+        assert_eq!(known.resolve(None).unwrap(), known.contexts.get("prod"));
         assert!(
             known
-                .chosen(Some("test"))
+                .resolve(Some("test"))
                 .unwrap_err()
                 .to_string()
                 .contains("`test`")
         );
-        assert_eq!(Contexts::default().chosen(None).unwrap(), None);
+        assert_eq!(Contexts::default().resolve(None).unwrap(), None);
     }
 }

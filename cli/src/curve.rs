@@ -14,15 +14,15 @@ pub(crate) fn draw(losses: &[f64]) -> String {
     let (Some(first), Some(last)) = (losses.first(), losses.last()) else {
         return String::new();
     };
-    let of_bar = losses.len().div_ceil(BARS_MAX);
+    let steps_per_bar = losses.len().div_ceil(BARS_MAX);
     let means = losses
-        .chunks(of_bar)
+        .chunks(steps_per_bar)
         .map(|part| part.iter().sum::<f64>() / part.len() as f64);
-    let least = losses.iter().copied().fold(f64::INFINITY, f64::min);
-    let most = losses.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    let min = losses.iter().copied().fold(f64::INFINITY, f64::min);
+    let max = losses.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     let bar = |loss: f64| {
-        let height = (loss - least) / (most - least).max(f64::MIN_POSITIVE);
-        #[allow(
+        let height = (loss - min) / (max - min).max(f64::MIN_POSITIVE);
+        #[check_size(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             reason = "it is from 0 to 7"

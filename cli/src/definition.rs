@@ -23,8 +23,8 @@ use std::path::Path;
 use covey_cli_core::error::CliError;
 use covey_proto::v1;
 
-use crate::verbs::model::Import;
-use crate::verbs::predict::BatchPrediction;
+use crate::commands::model::Import;
+use crate::commands::predict::BatchPrediction;
 
 /// The kinds of objects, in the order in which they are applied: each may refer to those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
@@ -175,28 +175,28 @@ pub(crate) fn load(path: &Path) -> Result<Vec<Object>, CliError> {
         objects.extend(parse(&file, &text)?);
     }
     if objects.is_empty() {
-        let what = format!("`{}` contains no definitions", path.display());
-        return Err(CliError::refused(
-            what,
+        let message = format!("`{}` contains no definitions", path.display());
+        return Err(CliError::rejected(
+            message,
             "pass a YAML file, or a directory of them, with -f",
         ));
     }
     objects.sort_by_key(Object::kind);
-    refuse_repeated(&objects)?;
+    reject_duplicates(&objects)?;
     Ok(objects)
 }
 
 /// The objects of one file's text.
 fn parse(file: &Path, text: &str) -> Result<Vec<Object>, CliError> {
-    let (name, folder) = (file.display().to_string(), file.parent().unwrap_or(Path::new("")));
+    let (name, directory) = (file.display().to_string(), file.parent().unwrap_or(Path::new("")));
     source::documents(text)
         .iter()
-        .map(|document| object(document, folder).map_err(|fault| fault.in_file(&name)))
+        .map(|document| object(document, directory).map_err(|fault| fault.in_file(&name)))
         .collect()
 }
 
-/// Parses a document, resolving relative paths against `folder`.
-fn object(document: &source::Document, folder: &Path) -> Result<Object, source::Fault> {
+/// Parses a document, resolving relative paths against `directory`.
+fn object(document: &source::Document, directory: &Path) -> Result<Object, source::DocumentError> {
     match document.kind()? {
         Kind::Namespace => document
             .read::<namespace::NamespaceDefinition>()?
@@ -216,7 +216,7 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
             .map(Object::FeatureService),
         Kind::Model => document
             .read::<local::ModelDefinition>()?
-            .of_folder(folder)
+            .resolve(directory)
             .map(Object::Model),
         Kind::Dataset => document
             .read::<operation::DatasetDefinition>()?
@@ -228,7 +228,7 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
         }
         Kind::Pipeline => document
             .read::<operation::PipelineDefinition>()?
-            .of_folder(folder)
+            .resolve(directory)
             .map(Object::Pipeline),
         Kind::Deployment => document
             .read::<operation::DeploymentDefinition>()?
@@ -255,21 +255,21 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
             .map(Object::RoleBinding),
         Kind::BatchPrediction => document
             .read::<local::BatchDefinition>()?
-            .of_folder(folder)
+            .resolve(directory)
             .map(Object::BatchPrediction),
-        Kind::Job => document.read::<program::JobDefinition>()?.of_folder(folder),
+        Kind::Job => document.read::<program::JobDefinition>()?.resolve(directory),
     }
-    .map_err(|reason: String| document.fault(reason))
+    .map_err(|reason: String| document.error(reason))
 }
 
 /// Rejects two definitions with the same kind and name.
-pub(crate) fn refuse_repeated(objects: &[Object]) -> Result<(), CliError> {
+pub(crate) fn reject_duplicates(objects: &[Object]) -> Result<(), CliError> {
     let mut seen = BTreeSet::new();
     for object in objects {
         if !seen.insert((object.kind(), object.name())) {
-            let what = format!("{} `{}` is defined twice", object.kind().name(), object.name());
-            return Err(CliError::refused(
-                what,
+            let message = format!("{} `{}` is defined twice", object.kind().name(), object.name());
+            return Err(CliError::rejected(
+                message,
                 "keep one of the two definitions; nothing has changed",
             ));
         }
@@ -281,7 +281,7 @@ pub(crate) fn refuse_repeated(objects: &[Object]) -> Result<(), CliError> {
 mod tests {
     use super::*;
 
-    fn refused(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         parse(Path::new("flights.yaml"), text).unwrap_err().to_string()
     }
 
@@ -289,14 +289,14 @@ mod tests {
     fn an_unknown_field_is_named_with_file_document_and_line() {
         let text = "kind: Entity\nname: a\njoin_keys:\n  - {name: a, type: string}\n---\n\
                     kind: FeatureView\nname: v\nentity: a\ncolums: []\n";
-        let refused = refused(text);
+        let error = parse_error(text);
         for part in ["flights.yaml:9:", "document 2", "colums", "next:"] {
-            assert!(refused.contains(part), "no `{part}` in {refused}");
+            assert!(error.contains(part), "no `{part}` in {error}");
         }
     }
 
     #[test]
-    fn a_field_that_is_left_empty_is_as_if_it_were_left_out() {
+    fn empty_field_is_treated_as_omitted() {
         let text = "kind: Entity\nname: depot\ndescription:\njoin_keys: [{name: depot_id, type: string}]\n---\n\
                     kind: FeatureView\nname: v\nentity: depot\ndescription: ~\naggregates:\nttl:\n\
                     columns:\n  - {name: x, type: int64, nullable: , min: }\n";
@@ -305,59 +305,59 @@ mod tests {
             panic!("{objects:?}")
         };
         assert_eq!(entity.description, "");
-        let refused = refused("kind: Entity\nname:\njoin_keys: [{name: a, type: string}]\n");
+        let error = parse_error("kind: Entity\nname:\njoin_keys: [{name: a, type: string}]\n");
         assert!(
-            refused.contains("the field is empty") && !refused.contains("Option"),
-            "{refused}"
+            error.contains("the field is empty") && !error.contains("Option"),
+            "{error}"
         );
     }
 
     #[test]
-    fn an_unknown_kind_is_answered_with_the_known_ones() {
-        let refused = refused("kind: Modell\nname: a\n");
+    fn unknown_kind_error_lists_valid_kinds() {
+        let error = parse_error("kind: Modell\nname: a\n");
         for part in ["flights.yaml:1:", "Modell", "Deployment"] {
-            assert!(refused.contains(part), "no `{part}` in {refused}");
+            assert!(error.contains(part), "no `{part}` in {error}");
         }
     }
 
     #[test]
-    fn a_length_of_time_that_is_none_is_refused_where_it_stands() {
-        let refused = refused("kind: FeatureView\nname: v\nentity: a\nttl: 3 hours\ncolumns: []\n");
+    fn invalid_duration_is_reported_with_its_line() {
+        let error = parse_error("kind: FeatureView\nname: v\nentity: a\nttl: 3 hours\ncolumns: []\n");
         for part in ["flights.yaml:4:", "3 hours"] {
-            assert!(refused.contains(part), "no `{part}` in {refused}");
+            assert!(error.contains(part), "no `{part}` in {error}");
         }
     }
 
     #[test]
-    fn a_namespace_has_home_and_goal_or_neither() {
-        let refused = refused("kind: Namespace\nname: payments\nhome: eu\n");
+    fn namespace_needs_both_home_and_survive_or_neither() {
+        let error = parse_error("kind: Namespace\nname: payments\nhome: eu\n");
         assert!(
-            refused.contains("`home` and `survive` must be set together"),
-            "{refused}"
+            error.contains("`home` and `survive` must be set together"),
+            "{error}"
         );
         let text = "kind: Namespace\nname: payments\nhome: eu\nsurvive: region\ngroups: 4\n";
         let objects = parse(Path::new("f"), text).unwrap();
-        let wanted = v1::PutNamespaceRequest {
+        let expected = v1::PutNamespaceRequest {
             name: "payments".to_owned(),
             home: "eu".to_owned(),
             survive: v1::Survival::Region.into(),
             groups: 4,
         };
-        assert_eq!(objects, [Object::Namespace(wanted)]);
+        assert_eq!(objects, [Object::Namespace(expected)]);
     }
 
     #[test]
-    fn broken_yaml_is_refused_where_it_breaks() {
-        let refused = refused("kind: Entity\nname: [a\n");
-        assert!(refused.contains("flights.yaml:"), "{refused}");
+    fn invalid_yaml_is_reported_with_its_location() {
+        let error = parse_error("kind: Entity\nname: [a\n");
+        assert!(error.contains("flights.yaml:"), "{error}");
     }
 
     #[test]
-    fn an_object_that_is_defined_twice_is_refused() {
+    fn duplicate_definition_is_rejected() {
         let text = "kind: Entity\nname: a\njoin_keys: [{name: a, type: string}]\n";
         let objects = parse(Path::new("f"), &format!("{text}---\n{text}")).unwrap();
         assert!(
-            refuse_repeated(&objects)
+            reject_duplicates(&objects)
                 .unwrap_err()
                 .to_string()
                 .contains("Entity `a` is defined twice")

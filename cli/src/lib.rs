@@ -11,6 +11,6 @@ mod consistency;
 mod contexts;
 mod curve;
 mod definition;
-mod verbs;
+mod commands;
 
-pub use verbs::Verb;
+pub use commands::ClientCommand;

@@ -39,7 +39,7 @@ impl From<Busy> for Error {
 /// The memory budget for proposals of a node.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
     bytes_max: usize,
     retry_after: Duration,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Admission {
 impl Admission {
     pub(crate) fn new(config: &HostConfig) -> Self {
         Self {
-            room: Arc::new(Semaphore::new(config.proposal_bytes_max)),
+            budget: Arc::new(Semaphore::new(config.proposal_bytes_max)),
             bytes_max: config.proposal_bytes_max,
             retry_after: config.retry_after,
         }
@@ -56,8 +56,8 @@ impl Admission {
     /// Reserves memory for an entry of `bytes` bytes; dropping the permit releases it. Fails if the budget is used up.
     pub(crate) fn admit(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Busy> {
         let cost = u32::try_from(bytes + OVERHEAD_BYTES).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.room).try_acquire_many_owned(cost);
-        room.map_err(|_| Busy {
+        let permit = Arc::clone(&self.budget).try_acquire_many_owned(cost);
+        permit.map_err(|_| Busy {
             queue: Cow::Borrowed("proposal memory budget in bytes"),
             limit: self.bytes_max,
             retry_after: self.retry_after,
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_room_refuses_by_name_and_has_room_again_once_somebody_leaves() {
+    fn exhausted_budget_rejects_until_a_permit_is_released() {
         let admission = Admission::new(&HostConfig {
             proposal_bytes_max: 2 * (OVERHEAD_BYTES + 100),
             retry_after: Duration::from_millis(70),

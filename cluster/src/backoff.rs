@@ -19,7 +19,7 @@ impl Backoff {
 
     /// Returns a random delay between 50% and 100% of the current step, so that callers that failed together do not retry
     /// together.
-    pub(crate) fn pause(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let step = self.next;
         self.next = (step * 2).min(self.max);
         step.mul_f64(rand::rng().random_range(0.5..=1.0))
@@ -36,17 +36,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_the_limit_and_start_anew() {
+    fn delays_grow_to_the_limit_and_reset() {
         let (min, max) = (Duration::from_millis(20), Duration::from_millis(100));
         let mut backoff = Backoff::new(min, max);
         for limit in [20, 40, 80, 100, 100] {
-            let pause = backoff.pause();
+            let delay = backoff.next_delay();
             assert!(
-                pause >= Duration::from_millis(limit / 2) && pause <= Duration::from_millis(limit),
-                "{pause:?}"
+                delay >= Duration::from_millis(limit / 2) && delay <= Duration::from_millis(limit),
+                "{delay:?}"
             );
         }
         backoff.reset();
-        assert!(backoff.pause() <= min);
+        assert!(backoff.next_delay() <= min);
     }
 }

@@ -17,26 +17,26 @@ pub(crate) struct Panicked(String);
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Panicked> {
-    if is_alone(&Handle::current()) {
-        return catch_unwind(AssertUnwindSafe(work)).map_err(|panic| Panicked(words(&*panic)));
+    if is_single_threaded(&Handle::current()) {
+        return catch_unwind(AssertUnwindSafe(work)).map_err(|panic| Panicked(panic_message(&*panic)));
     }
-    let worked = tokio::task::spawn_blocking(work).await;
-    worked.map_err(|error| Panicked(error.to_string()))
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| Panicked(error.to_string()))
 }
 
 /// Runs the work in the background on a multi-threaded runtime, and inline otherwise.
-pub(crate) fn detached(work: impl FnOnce() + Send + 'static) {
+pub(crate) fn spawn_detached(work: impl FnOnce() + Send + 'static) {
     match Handle::try_current() {
-        Ok(runtime) if !is_alone(&runtime) => drop(runtime.spawn_blocking(work)),
+        Ok(runtime) if !is_single_threaded(&runtime) => drop(runtime.spawn_blocking(work)),
         Ok(_) | Err(_) => work(),
     }
 }
 
-fn is_alone(runtime: &Handle) -> bool {
+fn is_single_threaded(runtime: &Handle) -> bool {
     runtime.runtime_flavor() == RuntimeFlavor::CurrentThread
 }
 
-fn words(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "no panic message".to_owned())
@@ -47,19 +47,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_runtime_with_one_thread_works_where_it_is_asked() {
-        let here = std::thread::current().id();
-        assert_eq!(blocking(move || std::thread::current().id()).await.unwrap(), here);
+    async fn single_threaded_runtime_runs_work_inline() {
+        let caller = std::thread::current().id();
+        assert_eq!(blocking(move || std::thread::current().id()).await.unwrap(), caller);
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_runtime_with_many_threads_works_elsewhere() {
-        let here = std::thread::current().id();
-        assert_ne!(blocking(move || std::thread::current().id()).await.unwrap(), here);
+    async fn multi_threaded_runtime_runs_work_on_another_thread() {
+        let caller = std::thread::current().id();
+        assert_ne!(blocking(move || std::thread::current().id()).await.unwrap(), caller);
     }
 
     #[tokio::test]
-    async fn a_panic_becomes_an_error_with_its_words() {
+    async fn panic_becomes_error_with_its_message() {
         let panicked = blocking(|| panic!("a test's panic")).await.unwrap_err();
         assert!(panicked.to_string().contains("a test's panic"), "{panicked}");
     }

@@ -25,14 +25,14 @@ pub trait Carrier: fmt::Debug + Send + Sync + 'static {
 
 /// The connection to one peer.
 #[derive(Debug, Clone)]
-pub(crate) enum Line {
+pub(crate) enum PeerConnection {
     /// A network connection, opened on first use.
     Network(Channel),
     /// A replacement for the network; see [`Carrier`].
-    Carried(Arc<dyn Carrier>, Peer),
+    Simulated(Arc<dyn Carrier>, Peer),
 }
 
-impl Service<http::Request<Body>> for Line {
+impl Service<http::Request<Body>> for PeerConnection {
     type Response = http::Response<Body>;
     type Error = Box<dyn Error + Send + Sync>;
     type Future = BoxFuture<'static, Reply>;
@@ -40,17 +40,17 @@ impl Service<http::Request<Body>> for Line {
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         match self {
             Self::Network(channel) => channel.poll_ready(context).map_err(Into::into),
-            Self::Carried(..) => Poll::Ready(Ok(())),
+            Self::Simulated(..) => Poll::Ready(Ok(())),
         }
     }
 
     fn call(&mut self, call: http::Request<Body>) -> Self::Future {
         match self {
             Self::Network(channel) => {
-                let called = channel.call(call);
-                async { Ok(called.await?) }.boxed()
+                let response = channel.call(call);
+                async { Ok(response.await?) }.boxed()
             }
-            Self::Carried(carrier, to) => carrier.carry(to, call),
+            Self::Simulated(carrier, to) => carrier.carry(to, call),
         }
     }
 }

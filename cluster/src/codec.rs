@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_from_disk_as_they_went() {
+    fn entries_round_trip() {
         for payload in [
             EntryPayload::Blank,
             EntryPayload::Normal(Request::Entry(Bytes::from_static(b"row"))),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn markers_come_back_from_disk_as_they_went() {
+    fn markers_round_trip() {
         for committed in [false, true] {
             let vote = Vote {
                 leader_id: LeaderId { term: 3, node_id: 2 },

@@ -59,17 +59,17 @@ pub struct HostConfig {
     pub append_window_bytes: u32,
     /// How long the leader delays a message that only advances a follower's commit index, unless a reader is waiting for it. The
     /// next append usually carries the index anyway. 20 ms.
-    pub commit_pause: Duration,
+    pub commit_delay: Duration,
     /// Timeout for a small append, after which the follower is considered unreachable. 1.5 s.
     pub append_timeout: Duration,
     /// Messages of at least this size use a separate connection, so that small ones never wait behind them. 128 KiB.
-    pub large_from: usize,
+    pub large_message_bytes: usize,
     /// Timeout for a large message, measured from the last large-message progress between the two nodes. Also the ping timeout on
     /// bulk connections. 30 s.
     pub large_timeout: Duration,
     /// How long sent data may stay unacknowledged before the connection is closed. Also the ping timeout on non-bulk connections.
     /// 3 s.
-    pub silence_max: Duration,
+    pub keepalive_timeout: Duration,
     /// Entries that are applied in one batch. 1,024.
     pub apply_entries_max: usize,
     /// Bytes of entries that are applied in one batch, unless a single entry is larger. 4 MiB.
@@ -104,7 +104,7 @@ pub struct HostConfig {
     /// Timeout for one step of a membership change; a later pass retries. 20 s.
     pub member_step_timeout: Duration,
     /// How long another node may take to report on its replicas before a step that depends on the report. 2 s.
-    pub member_ask_timeout: Duration,
+    pub member_report_timeout: Duration,
     /// The largest entry that may be proposed. 16 MiB.
     pub entry_bytes_max: usize,
     /// The largest message between peers; twice the largest entry must fit into it. 64 MiB.
@@ -141,11 +141,11 @@ impl Default for HostConfig {
             append_entries_max: 1_024,
             append_window: 64,
             append_window_bytes: 32 << 20,
-            commit_pause: Duration::from_millis(20),
+            commit_delay: Duration::from_millis(20),
             append_timeout: Duration::from_millis(1_500),
-            large_from: 128 << 10,
+            large_message_bytes: 128 << 10,
             large_timeout: Duration::from_secs(30),
-            silence_max: Duration::from_secs(3),
+            keepalive_timeout: Duration::from_secs(3),
             apply_entries_max: 1_024,
             apply_bytes_max: 4 << 20,
             outbox_messages_max: 4_096,
@@ -162,7 +162,7 @@ impl Default for HostConfig {
             reads_max: 65_536,
             promote_lag_max: 1_000,
             member_step_timeout: Duration::from_secs(20),
-            member_ask_timeout: Duration::from_secs(2),
+            member_report_timeout: Duration::from_secs(2),
             entry_bytes_max: 16 << 20,
             message_bytes_max: 64 << 20,
             open_parallel: 16,
@@ -175,20 +175,20 @@ impl Default for HostConfig {
 
 /// The fraction of a lease during which the leader serves reads without a new confirmation. The rest is the margin for clocks
 /// that run at different speeds.
-const LEASE_PART: f64 = 0.6;
+const LEASE_FRACTION: f64 = 0.6;
 
 impl HostConfig {
     /// How old the last confirmation of a leader may be for a linearizable read; zero if every read needs a new one.
     pub(crate) fn lease(&self) -> Duration {
         if self.lease_reads {
-            self.election_max.mul_f64(LEASE_PART)
+            self.election_max.mul_f64(LEASE_FRACTION)
         } else {
             Duration::ZERO
         }
     }
 
     /// The same limit as an option of the consensus library.
-    pub(crate) fn confirmation(&self) -> LinearizerOption {
+    pub(crate) fn linearizer_option(&self) -> LinearizerOption {
         LinearizerOption::new(Some(self.lease()), true)
     }
 
@@ -272,10 +272,10 @@ impl HostConfig {
 
     /// Checks that the size limits are consistent.
     fn check_bytes(&self) -> Result<(), Error> {
-        let room = 4 * (self.append_bytes_max.max(self.entry_bytes_max) as u64);
-        if self.log_bytes_max < room || self.logs_bytes_max < self.log_bytes_max {
+        let log_bytes_min = 4 * (self.append_bytes_max.max(self.entry_bytes_max) as u64);
+        if self.log_bytes_max < log_bytes_min || self.logs_bytes_max < self.log_bytes_max {
             let reason = format!(
-                "log_bytes_max = {} must hold at least {room}, four of the largest entries, and logs_bytes_max = {} \
+                "log_bytes_max = {} must hold at least {log_bytes_min}, four of the largest entries, and logs_bytes_max = {} \
                  at least the log of one group",
                 self.log_bytes_max, self.logs_bytes_max
             );
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_room_for_an_entry_is_refused() {
+    fn log_limit_below_entry_size_is_rejected() {
         let config = HostConfig {
             log_bytes_max: 1 << 20,
             ..HostConfig::default()

@@ -55,7 +55,7 @@ pub(crate) struct Address {
 
 impl Address {
     /// The peer with this node id and these addresses.
-    pub(crate) fn of_node(&self, node: u64) -> Peer {
+    pub(crate) fn to_peer(&self, node: u64) -> Peer {
         Peer {
             node: NodeId::new(node),
             peer_addr: self.peer.clone(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use covey_state::{GroupId, NodeId};
 
-use crate::machine::Ahead;
+use crate::machine::ClockAhead;
 
 /// Why a request to the host failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -35,21 +35,21 @@ pub enum Error {
     },
     /// The local replica's store is corrupt. It stays stopped until it is rebuilt.
     #[error("group {group} is corrupt on this node: {reason}")]
-    Damaged {
+    Corrupt {
         /// The group.
         group: GroupId,
         /// What was found, and where.
         reason: String,
     },
     /// The deadline expired. A proposal may still commit: retry with the same request id to get its result.
-    #[error("{operation} on group {group} did not finish in time, last error: {obstacle}")]
+    #[error("{operation} on group {group} did not finish in time, last error: {last_error}")]
     Deadline {
         /// The group.
         group: GroupId,
         /// The operation.
         operation: &'static str,
         /// Why the last attempt failed.
-        obstacle: String,
+        last_error: String,
     },
     /// A bounded queue is full, here or on the leader. Nothing was done.
     #[error("{queue} is full, its limit is {limit}")]
@@ -73,7 +73,7 @@ pub enum Error {
     },
     /// The group rejected a membership change.
     #[error("group {group} rejected the change: {reason}")]
-    Refused {
+    Rejected {
         /// The group.
         group: GroupId,
         /// The reason for the rejection.
@@ -93,7 +93,7 @@ pub enum Error {
         /// The leader.
         leader: NodeId,
         /// How far it is ahead, and the limit.
-        ahead: Ahead,
+        ahead: ClockAhead,
     },
     /// No address is known for the node.
     #[error("node {node} is not known here")]

@@ -7,7 +7,7 @@ use covey_storage::StateDb;
 
 use crate::blocking::blocking;
 use crate::error::chain;
-use crate::round::{NoAnswer, Rounds};
+use crate::round::{RoundError, Rounds};
 
 /// Runs the shared flushes. Clones share it.
 #[derive(Clone)]
@@ -40,7 +40,7 @@ impl StateFlush {
         };
         match self.rounds.join(flush).await {
             Ok(flushed) => flushed.map_err(io::Error::other),
-            Err(NoAnswer::Full | NoAnswer::Lost) => Err(io::Error::other("the state flush was aborted")),
+            Err(RoundError::Full | RoundError::Lost) => Err(io::Error::other("the state flush was aborted")),
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::consensus::TypeConfig;
 use crate::error::Error;
 use crate::host::Inner;
 use crate::identity::Peer;
-use crate::machine::Ahead;
+use crate::machine::ClockAhead;
 use crate::replica::Replica;
 use crate::transport::{CallError, Transport};
 
@@ -31,7 +31,7 @@ use crate::transport::{CallError, Transport};
 const HOPS_MAX: usize = 3;
 
 /// How many times the timeout for unresponsive nodes is doubled.
-const PATIENCE_DOUBLINGS_MAX: u32 = 4;
+const TIMEOUT_DOUBLINGS_MAX: u32 = 4;
 
 /// The result of one attempt.
 #[derive(Debug, Clone)]
@@ -47,18 +47,18 @@ pub(crate) enum Outcome<T> {
     /// A queue on the node, or on the way to it, is full.
     Busy(Busy),
     /// The timestamp of the entry is too far ahead of the leader's clock.
-    Ahead(Ahead),
+    Ahead(ClockAhead),
     /// The request was rejected and should not be retried.
     Rejected(String),
 }
 
 impl<T> Outcome<T> {
     /// Converts the error of a failed write to the consensus library.
-    pub(crate) fn of_failure(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
+    pub(crate) fn from_write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
         use openraft::errors::ChangeMembershipError as Change;
         match error {
             RaftError::Fatal(_) => Self::NotHosted,
-            RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => Self::elsewhere(to),
+            RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => Self::not_leader(to),
             RaftError::APIError(ClientWriteError::ChangeMembershipError(change)) => match change {
                 Change::InProgress(_) | Change::UncommittedLeaderLog(_) => {
                     Self::Unavailable(change.to_string())
@@ -75,7 +75,7 @@ impl<T> Outcome<T> {
     }
 
     /// Converts a transport error.
-    pub(crate) fn of_call(error: CallError, to: NodeId, config: &HostConfig) -> Self {
+    pub(crate) fn from_call_error(error: CallError, to: NodeId, config: &HostConfig) -> Self {
         match error {
             CallError::Full { messages, .. } => Self::Busy(Busy {
                 queue: format!("outbox to {to}").into(),
@@ -87,7 +87,7 @@ impl<T> Outcome<T> {
     }
 
     /// Converts an unexpected response. A rejection means that the node's queue is full.
-    pub(crate) fn of_other_answer(body: &Body, to: NodeId, config: &HostConfig) -> Self {
+    pub(crate) fn from_unexpected_response(body: &Body, to: NodeId, config: &HostConfig) -> Self {
         if matches!(body, Body::Refusal(_)) {
             return Self::Busy(Busy {
                 queue: format!("queue of forwarded requests at {to}").into(),
@@ -99,9 +99,9 @@ impl<T> Outcome<T> {
     }
 
     /// This node does not lead. The result names the leader, if the consensus library knows it.
-    pub(crate) fn elsewhere(to: ForwardToLeader<TypeConfig>) -> Self {
+    pub(crate) fn not_leader(to: ForwardToLeader<TypeConfig>) -> Self {
         let leader = to.leader_id.zip(to.leader_node);
-        Self::NotLeader(leader.map(|(node, address)| address.of_node(node)))
+        Self::NotLeader(leader.map(|(node, address)| address.to_peer(node)))
     }
 }
 
@@ -133,25 +133,25 @@ pub(crate) trait LeaderCall: Sync {
 }
 
 /// Executes `call` on the leader of `group` before `deadline`.
-pub(crate) async fn lead<C: LeaderCall>(
+pub(crate) async fn call_leader<C: LeaderCall>(
     inner: &Inner,
     group: GroupId,
     call: &C,
     deadline: Instant,
 ) -> Result<C::Answer, Error> {
-    let mut search = Search::new(inner, group);
+    let mut search = LeaderSearch::new(inner, group);
     loop {
         let target = search.next();
-        let patience = search.patience(call.patience(&inner.config));
-        let asked = ask(inner, group, call, target, deadline);
-        let outcome = search.answer(target, asked, patience, deadline).await;
+        let idle_timeout = search.idle_timeout(call.patience(&inner.config));
+        let attempt = call_node(inner, group, call, target, deadline);
+        let outcome = search.await_response(target, attempt, idle_timeout, deadline).await;
         match outcome {
-            Outcome::Done(answer) => {
-                inner.note_leader(group, target);
-                return Ok(answer);
+            Outcome::Done(response) => {
+                inner.cache_leader(group, target);
+                return Ok(response);
             }
-            Outcome::Rejected(reason) => return Err(Error::Refused { group, reason }),
-            Outcome::Ahead(ahead) if search.unanswered == 0 => {
+            Outcome::Rejected(reason) => return Err(Error::Rejected { group, reason }),
+            Outcome::Ahead(ahead) if search.indeterminate == 0 => {
                 let (node, leader) = (inner.identity.node, target);
                 return Err(Error::ClockAhead {
                     group,
@@ -161,32 +161,32 @@ pub(crate) async fn lead<C: LeaderCall>(
                 });
             }
             // An immediate retry would only add to the load; the caller decides whether to wait.
-            Outcome::Busy(busy) if search.unanswered == 0 => return Err(busy.into()),
+            Outcome::Busy(busy) if search.indeterminate == 0 => return Err(busy.into()),
             // An earlier attempt with an unknown outcome may have succeeded, so this rejection is not final.
-            Outcome::Ahead(ahead) => search.failed(format!("relative to {target}, the local clock is {ahead}")),
-            Outcome::Busy(busy) => search.failed(format!("{} of {target} is full", busy.queue)),
+            Outcome::Ahead(ahead) => search.record_failure(format!("relative to {target}, the local clock is {ahead}")),
+            Outcome::Busy(busy) => search.record_failure(format!("{} of {target} is full", busy.queue)),
             Outcome::Unavailable(reason) => {
-                search.unanswered += 1;
-                search.failed(reason);
+                search.indeterminate += 1;
+                search.record_failure(reason);
             }
-            Outcome::NotHosted => search.failed(format!("{target} has no running replica")),
-            Outcome::NotLeader(hint) => search.redirected(target, hint),
+            Outcome::NotHosted => search.record_failure(format!("{target} has no running replica")),
+            Outcome::NotLeader(hint) => search.follow_redirect(target, hint),
         }
-        if let Some(pause) = search.pause() {
-            search.hint = elected(inner, group, deadline.min(Instant::now() + pause)).await;
+        if let Some(delay) = search.next_delay() {
+            search.hint = wait_for_election(inner, group, deadline.min(Instant::now() + delay)).await;
         }
         if Instant::now() >= deadline {
             return Err(Error::Deadline {
                 group,
                 operation: C::NAME,
-                obstacle: search.obstacle,
+                last_error: search.last_error,
             });
         }
     }
 }
 
 /// Waits until the local replica learns of a new leader or `until` passes, so callers resume as soon as an election ends.
-async fn elected(inner: &Inner, group: GroupId, until: Instant) -> Option<NodeId> {
+async fn wait_for_election(inner: &Inner, group: GroupId, until: Instant) -> Option<NodeId> {
     let Some(replica) = inner.replica(group) else {
         // sleep: without a replica, this node cannot observe elections, so it backs off.
         tokio::time::sleep_until(until).await;
@@ -210,7 +210,7 @@ async fn elected(inner: &Inner, group: GroupId, until: Instant) -> Option<NodeId
     }
 }
 
-async fn ask<C: LeaderCall>(
+async fn call_node<C: LeaderCall>(
     inner: &Inner,
     group: GroupId,
     call: &C,
@@ -227,7 +227,7 @@ async fn ask<C: LeaderCall>(
 }
 
 /// The search for a leader.
-struct Search<'a> {
+struct LeaderSearch<'a> {
     inner: &'a Inner,
     group: GroupId,
     hint: Option<NodeId>,
@@ -236,13 +236,13 @@ struct Search<'a> {
     round: Vec<NodeId>,
     rounds: u64,
     /// Attempts with an unknown outcome, which may have executed the request.
-    unanswered: u32,
-    pause_now: bool,
+    indeterminate: u32,
+    should_back_off: bool,
     backoff: Backoff,
-    obstacle: String,
+    last_error: String,
 }
 
-impl<'a> Search<'a> {
+impl<'a> LeaderSearch<'a> {
     fn new(inner: &'a Inner, group: GroupId) -> Self {
         Self {
             inner,
@@ -251,16 +251,16 @@ impl<'a> Search<'a> {
             hops: 0,
             round: Vec::new(),
             rounds: 0,
-            unanswered: 0,
-            pause_now: false,
+            indeterminate: 0,
+            should_back_off: false,
             backoff: Backoff::new(inner.config.retry_min, inner.config.retry_max),
-            obstacle: "no node was contacted".to_owned(),
+            last_error: "no node was contacted".to_owned(),
         }
     }
 
     /// The next node to try.
     fn next(&mut self) -> NodeId {
-        self.pause_now = false;
+        self.should_back_off = false;
         if let Some(hint) = self.hint.take() {
             return hint;
         }
@@ -273,31 +273,31 @@ impl<'a> Search<'a> {
 
     /// The idle timeout for the next attempt. It grows after the two or three attempts that an election takes, because a node
     /// without a replica cannot distinguish a slow leader from a failed one.
-    fn patience(&self, first: Duration) -> Duration {
-        let doublings = self.unanswered.saturating_sub(2).min(PATIENCE_DOUBLINGS_MAX);
+    fn idle_timeout(&self, first: Duration) -> Duration {
+        let doublings = self.indeterminate.saturating_sub(2).min(TIMEOUT_DOUBLINGS_MAX);
         first.saturating_mul(1 << doublings)
     }
 
     /// Waits for a response from `target` until the deadline. Gives up earlier if the local replica has received no leader
-    /// messages from it for `patience`.
-    async fn answer<T>(
+    /// messages from it for `idle_timeout`.
+    async fn await_response<T>(
         &self,
         target: NodeId,
-        asked: impl Future<Output = Outcome<T>>,
-        patience: Duration,
+        attempt: impl Future<Output = Outcome<T>>,
+        idle_timeout: Duration,
         deadline: Instant,
     ) -> Outcome<T> {
-        let mut asked = std::pin::pin!(asked);
-        let mut until = Instant::now() + patience;
+        let mut attempt = std::pin::pin!(attempt);
+        let mut until = Instant::now() + idle_timeout;
         loop {
-            if let Ok(outcome) = tokio::time::timeout_at(until.min(deadline), &mut asked).await {
+            if let Ok(outcome) = tokio::time::timeout_at(until.min(deadline), &mut attempt).await {
                 return outcome;
             }
             let replica = self.inner.replica(self.group);
-            let silence = replica.and_then(|replica| replica.silence_of(target));
-            let rest = silence.and_then(|silence| patience.checked_sub(silence));
-            match rest.filter(|rest| !rest.is_zero()) {
-                Some(rest) if Instant::now() < deadline => until = Instant::now() + rest,
+            let silence = replica.and_then(|replica| replica.since_leader_contact(target));
+            let remaining = silence.and_then(|silence| idle_timeout.checked_sub(silence));
+            match remaining.filter(|remaining| !remaining.is_zero()) {
+                Some(remaining) if Instant::now() < deadline => until = Instant::now() + remaining,
                 _ => return Outcome::Unavailable(format!("{target} did not respond")),
             }
         }
@@ -312,37 +312,37 @@ impl<'a> Search<'a> {
             Vec::new()
         };
         if members.is_empty() {
-            self.inner.everybody()
+            self.inner.all_nodes()
         } else {
             members
         }
     }
 
     /// Records a failed attempt.
-    fn failed(&mut self, obstacle: String) {
-        self.obstacle = obstacle;
+    fn record_failure(&mut self, last_error: String) {
+        self.last_error = last_error;
         self.inner.forget_leader(self.group);
         // Try the remaining nodes immediately. Back off only after a whole round has failed.
         if self.round.is_empty() {
-            self.pause_now = true;
+            self.should_back_off = true;
             self.hops = 0;
             self.hint = None;
         }
     }
 
     /// Follows a non-leader's hint, if it gave one.
-    fn redirected(&mut self, from: NodeId, hint: Option<Peer>) {
+    fn follow_redirect(&mut self, from: NodeId, hint: Option<Peer>) {
         let Some(peer) = hint.filter(|peer| peer.node != from && self.hops < HOPS_MAX) else {
-            return self.failed(format!("{from} knows no leader"));
+            return self.record_failure(format!("{from} knows no leader"));
         };
-        self.obstacle = format!("{from} redirected to {}", peer.node);
-        self.inner.transport.heard_of(&peer);
+        self.last_error = format!("{from} redirected to {}", peer.node);
+        self.inner.transport.add_peer_if_unknown(&peer);
         self.hint = Some(peer.node);
         self.hops += 1;
     }
 
-    fn pause(&mut self) -> Option<Duration> {
-        self.pause_now.then(|| self.backoff.pause())
+    fn next_delay(&mut self) -> Option<Duration> {
+        self.should_back_off.then(|| self.backoff.next_delay())
     }
 }
 

@@ -24,18 +24,18 @@ pub(crate) type MetricsWatch = WatchReceiverOf<TypeConfig, RaftMetrics>;
 pub(crate) struct Freshness {
     acks: Arc<QuorumAcks>,
     metrics: OnceLock<MetricsWatch>,
-    heard: Mutex<Heard>,
+    closed: Mutex<ClosedTimestamp>,
     /// On a follower: the sender and arrival time of the last leader message.
-    came: Mutex<Option<(u64, Instant)>>,
+    last_contact: Mutex<Option<(u64, Instant)>>,
 }
 
 /// A follower's closed timestamp.
 #[derive(Debug, Default)]
-struct Heard {
+struct ClosedTimestamp {
     /// The state includes everything acknowledged before this time.
-    proven: Option<Instant>,
+    current: Option<Instant>,
     /// The state will include everything acknowledged before this time once this index is applied.
-    promised: Option<(Instant, u64)>,
+    pending: Option<(Instant, u64)>,
 }
 
 impl Freshness {
@@ -43,8 +43,8 @@ impl Freshness {
         Self {
             acks,
             metrics: OnceLock::new(),
-            heard: Mutex::default(),
-            came: Mutex::default(),
+            closed: Mutex::default(),
+            last_contact: Mutex::default(),
         }
     }
 
@@ -75,31 +75,31 @@ impl Freshness {
     }
 
     /// On a follower: records that a message of `leader` has arrived.
-    pub(crate) fn came(&self, leader: u64) {
-        *self.came.lock().unwrap_or_else(PoisonError::into_inner) = Some((leader, Instant::now()));
+    pub(crate) fn record_contact(&self, leader: u64) {
+        *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some((leader, Instant::now()));
     }
 
     /// Time since the last message of `leader` arrived.
-    pub(crate) fn silence(&self, leader: u64) -> Option<Duration> {
-        let came = *self.came.lock().unwrap_or_else(PoisonError::into_inner);
-        came.and_then(|(from, at)| (from == leader).then(|| at.elapsed()))
+    pub(crate) fn since_last_contact(&self, leader: u64) -> Option<Duration> {
+        let last_contact = *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
+        last_contact.and_then(|(from, at)| (from == leader).then(|| at.elapsed()))
     }
 
     /// On a follower: records an accepted message of its leader, which a quorum had confirmed at or after `confirmed`.
-    pub(crate) fn heard(&self, vote: &Vote, commit: Option<LogId>, confirmed: Option<Instant>, applied: u64) {
+    pub(crate) fn record_append(&self, vote: &Vote, commit: Option<LogId>, confirmed: Option<Instant>, applied: u64) {
         let (Some(commit), Some(at)) = (commit, confirmed) else {
             return;
         };
         if commit.leader_id != vote.leader_id {
             return;
         }
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.settle(applied);
+        let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
+        closed.advance(applied);
         if applied >= commit.index {
-            heard.proven = heard.proven.max(Some(at));
+            closed.current = closed.current.max(Some(at));
         } else {
             // Keep the oldest pending timestamp, since it is reached first.
-            heard.promised.get_or_insert((at, commit.index));
+            closed.pending.get_or_insert((at, commit.index));
         }
     }
 
@@ -108,9 +108,9 @@ impl Freshness {
         if let Some(age) = self.leader_staleness(applied) {
             return Some(age);
         }
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.settle(applied);
-        heard.proven.map(|at| at.elapsed())
+        let mut closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
+        closed.advance(applied);
+        closed.current.map(|at| at.elapsed())
     }
 
     fn leader_staleness(&self, applied: u64) -> Option<Duration> {
@@ -122,10 +122,10 @@ impl Freshness {
     }
 }
 
-impl Heard {
-    fn settle(&mut self, applied: u64) {
-        if let Some((at, _)) = self.promised.take_if(|(_, index)| *index <= applied) {
-            self.proven = self.proven.max(Some(at));
+impl ClosedTimestamp {
+    fn advance(&mut self, applied: u64) {
+        if let Some((at, _)) = self.pending.take_if(|(_, index)| *index <= applied) {
+            self.current = self.current.max(Some(at));
         }
     }
 }
@@ -145,12 +145,12 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_as_old_as_the_leaders_confirmation_once_the_commit_is_applied() {
+    fn staleness_is_confirmation_age_once_commit_is_applied() {
         let freshness = Freshness::new(Arc::default());
         assert_eq!(freshness.staleness(0), None);
         let age = Duration::from_secs(1);
         let confirmed = Instant::now() - age;
-        freshness.heard(&vote(), Some(LogId::new(LEADER, 7)), Some(confirmed), 5);
+        freshness.record_append(&vote(), Some(LogId::new(LEADER, 7)), Some(confirmed), 5);
         assert_eq!(freshness.staleness(6), None, "entry 7 is still missing");
         let staleness = freshness.staleness(7).unwrap();
         assert!(staleness >= age && staleness < 2 * age, "{staleness:?}");
@@ -160,7 +160,7 @@ mod tests {
     fn a_commit_of_an_earlier_term_proves_nothing() {
         let freshness = Freshness::new(Arc::default());
         let earlier = LeaderId { term: 1, node_id: 3 };
-        freshness.heard(&vote(), Some(LogId::new(earlier, 7)), Some(Instant::now()), 7);
+        freshness.record_append(&vote(), Some(LogId::new(earlier, 7)), Some(Instant::now()), 7);
         assert_eq!(freshness.staleness(7), None);
     }
 }

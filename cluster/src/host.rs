@@ -4,7 +4,7 @@ mod groups;
 mod heartbeat;
 mod inner;
 mod proposal;
-mod scour;
+mod compaction;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use tonic::{Request, Status};
 
 use crate::config::HostConfig;
 use crate::error::Error;
-use crate::forward::lead;
+use crate::forward::call_leader;
 use crate::identity::{Identity, Peer};
 use crate::leader_term::LeaderTerm;
 use crate::log_check;
@@ -85,7 +85,7 @@ impl Host {
         groups::bootstrap(&self.inner, group, members).await
     }
 
-    /// Whether this node's replica of a group was opened with [`Probation::UNTIL_TOLD`], which has not ended yet.
+    /// Whether this node's replica of a group was opened with [`Probation::UNTIL_BOOTSTRAP`], which has not ended yet.
     pub fn is_prepared(&self, group: GroupId) -> bool {
         self.inner
             .replica(group)
@@ -97,8 +97,8 @@ impl Host {
     ///
     /// # Errors
     /// As [`Self::bootstrap_group`].
-    pub async fn begin_prepared_group(&self, group: GroupId, members: Vec<Peer>) -> Result<(), Error> {
-        groups::begin_prepared(&self.inner, group, members).await
+    pub async fn bootstrap_prepared_group(&self, group: GroupId, members: Vec<Peer>) -> Result<(), Error> {
+        groups::bootstrap_prepared(&self.inner, group, members).await
     }
 
     /// Opens this node's replica of a group. A new one is empty and waits to be added to its group.
@@ -128,15 +128,15 @@ impl Host {
 
     /// Marks the local replica as corrupt on behalf of a reader. The replica keeps running until it hits the corruption itself,
     /// because the group may need its vote; see [`GroupStatus::damaged`].
-    pub fn found_damaged(&self, group: GroupId, reason: &str) {
+    pub fn mark_corrupt(&self, group: GroupId, reason: &str) {
         if let Some(replica) = self.inner.replica(group) {
-            replica.found_damaged(reason);
+            replica.mark_corrupt(reason);
         }
     }
 
     /// Marks a replica that differs from the others. Its files are intact, so it can be rebuilt repeatedly without a restart.
-    pub fn condemn(&self, group: GroupId, reason: &str) {
-        groups::condemn(&self.inner, group, reason);
+    pub fn mark_diverged(&self, group: GroupId, reason: &str) {
+        groups::mark_diverged(&self.inner, group, reason);
     }
 
     /// Compares the replicas of a group on `nodes`, all at one position in the log, and reports to `progress`. It changes nothing.
@@ -199,17 +199,17 @@ impl Host {
         if bytes > limit {
             return Err(Error::TooLarge { group, bytes, limit });
         }
-        let _room = self.inner.admission.admit(bytes)?;
+        let _permit = self.inner.admission.admit(bytes)?;
         let proposal = Proposal {
             group,
             entry,
             request,
         };
-        lead(&self.inner, group, &proposal, deadline.into()).await
+        call_leader(&self.inner, group, &proposal, deadline.into()).await
     }
 
     /// Waits until the replica on this node satisfies `consistency`. Take a view of the state afterwards, then call
-    /// [`Self::still_has`].
+    /// [`Self::is_read_valid`].
     ///
     /// # Errors
     /// [`Error::NotHosted`] when there is no replica here, [`Error::Deadline`] on timeout.
@@ -224,7 +224,7 @@ impl Host {
 
     /// Whether the replica here has not been erased since the read at `point`. If so, a view that was taken before this call
     /// includes everything up to `point`; otherwise it may show the group as empty.
-    pub fn still_has(&self, point: &ReadPoint) -> bool {
+    pub fn is_read_valid(&self, point: &ReadPoint) -> bool {
         self.applied(point.group)
             .is_some_and(|applied| *applied.borrow() >= point.index)
     }
@@ -245,7 +245,7 @@ impl Host {
         peer: Peer,
         deadline: impl Into<Instant> + Send,
     ) -> Result<(), Error> {
-        self.inner.transport.heard_of(&peer);
+        self.inner.transport.add_peer_if_unknown(&peer);
         self.change(group, Change::AddLearner(peer), deadline.into())
             .await
     }
@@ -256,7 +256,7 @@ impl Host {
     /// # Errors
     /// [`Error::Refused`] when this node is no longer the leader in that term.
     pub async fn admit_learner(&self, group: GroupId, peer: Peer, probation: Probation) -> Result<(), Error> {
-        self.inner.transport.heard_of(&peer);
+        self.inner.transport.add_peer_if_unknown(&peer);
         members::admit(&*self.inner.hosted(group)?, peer, probation.term).await
     }
 
@@ -320,12 +320,12 @@ impl Host {
     ///
     /// # Errors
     /// [`Error::Address`] when the address cannot be parsed.
-    pub fn knows(&self, peer: Peer) -> Result<(), Error> {
-        self.inner.transport.knows(peer)
+    pub fn upsert_peer(&self, peer: Peer) -> Result<(), Error> {
+        self.inner.transport.upsert_peer(peer)
     }
 
     /// Sets each node's certificate name. A node that presents another's certificate is rejected, as client or server.
-    pub fn knows_certificates(&self, names: BTreeMap<NodeId, String>) {
+    pub fn set_certificate_names(&self, names: BTreeMap<NodeId, String>) {
         self.inner.transport.certificates.replace(names);
     }
 
@@ -387,6 +387,6 @@ impl Host {
             change,
             promote_lag_max: self.inner.config.promote_lag_max,
         };
-        lead(&self.inner, group, &call, deadline).await
+        call_leader(&self.inner, group, &call, deadline).await
     }
 }

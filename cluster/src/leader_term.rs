@@ -31,7 +31,7 @@ impl LeaderTerm {
     /// its vote, it only transfers leadership to a remaining voter.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the change is not possible or this node is no longer the leader in that term, including after its
+    /// [`Error::Rejected`] when the change is not possible or this node is no longer the leader in that term, including after its
     /// own transfer; the change may then be incomplete. [`Error::Deadline`] on timeout.
     pub async fn change_voters(
         &self,
@@ -74,18 +74,18 @@ impl LeaderTerm {
         let group = self.group;
         let replica = self.host.inner.hosted(group)?;
         let lag_max = self.host.inner.config.promote_lag_max;
-        let made = members::make(&replica, change, lag_max, deadline, Some(self.term));
-        let refused = |reason| Err(Error::Refused { group, reason });
-        match timeout_at(deadline, made).await {
+        let applying = members::apply_change(&replica, change, lag_max, deadline, Some(self.term));
+        let reject = |reason| Err(Error::Rejected { group, reason });
+        match timeout_at(deadline, applying).await {
             Ok(Outcome::Done(())) => Ok(()),
             Ok(Outcome::Busy(busy)) => Err(busy.into()),
-            Ok(Outcome::Ahead(_) | Outcome::NotLeader(_)) => refused(members::leads_no_more(self.term)),
-            Ok(Outcome::NotHosted) => refused("the replica has stopped".to_owned()),
-            Ok(Outcome::Unavailable(reason) | Outcome::Rejected(reason)) => refused(reason),
+            Ok(Outcome::Ahead(_) | Outcome::NotLeader(_)) => reject(members::stale_term_message(self.term)),
+            Ok(Outcome::NotHosted) => reject("the replica has stopped".to_owned()),
+            Ok(Outcome::Unavailable(reason) | Outcome::Rejected(reason)) => reject(reason),
             Err(_) => Err(Error::Deadline {
                 group,
                 operation: ChangeCall::NAME,
-                obstacle: "the change was not committed".to_owned(),
+                last_error: "the change was not committed".to_owned(),
             }),
         }
     }

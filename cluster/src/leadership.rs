@@ -22,11 +22,11 @@ pub(crate) struct Leadership {
     acks: Arc<QuorumAcks>,
     confirming: Arc<AtomicBool>,
     /// The library's options for linearizable reads.
-    question: LinearizerOption,
+    linearizer_option: LinearizerOption,
     /// Maximum age of the last quorum acknowledgment. Zero without leases.
     lease: Duration,
     /// How long a quorum may take to respond.
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Leadership {
@@ -41,46 +41,46 @@ impl Leadership {
             raft,
             acks,
             confirming,
-            question: config.confirmation(),
+            linearizer_option: config.linearizer_option(),
             lease: config.lease(),
-            patience: config.election_max,
+            timeout: config.election_max,
         }
     }
 
     /// Confirms with a quorum that this replica leads, and returns the index that a read must wait for.
     pub(crate) async fn confirm(&self) -> Outcome<u64> {
         if is_planted(Bug::SkipReadIndex) {
-            return self.guess();
+            return self.unconfirmed_index();
         }
-        let asked = Instant::now();
+        let started = Instant::now();
         self.confirming.store(true, Ordering::Relaxed);
-        let confirmed = tokio::time::timeout(self.patience, self.confirmed(asked)).await;
+        let confirmed = tokio::time::timeout(self.timeout, self.await_quorum(started)).await;
         self.confirming.store(false, Ordering::Relaxed);
         confirmed.unwrap_or_else(|_| {
             Outcome::Unavailable(format!(
                 "no quorum responded to the leader within {:?}",
-                self.patience
+                self.timeout
             ))
         })
     }
 
     /// The library messages the members and returns the read index. `acks` determines whether a quorum has acknowledged a message
-    /// sent since `asked`.
-    async fn confirmed(&self, asked: Instant) -> Outcome<u64> {
-        let (leader, index) = match self.raft.get_read_linearizer(self.question.clone()).await {
+    /// sent since `started`.
+    async fn await_quorum(&self, started: Instant) -> Outcome<u64> {
+        let (leader, index) = match self.raft.get_read_linearizer(self.linearizer_option.clone()).await {
             Ok(linearizer) => {
                 let read = linearizer.read_log_id();
                 (*read.committed_leader_id(), read.index())
             }
             Err(RaftError::Fatal(_)) => return Outcome::NotHosted,
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
-                return Outcome::elsewhere(to);
+                return Outcome::not_leader(to);
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(error))) => {
                 return Outcome::Unavailable(error.to_string());
             }
         };
-        let since = asked.checked_sub(self.lease).unwrap_or(asked);
+        let since = started.checked_sub(self.lease).unwrap_or(started);
         let mut server = self.raft.server_metrics();
         // This is the newest membership or the one before, and each quorum of the one overlaps each quorum of the other.
         let members = Arc::clone(&server.borrow_watched().membership_config);
@@ -97,10 +97,10 @@ impl Leadership {
     }
 
     /// See [`Bug::SkipReadIndex`].
-    fn guess(&self) -> Outcome<u64> {
+    fn unconfirmed_index(&self) -> Outcome<u64> {
         let applied = self.raft.metrics().borrow_watched().last_applied;
         let index = applied.map_or(0, |last| last.index);
         let leads = self.raft.as_leader();
-        leads.map_or_else(Outcome::elsewhere, |_| Outcome::Done(index))
+        leads.map_or_else(Outcome::not_leader, |_| Outcome::Done(index))
     }
 }

@@ -10,13 +10,13 @@ use covey_state::GroupId;
 use covey_storage::{Error as StorageError, GroupLog};
 
 use crate::blocking::blocking;
-use crate::damage::is_damage;
+use crate::corruption::is_replica_corruption;
 use crate::error::chain;
 use crate::host::Inner;
-use crate::pace::Pace;
+use crate::throttle::ByteThrottle;
 
 /// Bytes per read.
-const PART_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Verifies the logs of all groups that are open, one after the other, until the host shuts down or is dropped.
 pub(crate) fn start(inner: &Arc<Inner>) {
@@ -27,26 +27,26 @@ pub(crate) fn start(inner: &Arc<Inner>) {
         tokio::select! {
             biased;
             _ = closing.wait_for(|closing| *closing) => {}
-            () = check_all(&inner, groups, Pace::new(bytes_per_second)) => {}
+            () = check_all(&inner, groups, ByteThrottle::new(bytes_per_second)) => {}
         }
     });
 }
 
-async fn check_all(inner: &Weak<Inner>, groups: Vec<GroupId>, mut pace: Pace) {
+async fn check_all(inner: &Weak<Inner>, groups: Vec<GroupId>, mut throttle: ByteThrottle) {
     let replica = |group| inner.upgrade().and_then(|inner| inner.replica(group));
     for group in groups {
         // The group may have been closed in the meantime.
         let Some(log) = replica(group).map(|replica| replica.log()) else {
             continue;
         };
-        let Err(error) = check(log, &mut pace).await else {
+        let Err(error) = check(log, &mut throttle).await else {
             continue;
         };
         let reason = chain(&error);
-        if is_damage(&error)
+        if is_replica_corruption(&error)
             && let Some(replica) = replica(group)
         {
-            replica.found_damaged(&reason);
+            replica.mark_corrupt(&reason);
         } else {
             tracing::warn!(%group, error = reason, "the log of the group could not be verified");
         }
@@ -54,14 +54,14 @@ async fn check_all(inner: &Weak<Inner>, groups: Vec<GroupId>, mut pace: Pace) {
 }
 
 /// Verifies one log.
-async fn check(log: GroupLog, pace: &mut Pace) -> Result<(), StorageError> {
+async fn check(log: GroupLog, throttle: &mut ByteThrottle) -> Result<(), StorageError> {
     let mut next = 0;
     loop {
-        let part = log.clone();
-        match blocking(move || part.check(next, PART_BYTES)).await {
+        let reader = log.clone();
+        match blocking(move || reader.check(next, CHUNK_BYTES)).await {
             Ok(Ok(Some((after, bytes)))) => {
                 next = after;
-                pace.spend(bytes as u64).await;
+                throttle.consume(bytes as u64).await;
             }
             Ok(Ok(None)) => return Ok(()),
             Ok(Err(error)) => return Err(error),

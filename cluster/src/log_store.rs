@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use covey_storage::{Done, Error as StorageError, GroupLog, LogEntry};
+use covey_storage::{WriteCallback, Error as StorageError, GroupLog, LogEntry};
 use futures::Stream;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
@@ -20,36 +20,36 @@ use tokio::sync::oneshot;
 use crate::blocking::blocking;
 use crate::codec;
 use crate::consensus::{Entry, LogId, TypeConfig, Vote};
-use crate::damage::Damage;
+use crate::corruption::CorruptionTracker;
 use crate::flush::StateFlush;
 
 /// Bytes per read when reading a whole range.
 const READ_BYTES_MAX: usize = 4 << 20;
 
 /// Retry delay when the committer's queue is full.
-const BUSY_PAUSE: Duration = Duration::from_millis(5);
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The log of one group. Clones share it.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: GroupLog,
     flush: StateFlush,
-    damage: Damage,
+    corruption: CorruptionTracker,
     append_bytes_max: usize,
 }
 
 impl LogStore {
-    pub(crate) fn new(log: GroupLog, flush: StateFlush, damage: Damage, append_bytes_max: usize) -> Self {
+    pub(crate) fn new(log: GroupLog, flush: StateFlush, corruption: CorruptionTracker, append_bytes_max: usize) -> Self {
         Self {
             log,
             flush,
-            damage,
+            corruption,
             append_bytes_max,
         }
     }
 
     fn io_error(&self, error: &StorageError) -> io::Error {
-        self.damage.io_error(error)
+        self.corruption.io_error(error)
     }
 
     /// Reads entries from `start` on: recent ones from memory, others from disk on a blocking thread. `None` if the entry at
@@ -106,17 +106,17 @@ impl LogStore {
     }
 
     /// Submits a job, retrying while the committer's queue is full, and waits until it is durable.
-    async fn durable(&self, submit: impl Fn(Done) -> Result<(), StorageError>) -> io::Result<()> {
+    async fn submit_durably(&self, submit: impl Fn(WriteCallback) -> Result<(), StorageError>) -> io::Result<()> {
         loop {
-            let (done, finished) = told();
-            if self.settled(submit(done), finished).await? {
+            let (done, finished) = callback_channel();
+            if self.await_durable(submit(done), finished).await? {
                 return Ok(());
             }
         }
     }
 
     /// Waits until a job is durable; false if the committer's queue was full and the job has to be submitted again.
-    async fn settled(
+    async fn await_durable(
         &self,
         submitted: Result<(), StorageError>,
         finished: oneshot::Receiver<Result<(), StorageError>>,
@@ -129,7 +129,7 @@ impl LogStore {
             }
             Err(StorageError::Busy { .. }) => {
                 // sleep: the disk is behind; waiting here is the back-pressure.
-                tokio::time::sleep(BUSY_PAUSE).await;
+                tokio::time::sleep(BUSY_RETRY_DELAY).await;
                 Ok(false)
             }
             Err(error) => Err(self.io_error(&error)),
@@ -218,7 +218,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let bytes = codec::store_vote(vote);
-        self.durable(|done| self.log.save_vote(bytes.clone(), done)).await
+        self.submit_durably(|done| self.log.save_vote(bytes.clone(), done)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -258,17 +258,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // A rejected job drops its callback without calling it, so the library's callback is kept until a job is accepted.
         let callback = Arc::new(Mutex::new(Some(callback)));
         loop {
-            let (waiting, damage) = (Arc::clone(&callback), self.damage.clone());
-            let done: Done = Box::new(move |outcome| {
+            let (waiting, corruption) = (Arc::clone(&callback), self.corruption.clone());
+            let done: WriteCallback = Box::new(move |outcome| {
                 let callback = waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
                 if let Some(callback) = callback {
-                    callback.io_completed(outcome.map_err(|error| damage.io_error(&error)));
+                    callback.io_completed(outcome.map_err(|error| corruption.io_error(&error)));
                 }
             });
             match self.log.append(entries.clone(), done) {
                 Ok(()) => return Ok(()),
                 // sleep: the disk is behind; waiting here is the back-pressure.
-                Err(StorageError::Busy { .. }) => tokio::time::sleep(BUSY_PAUSE).await,
+                Err(StorageError::Busy { .. }) => tokio::time::sleep(BUSY_RETRY_DELAY).await,
                 Err(error) => return Err(self.io_error(&error)),
             }
         }
@@ -277,12 +277,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let index = last.map(|last| last.index);
         loop {
-            let (done, finished) = told();
+            let (done, finished) = callback_channel();
             // Finding the last entry that stays may need a read from the disk.
             let log = self.log.clone();
             let submitted = blocking(move || log.truncate_after(index, done)).await;
             if self
-                .settled(submitted.map_err(io::Error::other)?, finished)
+                .await_durable(submitted.map_err(io::Error::other)?, finished)
                 .await?
             {
                 return Ok(());
@@ -293,13 +293,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, through: LogId) -> io::Result<()> {
         self.flush.flush().await?;
         let marker: Bytes = codec::store_log_id(&through);
-        self.durable(|done| self.log.purge(through.index, marker.clone(), done))
+        self.submit_durably(|done| self.log.purge(through.index, marker.clone(), done))
             .await
     }
 }
 
 /// A callback for a job, and the receiver of the job's outcome.
-fn told() -> (Done, oneshot::Receiver<Result<(), StorageError>>) {
+fn callback_channel() -> (WriteCallback, oneshot::Receiver<Result<(), StorageError>>) {
     let (done, finished) = oneshot::channel();
     // The receiver may be gone if the group is being closed.
     (Box::new(move |outcome| drop(done.send(outcome))), finished)

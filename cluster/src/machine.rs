@@ -29,21 +29,21 @@ pub trait StateMachine: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the timestamp of the entry is too far ahead of the leader's clock.
-    fn admit(&self, _entry: &[u8]) -> Result<(), Ahead> {
+    fn admit(&self, _entry: &[u8]) -> Result<(), ClockAhead> {
         Ok(())
     }
 }
 
 /// The timestamp of an entry is further ahead of the leader's clock than the limit allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ahead {
+pub struct ClockAhead {
     /// How far it is ahead.
     pub by: Duration,
     /// How far it may be ahead.
     pub limit: Duration,
 }
 
-impl fmt::Display for Ahead {
+impl fmt::Display for ClockAhead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (by, limit) = (self.by.as_secs_f64(), self.limit.as_secs_f64());
         write!(f, "{by:.1} s ahead, and the limit is {limit:.1} s")
@@ -73,5 +73,5 @@ pub struct Committed {
     /// The position of the entry.
     pub position: LogPosition,
     /// The state machine's response.
-    pub answer: Bytes,
+    pub response: Bytes,
 }

@@ -65,7 +65,7 @@ impl LeaderCall for ChangeCall {
     }
 
     async fn here(&self, replica: Arc<Replica>, until: Instant) -> Outcome<()> {
-        make(&replica, self.change.clone(), self.promote_lag_max, until, None).await
+        apply_change(&replica, self.change.clone(), self.promote_lag_max, until, None).await
     }
 
     async fn there(&self, transport: &Transport, to: NodeId, until: Instant) -> Outcome<()> {
@@ -86,7 +86,7 @@ impl LeaderCall for ChangeCall {
 }
 
 /// Makes a change if `replica` leads the group, and in `term` if one is given.
-pub(crate) async fn make(
+pub(crate) async fn apply_change(
     replica: &Replica,
     change: Change,
     promote_lag_max: u64,
@@ -94,10 +94,10 @@ pub(crate) async fn make(
     term: Option<u64>,
 ) -> Outcome<()> {
     if let Err(to) = replica.raft.as_leader() {
-        return Outcome::elsewhere(to);
+        return Outcome::not_leader(to);
     }
     if let Some(term) = term.filter(|term| *term != replica.status().term) {
-        return Outcome::Rejected(leads_no_more(term));
+        return Outcome::Rejected(stale_term_message(term));
     }
     // The library checks the term again when it writes the entry.
     let condition = term.map(|term| Precondition::CommittedLeaderId {
@@ -117,13 +117,13 @@ pub(crate) async fn make(
             voters,
             retain_as_learners,
         } => {
-            if let Err(obstacle) = caught_up(replica, &voters, promote_lag_max, until).await {
-                return obstacle;
+            if let Err(failure) = wait_for_catch_up(replica, &voters, promote_lag_max, until).await {
+                return failure;
             }
-            if let Some(heir) = heir(&replica.status(), &voters) {
+            if let Some(successor) = pick_successor(&replica.status(), &voters) {
                 // A non-voting leader would keep leading indefinitely, so transfer leadership first.
-                return match transfer(replica, heir, until).await {
-                    Outcome::Done(()) => Outcome::NotLeader(replica.peer(heir)),
+                return match transfer(replica, successor, until).await {
+                    Outcome::Done(()) => Outcome::NotLeader(replica.peer(successor)),
                     failed => failed,
                 };
             }
@@ -140,45 +140,45 @@ pub(crate) async fn make(
 
 /// Adds a learner, if `replica` leads in this term.
 pub(crate) async fn admit(replica: &Replica, peer: Peer, term: u64) -> Result<(), Error> {
-    leads_in(replica, term)?;
+    ensure_leader(replica, term)?;
     let added = replica.raft.add_learner(peer.node.get(), peer.into(), false);
-    added.await.map(drop).map_err(|error| Error::Refused {
+    added.await.map(drop).map_err(|error| Error::Rejected {
         group: replica.group,
         reason: chain(&error),
     })
 }
 
 /// Fails unless `replica` leads in this term.
-pub(crate) fn leads_in(replica: &Replica, term: u64) -> Result<(), Error> {
+pub(crate) fn ensure_leader(replica: &Replica, term: u64) -> Result<(), Error> {
     if replica.status().term == term && replica.raft.as_leader().is_ok() {
         return Ok(());
     }
-    Err(Error::Refused {
+    Err(Error::Rejected {
         group: replica.group,
-        reason: leads_no_more(term),
+        reason: stale_term_message(term),
     })
 }
 
 /// The rejection message for a change from an earlier term.
-pub(crate) fn leads_no_more(term: u64) -> String {
+pub(crate) fn stale_term_message(term: u64) -> String {
     format!("the leader of term {term} has stepped down")
 }
 
 fn outcome<T>(written: Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>) -> Outcome<()> {
     match written {
         Ok(_) => Outcome::Done(()),
-        Err(error) => Outcome::of_failure(error),
+        Err(error) => Outcome::from_write_error(error),
     }
 }
 
 /// If the leader is not among the new voters, picks the remaining voter with the longest log to succeed it.
-fn heir(leader: &GroupStatus, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+fn pick_successor(leader: &GroupStatus, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
     if leader.leader.is_none_or(|leader| voters.contains(&leader)) {
         return None;
     }
     let stays = |node: &NodeId| voters.contains(node) && leader.voters.contains(node);
     let staying = leader.replication.iter().filter(|(node, _)| stays(node));
-    staying.max_by_key(|(_, held)| *held).map(|(node, _)| *node)
+    staying.max_by_key(|(_, matched)| *matched).map(|(node, _)| *node)
 }
 
 async fn remove_learner(
@@ -198,7 +198,7 @@ async fn remove_learner(
 }
 
 /// Waits until every new voter has nearly caught up.
-async fn caught_up(
+async fn wait_for_catch_up(
     replica: &Replica,
     voters: &BTreeSet<NodeId>,
     lag_max: u64,
@@ -234,7 +234,7 @@ fn first_behind(
     lag_max: u64,
 ) -> Result<Option<(NodeId, u64)>, Outcome<()>> {
     let membership = metrics.membership_config.membership();
-    let present: BTreeSet<u64> = membership.voter_ids().collect();
+    let current: BTreeSet<u64> = membership.voter_ids().collect();
     let known: BTreeMap<u64, Option<u64>> = metrics
         .replication
         .iter()
@@ -247,21 +247,21 @@ fn first_behind(
         .log_id()
         .as_ref()
         .map_or(0, |id| id.index);
-    for node in voters.iter().filter(|node| !present.contains(&node.get())) {
+    for node in voters.iter().filter(|node| !current.contains(&node.get())) {
         if membership.get_node(&node.get()).is_none() {
             return Err(Outcome::Rejected(format!(
                 "{node} must be added as a learner first"
             )));
         }
-        let held = known
+        let matched = known
             .get(&node.get())
             .copied()
             .flatten()
             .map_or(0, |index| index + 1);
-        let missing = end.saturating_sub(held);
+        let missing = end.saturating_sub(matched);
         // A new replica may still be empty although the log is short. And a replica that has not received its admission does not
         // vote: if the leader failed, there might be no quorum for a new one, and the replica would never receive it.
-        if held == 0 || held <= admitted || missing > lag_max {
+        if matched == 0 || matched <= admitted || missing > lag_max {
             return Ok(Some((*node, missing)));
         }
     }
@@ -282,13 +282,13 @@ async fn transfer(replica: &Replica, to: NodeId, until: Instant) -> Outcome<()> 
     }
     let mut metrics = replica.metrics();
     let election_max = Duration::from_millis(replica.raft.config().election_timeout_max);
-    let patience = until.min(Instant::now() + election_max);
+    let deadline = until.min(Instant::now() + election_max);
     loop {
         if metrics.borrow_watched().current_leader == Some(to.get()) {
             return Outcome::Done(());
         }
         if !matches!(
-            tokio::time::timeout_at(patience, metrics.changed()).await,
+            tokio::time::timeout_at(deadline, metrics.changed()).await,
             Ok(Ok(()))
         ) {
             return Outcome::Unavailable(format!("{to} did not take over"));

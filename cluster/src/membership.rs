@@ -7,14 +7,14 @@
 //! Invariant: passes are stateless. Each compares the current members with the placement, so it resumes after any crash, and
 //! every step is idempotent.
 
-mod found;
+mod bootstrap;
 mod hand_over;
-mod lead;
-mod obstacle;
+mod reconcile;
+mod error;
 mod peer_calls;
 mod release;
 mod repair;
-mod turns;
+mod limiter;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,22 +24,22 @@ use covey_state::topology::Placement;
 use covey_state::{GroupId, NodeId};
 use tokio::time::Instant;
 
-pub use obstacle::Obstacle;
-pub use peer_calls::{Act, Part, PeerCalls, PeerReport};
-pub use repair::ask_each;
+pub use error::MembershipError;
+pub use peer_calls::{MembershipAction, MemberStatus, PeerCalls, PeerReport};
+pub use repair::try_each_candidate;
 
 use crate::host::Host;
 use crate::probation::Probation;
 use crate::read::Consistency;
 use crate::status::{GroupStatus, Role};
-use turns::Turns;
+use limiter::RoundRobinLimiter;
 
 /// Maximum concurrent membership changes per node.
 const CHANGES_MAX: usize = 4;
 /// Maximum concurrent leadership transfers per node.
 const HAND_OVERS_MAX: usize = 8;
 /// Maximum replicas catching up concurrently per node.
-const FILLS_MAX: usize = 4;
+const CATCH_UPS_MAX: usize = 4;
 
 /// Manages the membership of a node's groups. Clones share it.
 pub struct Membership<C> {
@@ -55,8 +55,8 @@ struct Shared {
     replicas: tokio::sync::Mutex<()>,
     /// The last logged rebuild failure of each corrupt replica.
     unrepaired: Mutex<BTreeMap<GroupId, String>>,
-    changes: Turns,
-    hand_overs: Turns,
+    changes: RoundRobinLimiter,
+    hand_overs: RoundRobinLimiter,
 }
 
 impl<C: Clone> Clone for Membership<C> {
@@ -70,14 +70,14 @@ impl<C: Clone> Clone for Membership<C> {
 }
 
 /// Marks a membership change as in progress until dropped.
-struct Change {
+struct ChangeGuard {
     shared: Arc<Shared>,
     group: GroupId,
 }
 
-impl Drop for Change {
+impl Drop for ChangeGuard {
     fn drop(&mut self) {
-        locked(&self.shared.changing).remove(&self.group);
+        lock(&self.shared.changing).remove(&self.group);
     }
 }
 
@@ -91,8 +91,8 @@ impl<C: PeerCalls> Membership<C> {
                 changing: Mutex::default(),
                 replicas: tokio::sync::Mutex::default(),
                 unrepaired: Mutex::default(),
-                changes: Turns::new(CHANGES_MAX),
-                hand_overs: Turns::new(HAND_OVERS_MAX),
+                changes: RoundRobinLimiter::new(CHANGES_MAX),
+                hand_overs: RoundRobinLimiter::new(HAND_OVERS_MAX),
             }),
         }
     }
@@ -100,19 +100,19 @@ impl<C: PeerCalls> Membership<C> {
     /// Opens an empty replica of a group. The leader of the group requests this before it admits this node.
     ///
     /// # Errors
-    /// [`Obstacle::Waits`] when this node leads the group or has too many replicas catching up, [`Obstacle::Host`] when the store
+    /// [`MembershipError::Unavailable`] when this node leads the group or has too many replicas catching up, [`MembershipError::Host`] when the store
     /// fails.
-    pub async fn open_replica(&self, group: GroupId, probation: Probation) -> Result<(), Obstacle> {
-        let _held = self.shared.replicas.lock().await;
-        let known = self.host.group(group);
+    pub async fn open_replica(&self, group: GroupId, probation: Probation) -> Result<(), MembershipError> {
+        let _guard = self.shared.replicas.lock().await;
+        let existing = self.host.group(group);
         // The request comes from another leader. One of the two is out of date, and it may be the other one.
-        if known.as_ref().is_some_and(|status| status.role == Role::Leader) {
-            let what = format!("a replica slot for group {group}, which this node leads,");
-            return Err(Obstacle::Waits(what));
+        if existing.as_ref().is_some_and(|status| status.role == Role::Leader) {
+            let resource = format!("a replica slot for group {group}, which this node leads,");
+            return Err(MembershipError::Unavailable(resource));
         }
-        if known.is_none() && self.fills().await >= FILLS_MAX {
-            let what = format!("a replica slot for group {group}, with {FILLS_MAX} already catching up,");
-            return Err(Obstacle::Waits(what));
+        if existing.is_none() && self.catching_up_count().await >= CATCH_UPS_MAX {
+            let resource = format!("a replica slot for group {group}, with {CATCH_UPS_MAX} already catching up,");
+            return Err(MembershipError::Unavailable(resource));
         }
         crash_point!("move::opening");
         self.host.admit_group(group, probation).await?;
@@ -121,38 +121,38 @@ impl<C: PeerCalls> Membership<C> {
     }
 
     /// Replicas on this node that have not caught up with their group yet.
-    async fn fills(&self) -> usize {
-        let mut fills = 0;
+    async fn catching_up_count(&self) -> usize {
+        let mut count = 0;
         let groups = self.host.groups();
         for status in groups.iter().filter(|status| status.role == Role::Learner) {
-            let here = self
+            let local = self
                 .host
                 .read(status.group, Consistency::Local, Instant::now())
                 .await;
-            fills += usize::from(here.map_or(true, |point| point.staleness == Duration::MAX));
+            count += usize::from(local.map_or(true, |point| point.staleness == Duration::MAX));
         }
-        fills
+        count
     }
 
     /// Whether `node` belongs to a group that this node leads.
-    pub async fn part_of(&self, group: GroupId, node: NodeId, deadline: Instant) -> Part {
+    pub async fn member_status(&self, group: GroupId, node: NodeId, deadline: Instant) -> MemberStatus {
         if !self.leads(group) || self.is_changing(group) {
-            return Part::Unknown;
+            return MemberStatus::Unknown;
         }
         // A deposed leader must not respond.
         let confirmed = self.host.read(group, Consistency::Linearizable, deadline).await;
         if confirmed.is_err() {
-            return Part::Unknown;
+            return MemberStatus::Unknown;
         }
         match (self.host.group(group), self.calls.placement(group)) {
             (Some(status), Some(placement)) if !self.is_changing(group) => {
-                if status.has_member(node) || placement.holds(node) {
-                    Part::Member
+                if status.has_member(node) || placement.contains(node) {
+                    MemberStatus::Member
                 } else {
-                    Part::Stranger
+                    MemberStatus::NonMember
                 }
             }
-            _ => Part::Unknown,
+            _ => MemberStatus::Unknown,
         }
     }
 
@@ -179,26 +179,26 @@ impl<C: PeerCalls> Membership<C> {
     }
 
     /// This node's replica report. It is always eligible to lead, since only leaders change groups.
-    pub fn report_here(&self) -> PeerReport {
-        PeerReport::of(&self.host.groups(), true)
+    pub fn local_report(&self) -> PeerReport {
+        PeerReport::new(&self.host.groups(), true)
     }
 
     /// Fetches the report of the local or a remote node.
-    async fn report_of(&self, node: NodeId, limit: Duration) -> Option<PeerReport> {
+    async fn report_of(&self, node: NodeId, timeout: Duration) -> Option<PeerReport> {
         if node == self.node() {
-            return Some(self.report_here());
+            return Some(self.local_report());
         }
-        self.calls.report(node, limit).await
+        self.calls.report(node, timeout).await
     }
 
     fn is_changing(&self, group: GroupId) -> bool {
-        locked(&self.shared.changing).contains(&group)
+        lock(&self.shared.changing).contains(&group)
     }
 
     /// Marks a group as one whose members this node is changing, unless it is already.
-    fn begin_change(&self, group: GroupId) -> Option<Change> {
-        let began = locked(&self.shared.changing).insert(group);
-        began.then(|| Change {
+    fn begin_change(&self, group: GroupId) -> Option<ChangeGuard> {
+        let began = lock(&self.shared.changing).insert(group);
+        began.then(|| ChangeGuard {
             shared: Arc::clone(&self.shared),
             group,
         })
@@ -206,14 +206,14 @@ impl<C: PeerCalls> Membership<C> {
 }
 
 /// The voters of a group that are intact according to `reports`.
-fn sound_voters(status: &GroupStatus, reports: &BTreeMap<NodeId, PeerReport>) -> BTreeSet<NodeId> {
-    let sound = |node: &&NodeId| {
+fn filter_intact_voters(status: &GroupStatus, reports: &BTreeMap<NodeId, PeerReport>) -> BTreeSet<NodeId> {
+    let is_intact = |node: &&NodeId| {
         let report = reports.get(node);
-        report.is_some_and(|report| report.is_sound(status.group))
+        report.is_some_and(|report| report.is_intact(status.group))
     };
-    status.voters.iter().filter(sound).copied().collect()
+    status.voters.iter().filter(is_intact).copied().collect()
 }
 
-fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

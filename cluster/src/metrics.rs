@@ -16,13 +16,13 @@ pub struct HostMetrics {
     /// Consensus messages sent to a peer.
     pub messages_sent: IntCounterVec,
     /// Consensus messages rejected because a peer's outbox was full.
-    pub messages_refused: IntCounterVec,
+    pub messages_rejected: IntCounterVec,
     /// Response frames sent to a peer.
-    pub answer_frames_sent: IntCounterVec,
+    pub response_frames_sent: IntCounterVec,
     /// Heartbeat rounds across all locally led groups.
-    pub beats: IntCounter,
+    pub heartbeat_rounds: IntCounter,
     /// Proposals and reads that a peer forwarded beyond its limit.
-    pub forwarded_refused: IntCounterVec,
+    pub forwarded_rejected: IntCounterVec,
     /// Connections established to a peer.
     pub connections: IntCounterVec,
     /// Snapshots sent.
@@ -58,20 +58,20 @@ impl HostMetrics {
         let [
             frames_sent,
             messages_sent,
-            messages_refused,
-            answer_frames_sent,
-            forwarded_refused,
+            messages_rejected,
+            response_frames_sent,
+            forwarded_rejected,
             connections,
-        ] = of_peers()?;
-        let [group_role, group_term, group_committed, group_applied] = of_groups()?;
+        ] = peer_counters()?;
+        let [group_role, group_term, group_committed, group_applied] = group_gauges()?;
         let metrics = Self {
             frames_sent,
             messages_sent,
-            messages_refused,
-            answer_frames_sent,
-            forwarded_refused,
+            messages_rejected,
+            response_frames_sent,
+            forwarded_rejected,
             connections,
-            beats: counter(
+            heartbeat_rounds: counter(
                 "covey_raft_beats_total",
                 "Heartbeat rounds across all groups led by this node.",
             )?,
@@ -143,10 +143,10 @@ impl HostMetrics {
         vec![
             Box::new(self.frames_sent.clone()),
             Box::new(self.messages_sent.clone()),
-            Box::new(self.messages_refused.clone()),
-            Box::new(self.answer_frames_sent.clone()),
-            Box::new(self.beats.clone()),
-            Box::new(self.forwarded_refused.clone()),
+            Box::new(self.messages_rejected.clone()),
+            Box::new(self.response_frames_sent.clone()),
+            Box::new(self.heartbeat_rounds.clone()),
+            Box::new(self.forwarded_rejected.clone()),
             Box::new(self.connections.clone()),
             Box::new(self.snapshots_sent.clone()),
             Box::new(self.snapshots_received.clone()),
@@ -166,7 +166,7 @@ impl HostMetrics {
 }
 
 /// The counters for each peer, in the order of the fields.
-fn of_peers() -> Result<[IntCounterVec; 6], Error> {
+fn peer_counters() -> Result<[IntCounterVec; 6], Error> {
     Ok([
         counters(
             "covey_raft_frames_sent_total",
@@ -202,7 +202,7 @@ fn of_peers() -> Result<[IntCounterVec; 6], Error> {
 }
 
 /// The gauges of each group, in the order of the fields.
-fn of_groups() -> Result<[IntGaugeVec; 4], Error> {
+fn group_gauges() -> Result<[IntGaugeVec; 4], Error> {
     Ok([
         gauges(
             "covey_raft_group_role",
@@ -258,7 +258,7 @@ mod tests {
     use crate::status::Role;
 
     #[test]
-    fn a_group_that_is_gone_leaves_no_gauge_behind() {
+    fn removed_group_leaves_no_gauges() {
         let registry = Registry::new();
         let metrics = HostMetrics::new(Some(&registry)).unwrap();
         let status = |group| GroupStatus {
@@ -275,15 +275,15 @@ mod tests {
             applied_index: Some(9),
             snapshot_index: None,
             fault: None,
-            damaged: None,
+            corruption: None,
             replication: Vec::new(),
         };
         let groups = || {
             let gathered = registry.gather();
-            let of_groups = gathered
+            let families = gathered
                 .iter()
                 .filter(|family| family.name().starts_with("covey_raft_group_"));
-            of_groups
+            families
                 .map(|family| family.get_metric().len())
                 .collect::<Vec<_>>()
         };

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::machine::LogPosition;
 
 /// Maximum pinned views per group.
-const OF_GROUP_MAX: usize = 2;
+const GROUP_VIEWS_MAX: usize = 2;
 /// Maximum pinned views per node.
 const VIEWS_MAX: usize = 32;
 /// How long a view is kept without being read.
@@ -26,56 +26,56 @@ const AGE_MAX: Duration = Duration::from_secs(3_600);
 #[derive(Default)]
 pub(crate) struct PinnedViews {
     /// In the order in which they were taken.
-    held: Mutex<Vec<Held>>,
+    views: Mutex<Vec<PinnedView>>,
 }
 
-struct Held {
+struct PinnedView {
     position: LogPosition,
     view: GroupView,
-    taken: Instant,
-    read: Instant,
+    created_at: Instant,
+    last_read: Instant,
 }
 
 impl PinnedViews {
     /// Pins a view; drops the oldest one if there are too many.
-    pub(crate) fn hold(&self, position: LogPosition, view: GroupView, now: Instant) {
-        let mut held = self.lock();
-        held.retain(|other| other.position != position);
-        held.push(Held {
+    pub(crate) fn pin(&self, position: LogPosition, view: GroupView, now: Instant) {
+        let mut pinned = self.lock();
+        pinned.retain(|other| other.position != position);
+        pinned.push(PinnedView {
             position,
             view,
-            taken: now,
-            read: now,
+            created_at: now,
+            last_read: now,
         });
-        let of_group = held.iter().filter(|held| held.position.group == position.group);
-        let oldest = if of_group.count() > OF_GROUP_MAX {
-            held.iter().position(|held| held.position.group == position.group)
+        let same_group = pinned.iter().filter(|pinned| pinned.position.group == position.group);
+        let oldest = if same_group.count() > GROUP_VIEWS_MAX {
+            pinned.iter().position(|pinned| pinned.position.group == position.group)
         } else {
-            (held.len() > VIEWS_MAX).then_some(0)
+            (pinned.len() > VIEWS_MAX).then_some(0)
         };
         if let Some(oldest) = oldest {
-            held.remove(oldest);
+            pinned.remove(oldest);
         }
     }
 
     /// The view at a mark, if it is pinned.
     pub(crate) fn view(&self, position: LogPosition, now: Instant) -> Option<GroupView> {
-        let mut held = self.lock();
-        let held = held.iter_mut().find(|held| held.position == position)?;
-        held.read = now;
-        Some(held.view.clone())
+        let mut pinned = self.lock();
+        let pinned = pinned.iter_mut().find(|pinned| pinned.position == position)?;
+        pinned.last_read = now;
+        Some(pinned.view.clone())
     }
 
     /// Drops the views that have not been read for a while or are too old.
     pub(crate) fn sweep(&self, now: Instant) {
         let fresh = |since: Instant, limit| now.saturating_duration_since(since) < limit;
         self.lock()
-            .retain(|held| fresh(held.read, IDLE_MAX) && fresh(held.taken, AGE_MAX));
+            .retain(|pinned| fresh(pinned.last_read, IDLE_MAX) && fresh(pinned.created_at, AGE_MAX));
     }
 
     /// Drops the views of a group.
-    pub(crate) fn forget(&self, group: GroupId) {
-        self.lock().retain(|held| held.position.group != group);
+    pub(crate) fn remove_group(&self, group: GroupId) {
+        self.lock().retain(|pinned| pinned.position.group != group);
     }
 
     /// Drops all views.
@@ -83,8 +83,8 @@ impl PinnedViews {
         self.lock().clear();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Held>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Vec<PinnedView>> {
+        self.views.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -103,31 +103,31 @@ mod tests {
     }
 
     #[test]
-    fn few_views_are_kept_and_none_for_long() {
+    fn views_are_limited_in_number_and_age() {
         let dir = tempfile::tempdir().unwrap();
         let db = StateDb::open(dir.path(), StateDbConfig::default()).unwrap();
         let view = || db.group(GroupId::new(1)).read();
         let marks = PinnedViews::default();
         let start = Instant::now();
-        let kept = |group, index, now| marks.view(position(group, index), now).is_some();
+        let is_pinned = |group, index, now| marks.view(position(group, index), now).is_some();
         for index in 1..=3 {
-            marks.hold(position(1, index), view(), start);
+            marks.pin(position(1, index), view(), start);
         }
-        assert_eq!([1, 2, 3].map(|index| kept(1, index, start)), [false, true, true]);
+        assert_eq!([1, 2, 3].map(|index| is_pinned(1, index, start)), [false, true, true]);
         for group in 2..=VIEWS_MAX as u64 + 1 {
-            marks.hold(position(group, 7), view(), start);
+            marks.pin(position(group, 7), view(), start);
         }
-        assert!(!kept(1, 2, start) && !kept(1, 3, start) && kept(2, 7, start));
-        assert!(kept(2, 7, start + IDLE_MAX / 2));
+        assert!(!is_pinned(1, 2, start) && !is_pinned(1, 3, start) && is_pinned(2, 7, start));
+        assert!(is_pinned(2, 7, start + IDLE_MAX / 2));
         let later = start + IDLE_MAX;
         marks.sweep(later);
-        assert!(kept(2, 7, later) && !kept(3, 7, later));
-        marks.forget(GroupId::new(2));
-        assert!(!kept(2, 7, later));
-        marks.hold(position(1, 4), view(), start);
+        assert!(is_pinned(2, 7, later) && !is_pinned(3, 7, later));
+        marks.remove_group(GroupId::new(2));
+        assert!(!is_pinned(2, 7, later));
+        marks.pin(position(1, 4), view(), start);
         let in_an_hour = start + AGE_MAX;
-        assert!(kept(1, 4, in_an_hour), "recently read");
+        assert!(is_pinned(1, 4, in_an_hour), "recently read");
         marks.sweep(in_an_hour);
-        assert!(!kept(1, 4, in_an_hour), "expired despite recent reads");
+        assert!(!is_pinned(1, 4, in_an_hour), "expired despite recent reads");
     }
 }

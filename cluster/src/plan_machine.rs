@@ -3,11 +3,11 @@
 //! Invariant: changes depend only on the entry and the group's state, so every replica stages the same ones.
 
 use bytes::Bytes;
-use covey_state::answer::encode_outcome;
+use covey_state::output::encode_outcome;
 use covey_state::request::DecodeError;
 use covey_state::version::TooNew;
 use covey_state::{Fault, Position, Request};
-use covey_storage::{Error, GroupBatch, Place};
+use covey_storage::{Error, GroupBatch, DataLocation};
 
 use crate::machine::{LogPosition, StateMachine};
 
@@ -17,12 +17,12 @@ pub struct PlanMachine;
 
 impl StateMachine for PlanMachine {
     fn apply(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
-        let request = Request::decode(entry).map_err(|error| undecoded(position, &error))?;
-        let place = Position {
+        let request = Request::decode(entry).map_err(|error| decode_error(position, &error))?;
+        let plan_position = Position {
             group: position.group,
             index: position.index,
         };
-        let decision = covey_state::plan(batch, place, &request).map_err(|fault| stopped(position, fault))?;
+        let decision = covey_state::plan(batch, plan_position, &request).map_err(|fault| storage_error(position, fault))?;
         for change in decision.changes {
             batch.stage(change);
         }
@@ -32,29 +32,29 @@ impl StateMachine for PlanMachine {
 
 /// An entry that a newer binary wrote stops the group on this node, because guessing its meaning would make the replicas differ.
 /// It does not count as corruption.
-fn undecoded(position: LogPosition, error: &DecodeError) -> Error {
+fn decode_error(position: LogPosition, error: &DecodeError) -> Error {
     match error.is_newer() {
-        true => newer(position, error),
-        false => unreadable(position, error),
+        true => newer_release_error(position, error),
+        false => corruption_error(position, error),
     }
 }
 
-fn unreadable(position: LogPosition, error: &dyn std::error::Error) -> Error {
+fn corruption_error(position: LogPosition, error: &dyn std::error::Error) -> Error {
     Error::Corrupt {
-        place: place(position),
+        location: entry_location(position),
         reason: with_source(error),
     }
 }
 
-fn newer(position: LogPosition, error: &dyn std::error::Error) -> Error {
+fn newer_release_error(position: LogPosition, error: &dyn std::error::Error) -> Error {
     Error::Newer {
-        place: place(position),
+        location: entry_location(position),
         reason: with_source(error),
     }
 }
 
-const fn place(position: LogPosition) -> Place {
-    Place::LogEntry {
+const fn entry_location(position: LogPosition) -> DataLocation {
+    DataLocation::LogEntry {
         group: position.group,
         index: position.index,
     }
@@ -68,20 +68,20 @@ fn with_source(error: &dyn std::error::Error) -> String {
 }
 
 /// The store's own error, if the fault came from it.
-fn stopped(position: LogPosition, fault: Fault) -> Error {
+fn storage_error(position: LogPosition, fault: Fault) -> Error {
     let other = match fault.0.downcast::<Error>() {
         Ok(error) => return *error,
         Err(other) => other,
     };
     match other.downcast_ref::<TooNew>() {
-        Some(too_new) => newer(position, too_new),
-        None => unreadable(position, &*other),
+        Some(too_new) => newer_release_error(position, too_new),
+        None => corruption_error(position, &*other),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use covey_state::answer::{Answer, decode_outcome};
+    use covey_state::output::{CommandOutput, decode_outcome};
     use covey_state::topology::NodeSpec;
     use covey_state::{ClusterVersion, Command, GroupId, Key, NodeId, RequestId, StateReader, Timestamp};
     use covey_storage::{StateDb, StateDbConfig};
@@ -96,7 +96,7 @@ mod tests {
         }
     }
 
-    fn founding() -> Request {
+    fn init_request() -> Request {
         let address = |port: u16| format!("127.0.0.1:{port}");
         let labels = ["local", "a", "0.3.0"].map(str::to_owned);
         let [region, zone, binary] = labels;
@@ -127,41 +127,41 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_decided_staged_and_answered_and_a_repeat_gets_the_same_answer() {
+    fn entry_is_applied_and_duplicate_gets_same_response() {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDb::open(dir.path(), StateDbConfig::default())
             .unwrap()
             .group(GroupId::CONTROL);
         let mut batch = state.batch();
-        let answer = PlanMachine
-            .apply(position(1), &founding().encode(), &mut batch)
+        let response = PlanMachine
+            .apply(position(1), &init_request().encode(), &mut batch)
             .unwrap();
-        let outcome = decode_outcome(&answer).unwrap();
-        assert_eq!(outcome, Ok(Answer::Node(NodeId::new(1))));
+        let outcome = decode_outcome(&response).unwrap();
+        assert_eq!(outcome, Ok(CommandOutput::Node(NodeId::new(1))));
         assert!(batch.get(&Key::Cluster).unwrap().is_some());
         assert_eq!(
             PlanMachine
-                .apply(position(2), &founding().encode(), &mut batch)
+                .apply(position(2), &init_request().encode(), &mut batch)
                 .unwrap(),
-            answer
+            response
         );
     }
 
     #[test]
-    fn an_entry_of_a_newer_binary_stops_the_group_stages_nothing_and_is_no_damage() {
+    fn entry_from_newer_binary_stops_group_without_marking_it_corrupt() {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDb::open(dir.path(), StateDbConfig::default())
             .unwrap()
             .group(GroupId::CONTROL);
         let mut batch = state.batch();
-        let mut unknown_format = founding().encode();
+        let mut unknown_format = init_request().encode();
         unknown_format[0] = u8::MAX;
-        let mut request = founding();
+        let mut request = init_request();
         request.version = ClusterVersion::new(ClusterVersion::CURRENT.get() + 1);
         for entry in [unknown_format, request.encode()] {
             let fault = PlanMachine.apply(position(1), &entry, &mut batch).unwrap_err();
             assert!(matches!(fault, Error::Newer { .. }), "{fault}");
-            assert!(!crate::damage::is_damage(&fault));
+            assert!(!crate::corruption::is_replica_corruption(&fault));
             assert!(batch.is_empty());
         }
     }

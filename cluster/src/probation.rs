@@ -24,20 +24,20 @@ pub struct Probation {
 impl Probation {
     /// The probation of a prepared replica, which no membership ends: its node ends it by bootstrapping the group, or a leader that
     /// admits the replica replaces it.
-    pub const UNTIL_TOLD: Self = Self {
+    pub const UNTIL_BOOTSTRAP: Self = Self {
         term: 0,
         index: u64::MAX,
     };
 
     /// The ended probation of a prepared replica whose group has been bootstrapped.
-    pub(crate) const OVER: Self = Self {
+    pub(crate) const ENDED: Self = Self {
         term: u64::MAX,
         index: 0,
     };
 
     /// Whether a replica whose newest membership is at this index is still on probation.
-    pub(crate) fn lasts(self, membership: Option<u64>) -> bool {
-        self != Self::OVER && membership.is_none_or(|membership| membership <= self.index)
+    pub(crate) fn is_active(self, membership: Option<u64>) -> bool {
+        self != Self::ENDED && membership.is_none_or(|membership| membership <= self.index)
     }
 
     /// Whether it replaces the probation that an earlier leader gave.
@@ -76,26 +76,26 @@ mod tests {
 
     #[test]
     fn it_ends_with_the_first_membership_after_the_admission() {
-        assert!(PROBATION.lasts(None));
-        assert!(PROBATION.lasts(Some(105)));
-        assert!(!PROBATION.lasts(Some(106)));
+        assert!(PROBATION.is_active(None));
+        assert!(PROBATION.is_active(Some(105)));
+        assert!(!PROBATION.is_active(Some(106)));
     }
 
     #[test]
-    fn one_until_told_ends_with_no_membership_and_one_that_is_over_never_comes_again() {
-        assert!(Probation::UNTIL_TOLD.lasts(Some(u64::MAX - 1)));
-        assert!(!Probation::OVER.lasts(None) && !Probation::OVER.lasts(Some(0)));
-        assert!(PROBATION.replaces(Probation::UNTIL_TOLD) && !PROBATION.replaces(Probation::OVER));
+    fn memberships_do_not_affect_bootstrap_or_ended_probation() {
+        assert!(Probation::UNTIL_BOOTSTRAP.is_active(Some(u64::MAX - 1)));
+        assert!(!Probation::ENDED.is_active(None) && !Probation::ENDED.is_active(Some(0)));
+        assert!(PROBATION.replaces(Probation::UNTIL_BOOTSTRAP) && !PROBATION.replaces(Probation::ENDED));
     }
 
     #[test]
-    fn a_later_leader_is_believed_even_if_its_log_is_shorter() {
+    fn later_term_wins_even_with_shorter_log() {
         let later = Probation { term: 5, index: 101 };
         assert!(later.replaces(PROBATION) && !PROBATION.replaces(later) && !PROBATION.replaces(PROBATION));
     }
 
     #[test]
-    fn it_survives_the_disk_and_a_torn_one_is_refused() {
+    fn round_trips_and_rejects_truncated_input() {
         assert_eq!(Probation::load(&PROBATION.store()).unwrap(), PROBATION);
         assert!(Probation::load(&PROBATION.store()[..9]).is_err());
     }

@@ -21,11 +21,11 @@ use crate::consensus::{Raft, Request};
 use crate::forward::Outcome;
 use crate::host::Inner;
 use crate::machine::{Committed, LogPosition, StateMachine};
-use crate::round_scheduler::{Member, RoundScheduler};
+use crate::round_scheduler::{ActiveGroup, RoundScheduler};
 
 /// How long a round may delay the next one: if the group is the only active one on the node, and if others are active too.
-const PACE_ALONE: Duration = Duration::from_millis(5);
-const PACE_AMONG_OTHERS: Duration = Duration::from_millis(25);
+const SOLO_DELAY_MAX: Duration = Duration::from_millis(5);
+const SHARED_DELAY_MAX: Duration = Duration::from_millis(25);
 
 /// The proposals of one group.
 pub(crate) struct Proposals {
@@ -48,7 +48,7 @@ struct Queue {
 
 struct Proposal {
     request: Request,
-    answer: oneshot::Sender<Outcome<Committed>>,
+    reply: oneshot::Sender<Outcome<Committed>>,
 }
 
 impl Proposals {
@@ -71,19 +71,19 @@ impl Proposals {
         {
             // Only a leader may reject the entry because of its own clock.
             let leads = self.raft.as_leader().map(drop);
-            return leads.map_or_else(Outcome::elsewhere, |()| Outcome::Ahead(ahead));
+            return leads.map_or_else(Outcome::not_leader, |()| Outcome::Ahead(ahead));
         }
-        let (answer, answered) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let first = {
             let mut queue = self.lock();
-            queue.waiting.push_back(Proposal { request, answer });
+            queue.waiting.push_back(Proposal { request, reply });
             !std::mem::replace(&mut queue.running, true)
         };
         if first {
             // In a separate task, because the caller may give up while others still wait.
-            tokio::spawn(Running::of(self).run());
+            tokio::spawn(ProposalTask::new(self).run());
         }
-        answered
+        receiver
             .await
             .unwrap_or_else(|_| Outcome::Unavailable("the proposal round was aborted".to_owned()))
     }
@@ -93,7 +93,7 @@ impl Proposals {
     }
 
     /// Whether any proposals are queued. If not, marks the task as stopped.
-    fn is_wanted(&self) -> bool {
+    fn has_pending(&self) -> bool {
         let mut queue = self.lock();
         queue.running = !queue.waiting.is_empty();
         queue.running
@@ -103,7 +103,7 @@ impl Proposals {
     /// the rounds end.
     fn next_round(&self) -> Vec<Proposal> {
         let mut queue = self.lock();
-        queue.waiting.retain(|proposal| !proposal.answer.is_closed());
+        queue.waiting.retain(|proposal| !proposal.reply.is_closed());
         let (mut round, mut bytes) = (Vec::new(), 0);
         while let Some(proposal) = queue.waiting.front()
             && round.len() < self.entries_max
@@ -120,15 +120,15 @@ impl Proposals {
     async fn round(self: Arc<Self>, round: Vec<Proposal>) {
         let (requests, callers): (Vec<_>, Vec<_>) = round
             .into_iter()
-            .map(|proposal| (proposal.request, proposal.answer))
+            .map(|proposal| (proposal.request, proposal.reply))
             .unzip();
         let mut results = match self.raft.client_write_many(requests).await {
             Ok(results) => results,
             Err(fatal) => {
-                let fatal = Outcome::of_failure(RaftError::Fatal(fatal));
+                let fatal = Outcome::from_write_error(RaftError::Fatal(fatal));
                 return callers
                     .into_iter()
-                    .for_each(|caller| answer(caller, fatal.clone()));
+                    .for_each(|caller| respond(caller, fatal.clone()));
             }
         };
         for caller in callers {
@@ -139,30 +139,30 @@ impl Proposals {
                         term: written.log_id.leader_id.term,
                         index: written.log_id.index,
                     },
-                    answer: written.response,
+                    response: written.response,
                 }),
-                Some(Ok(Err(refused))) => Outcome::of_failure(RaftError::APIError(refused)),
+                Some(Ok(Err(error))) => Outcome::from_write_error(RaftError::APIError(error)),
                 // The entry may be in the logs of other members by then.
                 Some(Err(_)) | None => Outcome::Unavailable("the replica has stopped".to_owned()),
             };
-            answer(caller, outcome);
+            respond(caller, outcome);
         }
     }
 }
 
-fn answer(caller: oneshot::Sender<Outcome<Committed>>, outcome: Outcome<Committed>) {
+fn respond(caller: oneshot::Sender<Outcome<Committed>>, outcome: Outcome<Committed>) {
     // An error means that the caller has given up.
     let _ = caller.send(outcome);
 }
 
 /// The task that runs the rounds. If it panics, the waiting callers get an error, and the next proposal starts a new task.
-struct Running {
+struct ProposalTask {
     proposals: Arc<Proposals>,
-    member: Member,
+    member: ActiveGroup,
 }
 
-impl Running {
-    fn of(proposals: &Arc<Proposals>) -> Self {
+impl ProposalTask {
+    fn new(proposals: &Arc<Proposals>) -> Self {
         Self {
             proposals: Arc::clone(proposals),
             member: proposals.rounds.enter(),
@@ -170,29 +170,29 @@ impl Running {
     }
 
     /// How long the round that begins now may delay the next one.
-    fn pace(&self) -> Duration {
+    fn delay_max(&self) -> Duration {
         match self.member.is_alone() {
-            true => PACE_ALONE,
-            false => PACE_AMONG_OTHERS,
+            true => SOLO_DELAY_MAX,
+            false => SHARED_DELAY_MAX,
         }
     }
 
     async fn run(self) {
-        while self.proposals.is_wanted() {
-            let _place = self.member.next().await;
+        while self.proposals.has_pending() {
+            let _slot = self.member.next().await;
             let round = self.proposals.next_round();
             if round.is_empty() {
                 return;
             }
-            let mut under_way = Box::pin(Arc::clone(&self.proposals).round(round));
-            if tokio::time::timeout(self.pace(), &mut under_way).await.is_err() {
-                tokio::spawn(under_way);
+            let mut in_flight = Box::pin(Arc::clone(&self.proposals).round(round));
+            if tokio::time::timeout(self.delay_max(), &mut in_flight).await.is_err() {
+                tokio::spawn(in_flight);
             }
         }
     }
 }
 
-impl Drop for Running {
+impl Drop for ProposalTask {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let mut queue = self.proposals.lock();

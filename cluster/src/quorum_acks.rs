@@ -16,15 +16,15 @@ use tokio::time::Instant;
 use crate::consensus::{LeaderId, Membership};
 
 /// For each member, the last acknowledged leader and the send time of that message.
-type Accepted = BTreeMap<u64, (LeaderId, Instant)>;
+type AckTimes = BTreeMap<u64, (LeaderId, Instant)>;
 
 /// The acks from one group's members.
 #[derive(Debug, Default)]
-pub(crate) struct QuorumAcks(watch::Sender<Accepted>);
+pub(crate) struct QuorumAcks(watch::Sender<AckTimes>);
 
 impl QuorumAcks {
     /// Records that a member acknowledged a message from `leader` that was sent at `sent`.
-    pub(crate) fn accepted(&self, member: u64, leader: LeaderId, sent: Instant) {
+    pub(crate) fn record(&self, member: u64, leader: LeaderId, sent: Instant) {
         self.0.send_if_modified(|accepted| {
             let last = accepted.entry(member).or_insert((leader, sent));
             let newer = (leader.term, sent) > (last.0.term, last.1);
@@ -43,31 +43,31 @@ impl QuorumAcks {
     /// Waits until a quorum is known to have accepted `leader` at `since` or later.
     pub(crate) async fn wait(&self, leader: LeaderId, members: &Membership, since: Instant) {
         let mut accepted = self.0.subscribe();
-        let confirmed = |accepted: &Accepted| quorum_of(accepted, leader, members) >= Some(since);
+        let confirmed = |accepted: &AckTimes| quorum_of(accepted, leader, members) >= Some(since);
         // The sender is borrowed, so it cannot be gone.
         let _ = accepted.wait_for(confirmed).await;
     }
 }
 
 /// Under joint consensus, returns the earlier time of the two majorities.
-fn quorum_of(accepted: &Accepted, leader: LeaderId, members: &Membership) -> Option<Instant> {
-    let sides = members.get_joint_config().iter();
-    sides
+fn quorum_of(accepted: &AckTimes, leader: LeaderId, members: &Membership) -> Option<Instant> {
+    let configs = members.get_joint_config().iter();
+    configs
         .map(|voters| majority_of(accepted, leader, voters))
         .min()
         .flatten()
 }
 
-fn majority_of(accepted: &Accepted, leader: LeaderId, voters: &BTreeSet<u64>) -> Option<Instant> {
+fn majority_of(accepted: &AckTimes, leader: LeaderId, voters: &BTreeSet<u64>) -> Option<Instant> {
     let now = Instant::now();
-    let moment = |voter: &u64| match accepted.get(voter) {
+    let ack_time = |voter: &u64| match accepted.get(voter) {
         _ if *voter == leader.node_id => Some(now),
         Some((accepted, sent)) if *accepted == leader => Some(*sent),
         _ => None,
     };
-    let mut moments: Vec<_> = voters.iter().map(moment).collect();
-    moments.sort_unstable_by(|a, b| b.cmp(a));
-    moments.get(voters.len() / 2).copied().flatten()
+    let mut ack_times: Vec<_> = voters.iter().map(ack_time).collect();
+    ack_times.sort_unstable_by(|a, b| b.cmp(a));
+    ack_times.get(voters.len() / 2).copied().flatten()
 }
 
 #[cfg(test)]
@@ -80,31 +80,31 @@ mod tests {
     const LEADER: LeaderId = LeaderId { term: 2, node_id: 1 };
     const EARLIER: LeaderId = LeaderId { term: 1, node_id: 1 };
 
-    fn members(sides: &[&[u64]]) -> Membership {
-        let sides: Vec<BTreeSet<u64>> = sides.iter().map(|side| side.iter().copied().collect()).collect();
-        let nodes: BTreeMap<u64, Address> = sides
+    fn members(configs: &[&[u64]]) -> Membership {
+        let configs: Vec<BTreeSet<u64>> = configs.iter().map(|config| config.iter().copied().collect()).collect();
+        let nodes: BTreeMap<u64, Address> = configs
             .iter()
             .flatten()
             .map(|node| (*node, Address::default()))
             .collect();
-        Membership::new(sides, nodes).unwrap()
+        Membership::new(configs, nodes).unwrap()
     }
 
     #[tokio::test]
-    async fn a_quorum_accepts_as_of_the_moment_of_its_latest_majority() {
-        let (acks, begun) = (QuorumAcks::default(), Instant::now());
+    async fn quorum_time_is_that_of_the_latest_majority() {
+        let (acks, start) = (QuorumAcks::default(), Instant::now());
         // All of these times are in the past when the quorum is computed.
-        let at = |nanos| begun + Duration::from_nanos(nanos);
+        let at = |nanos| start + Duration::from_nanos(nanos);
         let (three, five) = (members(&[&[1, 2, 3]]), members(&[&[1, 2, 3, 4, 5]]));
         assert_eq!(acks.quorum(LEADER, &three), None, "no acks yet");
-        acks.accepted(2, LEADER, at(5));
+        acks.record(2, LEADER, at(5));
         assert_eq!(acks.quorum(LEADER, &three), Some(at(5)));
         assert_eq!(acks.quorum(LEADER, &five), None, "two of five");
-        acks.accepted(3, LEADER, at(3));
+        acks.record(3, LEADER, at(3));
         assert_eq!(acks.quorum(LEADER, &three), Some(at(5)));
         assert_eq!(acks.quorum(LEADER, &five), Some(at(3)));
-        acks.accepted(2, LEADER, at(1));
-        acks.accepted(3, LEADER, at(4));
+        acks.record(2, LEADER, at(1));
+        acks.record(3, LEADER, at(4));
         assert_eq!(
             acks.quorum(LEADER, &three),
             Some(at(5)),
@@ -114,29 +114,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_to_an_earlier_reign_counts_for_nothing() {
+    async fn ack_from_earlier_term_is_ignored() {
         let acks = QuorumAcks::default();
         let two = members(&[&[1, 2]]);
-        acks.accepted(2, EARLIER, Instant::now());
+        acks.record(2, EARLIER, Instant::now());
         assert_eq!(acks.quorum(LEADER, &two), None);
-        acks.accepted(2, LEADER, Instant::now());
-        acks.accepted(2, EARLIER, Instant::now() + Duration::from_secs(1));
+        acks.record(2, LEADER, Instant::now());
+        acks.record(2, EARLIER, Instant::now() + Duration::from_secs(1));
         assert!(acks.quorum(LEADER, &two).is_some());
     }
 
     #[tokio::test]
-    async fn both_sides_of_a_change_must_accept() {
+    async fn joint_consensus_needs_both_majorities() {
         let acks = QuorumAcks::default();
         let changing = members(&[&[1, 2, 3], &[1, 4, 5]]);
-        acks.accepted(2, LEADER, Instant::now());
-        acks.accepted(3, LEADER, Instant::now());
+        acks.record(2, LEADER, Instant::now());
+        acks.record(3, LEADER, Instant::now());
         assert_eq!(acks.quorum(LEADER, &changing), None);
-        acks.accepted(5, LEADER, Instant::now());
+        acks.record(5, LEADER, Instant::now());
         assert!(acks.quorum(LEADER, &changing).is_some());
     }
 
     #[tokio::test]
-    async fn whoever_votes_alone_accepts_itself() {
+    async fn single_voter_is_its_own_quorum() {
         let alone = members(&[&[1]]);
         assert!(QuorumAcks::default().quorum(LEADER, &alone).is_some());
     }

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use crate::config::HostConfig;
 use crate::error::Error;
-use crate::forward::{LeaderCall, Outcome, lead};
+use crate::forward::{LeaderCall, Outcome, call_leader};
 use crate::host::Inner;
 use crate::replica::Replica;
-use crate::round::NoAnswer;
+use crate::round::RoundError;
 use crate::service;
 use crate::transport::{Priority, Transport};
 
@@ -51,14 +51,14 @@ pub(crate) async fn read(
 ) -> Result<ReadPoint, Error> {
     let replica = inner.hosted(group)?;
     match consistency {
-        Consistency::Local if !replica.is_filled() => return Err(Error::NotHosted { group }),
+        Consistency::Local if !replica.is_initialized() => return Err(Error::NotHosted { group }),
         Consistency::Local => {}
         Consistency::AtLeast(index) => at_least(inner, &replica, index, deadline).await?,
         Consistency::Linearizable => return linearizable(inner, &replica, deadline).await,
         Consistency::Bounded(bound) => {
-            let here = point(&replica);
-            if here.staleness <= bound {
-                return Ok(here);
+            let local = point(&replica);
+            if local.staleness <= bound {
+                return Ok(local);
             }
             return linearizable(inner, &replica, deadline).await;
         }
@@ -69,11 +69,11 @@ pub(crate) async fn read(
 /// Waits for an entry. A follower may not know yet that it is committed, and asks the leader.
 async fn at_least(inner: &Arc<Inner>, replica: &Replica, index: u64, deadline: Instant) -> Result<(), Error> {
     let waiting = std::pin::pin!(wait_applied(replica, index, deadline));
-    let follows = replica.leader() != Some(inner.identity.node);
-    if replica.applied_index() < index && follows {
-        let asking = std::pin::pin!(read_index(inner, replica, deadline));
+    let is_follower = replica.leader() != Some(inner.identity.node);
+    if replica.applied_index() < index && is_follower {
+        let request = std::pin::pin!(read_index(inner, replica, deadline));
         // Only the entry counts, and it may arrive before the leader's response.
-        return match select(waiting, asking).await {
+        return match select(waiting, request).await {
             Either::Left((reached, _)) => reached,
             Either::Right((_, waiting)) => waiting.await,
         };
@@ -95,23 +95,23 @@ async fn linearizable(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) 
 /// The index that a read must wait for. One request to the leader serves all reads that began before it.
 async fn read_index(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) -> Result<u64, Error> {
     let group = replica.group;
-    let mut obstacle = "leadership was not confirmed".to_owned();
+    let mut last_error = "leadership was not confirmed".to_owned();
     loop {
-        let asking = Arc::clone(inner);
+        let shared = Arc::clone(inner);
         let round = move || {
-            let inner = Arc::clone(&asking);
+            let inner = Arc::clone(&shared);
             async move {
                 inner.metrics.read_rounds.inc();
                 let until = Instant::now() + inner.config.election_max;
-                lead(&inner, group, &ReadIndex { group }, until).await
+                call_leader(&inner, group, &ReadIndex { group }, until).await
             }
         };
         match tokio::time::timeout_at(deadline, replica.read_indexes.join(round)).await {
             Ok(Ok(Ok(index))) => return Ok(index),
-            Ok(Ok(Err(Error::Deadline { obstacle: latest, .. }))) => obstacle = latest,
+            Ok(Ok(Err(Error::Deadline { last_error: latest, .. }))) => last_error = latest,
             Ok(Ok(Err(error))) => return Err(error),
-            Ok(Err(NoAnswer::Lost)) => "the read round was aborted".clone_into(&mut obstacle),
-            Ok(Err(NoAnswer::Full)) => {
+            Ok(Err(RoundError::Lost)) => "the read round was aborted".clone_into(&mut last_error),
+            Ok(Err(RoundError::Full)) => {
                 return Err(Error::Overloaded {
                     queue: "queue of reads".into(),
                     limit: inner.config.reads_max,
@@ -122,7 +122,7 @@ async fn read_index(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) ->
                 return Err(Error::Deadline {
                     group,
                     operation: ReadIndex::NAME,
-                    obstacle,
+                    last_error,
                 });
             }
         }
@@ -138,28 +138,28 @@ pub(crate) async fn wait_applied(replica: &Replica, index: u64, deadline: Instan
         tokio::select! {
             biased;
             reached = applied.wait_for(|applied| *applied >= index) => reached.map(drop).ok(),
-            () = stops(&mut metrics) => None,
+            () = wait_until_stopped(&mut metrics) => None,
         }
     };
     match tokio::time::timeout_at(deadline, reached).await {
         Ok(Some(())) => Ok(()),
         Ok(None) => Err(replica.fault().unwrap_or(Error::NotHosted { group })),
         Err(_) => {
-            let obstacle = format!(
+            let last_error = format!(
                 "waiting for entry {index}, applied through {}",
                 replica.applied_index()
             );
             Err(Error::Deadline {
                 group,
                 operation: "read",
-                obstacle,
+                last_error,
             })
         }
     }
 }
 
 /// Returns when the replica has stopped.
-async fn stops(metrics: &mut crate::freshness::MetricsWatch) {
+async fn wait_until_stopped(metrics: &mut crate::freshness::MetricsWatch) {
     use openraft::async_runtime::watch::WatchReceiver as _;
     loop {
         if metrics.borrow_watched().running_state.is_err() || metrics.changed().await.is_err() {
@@ -204,8 +204,8 @@ impl LeaderCall for ReadIndex {
         let body = Body::ReadIndex(request);
         match transport.request(to, Priority::Urgent, self.group, body).await {
             Ok(Body::ReadIndexReply(reply)) => service::read_index_outcome(reply),
-            Ok(other) => Outcome::of_other_answer(&other, to, &transport.config),
-            Err(error) => Outcome::of_call(error, to, &transport.config),
+            Ok(other) => Outcome::from_unexpected_response(&other, to, &transport.config),
+            Err(error) => Outcome::from_call_error(error, to, &transport.config),
         }
     }
 }

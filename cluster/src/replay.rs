@@ -43,8 +43,8 @@ impl Host {
             Err(StorageError::Purged { .. }) => return Ok(None),
             read => read.map_err(Error::storage("read the log", group))?,
         };
-        let is_there = entries.first().is_some_and(|entry| entry.index == first);
-        Ok(is_there.then(|| entries.into_iter().map(|entry| entry.bytes).collect()))
+        let is_available = entries.first().is_some_and(|entry| entry.index == first);
+        Ok(is_available.then(|| entries.into_iter().map(|entry| entry.bytes).collect()))
     }
 }
 
@@ -82,7 +82,7 @@ pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result
         .applied()
         .map_err(Error::storage("read the position", group))?;
     let (before, membership) = codec::load_applied(applied.as_ref())?;
-    let (mut batch, mut last, mut is_whole) = (state.batch(), before, true);
+    let (mut batch, mut last, mut is_complete) = (state.batch(), before, true);
     for stored in entries {
         let entry = codec::load_entry(stored)?;
         let (id, next) = (entry.log_id, last.map_or(0, |last| last.index + 1));
@@ -97,7 +97,7 @@ pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result
         }
         if let Some(request) = content(&entry) {
             if Request::time_of(request).map_err(|error| Error::decode("entry", error))? > until {
-                is_whole = false;
+                is_complete = false;
                 break;
             }
             let position = LogPosition {
@@ -105,8 +105,8 @@ pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result
                 term: id.leader_id.term,
                 index: id.index,
             };
-            let decided = PlanMachine.apply(position, request, &mut batch);
-            decided.map_err(Error::storage("apply an entry", group))?;
+            let result = PlanMachine.apply(position, request, &mut batch);
+            result.map_err(Error::storage("apply an entry", group))?;
         }
         last = Some(id);
     }
@@ -115,7 +115,7 @@ pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result
         let written = batch.commit(codec::store_applied(last.as_ref(), &membership));
         written.map_err(Error::storage("write the state", group))?;
     }
-    Ok(is_whole)
+    Ok(is_complete)
 }
 
 fn content(entry: &Entry) -> Option<&Bytes> {

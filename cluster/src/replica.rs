@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::admission::Busy;
 use crate::consensus::{Fatal, Raft, Request};
-use crate::damage::Damage;
+use crate::corruption::CorruptionTracker;
 use crate::error::{Error, chain};
 use crate::forward::Outcome;
 use crate::freshness::{Freshness, MetricsWatch};
@@ -30,12 +30,12 @@ use crate::machine::Committed;
 use crate::probation::Probation;
 use crate::proposals::Proposals;
 use crate::quorum_acks::QuorumAcks;
-use crate::round::{NoAnswer, Rounds};
+use crate::round::{RoundError, Rounds};
 use crate::snapshot::SnapshotStore;
 use crate::status::GroupStatus;
 use crate::transport::NetworkFactory;
-use stores::{check_no_hole, open_state};
-use votes::{newest_membership, votes_alone};
+use stores::{check_no_gap, open_state};
+use votes::{newest_membership, is_sole_voter};
 
 pub(crate) use votes::save_probation;
 
@@ -75,21 +75,21 @@ pub(crate) struct Replica {
     /// The index of the state's membership, if this node is a member in it.
     member_at: watch::Receiver<Option<u64>>,
     /// Set once the replica is stopped deliberately or its fault has been reported.
-    silent: AtomicBool,
+    stop_reported: AtomicBool,
     /// Whether its store was found corrupt.
-    damage: Damage,
+    corruption: CorruptionTracker,
 }
 
 impl Replica {
     /// Opens this node's replica of a group, which may still be empty, and starts it.
     ///
     /// # Errors
-    /// [`Error::Damaged`] when its store is corrupt, others when it is temporarily unreadable.
+    /// [`Error::Corrupt`] when its store is corrupt, others when it is temporarily unreadable.
     pub(crate) async fn open(inner: &Inner, group: GroupId) -> Result<Arc<Self>, Error> {
-        let damage = Damage::default();
-        let opened = Self::open_stores(inner, group, &damage).await;
-        opened.map_err(|error| match damage.found() {
-            Some(reason) => Error::Damaged {
+        let corruption = CorruptionTracker::default();
+        let opened = Self::open_stores(inner, group, &corruption).await;
+        opened.map_err(|error| match corruption.reason() {
+            Some(reason) => Error::Corrupt {
                 group,
                 reason: reason.to_owned(),
             },
@@ -97,16 +97,16 @@ impl Replica {
         })
     }
 
-    async fn open_stores(inner: &Inner, group: GroupId, damage: &Damage) -> Result<Arc<Self>, Error> {
+    async fn open_stores(inner: &Inner, group: GroupId, corruption: &CorruptionTracker) -> Result<Arc<Self>, Error> {
         let stores = &inner.stores;
-        let (snapshots, machine) = open_state(inner, group, damage).await?;
+        let (snapshots, machine) = open_state(inner, group, corruption).await?;
         let (applied, member_at) = (machine.applied(), machine.member_at());
         let log = stores.raftdb.group(group);
         // A state that was lost as a whole is restored from the snapshot, if there is one.
         let saved = snapshots.saved().and_then(|saved| saved.meta.last_log_id);
-        check_no_hole(&log, machine.last_applied().max(saved), damage)?;
+        check_no_gap(&log, machine.last_applied().max(saved), corruption)?;
         let append_bytes_max = inner.config.append_bytes_max;
-        let log_store = LogStore::new(log.clone(), inner.flush.clone(), damage.clone(), append_bytes_max);
+        let log_store = LogStore::new(log.clone(), inner.flush.clone(), corruption.clone(), append_bytes_max);
         let acks = Arc::new(QuorumAcks::default());
         let freshness = Arc::new(Freshness::new(Arc::clone(&acks)));
         let confirming = Arc::new(AtomicBool::new(false));
@@ -130,8 +130,8 @@ impl Replica {
             .map_err(Error::storage("read the probation", group))?;
         let probation = probation.map(|stored| Probation::load(&stored)).transpose()?;
         let metrics = raft.metrics();
-        let trusted = probation.is_none_or(|probation| !probation.lasts(newest_membership(&metrics)));
-        let may_vote = Instant::now() >= inner.votes_from || votes_alone(&raft, group).await?;
+        let trusted = probation.is_none_or(|probation| !probation.is_active(newest_membership(&metrics)));
+        let may_vote = Instant::now() >= inner.votes_from || is_sole_voter(&raft, group).await?;
         let campaigns = trusted && may_vote;
         raft.runtime_config().elect(campaigns);
         freshness.watch(metrics.clone());
@@ -159,20 +159,20 @@ impl Replica {
             metrics,
             applied,
             member_at,
-            silent: AtomicBool::new(false),
-            damage: damage.clone(),
+            stop_reported: AtomicBool::new(false),
+            corruption: corruption.clone(),
         }))
     }
 
     pub(crate) fn status(&self) -> GroupStatus {
-        let mut status = GroupStatus::of(self.group, &self.metrics.borrow_watched());
-        status.damaged = self.damage.found().map(str::to_owned);
+        let mut status = GroupStatus::from_metrics(self.group, &self.metrics.borrow_watched());
+        status.corruption = self.corruption.reason().map(str::to_owned);
         status
     }
 
     /// Records that its store is corrupt.
-    pub(crate) fn found_damaged(&self, reason: &str) {
-        if self.damage.note_found(reason) {
+    pub(crate) fn mark_corrupt(&self, reason: &str) {
+        if self.corruption.record_reason(reason) {
             tracing::error!(group = %self.group, damage = reason, "the store of this group is corrupt on this node");
         }
     }
@@ -187,9 +187,9 @@ impl Replica {
 
     /// Whether its state is at least as new as its admission to the group. Before that, the state is empty or long out of date.
     /// The membership of the state decides and not that of the log, which may be far ahead while the state is at an earlier admission.
-    pub(crate) fn is_filled(&self) -> bool {
+    pub(crate) fn is_initialized(&self) -> bool {
         let member_at = *self.member_at.borrow();
-        member_at.is_some() && !self.probation_lasts(member_at)
+        member_at.is_some() && !self.on_probation_at(member_at)
     }
 
     pub(crate) fn applied_index(&self) -> u64 {
@@ -209,13 +209,13 @@ impl Replica {
 
     /// Time since the last message from `leader`, if this replica considers it the leader. Zero for a local leader, which the
     /// other members notify if it is deposed.
-    pub(crate) fn silence_of(&self, leader: NodeId) -> Option<Duration> {
+    pub(crate) fn since_leader_contact(&self, leader: NodeId) -> Option<Duration> {
         if self.leader() != Some(leader) {
             return None;
         }
         match self.metrics.borrow_watched().id == leader.get() {
             true => Some(Duration::ZERO),
-            false => self.freshness.silence(leader.get()),
+            false => self.freshness.since_last_contact(leader.get()),
         }
     }
 
@@ -233,7 +233,7 @@ impl Replica {
     pub(crate) fn peer(&self, node: NodeId) -> Option<Peer> {
         let metrics = self.metrics.borrow_watched();
         let address = metrics.membership_config.get_node(&node.get());
-        address.map(|address| address.of_node(node.get()))
+        address.map(|address| address.to_peer(node.get()))
     }
 
     /// On the leader: the number of other members, which it has to send heartbeats to. 0 on all others.
@@ -248,19 +248,19 @@ impl Replica {
 
     /// Triggers the leader's heartbeats. Skipped if the group is too busy to accept the request immediately, since its other
     /// messages serve the same purpose.
-    pub(crate) fn beat(&self) {
+    pub(crate) fn send_heartbeats(&self) {
         let trigger = self.raft.trigger();
         // Never waits. Unconstrained, because otherwise an exhausted tokio budget would look like a busy group.
         let _ = tokio::task::unconstrained(trigger.heartbeat()).now_or_never();
     }
 
     /// The fault that stopped the replica, returned only once.
-    pub(crate) fn new_fault(&self) -> Option<Error> {
-        if self.silent.load(Ordering::Relaxed) {
+    pub(crate) fn take_unreported_fault(&self) -> Option<Error> {
+        if self.stop_reported.load(Ordering::Relaxed) {
             return None;
         }
         let fault = self.fault()?;
-        (!self.silent.swap(true, Ordering::Relaxed)).then_some(fault)
+        (!self.stop_reported.swap(true, Ordering::Relaxed)).then_some(fault)
     }
 
     /// The fault that stopped it.
@@ -275,7 +275,7 @@ impl Replica {
 
     /// Proposes an entry, if this replica leads.
     pub(crate) async fn propose(&self, entry: Bytes) -> Outcome<Committed> {
-        let Ok(_turn) = self.proposals.try_acquire() else {
+        let Ok(_permit) = self.proposals.try_acquire() else {
             return self.busy("queue of proposals", self.proposals_max);
         };
         let backlog = self.log.backlog();
@@ -306,8 +306,8 @@ impl Replica {
         };
         match self.confirmations.join(round).await {
             Ok(outcome) => outcome,
-            Err(NoAnswer::Full) => self.busy("queue of reads", self.reads_max),
-            Err(NoAnswer::Lost) => {
+            Err(RoundError::Full) => self.busy("queue of reads", self.reads_max),
+            Err(RoundError::Lost) => {
                 Outcome::Unavailable("leadership confirmation was aborted".to_owned())
             }
         }
@@ -337,7 +337,7 @@ impl Replica {
 
     /// Stops it. Its store may be opened again afterwards.
     pub(crate) async fn stop(&self) {
-        self.silent.store(true, Ordering::Relaxed);
+        self.stop_reported.store(true, Ordering::Relaxed);
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(group = %self.group, %error, "a replica did not shut down cleanly");
         }

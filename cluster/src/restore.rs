@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use bytes::Bytes;
 use covey_proto::peer::v1 as wire;
 use covey_state::{Change, GroupId};
-use covey_storage::{Done, Error as StorageError, RaftDb, StateDb};
+use covey_storage::{WriteCallback, Error as StorageError, RaftDb, StateDb};
 
 use crate::codec;
 use crate::consensus::{LogId, Membership, StoredMembership};
@@ -20,7 +20,7 @@ use crate::identity::Peer;
 ///
 /// # Errors
 /// When the state is empty, or the stores cannot be read or written. The call may be repeated.
-pub fn begin_again(
+pub fn reinitialize(
     (raftdb, statedb): (&RaftDb, &StateDb),
     group: GroupId,
     me: &Peer,
@@ -38,7 +38,7 @@ pub fn begin_again(
     for change in changes {
         batch.stage(change);
     }
-    let written = batch.commit(codec::store_applied(Some(&last), &alone(&last, me)?));
+    let written = batch.commit(codec::store_applied(Some(&last), &single_member(&last, me)?));
     written.map_err(Error::storage("write the state", group))?;
 
     let log = raftdb.group(group);
@@ -48,12 +48,12 @@ pub fn begin_again(
         node: me.node.get(),
         committed: false,
     });
-    durable(group, |done| log.save_vote(codec::store_vote(&vote), done))?;
+    submit_durably(group, |done| log.save_vote(codec::store_vote(&vote), done))?;
     let marker: Bytes = codec::store_log_id(&last);
-    durable(group, |done| log.purge(last.index, marker, done))
+    submit_durably(group, |done| log.purge(last.index, marker, done))
 }
 
-fn alone(last: &LogId, me: &Peer) -> Result<StoredMembership, Error> {
+fn single_member(last: &LogId, me: &Peer) -> Result<StoredMembership, Error> {
     let node = me.node.get();
     let addresses = BTreeMap::from([(node, me.clone().into())]);
     let membership = Membership::new(vec![BTreeSet::from([node])], addresses);
@@ -62,11 +62,11 @@ fn alone(last: &LogId, me: &Peer) -> Result<StoredMembership, Error> {
 }
 
 /// Submits a write to the log and waits until it is durable.
-fn durable(group: GroupId, submit: impl FnOnce(Done) -> Result<(), StorageError>) -> Result<(), Error> {
+fn submit_durably(group: GroupId, submit: impl FnOnce(WriteCallback) -> Result<(), StorageError>) -> Result<(), Error> {
     let (done, finished) = mpsc::channel();
     // The receiver is in this function.
-    let told: Done = Box::new(move |outcome| drop(done.send(outcome)));
-    submit(told).map_err(Error::storage("write the log", group))?;
+    let callback: WriteCallback = Box::new(move |outcome| drop(done.send(outcome)));
+    submit(callback).map_err(Error::storage("write the log", group))?;
     match finished.recv() {
         Ok(outcome) => outcome.map_err(Error::storage("write the log", group)),
         Err(_) => Err(Error::Stopped {

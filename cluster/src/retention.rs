@@ -17,35 +17,35 @@ use crate::config::HostConfig;
 use crate::host::Inner;
 
 /// How often the sizes of growing logs are checked: at 100 MiB a second, 25 MiB are written in between.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The fraction of a limit, given as a divisor, that is kept when no member needs more. The rest is headroom for entries that arrive
 /// while a snapshot is sent or a slow member catches up.
-const KEPT_PART: u64 = 4;
+const RETAINED_DIVISOR: u64 = 4;
 
 /// A log to purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Cut {
+pub(crate) struct PurgeTarget {
     /// The group.
     pub(crate) group: GroupId,
     /// Bytes to retain.
     pub(crate) keep: u64,
     /// Whether entries that a member still needs may be purged.
-    pub(crate) needed: Needed,
+    pub(crate) mode: PurgeMode,
 }
 
 /// How to treat entries that a member still needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Needed {
+pub(crate) enum PurgeMode {
     /// Retain them for now.
-    Stays,
+    RetainNeeded,
     /// Purge them, because the log is near its limit.
-    Goes,
+    Force,
 }
 
 /// Log size limits.
 #[derive(Debug, Clone, Copy)]
-struct Bounds {
+struct LogLimits {
     /// Per group.
     group: u64,
     /// Across all groups.
@@ -58,15 +58,15 @@ pub(crate) fn start(inner: &Arc<Inner>) {
 }
 
 async fn run(inner: Weak<Inner>, mut closing: watch::Receiver<bool>) {
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The number of bytes written when the logs were last found within their limits.
     let mut settled = None;
     loop {
         tokio::select! {
             biased;
             _ = closing.wait_for(|closing| *closing) => return,
-            _ = looks.tick() => {}
+            _ = ticks.tick() => {}
         }
         let Some(inner) = inner.upgrade() else { return };
         let log = &inner.stores.raftdb;
@@ -74,18 +74,18 @@ async fn run(inner: Weak<Inner>, mut closing: watch::Receiver<bool>) {
         if settled == Some(written) {
             continue;
         }
-        let cuts = plan(&log.sizes(), Bounds::of(&inner.config));
-        settled = cuts.is_empty().then_some(written);
-        for cut in cuts {
-            if let Some(replica) = inner.replica(cut.group) {
-                replica.shorten(cut);
+        let targets = plan(&log.sizes(), LogLimits::from_config(&inner.config));
+        settled = targets.is_empty().then_some(written);
+        for target in targets {
+            if let Some(replica) = inner.replica(target.group) {
+                replica.trim_log(target);
             }
         }
     }
 }
 
-impl Bounds {
-    fn of(config: &HostConfig) -> Self {
+impl LogLimits {
+    fn from_config(config: &HostConfig) -> Self {
         Self {
             group: config.log_bytes_max,
             node: config.logs_bytes_max,
@@ -94,37 +94,37 @@ impl Bounds {
 }
 
 /// Selects the logs to purge. If the total is too large, the largest are purged.
-fn plan(sizes: &[(GroupId, u64)], bounds: Bounds) -> Vec<Cut> {
+fn plan(sizes: &[(GroupId, u64)], limits: LogLimits) -> Vec<PurgeTarget> {
     // Acts before a limit is reached, because entries arrive during the purge.
-    let nearly = |bound: u64| bound - bound / 8;
-    let most = nearly(bounds.group).min(level(sizes, nearly(bounds.node)));
-    let keep = (bounds.group / KEPT_PART).min(level(sizes, bounds.node / KEPT_PART));
+    let with_headroom = |bound: u64| bound - bound / 8;
+    let force_above = with_headroom(limits.group).min(fair_share(sizes, with_headroom(limits.node)));
+    let keep = (limits.group / RETAINED_DIVISOR).min(fair_share(sizes, limits.node / RETAINED_DIVISOR));
     // A purge flushes the state of the node, so it is only done when a log is a quarter larger than what is kept.
-    let surplus = sizes
+    let oversized = sizes
         .iter()
         .filter(|(_, bytes)| *bytes > keep.saturating_add(keep / 4));
-    let cuts = surplus.map(|(group, bytes)| Cut {
+    let targets = oversized.map(|(group, bytes)| PurgeTarget {
         group: *group,
         keep,
-        needed: match *bytes > most {
-            true => Needed::Goes,
-            false => Needed::Stays,
+        mode: match *bytes > force_above {
+            true => PurgeMode::Force,
+            false => PurgeMode::RetainNeeded,
         },
     });
-    cuts.collect()
+    targets.collect()
 }
 
 /// The per-log size cap that keeps the sum within `total`.
-fn level(sizes: &[(GroupId, u64)], total: u64) -> u64 {
+fn fair_share(sizes: &[(GroupId, u64)], total: u64) -> u64 {
     let mut ascending: Vec<u64> = sizes.iter().map(|(_, bytes)| *bytes).collect();
     ascending.sort_unstable();
-    let mut left = total;
-    for (place, bytes) in ascending.iter().enumerate() {
-        let share = left / (ascending.len() - place) as u64;
+    let mut remaining = total;
+    for (index, bytes) in ascending.iter().enumerate() {
+        let share = remaining / (ascending.len() - index) as u64;
         if *bytes > share {
             return share;
         }
-        left -= bytes;
+        remaining -= bytes;
     }
     u64::MAX
 }
@@ -133,7 +133,7 @@ fn level(sizes: &[(GroupId, u64)], total: u64) -> u64 {
 mod tests {
     use super::*;
 
-    const BOUNDS: Bounds = Bounds {
+    const BOUNDS: LogLimits = LogLimits {
         group: 400,
         node: 2_000,
     };
@@ -142,37 +142,37 @@ mod tests {
         (1..).map(GroupId::new).zip(bytes.iter().copied()).collect()
     }
 
-    fn cut(group: u64, keep: u64, needed: Needed) -> Cut {
-        Cut {
+    fn cut(group: u64, keep: u64, mode: PurgeMode) -> PurgeTarget {
+        PurgeTarget {
             group: GroupId::new(group),
             keep,
-            needed,
+            mode,
         }
     }
 
     #[test]
-    fn a_log_is_shortened_when_enough_has_come_together_and_at_its_bound_whoever_needs_it() {
+    fn log_is_purged_above_threshold_and_forced_near_limit() {
         assert_eq!(plan(&sizes(&[0, 100, 125]), BOUNDS), []);
-        assert_eq!(plan(&sizes(&[126]), BOUNDS), [cut(1, 100, Needed::Stays)]);
-        assert_eq!(plan(&sizes(&[0, 351]), BOUNDS), [cut(2, 100, Needed::Goes)]);
+        assert_eq!(plan(&sizes(&[126]), BOUNDS), [cut(1, 100, PurgeMode::RetainNeeded)]);
+        assert_eq!(plan(&sizes(&[0, 351]), BOUNDS), [cut(2, 100, PurgeMode::Force)]);
     }
 
     #[test]
-    fn many_logs_share_the_room_of_the_node_and_the_largest_pay() {
+    fn node_limit_purges_the_largest_logs() {
         // Of the 500-byte budget, small logs keep theirs and the others split the rest equally.
-        let cuts = plan(&sizes(&[10, 10, 90, 120, 20, 120, 120, 120]), BOUNDS);
-        assert_eq!(cuts, [4, 6, 7, 8].map(|group| cut(group, 92, Needed::Stays)));
+        let targets = plan(&sizes(&[10, 10, 90, 120, 20, 120, 120, 120]), BOUNDS);
+        assert_eq!(targets, [4, 6, 7, 8].map(|group| cut(group, 92, PurgeMode::RetainNeeded)));
         let total: u64 = 10 + 10 + 90 + 20 + 4 * 92;
-        assert!(total <= BOUNDS.node / KEPT_PART);
+        assert!(total <= BOUNDS.node / RETAINED_DIVISOR);
     }
 
     #[test]
-    fn a_node_that_is_nearly_full_waits_for_nobody() {
-        let cuts = plan(&sizes(&[200; 10]), BOUNDS);
+    fn nearly_full_node_forces_all_purges() {
+        let targets = plan(&sizes(&[200; 10]), BOUNDS);
         assert!(
-            cuts.iter()
-                .all(|cut| cut.needed == Needed::Goes && cut.keep == 50)
+            targets.iter()
+                .all(|cut| cut.mode == PurgeMode::Force && cut.keep == 50)
         );
-        assert_eq!(cuts.len(), 10);
+        assert_eq!(targets.len(), 10);
     }
 }

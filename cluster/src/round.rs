@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 /// Why a round produced no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoAnswer {
+pub(crate) enum RoundError {
     /// Too many callers are waiting.
     Full,
     /// The round panicked.
@@ -20,19 +20,19 @@ pub(crate) enum NoAnswer {
 /// Runs one operation in rounds, for many callers.
 #[derive(Debug)]
 pub(crate) struct Rounds<T> {
-    waiting: Mutex<Waiting<T>>,
+    waiting: Mutex<Waiters<T>>,
     callers_max: usize,
 }
 
 #[derive(Debug)]
-struct Waiting<T> {
+struct Waiters<T> {
     running: bool,
     callers: Vec<oneshot::Sender<T>>,
 }
 
 impl<T: Clone + Send + 'static> Rounds<T> {
     pub(crate) fn new(callers_max: usize) -> Arc<Self> {
-        let waiting = Waiting {
+        let waiting = Waiters {
             running: false,
             callers: Vec::new(),
         };
@@ -43,36 +43,36 @@ impl<T: Clone + Send + 'static> Rounds<T> {
     }
 
     /// Waits for the result of the next round. `round` runs the operation, unless another caller's task is already running.
-    pub(crate) async fn join<F, R>(self: &Arc<Self>, round: F) -> Result<T, NoAnswer>
+    pub(crate) async fn join<F, R>(self: &Arc<Self>, round: F) -> Result<T, RoundError>
     where
         F: Fn() -> R + Send + 'static,
         R: Future<Output = T> + Send + 'static,
     {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let first = {
             let mut waiting = self.lock();
             if waiting.callers.len() >= self.callers_max {
-                return Err(NoAnswer::Full);
+                return Err(RoundError::Full);
             }
-            waiting.callers.push(answer);
+            waiting.callers.push(sender);
             !std::mem::replace(&mut waiting.running, true)
         };
         if first {
             // In a separate task, because the caller may give up while others still wait.
-            tokio::spawn(Running(Arc::clone(self)).run(round));
+            tokio::spawn(RoundTask(Arc::clone(self)).run(round));
         }
-        answered.await.map_err(|_| NoAnswer::Lost)
+        receiver.await.map_err(|_| RoundError::Lost)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting<T>> {
+    fn lock(&self) -> MutexGuard<'_, Waiters<T>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The task that runs the rounds. If it panics, the waiting callers get an error, and the next caller starts a new task.
-struct Running<T: Clone + Send + 'static>(Arc<Rounds<T>>);
+struct RoundTask<T: Clone + Send + 'static>(Arc<Rounds<T>>);
 
-impl<T: Clone + Send + 'static> Running<T> {
+impl<T: Clone + Send + 'static> RoundTask<T> {
     async fn run<F, R>(self, round: F)
     where
         F: Fn() -> R + Send + 'static,
@@ -87,16 +87,16 @@ impl<T: Clone + Send + 'static> Running<T> {
                 }
                 std::mem::take(&mut waiting.callers)
             };
-            let answer = round().await;
+            let result = round().await;
             for caller in callers {
                 // An error means that the caller has given up.
-                let _ = caller.send(answer.clone());
+                let _ = caller.send(result.clone());
             }
         }
     }
 }
 
-impl<T: Clone + Send + 'static> Drop for Running<T> {
+impl<T: Clone + Send + 'static> Drop for RoundTask<T> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let mut waiting = self.0.lock();
@@ -115,25 +115,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn callers_share_the_round_that_begins_after_they_came() {
+    async fn callers_share_the_next_round() {
         let rounds: Arc<Rounds<u64>> = Rounds::new(10);
-        let (asked, gate) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
+        let (calls, gate) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
         let call = || {
-            let (rounds, asked, gate) = (Arc::clone(&rounds), Arc::clone(&asked), Arc::clone(&gate));
+            let (rounds, calls, gate) = (Arc::clone(&rounds), Arc::clone(&calls), Arc::clone(&gate));
             tokio::spawn(async move {
-                let question = move || {
-                    let (asked, gate) = (Arc::clone(&asked), Arc::clone(&gate));
+                let operation = move || {
+                    let (calls, gate) = (Arc::clone(&calls), Arc::clone(&gate));
                     async move {
-                        let number = asked.fetch_add(1, Ordering::SeqCst);
+                        let number = calls.fetch_add(1, Ordering::SeqCst);
                         gate.acquire().await.unwrap().forget();
                         number
                     }
                 };
-                rounds.join(question).await.unwrap()
+                rounds.join(operation).await.unwrap()
             })
         };
         let first = call();
-        while asked.load(Ordering::SeqCst) == 0 {
+        while calls.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
         }
         let late: Vec<_> = (0..5).map(|_| call()).collect();
@@ -148,10 +148,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_in_a_round_is_told_and_the_next_caller_starts_anew() {
+    async fn panic_is_reported_and_next_caller_starts_a_new_task() {
         let rounds: Arc<Rounds<u64>> = Rounds::new(10);
         let broken = || async { panic!("a test's panic") };
-        assert_eq!(rounds.join(broken).await, Err(NoAnswer::Lost));
+        assert_eq!(rounds.join(broken).await, Err(RoundError::Lost));
         assert_eq!(rounds.join(|| async { 7 }).await, Ok(7));
     }
 }

@@ -1,7 +1,7 @@
 //! Starts the replication rounds of a node's groups in batches, so that they share frames, syncs and wake-ups.
 //!
 //! Invariants: a round starts immediately if no batch is in progress. Otherwise it starts when that batch finishes, or
-//! [`PATIENCE`] after that batch started.
+//! [`BATCH_TIMEOUT`] after that batch started.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,13 +11,13 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 /// How long a slow round, for instance one with a distant quorum, may delay those of other groups.
-const PATIENCE: Duration = Duration::from_millis(10);
+const BATCH_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// A node's scheduler, which runs one batch at a time.
 #[derive(Debug, Default)]
 pub(crate) struct RoundScheduler {
     /// Number of active groups: those that have rounds to run.
-    at_work: AtomicUsize,
+    active: AtomicUsize,
     state: Mutex<State>,
 }
 
@@ -26,46 +26,46 @@ struct State {
     /// Counts the batches.
     number: u64,
     /// Unfinished rounds in this batch.
-    under_way: usize,
+    in_flight: usize,
     /// Deadline for starting the next batch; `None` before the first.
     until: Option<Instant>,
     /// Rounds queued for the next batch.
-    waiting: Vec<oneshot::Sender<Place>>,
+    waiting: Vec<oneshot::Sender<BatchSlot>>,
 }
 
 /// A group that has rounds to run. It counts as active until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Member(Arc<RoundScheduler>);
+pub(crate) struct ActiveGroup(Arc<RoundScheduler>);
 
 /// A slot in a batch. Its round counts as done when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct BatchSlot {
     scheduler: Arc<RoundScheduler>,
     number: u64,
 }
 
 impl RoundScheduler {
     /// Counts a group as active until the returned value is dropped.
-    pub(crate) fn enter(self: &Arc<Self>) -> Member {
-        self.at_work.fetch_add(1, Ordering::Relaxed);
-        Member(Arc::clone(self))
+    pub(crate) fn enter(self: &Arc<Self>) -> ActiveGroup {
+        self.active.fetch_add(1, Ordering::Relaxed);
+        ActiveGroup(Arc::clone(self))
     }
 
     /// Waits for the next batch.
-    async fn join(self: &Arc<Self>) -> Place {
-        let (offered, mut place) = oneshot::channel();
+    async fn join(self: &Arc<Self>) -> BatchSlot {
+        let (sender, mut slot) = oneshot::channel();
         let (number, until) = {
             let mut state = self.lock();
-            state.waiting.push(offered);
-            (state.number, state.until.filter(|_| state.under_way > 0))
+            state.waiting.push(sender);
+            (state.number, state.until.filter(|_| state.in_flight > 0))
         };
         if let Some(until) = until
-            && let Ok(Ok(place)) = timeout_at(until, &mut place).await
+            && let Ok(Ok(slot)) = timeout_at(until, &mut slot).await
         {
-            return place;
+            return slot;
         }
         self.begin_after(number);
-        place
+        slot
             .await
             .expect("starting a batch gives every waiter a slot")
     }
@@ -77,15 +77,15 @@ impl RoundScheduler {
             return;
         }
         state.number += 1;
-        state.until = Some(Instant::now() + PATIENCE);
+        state.until = Some(Instant::now() + BATCH_TIMEOUT);
         let number = state.number;
         let waiting = std::mem::take(&mut state.waiting);
-        state.under_way = waiting.len();
+        state.in_flight = waiting.len();
         drop(state);
-        for offered in waiting {
+        for sender in waiting {
             let scheduler = Arc::clone(self);
             // A canceled round's slot is dropped immediately.
-            let _ = offered.send(Place { scheduler, number });
+            let _ = sender.send(BatchSlot { scheduler, number });
         }
     }
 
@@ -94,33 +94,33 @@ impl RoundScheduler {
     }
 }
 
-impl Member {
+impl ActiveGroup {
     /// Whether no other group of the node is active.
     pub(crate) fn is_alone(&self) -> bool {
-        self.0.at_work.load(Ordering::Relaxed) <= 1
+        self.0.active.load(Ordering::Relaxed) <= 1
     }
 
     /// Waits for the next batch. A group has at most one slot in a batch, so it must drop the previous one first.
-    pub(crate) async fn next(&self) -> Place {
+    pub(crate) async fn next(&self) -> BatchSlot {
         self.0.join().await
     }
 }
 
-impl Drop for Member {
+impl Drop for ActiveGroup {
     fn drop(&mut self) {
-        self.0.at_work.fetch_sub(1, Ordering::Relaxed);
+        self.0.active.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Drop for Place {
+impl Drop for BatchSlot {
     fn drop(&mut self) {
         let all_done = {
             let mut state = self.scheduler.lock();
             if state.number != self.number {
                 return;
             }
-            state.under_way -= 1;
-            state.under_way == 0 && !state.waiting.is_empty()
+            state.in_flight -= 1;
+            state.in_flight == 0 && !state.waiting.is_empty()
         };
         if all_done {
             self.scheduler.begin_after(self.number);
@@ -134,78 +134,78 @@ mod tests {
 
     use super::*;
 
-    fn members<const N: usize>() -> [Member; N] {
+    fn members<const N: usize>() -> [ActiveGroup; N] {
         let rounds = Arc::default();
         std::array::from_fn(|_| RoundScheduler::enter(&rounds))
     }
 
     #[tokio::test]
-    async fn a_round_that_finds_no_other_begins_at_once() {
+    async fn round_starts_immediately_when_idle() {
         let [member] = members();
         for _ in 0..3 {
-            let place = member.next().now_or_never();
-            assert!(place.is_some());
+            let slot = member.next().now_or_never();
+            assert!(slot.is_some());
         }
         assert!(member.is_alone());
     }
 
     #[tokio::test]
-    async fn rounds_that_come_while_another_is_under_way_begin_together_when_it_is_done() {
+    async fn queued_rounds_start_together_after_current_batch() {
         let [first, second, third] = members();
-        let place = first.next().await;
+        let slot = first.next().await;
         let (mut second, mut third) = (Box::pin(second.next()), Box::pin(third.next()));
         assert!(poll!(&mut second).is_pending());
         assert!(poll!(&mut third).is_pending());
         assert!(!first.is_alone());
-        drop(place);
+        drop(slot);
         let (second, third) = (second.now_or_never().unwrap(), third.now_or_never().unwrap());
         assert_eq!(second.number, third.number);
 
         // The next one waits for both of them.
-        let mut place = Box::pin(first.next());
-        assert!(poll!(&mut place).is_pending());
+        let mut slot = Box::pin(first.next());
+        assert!(poll!(&mut slot).is_pending());
         drop(second);
-        assert!(poll!(&mut place).is_pending());
+        assert!(poll!(&mut slot).is_pending());
         drop(third);
-        assert!(poll!(&mut place).is_ready());
+        assert!(poll!(&mut slot).is_ready());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_round_keeps_others_waiting_only_so_long_and_ends_without_ending_their_cohort() {
+    async fn slow_round_times_out_and_does_not_end_the_next_batch() {
         let [slow, second, third] = members();
-        let began = Instant::now();
+        let start = Instant::now();
         let slow = slow.next().await;
         let _second = second.next().await;
-        let waited = began.elapsed();
-        assert!(waited >= PATIENCE && waited < 2 * PATIENCE, "{waited:?}");
+        let waited = start.elapsed();
+        assert!(waited >= BATCH_TIMEOUT && waited < 2 * BATCH_TIMEOUT, "{waited:?}");
         drop(slow);
         let mut third = Box::pin(third.next());
         assert!(poll!(&mut third).is_pending(), "the second round is in progress");
     }
 
     #[tokio::test]
-    async fn who_gives_up_keeps_nobody_waiting() {
+    async fn canceled_round_does_not_block_others() {
         let [first, second, third] = members();
-        let place = first.next().await;
+        let slot = first.next().await;
         {
             let mut second = Box::pin(second.next());
             assert!(poll!(&mut second).is_pending());
         }
         let mut third = Box::pin(third.next());
         assert!(poll!(&mut third).is_pending());
-        drop(place);
+        drop(slot);
         drop(third.now_or_never().unwrap());
         assert!(first.next().now_or_never().is_some());
     }
 
     #[tokio::test]
-    async fn a_place_that_nobody_took_is_left_at_once() {
+    async fn unclaimed_slot_is_released() {
         let [first, second] = members();
-        let place = first.next().await;
-        let mut untaken = Box::pin(second.next());
-        assert!(poll!(&mut untaken).is_pending());
-        drop(place);
-        drop(untaken);
+        let slot = first.next().await;
+        let mut unclaimed = Box::pin(second.next());
+        assert!(poll!(&mut unclaimed).is_pending());
+        drop(slot);
+        drop(unclaimed);
         assert!(first.next().now_or_never().is_some());
     }
 }

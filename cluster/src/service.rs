@@ -3,7 +3,7 @@
 mod exchange;
 mod outcome;
 mod receiver;
-mod sums;
+mod checksums;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -24,8 +24,8 @@ use crate::members;
 use crate::replica::Replica;
 
 pub(crate) use outcome::{change_members_outcome, failed, propose_outcome, read_index_outcome};
-pub(crate) use receiver::Partial;
-pub(crate) use sums::sum;
+pub(crate) use receiver::PartialSnapshot;
+pub(crate) use checksums::sum;
 
 /// The service of one host.
 pub struct PeerEndpoint {
@@ -53,20 +53,20 @@ impl PeerEndpoint {
         let Some(replica) = self.inner.replica(GroupId::new(group)) else {
             return Outcome::NotHosted;
         };
-        let until = end_of(timeout_ms);
-        within(until, work(replica, until)).await
+        let until = deadline_after(timeout_ms);
+        with_deadline(until, work(replica, until)).await
     }
 }
 
 /// The deadline of a request.
-fn end_of(timeout_ms: u64) -> Instant {
+fn deadline_after(timeout_ms: u64) -> Instant {
     Instant::now() + Duration::from_millis(timeout_ms).min(TIMEOUT_MAX)
 }
 
 /// Waits for an outcome, but not longer than the caller does.
-async fn within<T>(until: Instant, work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
-    let worked = tokio::time::timeout_at(until, work).await;
-    worked.unwrap_or_else(|_| Outcome::Unavailable("the request timed out".to_owned()))
+async fn with_deadline<T>(until: Instant, work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    let result = tokio::time::timeout_at(until, work).await;
+    result.unwrap_or_else(|_| Outcome::Unavailable("the request timed out".to_owned()))
 }
 
 /// The longest timeout that a forwarded request may have.
@@ -115,9 +115,9 @@ impl PeerService for PeerEndpoint {
         let change =
             members::from_wire(change).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let lag_max = self.inner.config.promote_lag_max;
-        let make =
-            async |replica: Arc<Replica>, until| members::make(&replica, change, lag_max, until, None).await;
-        let outcome = self.with_replica(group, timeout_ms, make).await;
+        let apply =
+            async |replica: Arc<Replica>, until| members::apply_change(&replica, change, lag_max, until, None).await;
+        let outcome = self.with_replica(group, timeout_ms, apply).await;
         Ok(Response::new(outcome::change_members_reply(outcome)))
     }
 

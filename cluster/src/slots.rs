@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_groups_that_is_no_power_of_two_is_refused() {
+    fn group_count_must_be_a_power_of_two() {
         for groups in [0, 3, 1 << 15] {
             assert!(SlotMap::new(groups).is_err(), "{groups}");
         }

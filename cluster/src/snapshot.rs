@@ -2,9 +2,9 @@
 //!
 //! The state is already durable, so a snapshot only records its last entry. Files are written only when a member needs them, and
 //! deleted once unused. Invariant: a node can start without its snapshot files, unless the state has lost their contents; see
-//! [`SnapshotStore::settle`].
+//! [`SnapshotStore::discard_outdated`].
 
-mod earlier;
+mod legacy;
 mod files;
 
 use std::fs;
@@ -17,37 +17,37 @@ use covey_state::GroupId;
 use covey_storage::{Encryption, GroupLog, GroupState, SnapshotManifest};
 
 use crate::consensus::{LogId, SnapshotMeta};
-use crate::damage::Damage;
+use crate::corruption::CorruptionTracker;
 use crate::error::Error;
-use crate::service::Partial;
-use earlier::Saved;
+use crate::service::PartialSnapshot;
+use legacy::SavedSnapshot;
 use files::Source;
 
 pub(crate) use files::{SnapshotData, SnapshotDir, SnapshotFiles};
 
 /// A snapshot with its last log id and membership.
 #[derive(Debug, Clone)]
-pub(crate) struct Taken {
+pub(crate) struct GroupSnapshot {
     pub(crate) meta: SnapshotMeta,
     pub(crate) data: SnapshotData,
 }
 
 /// The number of the next directory. No number is used twice in a process, not even by a store that is opened again, because an
 /// earlier holder of a directory deletes it by its path.
-static NEXT: AtomicU64 = AtomicU64::new(0);
+static NEXT_DIRECTORY: AtomicU64 = AtomicU64::new(0);
 
 /// The snapshots of one group.
 #[derive(Debug)]
 pub(crate) struct SnapshotStore {
     path: PathBuf,
     log: GroupLog,
-    damage: Damage,
+    corruption: CorruptionTracker,
     /// The snapshot that is being sent to members, as long as it is in use.
-    lent: Mutex<Option<(SnapshotMeta, Weak<Source>)>>,
+    outgoing: Mutex<Option<(SnapshotMeta, Weak<Source>)>>,
     /// Snapshot files found at startup that are ahead of the state.
-    saved: Mutex<Option<Saved>>,
+    saved: Mutex<Option<SavedSnapshot>>,
     /// The received part of a snapshot whose transfer broke. The lock is held while a snapshot is received.
-    pub(crate) partial: tokio::sync::Mutex<Option<Partial>>,
+    pub(crate) partial: tokio::sync::Mutex<Option<PartialSnapshot>>,
 }
 
 impl SnapshotStore {
@@ -56,71 +56,71 @@ impl SnapshotStore {
         snapshot_dir.join(group.to_string())
     }
 
-    /// Finds the saved snapshot and deletes unneeded files. `log` is the group's log, and `damage` tracks corruption in its
+    /// Finds the saved snapshot and deletes unneeded files. `log` is the group's log, and `corruption` tracks corruption in its
     /// store.
     pub(crate) fn open(
         snapshot_dir: &Path,
         log: GroupLog,
-        damage: Damage,
+        corruption: CorruptionTracker,
         encryption: &Encryption,
     ) -> Result<Self, Error> {
         let path = Self::directory(snapshot_dir, log.id());
         Ok(Self {
-            saved: Mutex::new(earlier::newest(&path, encryption)?),
+            saved: Mutex::new(legacy::newest(&path, encryption)?),
             path,
             log,
-            damage,
-            lent: Mutex::default(),
+            corruption,
+            outgoing: Mutex::default(),
             partial: tokio::sync::Mutex::default(),
         })
     }
 
     /// Discards saved files once the state has reached their last entry. Earlier releases kept such files alongside every state.
     /// Files ahead of the state are kept, since they mean that the state was lost.
-    pub(crate) fn settle(&self, applied: Option<LogId>) {
-        let outdated = |saved: &mut Saved| saved.taken.meta.last_log_id <= applied;
+    pub(crate) fn discard_outdated(&self, applied: Option<LogId>) {
+        let outdated = |saved: &mut SavedSnapshot| saved.snapshot.meta.last_log_id <= applied;
         if let Some(saved) = lock(&self.saved).take_if(outdated) {
             saved.files.discard();
         }
     }
 
     /// The saved snapshot, if it is ahead of the state.
-    pub(crate) fn saved(&self) -> Option<Taken> {
-        lock(&self.saved).as_ref().map(|saved| saved.taken.clone())
+    pub(crate) fn saved(&self) -> Option<GroupSnapshot> {
+        lock(&self.saved).as_ref().map(|saved| saved.snapshot.clone())
     }
 
     /// A snapshot of `state`, which has reached `meta`, for a member that needs one. If a snapshot is already being sent to
     /// others, and the log still has the entries after it, returns that one.
-    pub(crate) fn lend(&self, meta: SnapshotMeta, state: &GroupState) -> Result<Taken, Error> {
+    pub(crate) fn for_transfer(&self, meta: SnapshotMeta, state: &GroupState) -> Result<GroupSnapshot, Error> {
         let bounds = self.log.bounds();
         let bounds = bounds.map_err(Error::storage("read the bounds of the log", self.log.id()))?;
-        let mut lent = lock(&self.lent);
-        let useful = lent.as_ref().and_then(|(meta, source)| {
+        let mut outgoing = lock(&self.outgoing);
+        let reusable = outgoing.as_ref().and_then(|(meta, source)| {
             let end = meta.last_log_id.map_or(0, |last| last.index + 1);
-            let data = SnapshotData::of(source.upgrade()?);
-            let taken = Taken {
+            let data = SnapshotData::from_source(source.upgrade()?);
+            let snapshot = GroupSnapshot {
                 meta: meta.clone(),
                 data,
             };
-            (end >= bounds.first_index && !taken.data.is_spoiled()).then_some(taken)
+            (end >= bounds.first_index && !snapshot.data.is_invalid()).then_some(snapshot)
         });
-        if let Some(taken) = useful {
-            return Ok(taken);
+        if let Some(snapshot) = reusable {
+            return Ok(snapshot);
         }
-        let data = self.now(state);
-        *lent = Some((meta.clone(), data.downgrade()));
-        Ok(Taken { meta, data })
+        let data = self.capture(state);
+        *outgoing = Some((meta.clone(), data.downgrade()));
+        Ok(GroupSnapshot { meta, data })
     }
 
     /// A snapshot of the current state.
-    pub(crate) fn now(&self, state: &GroupState) -> SnapshotData {
-        SnapshotData::of_state(state, &self.path, &self.damage)
+    pub(crate) fn capture(&self, state: &GroupState) -> SnapshotData {
+        SnapshotData::from_state(state, &self.path, &self.corruption)
     }
 
     /// The last entry in the snapshot that is being sent to a member, which will need the entries after it from the log.
-    pub(crate) fn lent(&self) -> Option<u64> {
-        let lent = lock(&self.lent);
-        let (meta, source) = lent.as_ref()?;
+    pub(crate) fn outgoing_index(&self) -> Option<u64> {
+        let outgoing = lock(&self.outgoing);
+        let (meta, source) = outgoing.as_ref()?;
         (source.strong_count() > 0).then(|| meta.last_log_id.map_or(0, |last| last.index))
     }
 
@@ -134,7 +134,7 @@ impl SnapshotStore {
 fn scratch(path: &Path) -> Result<SnapshotDir, Error> {
     fs::create_dir_all(path).map_err(Error::file("create directory", path))?;
     loop {
-        let directory = path.join(NEXT.fetch_add(1, Ordering::Relaxed).to_string());
+        let directory = path.join(NEXT_DIRECTORY.fetch_add(1, Ordering::Relaxed).to_string());
         match fs::create_dir(&directory) {
             Ok(()) => return Ok(SnapshotDir::new(directory)),
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}

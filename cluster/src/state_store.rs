@@ -20,13 +20,13 @@ use crate::blocking::blocking;
 use crate::codec;
 use crate::config::HostConfig;
 use crate::consensus::{Entry, LogId, Request, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::damage::Damage;
+use crate::corruption::CorruptionTracker;
 use crate::error::Error;
 use crate::flush::StateFlush;
 use crate::machine::{LogPosition, StateMachine};
 use crate::metrics::HostMetrics;
 use crate::pinned_views::PinnedViews;
-use crate::snapshot::{SnapshotData, SnapshotStore, Taken};
+use crate::snapshot::{SnapshotData, SnapshotStore, GroupSnapshot};
 
 type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -44,7 +44,7 @@ pub(crate) struct StateStore {
     /// The index of the state's membership, if this node is a member in it.
     member_at: watch::Sender<Option<u64>>,
     pinned: Arc<PinnedViews>,
-    damage: Damage,
+    corruption: CorruptionTracker,
     config: Arc<HostConfig>,
     metrics: HostMetrics,
 }
@@ -64,7 +64,7 @@ pub(crate) struct StateParts {
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) flush: StateFlush,
     pub(crate) pinned: Arc<PinnedViews>,
-    pub(crate) damage: Damage,
+    pub(crate) corruption: CorruptionTracker,
     pub(crate) config: Arc<HostConfig>,
     pub(crate) metrics: HostMetrics,
 }
@@ -73,7 +73,7 @@ impl StateStore {
     /// Opens the state at its last applied position.
     pub(crate) fn open(parts: StateParts) -> Result<Self, Error> {
         let group = parts.state.id();
-        let mut position = read_position(&parts.state, &parts.damage)?;
+        let mut position = read_position(&parts.state, &parts.corruption)?;
         if is_planted(Bug::ApplyTwiceAfterRestart) {
             position.last = position.before();
         }
@@ -90,7 +90,7 @@ impl StateStore {
             position,
             applied,
             pinned: parts.pinned,
-            damage: parts.damage,
+            corruption: parts.corruption,
             config: parts.config,
             metrics: parts.metrics,
         })
@@ -112,7 +112,7 @@ impl StateStore {
     }
 
     /// Records the new position of the state.
-    fn has_come_to(&mut self, position: Position) {
+    fn advance_to(&mut self, position: Position) {
         self.position = position;
         self.member_at.send_replace(self.position.member_at(self.node));
         self.applied.send_replace(self.position.index());
@@ -144,24 +144,24 @@ impl StateStore {
 
     async fn apply_batch(&mut self, batch: Batch) -> io::Result<()> {
         let count = batch.entries.len() as u64;
-        let work = Work {
+        let work = ApplyTask {
             group: self.group,
             state: self.state.clone(),
             machine: Arc::clone(&self.machine),
             position: self.position.clone(),
         };
-        let damage = self.damage.clone();
+        let corruption = self.corruption.clone();
         let applied =
-            on_disk(move || work.apply(batch.entries).map_err(|error| damage.io_error(&error))).await?;
+            on_disk(move || work.apply(batch.entries).map_err(|error| corruption.io_error(&error))).await?;
         if let Some((position, view)) = applied.mark {
-            self.pinned.hold(position, view, Instant::now());
+            self.pinned.pin(position, view, Instant::now());
         }
         self.metrics.entries_applied.inc_by(count);
         self.metrics.batches_applied.inc();
-        self.has_come_to(applied.position);
-        for (responder, answer) in batch.responders.into_iter().zip(applied.answers) {
+        self.advance_to(applied.position);
+        for (responder, response) in batch.responders.into_iter().zip(applied.responses) {
             if let Some(responder) = responder {
-                responder.send(answer);
+                responder.send(response);
             }
         }
         Ok(())
@@ -176,24 +176,24 @@ struct Batch {
 }
 
 /// Applies a batch on a blocking thread.
-struct Work {
+struct ApplyTask {
     group: GroupId,
     state: GroupState,
     machine: Arc<dyn StateMachine>,
     position: Position,
 }
 
-struct Applied {
+struct AppliedBatch {
     position: Position,
-    answers: Vec<Bytes>,
+    responses: Vec<Bytes>,
     /// The state at the mark that was the last entry.
     mark: Option<(LogPosition, GroupView)>,
 }
 
-impl Work {
-    fn apply(mut self, entries: Vec<Entry>) -> Result<Applied, StorageError> {
+impl ApplyTask {
+    fn apply(mut self, entries: Vec<Entry>) -> Result<AppliedBatch, StorageError> {
         let mut batch = self.state.batch();
-        let mut answers = Vec::with_capacity(entries.len());
+        let mut responses = Vec::with_capacity(entries.len());
         let mut marked = None;
         for entry in entries {
             let id = entry.log_id;
@@ -202,7 +202,7 @@ impl Work {
                 term: id.leader_id.term,
                 index: id.index,
             };
-            let answer = match entry.payload {
+            let response = match entry.payload {
                 EntryPayload::Blank => Bytes::new(),
                 EntryPayload::Normal(Request::Entry(entry)) => {
                     self.machine.apply(position, &entry, &mut batch)?
@@ -217,16 +217,16 @@ impl Work {
                 }
             };
             self.position.last = Some(id);
-            answers.push(answer);
+            responses.push(response);
         }
         batch.commit(codec::store_applied(
             self.position.last.as_ref(),
             &self.position.membership,
         ))?;
         // No other task writes to this group, so a view taken now shows its state at the last entry.
-        Ok(Applied {
+        Ok(AppliedBatch {
             position: self.position,
-            answers,
+            responses,
             mark: marked.map(|position| (position, self.state.read())),
         })
     }
@@ -258,10 +258,10 @@ impl Position {
     }
 }
 
-fn read_position(state: &GroupState, damage: &Damage) -> Result<Position, Error> {
+fn read_position(state: &GroupState, corruption: &CorruptionTracker) -> Result<Position, Error> {
     let stored = state
         .applied()
-        .inspect_err(|error| damage.note(error))
+        .inspect_err(|error| corruption.record(error))
         .map_err(Error::storage("read the position", state.id()))?;
     let (last, membership) = codec::load_applied(stored.as_ref())?;
     Ok(Position { last, membership })
@@ -292,9 +292,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         SnapshotBuilder {
-            taken: Taken {
+            snapshot: GroupSnapshot {
                 meta: self.position.meta(),
-                data: self.snapshots.now(&self.state),
+                data: self.snapshots.capture(&self.state),
             },
             flush: self.flush.clone(),
         }
@@ -302,21 +302,21 @@ impl RaftStateMachine<TypeConfig> for StateStore {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let files = snapshot.files(self.config.snapshot_bytes_per_second).await?;
-        let (promised, _) = codec::load_applied(files.manifest.applied.as_ref())?;
-        if promised != meta.last_log_id {
-            let found = format!("it ends at {promised:?} instead of {:?}", meta.last_log_id);
-            return Err(Error::decode("snapshot", found).into());
+        let (last_applied, _) = codec::load_applied(files.manifest.applied.as_ref())?;
+        if last_applied != meta.last_log_id {
+            let reason = format!("it ends at {last_applied:?} instead of {:?}", meta.last_log_id);
+            return Err(Error::decode("snapshot", reason).into());
         }
-        let (state, damage) = (self.state.clone(), self.damage.clone());
+        let (state, corruption) = (self.state.clone(), self.corruption.clone());
         let installed = on_disk(move || {
             state
                 .install(&files.manifest, files.path())
-                .map_err(|error| damage.io_error(&error))?;
-            Ok(read_position(&state, &damage)?)
+                .map_err(|error| corruption.io_error(&error))?;
+            Ok(read_position(&state, &corruption)?)
         })
         .await?;
-        self.snapshots.settle(installed.last);
-        self.has_come_to(installed);
+        self.snapshots.discard_outdated(installed.last);
+        self.advance_to(installed);
         Ok(())
     }
 
@@ -329,14 +329,14 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         }
         let (state, snapshots) = (self.state.clone(), Arc::clone(&self.snapshots));
         let meta = self.position.meta();
-        let lent = on_disk(move || Ok(snapshots.lend(meta, &state)?)).await?;
-        Ok(Some(into_raft(lent)))
+        let snapshot = on_disk(move || Ok(snapshots.for_transfer(meta, &state)?)).await?;
+        Ok(Some(into_raft(snapshot)))
     }
 }
 
 /// Takes a snapshot. Its purpose is to make the state durable, so that the log may be purged up to there.
 pub(crate) struct SnapshotBuilder {
-    taken: Taken,
+    snapshot: GroupSnapshot,
     flush: StateFlush,
 }
 
@@ -346,14 +346,14 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         // Each purge flushes once more, while the group waits. After this flush, little is left for that one.
         self.flush.flush().await?;
-        Ok(into_raft(self.taken.clone()))
+        Ok(into_raft(self.snapshot.clone()))
     }
 }
 
-fn into_raft(taken: Taken) -> RaftSnapshot {
+fn into_raft(snapshot: GroupSnapshot) -> RaftSnapshot {
     Snapshot {
-        meta: taken.meta,
-        snapshot: taken.data,
+        meta: snapshot.meta,
+        snapshot: snapshot.data,
     }
 }
 

@@ -64,13 +64,13 @@ pub struct GroupStatus {
     /// Why it stopped.
     pub fault: Option<String>,
     /// The corruption found in its store. Such a replica should be rebuilt, whether or not it has stopped yet.
-    pub damaged: Option<String>,
+    pub corruption: Option<String>,
     /// On the leader: the last entry that each other member is known to hold; `None` if nothing is known.
     pub replication: Vec<(NodeId, Option<u64>)>,
 }
 
 impl GroupStatus {
-    pub(crate) fn of(group: GroupId, metrics: &RaftMetrics) -> Self {
+    pub(crate) fn from_metrics(group: GroupId, metrics: &RaftMetrics) -> Self {
         let membership = metrics.membership_config.membership();
         let voters: Vec<NodeId> = membership.voter_ids().map(NodeId::new).collect();
         let learners = membership.learner_ids().map(NodeId::new).collect();
@@ -89,7 +89,7 @@ impl GroupStatus {
             applied_index: metrics.last_applied.map(|id| id.index),
             snapshot_index: metrics.snapshot.map(|id| id.index),
             fault: metrics.running_state.as_ref().err().map(ToString::to_string),
-            damaged: None,
+            corruption: None,
             replication: replication
                 .map(|(node, id)| (NodeId::new(*node), id.map(|id| id.index)))
                 .collect(),

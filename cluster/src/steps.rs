@@ -44,7 +44,7 @@ pub struct Members {
 
 impl Members {
     /// The members of a group that `leader` leads, according to its own status.
-    pub fn of(leader: NodeId, status: &GroupStatus) -> Self {
+    pub fn from_status(leader: NodeId, status: &GroupStatus) -> Self {
         Self {
             leader: Some(leader),
             voters: status.voters.iter().copied().collect(),
@@ -58,13 +58,13 @@ impl Members {
 /// The members that have nearly all of the log and the newest membership, as far as their leader knows.
 fn caught_up(leader: NodeId, status: &GroupStatus) -> BTreeSet<NodeId> {
     let last = status.last_log_index.unwrap_or(0);
-    let near = |held: &Option<u64>| {
-        held.is_some_and(|index| last.saturating_sub(index) <= LAG_MAX && Some(index) >= status.members_index)
+    let is_caught_up = |matched: &Option<u64>| {
+        matched.is_some_and(|index| last.saturating_sub(index) <= LAG_MAX && Some(index) >= status.members_index)
     };
     let followers = status
         .replication
         .iter()
-        .filter(|(_, held)| near(held))
+        .filter(|(_, matched)| is_caught_up(matched))
         .map(|(node, _)| *node);
     followers.chain([leader]).collect()
 }
@@ -72,12 +72,12 @@ fn caught_up(leader: NodeId, status: &GroupStatus) -> BTreeSet<NodeId> {
 /// The next steps of the leader, in order. None if the members are as desired, or if the leader must wait. After it has handed over,
 /// the next leader takes the others.
 pub fn next_steps(members: &Members, desired: &Placement) -> Vec<Step> {
-    let present: BTreeSet<NodeId> = members.voters.union(&members.learners).copied().collect();
-    let wanted: BTreeSet<NodeId> = desired.voters.union(&desired.learners).copied().collect();
+    let current: BTreeSet<NodeId> = members.voters.union(&members.learners).copied().collect();
+    let target: BTreeSet<NodeId> = desired.voters.union(&desired.learners).copied().collect();
     if desired.voters.is_empty() {
         return Vec::new();
     }
-    let admissions = wanted.difference(&present).copied().map(Step::Admit);
+    let admissions = target.difference(&current).copied().map(Step::Admit);
     if members.voters != desired.voters || members.joint {
         let mut steps: Vec<Step> = admissions.collect();
         let newcomers = desired.voters.difference(&members.voters);
@@ -86,7 +86,7 @@ pub fn next_steps(members: &Members, desired: &Placement) -> Vec<Step> {
         }
         return steps;
     }
-    let dismissals = present.difference(&wanted).copied().map(Step::Dismiss);
+    let dismissals = current.difference(&target).copied().map(Step::Dismiss);
     let hand_over = hand_over(members, desired).into_iter();
     hand_over.chain(admissions).chain(dismissals).collect()
 }
@@ -94,15 +94,15 @@ pub fn next_steps(members: &Members, desired: &Placement) -> Vec<Step> {
 /// The desired voters. If none of them votes yet, there is no node to which the leader could hand over before it loses its vote,
 /// so it keeps its vote for one more step.
 fn next_voters(members: &Members, desired: &Placement) -> BTreeSet<NodeId> {
-    let heir_is_there = !members.voters.is_disjoint(&desired.voters);
-    let kept = members.leader.filter(|_| !heir_is_there);
-    desired.voters.iter().copied().chain(kept).collect()
+    let has_successor = !members.voters.is_disjoint(&desired.voters);
+    let retained = members.leader.filter(|_| !has_successor);
+    desired.voters.iter().copied().chain(retained).collect()
 }
 
 fn hand_over(members: &Members, desired: &Placement) -> Option<Step> {
     let preferred = desired.preferred_leader?;
-    let fit = members.voters.contains(&preferred) && members.caught_up.contains(&preferred);
-    (members.leader != Some(preferred) && fit).then_some(Step::HandOver(preferred))
+    let is_eligible = members.voters.contains(&preferred) && members.caught_up.contains(&preferred);
+    (members.leader != Some(preferred) && is_eligible).then_some(Step::HandOver(preferred))
 }
 
 #[cfg(test)]
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_as_desired_gets_no_step() {
+    fn converged_group_gets_no_steps() {
         assert_eq!(
             next_steps(
                 &members(&[1, 2, 3], &[4], &[1, 2, 3]),
@@ -146,61 +146,61 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_voters_that_was_cut_off_half_way_is_ended() {
+    fn interrupted_joint_change_is_completed() {
         let half_done = Members {
             joint: true,
             ..members(&[1, 2, 3], &[], &[1, 2, 3])
         };
-        let wanted = desired(&[1, 2, 3], &[], 2);
-        assert_eq!(next_steps(&half_done, &wanted), [Step::Vote(nodes(&[1, 2, 3]))]);
+        let target = desired(&[1, 2, 3], &[], 2);
+        assert_eq!(next_steps(&half_done, &target), [Step::Vote(nodes(&[1, 2, 3]))]);
     }
 
     #[test]
     fn new_voters_are_admitted_first_and_vote_when_they_have_caught_up() {
-        let wanted = desired(&[1, 2, 3], &[], 1);
+        let target = desired(&[1, 2, 3], &[], 1);
         let admit = [Step::Admit(NodeId::new(2)), Step::Admit(NodeId::new(3))];
-        assert_eq!(next_steps(&members(&[1], &[], &[1]), &wanted), admit);
-        assert_eq!(next_steps(&members(&[1], &[2, 3], &[1, 2]), &wanted), []);
+        assert_eq!(next_steps(&members(&[1], &[], &[1]), &target), admit);
+        assert_eq!(next_steps(&members(&[1], &[2, 3], &[1, 2]), &target), []);
         assert_eq!(
-            next_steps(&members(&[1], &[2, 3], &[1, 2, 3]), &wanted),
+            next_steps(&members(&[1], &[2, 3], &[1, 2, 3]), &target),
             [Step::Vote(nodes(&[1, 2, 3]))]
         );
     }
 
     #[test]
     fn a_voter_is_dismissed_only_after_the_new_voters_vote() {
-        let wanted = desired(&[1, 2, 4], &[], 1);
-        assert_eq!(next_steps(&members(&[1, 2, 3], &[4], &[1, 2, 3]), &wanted), []);
+        let target = desired(&[1, 2, 4], &[], 1);
+        assert_eq!(next_steps(&members(&[1, 2, 3], &[4], &[1, 2, 3]), &target), []);
         let caught_up = members(&[1, 2, 3], &[4], &[1, 2, 3, 4]);
-        assert_eq!(next_steps(&caught_up, &wanted), [Step::Vote(nodes(&[1, 2, 4]))]);
+        assert_eq!(next_steps(&caught_up, &target), [Step::Vote(nodes(&[1, 2, 4]))]);
         let voted = members(&[1, 2, 4], &[3], &[1, 2, 3, 4]);
-        assert_eq!(next_steps(&voted, &wanted), [Step::Dismiss(NodeId::new(3))]);
+        assert_eq!(next_steps(&voted, &target), [Step::Dismiss(NodeId::new(3))]);
     }
 
     #[test]
-    fn a_group_of_one_moves_by_way_of_two_voters_so_that_its_leader_can_hand_over() {
-        let wanted = desired(&[2], &[], 2);
+    fn single_voter_moves_via_two_voters() {
+        let target = desired(&[2], &[], 2);
         let caught_up = members(&[1], &[2], &[1, 2]);
-        assert_eq!(next_steps(&caught_up, &wanted), [Step::Vote(nodes(&[1, 2]))]);
+        assert_eq!(next_steps(&caught_up, &target), [Step::Vote(nodes(&[1, 2]))]);
         let both = members(&[1, 2], &[], &[1, 2]);
-        assert_eq!(next_steps(&both, &wanted), [Step::Vote(nodes(&[2]))]);
+        assert_eq!(next_steps(&both, &target), [Step::Vote(nodes(&[2]))]);
         let mut handed_over = members(&[2], &[1], &[1, 2]);
         handed_over.leader = Some(NodeId::new(2));
-        assert_eq!(next_steps(&handed_over, &wanted), [Step::Dismiss(NodeId::new(1))]);
+        assert_eq!(next_steps(&handed_over, &target), [Step::Dismiss(NodeId::new(1))]);
     }
 
     #[test]
-    fn a_group_that_moves_as_a_whole_keeps_its_leader_until_one_of_the_new_voters_can_lead() {
-        let wanted = desired(&[4, 5, 6], &[], 4);
+    fn full_move_keeps_leader_until_a_new_voter_can_lead() {
+        let target = desired(&[4, 5, 6], &[], 4);
         let caught_up = members(&[1, 2, 3], &[4, 5, 6], &[1, 2, 3, 4, 5, 6]);
         assert_eq!(
-            next_steps(&caught_up, &wanted),
+            next_steps(&caught_up, &target),
             [Step::Vote(nodes(&[1, 4, 5, 6]))]
         );
     }
 
     #[test]
-    fn a_change_that_was_cut_short_is_finished() {
+    fn interrupted_change_is_finished() {
         let joint = members(&[1, 2, 3, 4], &[], &[1, 2, 3, 4]);
         assert_eq!(
             next_steps(&joint, &desired(&[1, 2, 4], &[], 1)),
@@ -210,18 +210,18 @@ mod tests {
 
     #[test]
     fn leadership_does_not_wait_for_a_learner_that_cannot_be_admitted_or_dismissed() {
-        let wanted = desired(&[1, 2, 3], &[5], 2);
-        let found = next_steps(&members(&[1, 2, 3], &[4], &[1, 2, 3]), &wanted);
+        let target = desired(&[1, 2, 3], &[5], 2);
+        let steps = next_steps(&members(&[1, 2, 3], &[4], &[1, 2, 3]), &target);
         let others = [Step::Admit(NodeId::new(5)), Step::Dismiss(NodeId::new(4))];
-        assert_eq!(found[0], Step::HandOver(NodeId::new(2)));
-        assert_eq!(found[1..], others);
+        assert_eq!(steps[0], Step::HandOver(NodeId::new(2)));
+        assert_eq!(steps[1..], others);
     }
 
     #[test]
     fn leadership_goes_to_a_preferred_leader_that_has_caught_up() {
-        let wanted = desired(&[1, 2, 3], &[], 2);
-        assert_eq!(next_steps(&members(&[1, 2, 3], &[], &[1, 3]), &wanted), []);
+        let target = desired(&[1, 2, 3], &[], 2);
+        assert_eq!(next_steps(&members(&[1, 2, 3], &[], &[1, 3]), &target), []);
         let ready = members(&[1, 2, 3], &[], &[1, 2, 3]);
-        assert_eq!(next_steps(&ready, &wanted), [Step::HandOver(NodeId::new(2))]);
+        assert_eq!(next_steps(&ready, &target), [Step::HandOver(NodeId::new(2))]);
     }
 }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::config::HostConfig;
 use crate::consensus::TypeConfig;
-use crate::damage::Damage;
+use crate::corruption::CorruptionTracker;
 use crate::flush::StateFlush;
 use crate::log_store::LogStore;
 use crate::machine::{LogPosition, StateMachine};
@@ -20,9 +20,9 @@ use crate::metrics::HostMetrics;
 use crate::snapshot::SnapshotStore;
 use crate::state_store::{StateParts, StateStore};
 
-struct NothingToDo;
+struct NoopMachine;
 
-impl StateMachine for NothingToDo {
+impl StateMachine for NoopMachine {
     fn apply(&self, _: LogPosition, _: &[u8], _: &mut GroupBatch) -> Result<Bytes, storage::Error> {
         Ok(Bytes::new())
     }
@@ -36,26 +36,26 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
         let dir = tempfile::tempdir().unwrap();
         let raftdb = RaftDb::open(&dir.path().join("raft"), RaftDbConfig::default()).unwrap();
         let statedb = StateDb::open(&dir.path().join("state"), StateDbConfig::default()).unwrap();
-        let (log, damage) = (raftdb.group(group), Damage::default());
+        let (log, corruption) = (raftdb.group(group), CorruptionTracker::default());
         let snapshots =
-            SnapshotStore::open(&dir.path().join("snapshots"), log, damage, statedb.encryption()).unwrap();
+            SnapshotStore::open(&dir.path().join("snapshots"), log, corruption, statedb.encryption()).unwrap();
         let config = Arc::new(HostConfig::default());
         let flush = StateFlush::new(statedb.clone());
         let state = StateStore::open(StateParts {
             node: NodeId::new(1),
             state: statedb.group(group),
-            machine: Arc::new(NothingToDo),
+            machine: Arc::new(NoopMachine),
             snapshots: Arc::new(snapshots),
             flush: flush.clone(),
             pinned: Arc::default(),
-            damage: Damage::default(),
+            corruption: CorruptionTracker::default(),
             config: Arc::clone(&config),
             metrics: HostMetrics::new(None).unwrap(),
         });
         let log = LogStore::new(
             raftdb.group(group),
             flush,
-            Damage::default(),
+            CorruptionTracker::default(),
             config.append_bytes_max,
         );
         Ok((dir, log, state.unwrap()))

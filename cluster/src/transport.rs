@@ -6,7 +6,7 @@
 mod append;
 mod certificates;
 mod dial;
-mod gathering;
+mod coalescer;
 mod lane;
 mod link;
 mod network;
@@ -14,7 +14,7 @@ mod outbox;
 mod peer_identity;
 mod pipeline;
 mod snapshot_sender;
-mod unsent;
+mod retry_cache;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -27,30 +27,30 @@ use tokio::sync::Semaphore;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 
-use crate::carrier::Line;
+use crate::carrier::PeerConnection;
 use crate::config::HostConfig;
 use crate::error::Error;
 use crate::identity::{Identity, Peer};
 use crate::metrics::HostMetrics;
 use certificates::Certificates;
 use dial::{Traffic, dial};
-use gathering::Gathering;
+use coalescer::HeartbeatCoalescer;
 use lane::Lane;
 use link::LinkTask;
-use outbox::{Letter, Outbox};
-use unsent::Unsent;
+use outbox::{OutboundMessage, Outbox};
+use retry_cache::SnapshotRetryCache;
 
 pub use dial::{CONNECTION_WINDOW, STREAM_WINDOW};
 pub(crate) use network::NetworkFactory;
 pub(crate) use outbox::{CallError, Priority};
-pub(crate) use peer_identity::Gate;
-pub use peer_identity::Stamp;
+pub(crate) use peer_identity::PeerVerifier;
+pub use peer_identity::IdentityInterceptor;
 
 /// A connection on which every call identifies both sides.
-pub type PeerChannel = InterceptedService<Channel, Stamp>;
+pub type PeerChannel = InterceptedService<Channel, IdentityInterceptor>;
 
 /// A peer service client that identifies both sides in every call.
-type PeerClient = PeerServiceClient<InterceptedService<Line, Stamp>>;
+type PeerClient = PeerServiceClient<InterceptedService<PeerConnection, IdentityInterceptor>>;
 
 /// The address book and the links of a node.
 pub(crate) struct Transport {
@@ -60,13 +60,13 @@ pub(crate) struct Transport {
     /// The certificate name that each node must present.
     pub(crate) certificates: Certificates,
     /// Coalesces heartbeats across groups.
-    pub(crate) gathering: Gathering,
+    pub(crate) coalescer: HeartbeatCoalescer,
     links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
     /// Encryption of local snapshot files.
     encryption: Encryption,
     snapshot_sends: Semaphore,
     /// Snapshots whose transfer failed, kept for the next attempt.
-    pub(crate) unsent: Unsent,
+    pub(crate) retry_cache: SnapshotRetryCache,
 }
 
 /// The connections to one peer at one address. Dropping it ends its streams.
@@ -100,16 +100,16 @@ impl Transport {
             config,
             metrics,
             certificates: Certificates::default(),
-            gathering: Gathering::default(),
+            coalescer: HeartbeatCoalescer::default(),
             links: RwLock::default(),
             encryption,
             snapshot_sends,
-            unsent: Unsent::default(),
+            retry_cache: SnapshotRetryCache::default(),
         }
     }
 
     /// Records the addresses of a peer; if they changed, the link is replaced.
-    pub(crate) fn knows(&self, peer: Peer) -> Result<(), Error> {
+    pub(crate) fn upsert_peer(&self, peer: Peer) -> Result<(), Error> {
         if peer.node == self.identity.node || self.link(peer.node).is_ok_and(|link| link.peer == peer) {
             return Ok(());
         }
@@ -123,11 +123,11 @@ impl Transport {
 
     /// Records the addresses of a peer unless some are known already: those from the application are newer than those in a
     /// membership.
-    pub(crate) fn heard_of(&self, peer: &Peer) {
+    pub(crate) fn add_peer_if_unknown(&self, peer: &Peer) {
         if self.link(peer.node).is_ok() || peer.peer_addr.is_empty() {
             return;
         }
-        if let Err(error) = self.knows(peer.clone()) {
+        if let Err(error) = self.upsert_peer(peer.clone()) {
             tracing::warn!(%error, "a member has no usable address");
         }
     }
@@ -145,7 +145,7 @@ impl Transport {
     /// The RPC connection to a peer, which is separate from file transfers.
     pub(crate) fn channel(&self, node: NodeId) -> Result<PeerChannel, Error> {
         let calls = self.link(node)?.calls.clone();
-        Ok(InterceptedService::new(calls, Stamp::new(&self.identity, node)))
+        Ok(InterceptedService::new(calls, IdentityInterceptor::new(&self.identity, node)))
     }
 
     /// The connection to a peer for files.
@@ -153,7 +153,7 @@ impl Transport {
         let transfers = self.link(node)?.transfers.clone();
         Ok(InterceptedService::new(
             transfers,
-            Stamp::new(&self.identity, node),
+            IdentityInterceptor::new(&self.identity, node),
         ))
     }
 
@@ -168,18 +168,18 @@ impl Transport {
         let link = self.link(to).map_err(|error| CallError::Unreachable {
             reason: error.to_string(),
         })?;
-        let letter = Letter::new(group, body);
-        let lane = Lane::of(letter.bytes, &self.config);
-        let answer = link.outbox(lane).push(priority, letter);
-        if answer.is_err() {
+        let message = OutboundMessage::new(group, body);
+        let lane = Lane::for_size(message.bytes, &self.config);
+        let response = link.outbox(lane).push(priority, message);
+        if response.is_err() {
             self.metrics
-                .messages_refused
+                .messages_rejected
                 .with_label_values(&[&to.to_string()])
                 .inc();
         }
-        let answer = answer?;
+        let response = response?;
         drop(link);
-        answer.wait().await
+        response.wait().await
     }
 
     /// A peer service client on the RPC connection.
@@ -196,7 +196,7 @@ impl Transport {
 
     /// Closes every link, and drops the snapshots that were kept for another attempt.
     pub(crate) fn close(&self) {
-        self.unsent.clear();
+        self.retry_cache.clear();
         self.links.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
@@ -206,12 +206,12 @@ impl Transport {
     }
 
     fn client_on(&self, network: &Channel, peer: &Peer) -> PeerClient {
-        let line = match &self.config.carrier {
-            Some(carrier) => Line::Carried(Arc::clone(carrier), peer.clone()),
-            None => Line::Network(network.clone()),
+        let connection = match &self.config.carrier {
+            Some(carrier) => PeerConnection::Simulated(Arc::clone(carrier), peer.clone()),
+            None => PeerConnection::Network(network.clone()),
         };
         let bytes_max = self.config.message_bytes_max;
-        PeerServiceClient::with_interceptor(line, Stamp::new(&self.identity, peer.node))
+        PeerServiceClient::with_interceptor(connection, IdentityInterceptor::new(&self.identity, peer.node))
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max)
     }
@@ -222,9 +222,9 @@ impl Transport {
 
     fn open(&self, peer: Peer) -> Result<Link, Error> {
         Ok(Link {
-            small: self.open_lane(Lane::Small, Traffic::Prompt, &peer)?,
+            small: self.open_lane(Lane::Small, Traffic::LowLatency, &peer)?,
             large: self.open_lane(Lane::Large, Traffic::Bulk, &peer)?,
-            calls: self.dial(&peer, Traffic::Prompt)?,
+            calls: self.dial(&peer, Traffic::LowLatency)?,
             transfers: self.dial(&peer, Traffic::Bulk)?,
             peer,
         })
@@ -232,7 +232,7 @@ impl Transport {
 
     /// Starts the task of a stream, which ends when the returned outbox is dropped.
     fn open_lane(&self, lane: Lane, traffic: Traffic, peer: &Peer) -> Result<Outbox, Error> {
-        let (outbox, inbox) = outbox::outbox(&self.config, lane, self.gathering.held());
+        let (outbox, inbox) = outbox::outbox(&self.config, lane, self.coalescer.held());
         let task = LinkTask {
             peer: peer.clone(),
             lane,

@@ -20,12 +20,12 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::forward::lead;
+use crate::forward::call_leader;
 use crate::host::Inner;
 use crate::machine::LogPosition;
-use crate::pace::Pace;
+use crate::throttle::ByteThrottle;
 use locate::Search;
-use page::{Asked, MarkCall, Page, ask};
+use page::{PageResult, MarkCall, Page, fetch_page};
 
 /// Keys in one range.
 const RANGE_KEYS: u64 = 4_096;
@@ -62,20 +62,20 @@ pub enum Finding {
     /// It differs from the majority.
     Different {
         /// The first key that differs, and how.
-        place: String,
+        location: String,
     },
     /// It differs from others, and none of them has a majority.
     Disputed {
         /// The first key that differs.
-        place: String,
+        location: String,
     },
     /// Its store is corrupt.
-    Damaged {
+    Corrupt {
         /// Location of the corruption.
-        place: String,
+        location: String,
     },
     /// It could not be compared.
-    Missed {
+    NotCompared {
         /// The cause.
         reason: String,
     },
@@ -83,10 +83,10 @@ pub enum Finding {
 
 impl Finding {
     /// Describes the difference or the corruption, if any is known.
-    pub fn trouble(&self) -> Option<&str> {
+    pub fn problem(&self) -> Option<&str> {
         match self {
-            Self::Different { place } | Self::Disputed { place } | Self::Damaged { place } => Some(place),
-            Self::Equal | Self::Missed { .. } => None,
+            Self::Different { location } | Self::Disputed { location } | Self::Corrupt { location } => Some(location),
+            Self::Equal | Self::NotCompared { .. } => None,
         }
     }
 }
@@ -95,10 +95,10 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Equal => f.write_str("equal"),
-            Self::Different { place } => write!(f, "different: {place}"),
-            Self::Disputed { place } => write!(f, "disputed: {place}"),
-            Self::Damaged { place } => write!(f, "damaged: {place}"),
-            Self::Missed { reason } => write!(f, "not compared: {reason}"),
+            Self::Different { location } => write!(f, "different: {location}"),
+            Self::Disputed { location } => write!(f, "disputed: {location}"),
+            Self::Corrupt { location } => write!(f, "damaged: {location}"),
+            Self::NotCompared { reason } => write!(f, "not compared: {reason}"),
         }
     }
 }
@@ -122,19 +122,19 @@ impl Comparison<'_> {
     /// See [`crate::Host::verify`].
     pub(crate) async fn run(&self, nodes: &[NodeId]) -> Result<Verification, Error> {
         let call = MarkCall { group: self.group };
-        let mark = lead(self.inner, self.group, &call, self.deadline).await?;
+        let mark = call_leader(self.inner, self.group, &call, self.deadline).await?;
         let mut run = Run {
             comparison: self,
             position: mark.position,
             compared: nodes.to_vec(),
-            found: BTreeMap::new(),
+            findings: BTreeMap::new(),
             done: Progress::default(),
         };
         run.compare_all().await;
         let equal = run.compared.into_iter().map(|node| (node, Finding::Equal));
         Ok(Verification {
             position: run.position,
-            replicas: run.found.into_iter().chain(equal).collect(),
+            replicas: run.findings.into_iter().chain(equal).collect(),
             compared: run.done,
         })
     }
@@ -147,29 +147,29 @@ struct Run<'a> {
     /// Replicas that are the same so far.
     compared: Vec<NodeId>,
     /// The results for the others.
-    found: BTreeMap<NodeId, Finding>,
+    findings: BTreeMap<NodeId, Finding>,
     done: Progress,
 }
 
 impl Run<'_> {
     async fn compare_all(&mut self) {
-        let mut pace = Pace::new(self.comparison.inner.config.verify_bytes_per_second);
+        let mut throttle = ByteThrottle::new(self.comparison.inner.config.verify_bytes_per_second);
         let mut from = Position::default();
         while from != Position::end() {
-            let Some((pilot, page)) = self.first_page(&from).await else {
+            let Some((reference, page)) = self.first_page(&from).await else {
                 return;
             };
             let ends: Vec<Position> = page.ranges.iter().map(|range| range.end.clone()).collect();
             let Some(end) = ends.last().cloned() else { return };
-            let mut pages = self.same_page(pilot, &from, ends).await;
+            let mut pages = self.same_page(reference, &from, ends).await;
             let bytes = page.ranges.iter().map(|range| range.bytes).sum();
             self.done.keys += page.ranges.iter().map(|range| range.keys).sum::<u64>();
             self.done.bytes += bytes;
-            pages.insert(pilot, page);
+            pages.insert(reference, page);
             self.compare(&from, &pages).await;
             (self.comparison.progress)(self.done);
             from = end;
-            pace.spend(bytes).await;
+            throttle.consume(bytes).await;
         }
     }
 
@@ -180,10 +180,10 @@ impl Run<'_> {
             bytes: RANGE_BYTES,
             ranges: usize::try_from(PAGE_RANGES).unwrap_or(usize::MAX),
         };
-        while let Some(pilot) = self.compared.first().copied() {
-            match self.ask(pilot, from, &split).await {
-                Asked::Summed(page) => return Some((pilot, page)),
-                other => self.drop_out(pilot, other.into_finding()),
+        while let Some(reference) = self.compared.first().copied() {
+            match self.fetch(reference, from, &split).await {
+                PageResult::Checksums(page) => return Some((reference, page)),
+                other => self.exclude(reference, other.into_finding()),
             }
         }
         None
@@ -192,26 +192,26 @@ impl Run<'_> {
     /// The same ranges of all other replicas.
     async fn same_page(
         &mut self,
-        pilot: NodeId,
+        reference: NodeId,
         from: &Position,
         ends: Vec<Position>,
     ) -> BTreeMap<NodeId, Page> {
         let count = ends.len();
         let split = Split::At(ends);
-        let others = self.compared.iter().copied().filter(|node| *node != pilot);
-        let asked = others.map(|node| {
-            let asking = self.ask(node, from, &split);
-            async move { (node, asking.await) }
+        let others = self.compared.iter().copied().filter(|node| *node != reference);
+        let response = others.map(|node| {
+            let request = self.fetch(node, from, &split);
+            async move { (node, request.await) }
         });
         let mut pages = BTreeMap::new();
-        for (node, asked) in join_all(asked).await {
-            match asked {
-                Asked::Summed(page) if page.ranges.len() == count => drop(pages.insert(node, page)),
-                Asked::Summed(_) => {
+        for (node, response) in join_all(response).await {
+            match response {
+                PageResult::Checksums(page) if page.ranges.len() == count => drop(pages.insert(node, page)),
+                PageResult::Checksums(_) => {
                     let reason = "it returned checksums for the wrong ranges".to_owned();
-                    self.drop_out(node, Finding::Missed { reason });
+                    self.exclude(node, Finding::NotCompared { reason });
                 }
-                other => self.drop_out(node, other.into_finding()),
+                other => self.exclude(node, other.into_finding()),
             }
         }
         pages
@@ -219,90 +219,90 @@ impl Run<'_> {
 
     /// Finds the replicas that differ in a page, and records the first difference of each.
     async fn compare(&mut self, from: &Position, pages: &BTreeMap<NodeId, Page>) {
-        let dissent = self.dissent(pages, |page| page.applied.clone());
-        for (_, wrong) in dissent.pairs() {
-            self.blame(&dissent, wrong, "the applied marker");
+        let disagreement = self.disagreement(pages, |page| page.applied.clone());
+        for (_, divergent) in disagreement.pairs() {
+            self.blame(&disagreement, divergent, "the applied marker");
         }
         let ranges = pages.values().map(|page| page.ranges.len()).min().unwrap_or(0);
         let mut begin = from.clone();
         for at in 0..ranges {
-            let dissent = self.dissent(pages, |page| page.ranges[at].clone());
+            let disagreement = self.disagreement(pages, |page| page.ranges[at].clone());
             let end = pages.values().next().map(|page| page.ranges[at].end.clone());
             let end = end.unwrap_or_else(Position::end);
-            for (right, wrong) in dissent.pairs() {
+            for (majority, divergent) in disagreement.pairs() {
                 let search = Search {
                     comparison: self.comparison,
                     position: self.position,
-                    right,
-                    wrong,
+                    majority,
+                    divergent,
                 };
-                let place = search.first_difference(&begin, &end).await;
-                self.blame(&dissent, wrong, &place);
+                let location = search.first_difference(&begin, &end).await;
+                self.blame(&disagreement, divergent, &location);
             }
             begin = end;
         }
     }
 
     /// Partitions the replicas into the largest agreeing set and the rest.
-    fn dissent<T: PartialEq>(&self, pages: &BTreeMap<NodeId, Page>, part: impl Fn(&Page) -> T) -> Dissent {
-        let mut opinions: Vec<(T, Vec<NodeId>)> = Vec::new();
+    fn disagreement<T: PartialEq>(&self, pages: &BTreeMap<NodeId, Page>, part: impl Fn(&Page) -> T) -> Disagreement {
+        let mut buckets: Vec<(T, Vec<NodeId>)> = Vec::new();
         for (node, page) in pages.iter().filter(|(node, _)| self.compared.contains(node)) {
-            let opinion = part(page);
-            match opinions.iter_mut().find(|(other, _)| *other == opinion) {
+            let value = part(page);
+            match buckets.iter_mut().find(|(other, _)| *other == value) {
                 Some((_, nodes)) => nodes.push(*node),
-                None => opinions.push((opinion, vec![*node])),
+                None => buckets.push((value, vec![*node])),
             }
         }
-        opinions.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
-        let mut camps = opinions.into_iter().map(|(_, nodes)| nodes);
-        let right = camps.next().unwrap_or_default();
-        Dissent {
-            is_majority: right.len() * 2 > self.compared.len(),
-            right,
-            wrong: camps.flatten().collect(),
+        buckets.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
+        let mut node_sets = buckets.into_iter().map(|(_, nodes)| nodes);
+        let majority = node_sets.next().unwrap_or_default();
+        Disagreement {
+            is_majority: majority.len() * 2 > self.compared.len(),
+            majority,
+            divergent: node_sets.flatten().collect(),
         }
     }
 
     /// Excludes a divergent replica from the comparison, or all replicas if there is no majority.
-    fn blame(&mut self, dissent: &Dissent, wrong: NodeId, place: &str) {
-        let place = place.to_owned();
-        if dissent.is_majority {
-            return self.drop_out(wrong, Finding::Different { place });
+    fn blame(&mut self, disagreement: &Disagreement, divergent: NodeId, location: &str) {
+        let location = location.to_owned();
+        if disagreement.is_majority {
+            return self.exclude(divergent, Finding::Different { location });
         }
-        for node in dissent.right.iter().copied().chain([wrong]) {
-            let place = place.clone();
-            self.drop_out(node, Finding::Disputed { place });
+        for node in disagreement.majority.iter().copied().chain([divergent]) {
+            let location = location.clone();
+            self.exclude(node, Finding::Disputed { location });
         }
     }
 
-    fn drop_out(&mut self, node: NodeId, finding: Finding) {
+    fn exclude(&mut self, node: NodeId, finding: Finding) {
         self.compared.retain(|other| *other != node);
         // The first result is kept.
-        self.found.entry(node).or_insert(finding);
+        self.findings.entry(node).or_insert(finding);
     }
 
-    async fn ask(&self, node: NodeId, from: &Position, split: &Split) -> Asked {
-        ask(self.comparison, self.position, node, from, split).await
+    async fn fetch(&self, node: NodeId, from: &Position, split: &Split) -> PageResult {
+        fetch_page(self.comparison, self.position, node, from, split).await
     }
 }
 
 /// The replicas that agree on something, and those that do not.
-struct Dissent {
+struct Disagreement {
     /// The largest group that agrees.
-    right: Vec<NodeId>,
+    majority: Vec<NodeId>,
     /// Whether these are more than half of the compared replicas.
     is_majority: bool,
     /// All others.
-    wrong: Vec<NodeId>,
+    divergent: Vec<NodeId>,
 }
 
-impl Dissent {
+impl Disagreement {
     /// Pairs each of the others with one replica of the largest group.
     fn pairs(&self) -> impl Iterator<Item = (NodeId, NodeId)> + use<> {
-        let right = self.right.first().copied();
-        self.wrong
+        let majority = self.majority.first().copied();
+        self.divergent
             .clone()
             .into_iter()
-            .filter_map(move |wrong| Some((right?, wrong)))
+            .filter_map(move |divergent| Some((majority?, divergent)))
     }
 }

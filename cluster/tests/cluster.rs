@@ -11,7 +11,7 @@ mod leases;
 mod logs;
 mod membership;
 mod numbers;
-mod pressure;
+mod backpressure;
 mod proxy;
 mod readmission;
 mod reads;

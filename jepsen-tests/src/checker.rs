@@ -22,7 +22,7 @@
 //! assert!(matches!(verdict, Verdict::Violation(violation) if violation.stuck_at == 1));
 //! ```
 
-mod placed;
+mod bitset;
 mod search;
 mod timeline;
 
@@ -66,11 +66,11 @@ pub struct Operation<C, A> {
 
 impl<C, A> Operation<C, A> {
     /// A completed operation.
-    pub fn answered(call: C, called_at: u64, answer: A, ended_at: u64) -> Self {
+    pub fn answered(call: C, called_at: u64, response: A, ended_at: u64) -> Self {
         Self {
             call,
             called_at,
-            end: Some((answer, ended_at)),
+            end: Some((response, ended_at)),
         }
     }
 
@@ -85,7 +85,7 @@ impl<C, A> Operation<C, A> {
 
     /// Replaces the operation by one that cannot affect the verdict, because it is called after all others and never ends. The
     /// operation stays in the list, so that the positions in the history do not change.
-    pub(crate) fn left_out(self) -> Self {
+    pub(crate) fn excluded(self) -> Self {
         Self {
             called_at: u64::MAX,
             end: None,

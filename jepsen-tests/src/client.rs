@@ -15,21 +15,21 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-pub(crate) use calls::{EVENT_TIME, Numbered, column, integer, integer_of, moment, rows, text};
+pub(crate) use calls::{EVENT_TIME, SequencedPush, column, integer, integer_of, timestamp, rows, text};
 
 use crate::fleet::Fleet;
-use crate::history::{Answer, Call, Event, Outcome, Recorder};
+use crate::history::{OpResponse, Call, Event, Outcome, Recorder};
 
 /// The deadline sent to the server.
 const DEADLINE: Duration = Duration::from_secs(4);
 /// How much longer the client waits for the response.
 const GRACE: Duration = Duration::from_secs(1);
 /// The timeout for connecting.
-const CONNECT_LIMIT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a request did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum CallError {
     /// The request certainly did not take effect.
     NotDone(String),
     /// The request may have taken effect, or may still do so; a retry can show which.
@@ -42,9 +42,9 @@ pub(crate) enum Trouble {
     Missing,
 }
 
-impl Trouble {
+impl CallError {
     /// Classifies the gRPC status of a write.
-    fn of(status: &Status) -> Self {
+    fn from_status(status: &Status) -> Self {
         let why = format!("{:?}: {}", status.code(), status.message());
         let code = status
             .metadata()
@@ -75,21 +75,21 @@ impl Trouble {
     }
 
     /// The outcome of a write with this error.
-    pub(crate) fn of_write(self) -> Outcome {
+    pub(crate) fn into_write_outcome(self) -> Outcome {
         match self {
             Self::NotDone(why) => Outcome::Failed { why },
             Self::Missing => Outcome::Failed {
                 why: "not found".to_owned(),
             },
             Self::Mismatch => Outcome::Ok {
-                answer: Answer::Mismatch,
+                answer: OpResponse::Mismatch,
             },
             Self::Unknown(why) | Self::Forgotten(why) => Outcome::Unknown { why },
         }
     }
 
     /// The outcome of a read with this error. A read changes nothing, so it has always failed.
-    pub(crate) fn of_read(self) -> Outcome {
+    pub(crate) fn into_read_outcome(self) -> Outcome {
         let why = match self {
             Self::NotDone(why) | Self::Unknown(why) | Self::Forgotten(why) => why,
             Self::Mismatch => "conflict".to_owned(),
@@ -112,7 +112,7 @@ pub(crate) struct Client {
     recorder: Arc<Recorder>,
     channels: Vec<Option<Channel>>,
     /// Its RNG, derived from the run's seed.
-    pub(crate) random: Xoshiro256PlusPlus,
+    pub(crate) rng: Xoshiro256PlusPlus,
     /// The number of the node that gets its next request.
     node: usize,
 }
@@ -132,7 +132,7 @@ impl Client {
             node: number % fleet.size() + 1,
             fleet,
             recorder,
-            random: Xoshiro256PlusPlus::seed_from_u64(seed),
+            rng: Xoshiro256PlusPlus::seed_from_u64(seed),
         }
     }
 
@@ -147,8 +147,8 @@ impl Client {
     }
 
     /// Switches to a random node.
-    pub(crate) fn turn(&mut self) {
-        self.node = self.random.gen_range(1..=self.fleet.size());
+    pub(crate) fn switch_node(&mut self) {
+        self.node = self.rng.gen_range(1..=self.fleet.size());
     }
 
     /// The current time, in microseconds of the history's clock.
@@ -170,24 +170,24 @@ impl Client {
         });
     }
 
-    /// Sends a request to the current node. `ask` receives a connected channel.
-    pub(crate) async fn ask<T>(
+    /// Sends a request to the current node. `rpc` receives a connected channel.
+    pub(crate) async fn call<T>(
         &mut self,
-        ask: impl AsyncFnOnce(Channel) -> Result<tonic::Response<T>, Status>,
-    ) -> Result<T, Trouble> {
+        rpc: impl AsyncFnOnce(Channel) -> Result<tonic::Response<T>, Status>,
+    ) -> Result<T, CallError> {
         let channel = self.connected().await?;
-        match tokio::time::timeout(DEADLINE + GRACE, ask(channel)).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
+        match tokio::time::timeout(DEADLINE + GRACE, rpc(channel)).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
                 if status.code() == Code::Unavailable {
                     // The node may be gone. Without the channel, the next request reconnects first, and fails before it is sent.
                     self.channels[self.node - 1] = None;
                 }
-                Err(Trouble::of(&status))
+                Err(CallError::from_status(&status))
             }
             Err(_) => {
                 self.channels[self.node - 1] = None;
-                Err(Trouble::Unknown("the node did not respond".to_owned()))
+                Err(CallError::Unknown("the node did not respond".to_owned()))
             }
         }
     }
@@ -200,21 +200,21 @@ impl Client {
     }
 
     /// A connected channel to the current node.
-    async fn connected(&mut self) -> Result<Channel, Trouble> {
-        let place = self.node - 1;
-        if let Some(channel) = &self.channels[place] {
+    async fn connected(&mut self) -> Result<Channel, CallError> {
+        let index = self.node - 1;
+        if let Some(channel) = &self.channels[index] {
             return Ok(channel.clone());
         }
-        let not_sent = |why: &dyn std::fmt::Display| Trouble::NotDone(format!("not sent: {why}"));
+        let not_sent = |why: &dyn std::fmt::Display| CallError::NotDone(format!("not sent: {why}"));
         let address = format!("http://{}", self.fleet.api(self.node));
         let endpoint = Endpoint::from_shared(address).map_err(|error| not_sent(&error))?;
-        let endpoint = endpoint.connect_timeout(CONNECT_LIMIT);
+        let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
         // A paused node accepts the TCP connection but does not respond to the HTTP/2 preface.
-        let connected = tokio::time::timeout(2 * CONNECT_LIMIT, endpoint.connect()).await;
+        let connected = tokio::time::timeout(2 * CONNECT_TIMEOUT, endpoint.connect()).await;
         let channel = connected
             .map_err(|_| not_sent(&"connection timed out"))?
             .map_err(|error| not_sent(&error))?;
-        self.channels[place] = Some(channel.clone());
+        self.channels[index] = Some(channel.clone());
         Ok(channel)
     }
 }
@@ -229,28 +229,28 @@ mod tests {
     use super::*;
 
     /// A status with Covey's stable error code.
-    fn coded(mut status: Status, code: &'static str) -> Status {
+    fn with_code(mut status: Status, code: &'static str) -> Status {
         let code = tonic::metadata::MetadataValue::from_static(code);
         status.metadata_mut().insert("covey-code", code);
         status
     }
 
     #[test]
-    fn a_request_that_the_cluster_has_forgotten_may_have_been_carried_out() {
-        let refused = |code| Trouble::of(&coded(Status::failed_precondition("no"), code));
-        let forgotten = refused("too_old");
-        assert!(!forgotten.is_unknown(), "a retry cannot reveal the outcome");
-        assert!(matches!(forgotten.of_write(), Outcome::Unknown { .. }));
+    fn expired_request_id_has_an_unknown_outcome() {
+        let rejected = |code| CallError::from_status(&with_code(Status::failed_precondition("no"), code));
+        let expired = rejected("too_old");
+        assert!(!expired.is_unknown(), "a retry cannot reveal the outcome");
+        assert!(matches!(expired.into_write_outcome(), Outcome::Unknown { .. }));
         assert!(matches!(
-            refused("wrong_state").of_write(),
+            rejected("wrong_state").into_write_outcome(),
             Outcome::Failed { .. }
         ));
     }
 
     #[test]
-    fn only_what_was_refused_is_called_not_done() {
-        let refused = Trouble::of(&Status::invalid_argument("no"));
-        assert!(matches!(refused.of_write(), Outcome::Failed { .. }));
+    fn only_rejected_requests_count_as_failed() {
+        let rejected = CallError::from_status(&Status::invalid_argument("no"));
+        assert!(matches!(rejected.into_write_outcome(), Outcome::Failed { .. }));
         for status in [
             Status::unavailable("gone"),
             Status::deadline_exceeded("late"),
@@ -258,13 +258,13 @@ mod tests {
             Status::internal("broken"),
             Status::data_loss("flipped"),
         ] {
-            assert!(Trouble::of(&status).is_unknown(), "{status:?}");
+            assert!(CallError::from_status(&status).is_unknown(), "{status:?}");
         }
-        let lost = Trouble::of(&Status::aborted("conflict")).of_write();
+        let lost = CallError::from_status(&Status::aborted("conflict")).into_write_outcome();
         assert_eq!(
             lost,
             Outcome::Ok {
-                answer: Answer::Mismatch
+                answer: OpResponse::Mismatch
             }
         );
     }

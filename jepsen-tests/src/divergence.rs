@@ -19,18 +19,18 @@ use crate::waiting::{pause, until};
 use crate::workload::{CELLS, COUNTED, WorkloadKind};
 
 /// Time limit for all replicas to reach the same log index.
-const LIMIT: Duration = Duration::from_secs(60);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for one comparison of a group's replicas.
-const COMPARE_LIMIT: Duration = Duration::from_secs(20);
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before groups are compared again, if they differed or could not be compared.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Items in one read request.
-const READ_AT_ONCE: usize = 1_000;
+const READ_BATCH_SIZE: usize = 1_000;
 
 /// Describes everything that differs between nodes: items, or else whole groups.
 pub(crate) async fn find(fleet: &Fleet, history: &[Event]) -> Result<Vec<String>> {
-    settled(fleet).await?;
-    let mut different = Vec::new();
+    wait_for_convergence(fleet).await?;
+    let mut differences = Vec::new();
     for (service, items) in [
         (
             CELLS,
@@ -41,12 +41,12 @@ pub(crate) async fn find(fleet: &Fleet, history: &[Event]) -> Result<Vec<String>
             items(history, &[WorkloadKind::Set, WorkloadKind::Window]),
         ),
     ] {
-        for some in items.chunks(READ_AT_ONCE) {
-            let first = held(fleet, 1, (service, some)).await?;
+        for batch in items.chunks(READ_BATCH_SIZE) {
+            let first = read_local(fleet, 1, (service, batch)).await?;
             for number in 2..=fleet.size() {
-                let other = held(fleet, number, (service, some)).await?;
-                let pairs = some.iter().zip(first.iter().zip(&other));
-                different.extend(
+                let other = read_local(fleet, number, (service, batch)).await?;
+                let pairs = batch.iter().zip(first.iter().zip(&other));
+                differences.extend(
                     pairs.filter(|(_, (a, b))| a != b).map(|(item, (a, b))| {
                         format!("{item}: node 1 holds {a:?}, node {number} holds {b:?}")
                     }),
@@ -54,21 +54,21 @@ pub(crate) async fn find(fleet: &Fleet, history: &[Event]) -> Result<Vec<String>
             }
         }
     }
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
     while let Err(error) = compare_groups(fleet).await {
         if Instant::now() >= deadline {
-            different.push(format!("{error:#}"));
+            differences.push(format!("{error:#}"));
             break;
         }
-        pause(LOOK_EVERY).await;
+        pause(RETRY_INTERVAL).await;
     }
-    Ok(different)
+    Ok(differences)
 }
 
 /// Waits until all replicas have applied the same entries.
-pub(crate) async fn settled(fleet: &Fleet) -> Result<()> {
-    until("all replicas have applied the same entries", LIMIT, async || {
-        equally_far(fleet).await
+pub(crate) async fn wait_for_convergence(fleet: &Fleet) -> Result<()> {
+    until("all replicas have applied the same entries", CONVERGENCE_TIMEOUT, async || {
+        applied_indexes_match(fleet).await
     })
     .await
 }
@@ -84,7 +84,7 @@ fn items(history: &[Event], kinds: &[WorkloadKind]) -> Vec<String> {
 }
 
 /// Reads all features of `items` from a node's local replicas.
-async fn held(
+async fn read_local(
     fleet: &Fleet,
     number: usize,
     (service, items): (&str, &[String]),
@@ -99,24 +99,24 @@ async fn held(
         consistency: Some(consistency(Kind::Local(Local {}))),
         packed: false,
     };
-    let what = format!("node {number} serves a local read");
-    let reply = until(&what, LIMIT, async || {
+    let condition = format!("node {number} serves a local read");
+    let reply = until(&condition, CONVERGENCE_TIMEOUT, async || {
         let mut features = FeaturesClient::new(fleet.channel(number).ok()?);
         features.get_online_features(request.clone()).await.ok()
     })
     .await?;
     let columns = reply.into_inner().features.unwrap_or_default().columns;
-    let row = |place: usize| {
+    let row = |index: usize| {
         columns
             .iter()
-            .filter_map(|column| column.values.get(place).cloned())
+            .filter_map(|column| column.values.get(index).cloned())
             .collect()
     };
     Ok((0..items.len()).map(row).collect())
 }
 
 /// Whether all replicas of each group have applied the same index; `Some` if so.
-async fn equally_far(fleet: &Fleet) -> Option<()> {
+async fn applied_indexes_match(fleet: &Fleet) -> Option<()> {
     let mut client = ClusterClient::new(fleet.channel(1).ok()?);
     let request = v1::ListGroupsRequest { all_nodes: true };
     let replicas = client.list_groups(request).await.ok()?.into_inner().replicas;
@@ -127,39 +127,39 @@ async fn equally_far(fleet: &Fleet) -> Option<()> {
             .or_default()
             .push(replica.applied_index);
     }
-    let whole = |indexes: &Vec<u64>| {
+    let converged = |indexes: &Vec<u64>| {
         indexes.len() == fleet.size() && indexes.iter().all(|index| *index == indexes[0])
     };
-    (!applied.is_empty() && applied.values().all(whole)).then_some(())
+    (!applied.is_empty() && applied.values().all(converged)).then_some(())
 }
 
 /// Has the cluster compare all data of all groups' replicas. The error describes the differences.
 pub(crate) async fn compare_groups(fleet: &Fleet) -> Result<()> {
     for group in 0..=fleet.config().groups {
-        let verdict = timeout(COMPARE_LIMIT, verdict(fleet, group)).await;
+        let verdict = timeout(COMPARE_TIMEOUT, verify_group(fleet, group)).await;
         let verdict = verdict.with_context(|| format!("comparing group {group} timed out"))??;
-        let found: Vec<String> = verdict
+        let results: Vec<String> = verdict
             .replicas
             .iter()
             .map(|replica| format!("{} {}: {}", replica.node, replica.verdict, replica.detail))
             .collect();
         ensure!(
-            verdict.equal && found.len() >= 3,
+            verdict.equal && results.len() >= 3,
             "group {group}: {}",
-            found.join(", ")
+            results.join(", ")
         );
     }
     Ok(())
 }
 
-async fn verdict(fleet: &Fleet, group: u64) -> Result<v1::GroupVerdict> {
+async fn verify_group(fleet: &Fleet, group: u64) -> Result<v1::GroupVerdict> {
     let mut last = None;
     for number in 1..=fleet.size() {
         let request = v1::VerifyGroupRequest { group, repair: false };
-        let asked = ClusterClient::new(fleet.channel(number)?)
+        let response = ClusterClient::new(fleet.channel(number)?)
             .verify_group(request)
             .await;
-        match asked {
+        match response {
             Ok(replies) => {
                 let mut replies = replies.into_inner();
                 while let Some(reply) = replies.message().await? {

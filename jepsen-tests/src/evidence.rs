@@ -10,10 +10,10 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 pub use results::Results;
-pub(crate) use timeline::page;
+pub(crate) use timeline::render_timeline;
 
-use crate::fault::{FaultKind, Injected};
-use crate::judge::Findings;
+use crate::fault::{FaultKind, InjectedFault};
+use crate::analysis::Findings;
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub struct FaultCount {
 
 /// The conditions that a run must meet to be conclusive.
 #[derive(Debug, Clone)]
-pub struct Demand {
+pub struct RunRequirements {
     /// The fault kinds that must each have taken effect.
     pub faults: Vec<FaultKind>,
     /// The minimum number of successful operations per second, for each workload.
@@ -59,7 +59,7 @@ pub struct Demand {
 }
 
 /// Counts for each kind how many faults were injected and how many took effect.
-pub fn count(injected: &[Injected]) -> BTreeMap<FaultKind, FaultCount> {
+pub fn count(injected: &[InjectedFault]) -> BTreeMap<FaultKind, FaultCount> {
     let mut counts: BTreeMap<FaultKind, FaultCount> = BTreeMap::new();
     for fault in injected {
         let count = counts.entry(fault.step.kind).or_default();
@@ -70,14 +70,14 @@ pub fn count(injected: &[Injected]) -> BTreeMap<FaultKind, FaultCount> {
 }
 
 /// Describes violations of guarantees that must hold even during a fault.
-pub(crate) fn broken(injected: &[Injected]) -> Vec<String> {
-    let broken = injected.iter().filter(|fault| fault.broken);
-    broken
+pub(crate) fn violations(injected: &[InjectedFault]) -> Vec<String> {
+    let violated = injected.iter().filter(|fault| fault.broken);
+    violated
         .map(|fault| format!("`{}`: {}", fault.step.kind.name(), fault.effect))
         .collect()
 }
 
-impl Demand {
+impl RunRequirements {
     /// Reasons why the run is inconclusive: a fault kind that never took effect, or a workload with too few successful
     /// operations.
     pub fn unmet(
@@ -92,16 +92,16 @@ impl Demand {
                 unmet.push(format!("no `{}` fault took effect", kind.name()));
             }
         }
-        for found in findings {
-            #[allow(
+        for result in findings {
+            #[check_size(
                 clippy::cast_precision_loss,
                 reason = "a number of operations is far below 2^53"
             )]
-            let ok = found.ok as f64;
+            let ok = result.ok as f64;
             if ok < self.ok_per_second * seconds {
                 unmet.push(format!(
                     "`{}` had {} successful operations in {seconds:.0} s, fewer than {} per second",
-                    found.workload, found.ok, self.ok_per_second
+                    result.workload, result.ok, self.ok_per_second
                 ));
             }
         }
@@ -112,7 +112,7 @@ impl Demand {
 impl Verdict {
     /// Sets `passed` from all other fields.
     #[must_use]
-    pub fn decided(mut self) -> Self {
+    pub fn finalize(mut self) -> Self {
         self.passed = self.vacuous.is_empty()
             && self.trouble.is_empty()
             && self.divergent == 0
@@ -123,19 +123,19 @@ impl Verdict {
     /// A short, multi-line summary of the verdict.
     pub fn summary(&self) -> String {
         let mut lines = Vec::new();
-        for found in &self.findings {
+        for result in &self.findings {
             lines.push(format!(
                 "  {:9} {:6} ok {:5} failed {:5} unknown   lost {} duplicated {} stale {} undecided {}",
-                found.workload,
-                found.ok,
-                found.failed,
-                found.unknown,
-                found.lost,
-                found.duplicated,
-                found.stale,
-                found.undecided
+                result.workload,
+                result.ok,
+                result.failed,
+                result.unknown,
+                result.lost,
+                result.duplicated,
+                result.stale,
+                result.undecided
             ));
-            lines.extend(found.anomalies.iter().map(|words| format!("    {words}")));
+            lines.extend(result.anomalies.iter().map(|message| format!("    {message}")));
         }
         let kinds = self.faults.iter();
         let faults =
@@ -148,9 +148,9 @@ impl Verdict {
         lines.extend(
             self.vacuous
                 .iter()
-                .map(|words| format!("  proves nothing: {words}")),
+                .map(|message| format!("  proves nothing: {message}")),
         );
-        lines.extend(self.trouble.iter().map(|words| format!("  trouble: {words}")));
+        lines.extend(self.trouble.iter().map(|message| format!("  trouble: {message}")));
         let passed = if self.passed { "passed" } else { "FAILED" };
         lines.push(format!("{passed}, seed {}, {:.0} s", self.seed, self.seconds));
         lines.join("\n")
@@ -168,8 +168,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_without_effect_or_without_answers_proves_nothing() {
-        let demand = Demand {
+    fn run_without_effective_faults_or_successes_is_inconclusive() {
+        let requirements = RunRequirements {
             faults: vec![FaultKind::Kill, FaultKind::Loss],
             ok_per_second: 1.0,
         };
@@ -183,9 +183,9 @@ mod tests {
             ..Findings::default()
         };
         let good = BTreeMap::from([(FaultKind::Kill, took(2)), (FaultKind::Loss, took(1))]);
-        assert_eq!(demand.unmet(&good, &[findings(100)], 60.0), Vec::<String>::new());
+        assert_eq!(requirements.unmet(&good, &[findings(100)], 60.0), Vec::<String>::new());
         let weak = BTreeMap::from([(FaultKind::Kill, took(2)), (FaultKind::Loss, took(0))]);
-        assert_eq!(demand.unmet(&weak, &[findings(100)], 60.0).len(), 1);
-        assert_eq!(demand.unmet(&BTreeMap::new(), &[findings(3)], 60.0).len(), 3);
+        assert_eq!(requirements.unmet(&weak, &[findings(100)], 60.0).len(), 1);
+        assert_eq!(requirements.unmet(&BTreeMap::new(), &[findings(3)], 60.0).len(), 3);
     }
 }

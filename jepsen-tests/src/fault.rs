@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 /// The latest time for the first fault of a lane, in milliseconds.
 const FIRST_MAX_MS: u64 = 3_000;
 /// The duration of a fault, in milliseconds.
-const LASTS_MS: std::ops::Range<u64> = 1_500..5_500;
+const DURATION_MS: std::ops::Range<u64> = 1_500..5_500;
 /// The pause between two faults of a lane, in milliseconds.
-const CALM_MS: std::ops::Range<u64> = 1_000..4_000;
+const GAP_MS: std::ops::Range<u64> = 1_000..4_000;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
@@ -164,18 +164,18 @@ impl Lane {
 
 /// Generates a schedule of these kinds for a run of this length. Within a lane every kind occurs before any is repeated.
 pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
-    let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let end_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
     let mut steps = Vec::new();
     for lane in Lane::ALL {
-        let mut ours: Vec<FaultKind> = kinds.iter().copied().filter(|kind| kind.lane() == lane).collect();
-        ours.retain(|kind| *kind != FaultKind::Turnover);
-        ours.sort_unstable();
-        ours.dedup();
-        ours.shuffle(&mut random);
-        let mut at_ms = random.gen_range(0..FIRST_MAX_MS);
-        for kind in ours.iter().cycle() {
-            let lasts_ms = random.gen_range(LASTS_MS);
+        let mut lane_kinds: Vec<FaultKind> = kinds.iter().copied().filter(|kind| kind.lane() == lane).collect();
+        lane_kinds.retain(|kind| *kind != FaultKind::Turnover);
+        lane_kinds.sort_unstable();
+        lane_kinds.dedup();
+        lane_kinds.shuffle(&mut rng);
+        let mut at_ms = rng.gen_range(0..FIRST_MAX_MS);
+        for kind in lane_kinds.iter().cycle() {
+            let lasts_ms = rng.gen_range(DURATION_MS);
             if at_ms + lasts_ms > end_ms {
                 break;
             }
@@ -184,9 +184,9 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
                 kind: *kind,
                 at_ms,
                 lasts_ms,
-                seed: random.r#gen(),
+                seed: rng.r#gen(),
             });
-            at_ms += lasts_ms + random.gen_range(CALM_MS);
+            at_ms += lasts_ms + rng.gen_range(GAP_MS);
         }
     }
     if kinds.contains(&FaultKind::Turnover) {
@@ -195,7 +195,7 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
             kind: FaultKind::Turnover,
             at_ms: end_ms,
             lasts_ms: 0,
-            seed: random.r#gen(),
+            seed: rng.r#gen(),
         });
     }
     steps.sort_by_key(|step| step.at_ms);
@@ -207,7 +207,7 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
 
 /// The result of a scheduled fault.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Injected {
+pub struct InjectedFault {
     /// The fault as scheduled.
     pub step: Step,
     /// When it actually began, in microseconds of the history's clock.
@@ -234,13 +234,13 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn a_seed_gives_the_same_plan_and_another_seed_another() {
+    fn plan_is_determined_by_the_seed() {
         assert_eq!(plan(7, &FaultKind::ALL, MINUTE), plan(7, &FaultKind::ALL, MINUTE));
         assert_ne!(plan(7, &FaultKind::ALL, MINUTE), plan(8, &FaultKind::ALL, MINUTE));
     }
 
     #[test]
-    fn every_kind_has_its_turn_and_a_lane_is_never_used_twice_at_once() {
+    fn every_kind_is_scheduled_and_faults_in_a_lane_do_not_overlap() {
         for seed in 0..50 {
             let steps = plan(seed, &FaultKind::ALL, MINUTE);
             for kind in FaultKind::ALL {

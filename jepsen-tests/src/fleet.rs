@@ -7,7 +7,7 @@ mod delay;
 mod disk;
 mod network;
 mod process;
-pub(crate) mod rot;
+pub(crate) mod bit_rot;
 mod system;
 mod volatile;
 
@@ -24,7 +24,7 @@ pub(crate) use clocks::{Clocks, DAY, DAYS_MAX};
 pub(crate) use disk::Disk;
 pub use disk::DiskKind;
 pub use network::NetworkKind;
-pub(crate) use network::{Cut, Network, Way, can_cut, can_delay};
+pub(crate) use network::{DropRule, Network, LinkDelay, can_partition, can_delay};
 pub(crate) use process::Process;
 
 use crate::bug::PlantedBug;
@@ -33,11 +33,11 @@ use crate::waiting::until;
 /// Maximum nodes in a fleet, including those that join later.
 pub const NODES_MAX: usize = 9;
 /// The timeout of a request to a node.
-const ASK_LIMIT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for a started node to respond.
-const START_LIMIT: Duration = Duration::from_secs(90);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time limit for the cluster to settle.
-pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(180);
+pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The configuration of a fleet.
 #[derive(Debug, Clone)]
@@ -77,8 +77,8 @@ impl Fleet {
     pub async fn start(config: FleetConfig) -> Result<Self> {
         std::fs::create_dir_all(&config.directory)
             .with_context(|| format!("cannot create {}", config.directory.display()))?;
-        let network = Network::make(config.network, NODES_MAX).await?;
-        let clocks = config.clocks.then(|| Clocks::make(&config.directory, NODES_MAX));
+        let network = Network::create(config.network, NODES_MAX).await?;
+        let clocks = config.clocks.then(|| Clocks::create(&config.directory, NODES_MAX));
         let nodes = (1..=NODES_MAX).map(|number| Mutex::new(Process::plan(&config, &network, number)));
         let fleet = Self {
             nodes: nodes.collect(),
@@ -88,12 +88,12 @@ impl Fleet {
         };
         fleet.node(1).await.init(&fleet.config).await?;
         fleet.node(1).await.start(None).await?;
-        fleet.answers(1).await?;
+        fleet.wait_until_up(1).await?;
         let first = fleet.api(1);
         for number in 2..=fleet.config.nodes {
             fleet.node(number).await.start(Some(&first)).await?;
         }
-        fleet.settled(fleet.config.nodes).await?;
+        fleet.wait_until_settled(fleet.config.nodes).await?;
         Ok(fleet)
     }
 
@@ -130,14 +130,14 @@ impl Fleet {
 
     /// A channel to a node, which connects with its first request.
     pub(crate) fn channel(&self, number: usize) -> Result<Channel> {
-        self.channel_with_timeout(number, ASK_LIMIT)
+        self.channel_with_timeout(number, REQUEST_TIMEOUT)
     }
 
     /// Like `channel`, with a custom request timeout.
     pub(crate) fn channel_with_timeout(&self, number: usize, timeout: Duration) -> Result<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.api(number)))?;
         Ok(endpoint
-            .connect_timeout(ASK_LIMIT)
+            .connect_timeout(REQUEST_TIMEOUT)
             .timeout(timeout)
             .connect_lazy())
     }
@@ -145,9 +145,9 @@ impl Fleet {
     /// The state of the cluster as this node reports it; `None` if it does not respond.
     pub(crate) async fn status_of(&self, number: usize) -> Option<v1::ClusterStatus> {
         let mut client = ClusterClient::new(self.channel(number).ok()?);
-        let asked = client.get_status(v1::GetStatusRequest {});
-        let answered = tokio::time::timeout(ASK_LIMIT, asked).await;
-        Some(answered.ok()?.ok()?.into_inner())
+        let call = client.get_status(v1::GetStatusRequest {});
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
+        Some(response.ok()?.ok()?.into_inner())
     }
 
     /// The cluster status from the first node that responds.
@@ -161,9 +161,9 @@ impl Fleet {
     }
 
     /// Waits until a node responds.
-    pub(crate) async fn answers(&self, number: usize) -> Result<()> {
-        let what = format!("node {number} responds");
-        until(&what, START_LIMIT, async || {
+    pub(crate) async fn wait_until_up(&self, number: usize) -> Result<()> {
+        let condition = format!("node {number} responds");
+        until(&condition, START_TIMEOUT, async || {
             let mut client = v1::admin_client::AdminClient::new(self.channel(number).ok()?);
             client.get_node(v1::GetNodeRequest {}).await.ok()
         })
@@ -172,23 +172,23 @@ impl Fleet {
     }
 
     /// Waits until exactly `count` nodes are active and reachable, every group has a leader, and none is moving.
-    pub(crate) async fn settled(&self, count: usize) -> Result<v1::ClusterStatus> {
+    pub(crate) async fn wait_until_settled(&self, count: usize) -> Result<v1::ClusterStatus> {
         let settled = |status: &v1::ClusterStatus| {
             let present = status
                 .nodes
                 .iter()
                 .filter(|node| node.state() != v1::NodeState::Removed);
-            let good = present
+            let healthy = present
                 .clone()
                 .filter(|node| node.state() == v1::NodeState::Active && node.reachable);
             present.count() == count
-                && good.count() == count
+                && healthy.count() == count
                 && status.groups_moving == 0
                 && status.groups_without_leader == 0
         };
-        let what = format!("{count} nodes are active and every group is settled");
-        let seen = until(&what, SETTLE_LIMIT, async || self.status().await.filter(settled)).await;
-        match seen {
+        let condition = format!("{count} nodes are active and every group is settled");
+        let result = until(&condition, SETTLE_TIMEOUT, async || self.status().await.filter(settled)).await;
+        match result {
             Ok(status) => Ok(status),
             Err(error) => bail!("{error}; last seen: {:?}", self.status().await),
         }
@@ -205,27 +205,27 @@ impl Fleet {
     pub(crate) async fn id_of(&self, number: usize) -> Option<String> {
         let api = self.api(number);
         let nodes = self.status().await?.nodes;
-        let here = |node: &v1::Node| node.api_addr == api && node.state() != v1::NodeState::Removed;
-        nodes.into_iter().find(here).map(|node| node.id)
+        let is_match = |node: &v1::Node| node.api_addr == api && node.state() != v1::NodeState::Removed;
+        nodes.into_iter().find(is_match).map(|node| node.id)
     }
 
     /// The node's ID if it is a cluster member, otherwise an empty list. `None` if this is unknown, because the responding nodes
     /// may not have seen it join yet.
     pub(crate) async fn member_at(&self, number: usize) -> Option<Vec<String>> {
         let api = self.api(number);
-        let here = |node: &v1::Node| node.api_addr == api && node.state() != v1::NodeState::Removed;
-        let mut all_answer = true;
-        for asked in 1..=self.size() {
-            match self.status_of(asked).await {
+        let is_match = |node: &v1::Node| node.api_addr == api && node.state() != v1::NodeState::Removed;
+        let mut all_responded = true;
+        for peer in 1..=self.size() {
+            match self.status_of(peer).await {
                 Some(status) => {
-                    if let Some(node) = status.nodes.into_iter().find(here) {
+                    if let Some(node) = status.nodes.into_iter().find(is_match) {
                         return Some(vec![node.id]);
                     }
                 }
-                None => all_answer = false,
+                None => all_responded = false,
             }
         }
-        all_answer.then(Vec::new)
+        all_responded.then(Vec::new)
     }
 
     /// The path of a node's log file.

@@ -42,7 +42,7 @@ pub enum Call {
     /// Reads the object.
     Read {
         /// The requested consistency.
-        fresh: Fresh,
+        fresh: ReadConsistency,
     },
     /// Sets the value.
     Write {
@@ -98,7 +98,7 @@ impl Call {
 /// The consistency of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Fresh {
+pub enum ReadConsistency {
     /// The read must see everything that was acknowledged before it.
     Linearizable,
     /// The read must see the client's own writes.
@@ -116,7 +116,7 @@ pub enum Outcome {
     /// The operation completed.
     Ok {
         /// The response.
-        answer: Answer,
+        answer: OpResponse,
     },
     /// The operation certainly did not take effect.
     Failed {
@@ -133,7 +133,7 @@ pub enum Outcome {
 /// The response to an operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "was", rename_all = "kebab-case")]
-pub enum Answer {
+pub enum OpResponse {
     /// The request succeeded.
     Done,
     /// The object did not have the expected value, and did not change.
@@ -187,7 +187,7 @@ pub enum Answer {
 
 /// Write latency statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Acknowledgements {
+pub struct WriteLatencies {
     /// The number of acknowledged writes.
     pub count: usize,
     /// The shortest time.
@@ -198,85 +198,85 @@ pub struct Acknowledgements {
 
 /// Records operations as they end. All clients share it.
 pub struct Recorder {
-    began: Instant,
-    written: Mutex<Written>,
+    started: Instant,
+    state: Mutex<RecorderState>,
 }
 
-struct Written {
+struct RecorderState {
     file: BufWriter<File>,
     events: Vec<Event>,
     /// The first write error, which is returned at the end.
-    fault: Option<std::io::Error>,
+    error: Option<std::io::Error>,
 }
 
 impl Recorder {
     /// Creates a recorder that writes to `path`. The clock of the run starts now.
     pub fn create(path: &Path) -> Result<Self> {
         let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
-        let written = Written {
+        let state = RecorderState {
             file: BufWriter::new(file),
             events: Vec::new(),
-            fault: None,
+            error: None,
         };
         Ok(Self {
-            began: Instant::now(),
-            written: Mutex::new(written),
+            started: Instant::now(),
+            state: Mutex::new(state),
         })
     }
 
     /// The time since the start of the run, in microseconds.
     pub fn now_us(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
+        u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Records an operation.
     pub fn record(&self, event: Event) {
-        let mut written = self.lock();
+        let mut state = self.lock();
         let line = serde_json::to_string(&event).expect("an event has string keys and finite numbers only");
-        if let Err(fault) = writeln!(written.file, "{line}") {
-            written.fault.get_or_insert(fault);
+        if let Err(error) = writeln!(state.file, "{line}") {
+            state.error.get_or_insert(error);
         }
-        written.events.push(event);
+        state.events.push(event);
     }
 
     /// The number of successful operations of a workload since the start of the run.
-    pub fn answered(&self, workload: &str) -> usize {
-        let written = self.lock();
-        let answered = written
+    pub fn ok_count(&self, workload: &str) -> usize {
+        let state = self.lock();
+        let successful = state
             .events
             .iter()
             .filter(|event| event.workload == workload && matches!(event.outcome, Outcome::Ok { .. }));
-        answered.count()
+        successful.count()
     }
 
     /// Latency statistics of the writes that started and were acknowledged within an interval.
-    pub fn acknowledgements(&self, part: Range<u64>) -> Acknowledgements {
-        let written = self.lock();
-        let ours = written.events.iter().filter(|event| {
-            let within = part.contains(&event.called_us) && part.contains(&event.ended_us);
+    pub fn write_latencies(&self, interval: Range<u64>) -> WriteLatencies {
+        let state = self.lock();
+        let writes = state.events.iter().filter(|event| {
+            let within = interval.contains(&event.called_us) && interval.contains(&event.ended_us);
             event.call.is_write() && within && matches!(event.outcome, Outcome::Ok { .. })
         });
-        let mut took: Vec<u64> = ours.map(|event| event.ended_us - event.called_us).collect();
-        took.sort_unstable();
-        Acknowledgements {
-            count: took.len(),
-            fastest: took.first().copied().map(Duration::from_micros),
-            median: took.get(took.len() / 2).copied().map(Duration::from_micros),
+        let mut latencies: Vec<u64> = writes.map(|event| event.ended_us - event.called_us).collect();
+        latencies.sort_unstable();
+        WriteLatencies {
+            count: latencies.len(),
+            fastest: latencies.first().copied().map(Duration::from_micros),
+            median: latencies.get(latencies.len() / 2).copied().map(Duration::from_micros),
         }
     }
 
     /// All operations so far, after they have been flushed to the file.
     pub fn history(&self) -> Result<Vec<Event>> {
-        let mut written = self.lock();
-        written.file.flush().context("cannot write the history")?;
-        match written.fault.take() {
-            Some(fault) => Err(fault).context("cannot write the history"),
-            None => Ok(written.events.clone()),
+        let mut state = self.lock();
+        state.file.flush().context("cannot write the history")?;
+        match state.error.take() {
+            Some(error) => Err(error).context("cannot write the history"),
+            None => Ok(state.events.clone()),
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Written> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, RecorderState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,7 +8,7 @@ pub mod model;
 
 pub mod fault;
 pub mod history;
-pub mod judge;
+pub mod analysis;
 pub mod workload;
 
 pub mod bug;

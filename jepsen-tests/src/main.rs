@@ -22,7 +22,7 @@ fn main() -> ExitCode {
     let outcome = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
-            outcome = options.carry_out() => return outcome,
+            outcome = options.execute() => return outcome,
             _ = tokio::signal::ctrl_c() => {}
             _ = terminate.recv() => {}
         }

@@ -21,11 +21,11 @@ const ABORTS_MAX: usize = 3;
 #[command(name = "covey-jepsen", version)]
 pub(crate) struct Options {
     #[command(subcommand)]
-    verb: Verb,
+    verb: JepsenCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum JepsenCommand {
     /// Start a cluster, inject faults, heal it, and check the history
     Run(Run),
     /// Run repeatedly with different seeds
@@ -114,17 +114,17 @@ struct Soak {
 
 impl Options {
     /// Runs the command; returns false if it found an error.
-    pub(crate) async fn carry_out(self) -> Result<bool> {
+    pub(crate) async fn execute(self) -> Result<bool> {
         match self.verb {
-            Verb::Run(run) => run.carry_out().await,
-            Verb::Soak(soak) => soak.carry_out().await,
-            Verb::Bugs(bugs) => bugs.carry_out().await,
-            Verb::Check { directory } => {
-                let verdict = run::judge_again(&directory).await?;
+            JepsenCommand::Run(run) => run.execute().await,
+            JepsenCommand::Soak(soak) => soak.execute().await,
+            JepsenCommand::Bugs(bugs) => bugs.execute().await,
+            JepsenCommand::Check { directory } => {
+                let verdict = run::recheck(&directory).await?;
                 println!("{}", verdict.summary());
                 Ok(verdict.passed)
             }
-            Verb::Plan(schedule) => {
+            JepsenCommand::Plan(schedule) => {
                 let kinds = schedule.kinds()?;
                 for step in plan(schedule.seed(), &kinds, schedule.length()) {
                     let (kind, from) = (step.kind.name(), step.at_ms);
@@ -146,7 +146,7 @@ impl Schedule {
         }
         let named = self.faults.iter().filter(|name| *name != "none");
         named
-            .map(|name| FaultKind::from_str(name, true).map_err(|why| anyhow::anyhow!("--faults: {why}")))
+            .map(|name| FaultKind::from_str(name, true).map_err(|error| anyhow::anyhow!("--faults: {error}")))
             .collect()
     }
 
@@ -167,7 +167,7 @@ impl Schedule {
 }
 
 impl Run {
-    async fn carry_out(&self) -> Result<bool> {
+    async fn execute(&self) -> Result<bool> {
         let config = self.config().await?;
         let verdict = self.run(&config).await?;
         Ok(verdict.passed)
@@ -209,12 +209,12 @@ impl Run {
             clocks: false,
             bug: None,
         };
-        let wanted = self.schedule.kinds()?;
-        let (faults, left_out) = run::possible(&wanted, &fleet).await;
-        let may_leave_out = self.where_possible || self.schedule.all_faults();
-        ensure!(may_leave_out || left_out.is_empty(), "{}", left_out.join("; "));
-        for words in left_out {
-            println!("{words}");
+        let requested = self.schedule.kinds()?;
+        let (faults, skipped) = run::supported_faults(&requested, &fleet).await;
+        let may_skip = self.where_possible || self.schedule.all_faults();
+        ensure!(may_skip || skipped.is_empty(), "{}", skipped.join("; "));
+        for message in skipped {
+            println!("{message}");
         }
         Ok(RunConfig {
             fleet: FleetConfig {
@@ -236,7 +236,7 @@ impl Run {
         }
         let named = self.workloads.iter();
         named
-            .map(|name| WorkloadKind::named(name).with_context(|| format!("--workloads: unknown workload `{name}`")))
+            .map(|name| WorkloadKind::from_name(name).with_context(|| format!("--workloads: unknown workload `{name}`")))
             .collect()
     }
 
@@ -255,7 +255,7 @@ impl Run {
 }
 
 impl Soak {
-    async fn carry_out(&self) -> Result<bool> {
+    async fn execute(&self) -> Result<bool> {
         let end = tokio::time::Instant::now() + Duration::from_secs_f64(self.hours * 3_600.0);
         let first = self.run.schedule.seed();
         let (mut passed, mut number, mut aborts) = (true, 0, 0);

@@ -13,11 +13,11 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 use crate::divergence;
-use crate::evidence::{self, Demand, Verdict, write_json};
-use crate::fault::{FaultKind, Injected, Lane, Step, plan};
+use crate::evidence::{self, RunRequirements, Verdict, write_json};
+use crate::fault::{FaultKind, InjectedFault, Lane, Step, plan};
 use crate::fleet::{Clocks, DiskKind, Fleet, FleetConfig};
 use crate::history::{self, Event, Recorder};
-use crate::judge::{Findings, judge};
+use crate::analysis::{Findings, check_workload};
 use crate::nemesis;
 use crate::waiting::pause;
 use crate::workload::{self, Workload, WorkloadKind};
@@ -54,29 +54,29 @@ pub struct RunConfig {
 }
 
 /// Selects the faults that this machine, network and disk support. Also returns why each of the others was skipped.
-pub async fn possible(faults: &[FaultKind], config: &FleetConfig) -> (Vec<FaultKind>, Vec<String>) {
-    let cuts = crate::fleet::can_cut(config.network).await;
+pub async fn supported_faults(faults: &[FaultKind], config: &FleetConfig) -> (Vec<FaultKind>, Vec<String>) {
+    let cuts = crate::fleet::can_partition(config.network).await;
     let delays = faults.contains(&FaultKind::Latency) && crate::fleet::can_delay(config.network).await;
-    let mut left_out = Vec::new();
-    let kept = faults.iter().copied().filter(|kind| {
-        let why = match kind {
+    let mut skipped = Vec::new();
+    let supported = faults.iter().copied().filter(|kind| {
+        let reason = match kind {
             FaultKind::DiskFull if config.disk == DiskKind::Directory => {
                 Some("it needs --disk tmpfs or volatile")
             }
             FaultKind::PowerLoss | FaultKind::SlowDisk if config.disk != DiskKind::Volatile => {
                 Some("it needs --disk volatile")
             }
-            FaultKind::Clock | FaultKind::NextDay if !Clocks::can_move() => {
+            FaultKind::Clock | FaultKind::NextDay if !Clocks::is_supported() => {
                 Some("libfaketime is not installed")
             }
             FaultKind::Latency if cuts && !delays => Some("the kernel has no packet queues (NFQUEUE)"),
             _ if kind.lane() == Lane::Network && !cuts => Some("it needs network namespaces"),
             _ => None,
         };
-        left_out.extend(why.map(|why| format!("`{}` is skipped: {why}", kind.name())));
-        why.is_none()
+        skipped.extend(reason.map(|reason| format!("`{}` is skipped: {reason}", kind.name())));
+        reason.is_none()
     });
-    (kept.collect(), left_out)
+    (supported.collect(), skipped)
 }
 
 /// Executes a run. The verdict and all evidence are written to the output directory.
@@ -88,29 +88,29 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
     let fleet = Arc::new(Fleet::start(config.fleet.clone()).await?);
     workload::prepare(&fleet, &config.workloads, config.length).await?;
     let recorder = Arc::new(Recorder::create(&output.join(HISTORY))?);
-    let work = Work::prepare(config, &fleet, &recorder).await?;
+    let clients = ClientPool::prepare(config, &fleet, &recorder).await?;
     // Waits for all replicas, so that a stale read cannot return data from before the workloads' initial writes.
-    divergence::settled(&fleet).await?;
+    divergence::wait_for_convergence(&fleet).await?;
     let mut run = Run::new(config, fleet, recorder);
     let mut steps = plan(config.seed, &config.faults, config.length);
     let turnover = steps.pop_if(|step| step.kind == FaultKind::Turnover);
-    let mut work = run.under_faults(work, &steps, config.length).await?;
+    let mut clients = run.under_faults(clients, &steps, config.length).await?;
     if let Some(step) = turnover.filter(|_| run.verdict.healed_in_ms.is_some()) {
         // The turnover deletes every replica, and with them any divergence that the other faults have caused.
         run.compare_replicas().await?;
         // Most workloads pause during the turnover, so its duration must not count against their operation rates.
         let seconds = run.verdict.seconds;
-        let (active, idle) = work
+        let (active, idle) = clients
             .0
             .into_iter()
             .partition(|(workload, _)| workload.runs_during_turnover());
-        work = run
-            .under_faults(Work(active), &[Step { at_ms: 0, ..step }], TURNOVER_MIN)
+        clients = run
+            .under_faults(ClientPool(active), &[Step { at_ms: 0, ..step }], TURNOVER_MIN)
             .await?;
-        work.0.extend(idle);
+        clients.0.extend(idle);
         run.verdict.seconds = seconds;
     }
-    let errors = work.finish().await;
+    let errors = clients.finish().await;
     run.verdict
         .trouble
         .extend(errors.iter().map(|error| format!("{error:#}")));
@@ -131,7 +131,7 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
 struct Run {
     fleet: Arc<Fleet>,
     recorder: Arc<Recorder>,
-    injected: Vec<Injected>,
+    injected: Vec<InjectedFault>,
     /// Everything observed so far; the findings are added at the end.
     verdict: Verdict,
 }
@@ -159,17 +159,17 @@ impl Run {
     }
 
     /// Runs the clients until the faults have ended, for at least `length`. Then waits for the cluster to recover.
-    async fn under_faults(&mut self, work: Work, steps: &[Step], length: Duration) -> Result<Work> {
+    async fn under_faults(&mut self, clients: ClientPool, steps: &[Step], length: Duration) -> Result<ClientPool> {
         let stop = Arc::new(AtomicBool::new(false));
-        let working = tokio::spawn(work.work_until(stop.clone()));
-        let began = tokio::time::Instant::now();
-        let injected = nemesis::carry_out(&self.fleet, &self.recorder, steps, length).await;
-        pause(length.saturating_sub(began.elapsed())).await;
+        let task = tokio::spawn(clients.run_until(stop.clone()));
+        let started = tokio::time::Instant::now();
+        let injected = nemesis::run_schedule(&self.fleet, &self.recorder, steps, length).await;
+        pause(length.saturating_sub(started.elapsed())).await;
         stop.store(true, Ordering::Relaxed);
-        let work = working.await.context("the clients have panicked")??;
+        let clients = task.await.context("the clients have panicked")??;
         let verdict = &mut self.verdict;
-        verdict.seconds += began.elapsed().as_secs_f64();
-        verdict.trouble.extend(evidence::broken(&injected));
+        verdict.seconds += started.elapsed().as_secs_f64();
+        verdict.trouble.extend(evidence::violations(&injected));
         self.injected.extend(injected);
         verdict.faults = evidence::count(&self.injected);
         verdict.healed_in_ms = match nemesis::restore(&self.fleet).await {
@@ -181,16 +181,16 @@ impl Run {
                 None
             }
         };
-        Ok(work)
+        Ok(clients)
     }
 
     /// Adds the differences between replicas to the verdict. The clients must be stopped.
     async fn compare_replicas(&mut self) -> Result<()> {
         let verdict = &mut self.verdict;
         match divergence::find(&self.fleet, &self.recorder.history()?).await {
-            Ok(different) => {
-                verdict.divergent += different.len();
-                verdict.trouble.extend(different.into_iter().take(20));
+            Ok(differences) => {
+                verdict.divergent += differences.len();
+                verdict.trouble.extend(differences.into_iter().take(20));
             }
             Err(error) => verdict
                 .trouble
@@ -204,86 +204,86 @@ impl Run {
 async fn conclude(
     output: &Path,
     (mut verdict, faults): (Verdict, &[FaultKind]),
-    injected: &[Injected],
+    injected: &[InjectedFault],
     (history, workloads): (Vec<Event>, &[WorkloadKind]),
 ) -> Result<Verdict> {
     let kinds = workloads.to_vec();
-    let judging = tokio::task::spawn_blocking(move || {
-        let findings: Vec<Findings> = kinds.iter().map(|kind| judge(*kind, &history)).collect();
+    let task = tokio::task::spawn_blocking(move || {
+        let findings: Vec<Findings> = kinds.iter().map(|kind| check_workload(*kind, &history)).collect();
         (findings, history)
     });
-    let (findings, history) = judging.await.context("the checker panicked")?;
-    let demand = Demand {
+    let (findings, history) = task.await.context("the checker panicked")?;
+    let requirements = RunRequirements {
         faults: faults.to_vec(),
         ok_per_second: OK_PER_SECOND,
     };
-    verdict.vacuous = demand.unmet(&verdict.faults, &findings, verdict.seconds);
+    verdict.vacuous = requirements.unmet(&verdict.faults, &findings, verdict.seconds);
     verdict.findings = findings;
-    let verdict = verdict.decided();
+    let verdict = verdict.finalize();
     write_json(&output.join(VERDICT), &verdict)?;
-    let page = evidence::page(&verdict, injected, &history);
+    let page = evidence::render_timeline(&verdict, injected, &history);
     std::fs::write(output.join(TIMELINE), page).context("cannot write the timeline")?;
     Ok(verdict)
 }
 
 /// Rechecks the history of an earlier run, and rewrites its verdict and its timeline.
-pub async fn judge_again(output: &Path) -> Result<Verdict> {
+pub async fn recheck(output: &Path) -> Result<Verdict> {
     let read = |name: &str| {
         let path = output.join(name);
         std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     };
     let verdict: Verdict = serde_json::from_str(&read(VERDICT)?).context("the verdict cannot be read")?;
-    let injected: Vec<Injected> =
+    let injected: Vec<InjectedFault> =
         serde_json::from_str(&read(FAULTS)?).context("the faults cannot be read")?;
     let history = history::read(&output.join(HISTORY))?;
     let workloads: Vec<WorkloadKind> = verdict
         .findings
         .iter()
-        .filter_map(|found| WorkloadKind::named(&found.workload))
+        .filter_map(|findings| WorkloadKind::from_name(&findings.workload))
         .collect();
     let faults: Vec<FaultKind> = verdict.faults.keys().copied().collect();
     conclude(output, (verdict, &faults), &injected, (history, &workloads)).await
 }
 
 /// The clients, each with its workload.
-struct Work(Vec<(Arc<dyn Workload>, Client)>);
+struct ClientPool(Vec<(Arc<dyn Workload>, Client)>);
 
-impl Work {
+impl ClientPool {
     async fn prepare(config: &RunConfig, fleet: &Arc<Fleet>, recorder: &Arc<Recorder>) -> Result<Self> {
-        let mut random = Xoshiro256PlusPlus::seed_from_u64(config.seed);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(config.seed);
         let mut clients = Vec::new();
         for kind in &config.workloads {
-            let work = kind.make(config.clients);
+            let workload = kind.create(config.clients);
             for number in 0..config.clients {
                 let shared = (fleet.clone(), recorder.clone());
-                let mut client = Client::new(kind.name(), number, random.r#gen(), shared);
-                let prepared = work.prepare(&mut client).await;
+                let mut client = Client::new(kind.name(), number, rng.r#gen(), shared);
+                let prepared = workload.prepare(&mut client).await;
                 prepared.with_context(|| format!("cannot prepare workload `{}`", kind.name()))?;
-                clients.push((work.clone(), client));
+                clients.push((workload.clone(), client));
             }
         }
         Ok(Self(clients))
     }
 
     /// Runs all clients until `stop` is set.
-    async fn work_until(self, stop: Arc<AtomicBool>) -> Result<Self> {
+    async fn run_until(self, stop: Arc<AtomicBool>) -> Result<Self> {
         let mut tasks = JoinSet::new();
-        for (work, mut client) in self.0 {
+        for (workload, mut client) in self.0 {
             let stop = stop.clone();
             tasks.spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
-                    if !work.step(&mut client).await {
+                    if !workload.step(&mut client).await {
                         client.back_off().await;
                     }
-                    let think = client.random.gen_range(THINK_MS);
+                    let think = client.rng.gen_range(THINK_MS);
                     pause(Duration::from_millis(think)).await;
                 }
-                (work, client)
+                (workload, client)
             });
         }
         let mut clients = Vec::new();
-        while let Some(ended) = tasks.join_next().await {
-            clients.push(ended.context("a client has panicked")?);
+        while let Some(joined) = tasks.join_next().await {
+            clients.push(joined.context("a client has panicked")?);
         }
         Ok(Self(clients))
     }
@@ -291,14 +291,14 @@ impl Work {
     /// Has all clients resolve their pending writes and do their final reads. Returns the errors.
     async fn finish(self) -> Vec<anyhow::Error> {
         let mut tasks = JoinSet::new();
-        for (work, mut client) in self.0 {
-            tasks.spawn(async move { work.finish(&mut client).await });
+        for (workload, mut client) in self.0 {
+            tasks.spawn(async move { workload.finish(&mut client).await });
         }
-        let mut trouble = Vec::new();
-        while let Some(ended) = tasks.join_next().await {
-            let done = ended.context("a client has panicked").and_then(|done| done);
-            trouble.extend(done.err());
+        let mut errors = Vec::new();
+        while let Some(joined) = tasks.join_next().await {
+            let done = joined.context("a client has panicked").and_then(|done| done);
+            errors.extend(done.err());
         }
-        trouble
+        errors
     }
 }

@@ -8,47 +8,47 @@ use tokio::time::Instant;
 use tonic::Response;
 
 /// The interval between two polls.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until `look` returns a value; the error contains the description `what`.
-pub(crate) async fn until<T, F, L>(what: &str, limit: Duration, mut look: F) -> Result<T>
+/// Waits until `poll` returns a value; the error contains the description `condition`.
+pub(crate) async fn until<T, F, L>(condition: &str, timeout: Duration, mut poll: F) -> Result<T>
 where
     F: FnMut() -> L,
     L: Future<Output = Option<T>>,
 {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     loop {
-        if let Some(seen) = look().await {
-            return Ok(seen);
+        if let Some(value) = poll().await {
+            return Ok(value);
         }
         if Instant::now() >= deadline {
-            bail!("timed out after {limit:?} waiting until {what}");
+            bail!("timed out after {timeout:?} waiting until {condition}");
         }
-        pause(LOOK_EVERY).await;
+        pause(POLL_INTERVAL).await;
     }
 }
 
-/// Retries a request until it succeeds; the error contains the description `what` and the last failure.
-pub(crate) async fn answered<T, F, L>(what: &str, limit: Duration, mut ask: F) -> Result<T>
+/// Retries a request until it succeeds; the error contains the description `condition` and the last failure.
+pub(crate) async fn retry_request<T, F, L>(condition: &str, timeout: Duration, mut send: F) -> Result<T>
 where
     F: FnMut() -> L,
     L: Future<Output = Result<Response<T>>>,
 {
-    let mut refusal = None;
-    let deadline = Instant::now() + limit;
+    let mut last_error = None;
+    let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
-        match ask().await {
-            Ok(answer) => return Ok(answer.into_inner()),
-            Err(error) => refusal = Some(error),
+        match send().await {
+            Ok(response) => return Ok(response.into_inner()),
+            Err(error) => last_error = Some(error),
         }
-        pause(LOOK_EVERY).await;
+        pause(POLL_INTERVAL).await;
     }
-    let refusal = refusal.unwrap_or_else(|| anyhow!("no attempt was made"));
-    Err(refusal).with_context(|| format!("timed out after {limit:?} waiting until {what}"))
+    let last_error = last_error.unwrap_or_else(|| anyhow!("no attempt was made"));
+    Err(last_error).with_context(|| format!("timed out after {timeout:?} waiting until {condition}"))
 }
 
 /// Waits for a given time: the duration of a fault, or the pause between two attempts.
-pub(crate) async fn pause(length: Duration) {
+pub(crate) async fn pause(duration: Duration) {
     // sleep: the duration of faults and the rate of requests are parameters of a run.
-    tokio::time::sleep(length).await;
+    tokio::time::sleep(duration).await;
 }

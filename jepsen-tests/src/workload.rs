@@ -6,10 +6,10 @@ mod append;
 mod artifact;
 mod bank;
 mod catalog;
-pub(crate) mod dated;
+pub(crate) mod date_probe;
 mod follower;
-mod growing;
-pub(crate) mod ladder;
+mod monotonic;
+pub(crate) mod clock_probe;
 mod predict;
 mod register;
 mod rows;
@@ -25,7 +25,7 @@ use anyhow::Result;
 use crate::client::Client;
 use crate::fleet::Fleet;
 
-pub(crate) use bank::{ACCOUNTS_PER_BANK, OPENING};
+pub(crate) use bank::{ACCOUNTS_PER_BANK, OPENING_BALANCE};
 pub(crate) use catalog::{CELLS, COUNTED};
 
 /// A kind of workload.
@@ -81,12 +81,12 @@ impl WorkloadKind {
     }
 
     /// The workload with this name.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
     /// Creates the workload for `clients` clients.
-    pub(crate) fn make(self, clients: usize) -> Arc<dyn Workload> {
+    pub(crate) fn create(self, clients: usize) -> Arc<dyn Workload> {
         match self {
             Self::Register => Arc::new(register::Registers::default()),
             Self::Append => Arc::new(append::Lists::default()),
@@ -125,7 +125,7 @@ pub(crate) trait Workload: Send + Sync {
 pub(crate) async fn prepare(fleet: &Fleet, kinds: &[WorkloadKind], length: Duration) -> Result<()> {
     catalog::declare(fleet).await?;
     if fleet.config().clocks {
-        ladder::make(fleet, length).await?;
+        clock_probe::create(fleet, length).await?;
     }
     let models = [
         WorkloadKind::Register,
@@ -133,7 +133,7 @@ pub(crate) async fn prepare(fleet: &Fleet, kinds: &[WorkloadKind], length: Durat
         WorkloadKind::Predict,
     ];
     if kinds.iter().any(|kind| models.contains(kind)) {
-        versions::make(fleet).await?;
+        versions::create(fleet).await?;
     }
     if kinds.contains(&WorkloadKind::Predict) {
         predict::deploy(fleet).await?;

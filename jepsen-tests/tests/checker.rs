@@ -2,6 +2,6 @@
 //! checkers.
 
 mod generated;
-mod laws;
-mod second_opinion;
-mod spoilt;
+mod properties;
+mod differential;
+mod corrupted;

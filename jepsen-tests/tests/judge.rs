@@ -1,14 +1,14 @@
 //! Small histories of each workload: a correct one that passes, and the same with one error that must be found.
 
-use covey_jepsen::history::{Answer, Call, Event, Fresh, Outcome};
-use covey_jepsen::judge::{Findings, judge};
+use covey_jepsen::history::{OpResponse, Call, Event, ReadConsistency, Outcome};
+use covey_jepsen::analysis::{Findings, check_workload};
 use covey_jepsen::workload::WorkloadKind;
 
 const LINEARIZABLE: Call = Call::Read {
-    fresh: Fresh::Linearizable,
+    fresh: ReadConsistency::Linearizable,
 };
 
-fn ok(answer: Answer) -> Outcome {
+fn ok(answer: OpResponse) -> Outcome {
     Outcome::Ok { answer }
 }
 
@@ -25,7 +25,7 @@ fn unknown() -> Outcome {
 }
 
 fn value(value: u64, staleness_us: u64) -> Outcome {
-    ok(Answer::Value { value, staleness_us })
+    ok(OpResponse::Value { value, staleness_us })
 }
 
 /// Sequential operations that take 10 microseconds each, with 10 microseconds between them.
@@ -46,42 +46,42 @@ fn history(kind: WorkloadKind, key: &str, operations: &[(Call, Outcome)]) -> Vec
         .collect()
 }
 
-fn found(kind: WorkloadKind, operations: &[(Call, Outcome)]) -> Findings {
-    judge(kind, &history(kind, "key", operations))
+fn analyze(kind: WorkloadKind, operations: &[(Call, Outcome)]) -> Findings {
+    check_workload(kind, &history(kind, "key", operations))
 }
 
 #[test]
-fn registers_show_stale_reads_and_refused_writes_that_happened() {
+fn register_check_detects_stale_reads_and_applied_rejected_writes() {
     let kind = WorkloadKind::Register;
     let write = |value, outcome| (Call::Write { value }, outcome);
-    let done = || ok(Answer::Done);
+    let done = || ok(OpResponse::Done);
     let good = [write(1, done()), write(2, unknown()), (LINEARIZABLE, value(1, 0))];
-    assert!(found(kind, &good).passes());
+    assert!(analyze(kind, &good).passes());
     let stale = [write(1, done()), write(2, done()), (LINEARIZABLE, value(1, 0))];
-    assert_eq!(found(kind, &stale).stale, 1);
-    let refused = [write(1, failed()), (LINEARIZABLE, value(1, 0))];
-    assert_eq!(found(kind, &refused).stale, 1);
+    assert_eq!(analyze(kind, &stale).stale, 1);
+    let rejected = [write(1, failed()), (LINEARIZABLE, value(1, 0))];
+    assert_eq!(analyze(kind, &rejected).stale, 1);
 }
 
 #[test]
-fn lists_show_lost_and_double_items_and_broken_chains() {
+fn list_check_detects_lost_and_duplicate_items_and_broken_chains() {
     let kind = WorkloadKind::Append;
-    let append = |item| (Call::Append { item }, ok(Answer::Done));
+    let append = |item| (Call::Append { item }, ok(OpResponse::Done));
     let read = |items: &[u64], previous: &[u64]| {
         let (items, previous) = (items.to_vec(), previous.to_vec());
-        (LINEARIZABLE, ok(Answer::Items { items, previous }))
+        (LINEARIZABLE, ok(OpResponse::Items { items, previous }))
     };
-    assert!(found(kind, &[append(1), append(2), read(&[1, 2], &[0, 1])]).passes());
-    assert_eq!(found(kind, &[append(1), append(2), read(&[1], &[0])]).lost, 1);
-    assert_eq!(found(kind, &[append(1), read(&[1, 1], &[0, 1])]).duplicated, 1);
+    assert!(analyze(kind, &[append(1), append(2), read(&[1, 2], &[0, 1])]).passes());
+    assert_eq!(analyze(kind, &[append(1), append(2), read(&[1], &[0])]).lost, 1);
+    assert_eq!(analyze(kind, &[append(1), read(&[1, 1], &[0, 1])]).duplicated, 1);
     assert_eq!(
-        found(kind, &[append(1), append(2), read(&[1, 2], &[0, 0])]).stale,
+        analyze(kind, &[append(1), append(2), read(&[1, 2], &[0, 0])]).stale,
         1
     );
 }
 
 #[test]
-fn sets_show_lost_double_and_refused_elements() {
+fn set_check_detects_lost_duplicate_and_rejected_elements() {
     let kind = WorkloadKind::Set;
     let added = |outcome: Outcome, count: u64| {
         let mut events = history(kind, "element-1", &[(Call::Add { size: 1 }, outcome)]);
@@ -89,38 +89,38 @@ fn sets_show_lost_double_and_refused_elements() {
         events.extend(history(
             kind,
             "all",
-            &[(LINEARIZABLE, ok(Answer::Elements { counts }))],
+            &[(LINEARIZABLE, ok(OpResponse::Elements { counts }))],
         ));
-        judge(kind, &events)
+        check_workload(kind, &events)
     };
     for (outcome, count) in [
-        (ok(Answer::Done), 1),
+        (ok(OpResponse::Done), 1),
         (unknown(), 0),
         (unknown(), 1),
         (failed(), 0),
     ] {
         assert!(added(outcome.clone(), count).passes(), "{outcome:?} {count}");
     }
-    assert_eq!(added(ok(Answer::Done), 0).lost, 1);
+    assert_eq!(added(ok(OpResponse::Done), 0).lost, 1);
     assert_eq!(added(unknown(), 2).duplicated, 1);
     assert_eq!(added(failed(), 1).duplicated, 1);
-    let unseen = history(kind, "element-1", &[(Call::Add { size: 1 }, ok(Answer::Done))]);
-    assert_eq!(judge(kind, &unseen).undecided, 1);
+    let unseen = history(kind, "element-1", &[(Call::Add { size: 1 }, ok(OpResponse::Done))]);
+    assert_eq!(check_workload(kind, &unseen).undecided, 1);
 }
 
 #[test]
-fn windows_show_rows_that_are_missing_or_counted_twice() {
+fn window_check_detects_missing_and_double_counted_rows() {
     let kind = WorkloadKind::Window;
-    let add = |size| (Call::Add { size }, ok(Answer::Done));
-    let read = |count, sum| (LINEARIZABLE, ok(Answer::Total { count, sum }));
-    assert!(found(kind, &[add(5), add(7), read(2, 12)]).passes());
-    assert_eq!(found(kind, &[add(5), add(7), read(1, 5)]).lost, 1);
-    assert_eq!(found(kind, &[add(5), add(7), read(3, 17)]).duplicated, 1);
-    assert!(!found(kind, &[add(5), add(7), read(2, 10)]).passes());
+    let add = |size| (Call::Add { size }, ok(OpResponse::Done));
+    let read = |count, sum| (LINEARIZABLE, ok(OpResponse::Total { count, sum }));
+    assert!(analyze(kind, &[add(5), add(7), read(2, 12)]).passes());
+    assert_eq!(analyze(kind, &[add(5), add(7), read(1, 5)]).lost, 1);
+    assert_eq!(analyze(kind, &[add(5), add(7), read(3, 17)]).duplicated, 1);
+    assert!(!analyze(kind, &[add(5), add(7), read(2, 10)]).passes());
 }
 
 #[test]
-fn banks_show_lost_money_torn_transfers_and_old_looks() {
+fn bank_check_detects_lost_money_torn_transfers_and_stale_reads() {
     let kind = WorkloadKind::Bank;
     let transfer = |step, outcome| {
         let call = Call::Transfer {
@@ -131,67 +131,67 @@ fn banks_show_lost_money_torn_transfers_and_old_looks() {
         };
         (call, outcome)
     };
-    let look = |fresh, first: i64, second: i64, step| {
+    let read = |fresh, first: i64, second: i64, step| {
         let balances = vec![first, second, 100, 100, 100];
         let steps = vec![step, step, 0, 0, 0];
-        (Call::Read { fresh }, ok(Answer::Accounts { balances, steps }))
+        (Call::Read { fresh }, ok(OpResponse::Accounts { balances, steps }))
     };
-    let done = || ok(Answer::Done);
+    let done = || ok(OpResponse::Done);
     let first = transfer(1, done());
-    assert!(found(kind, &[first.clone(), look(Fresh::Linearizable, 90, 110, 1)]).passes());
-    assert!(found(kind, &[first.clone(), look(Fresh::Local, 100, 100, 0)]).passes());
+    assert!(analyze(kind, &[first.clone(), read(ReadConsistency::Linearizable, 90, 110, 1)]).passes());
+    assert!(analyze(kind, &[first.clone(), read(ReadConsistency::Local, 100, 100, 0)]).passes());
     assert!(
-        found(
+        analyze(
             kind,
             &[
                 first.clone(),
                 transfer(2, unknown()),
-                look(Fresh::Local, 80, 120, 2)
+                read(ReadConsistency::Local, 80, 120, 2)
             ]
         )
         .passes()
     );
     for wrong in [
-        look(Fresh::Local, 90, 100, 1),
-        look(Fresh::Local, 100, 100, 1),
-        look(Fresh::Linearizable, 100, 100, 0),
+        read(ReadConsistency::Local, 90, 100, 1),
+        read(ReadConsistency::Local, 100, 100, 1),
+        read(ReadConsistency::Linearizable, 100, 100, 0),
     ] {
-        assert_eq!(found(kind, &[first.clone(), wrong.clone()]).stale, 1, "{wrong:?}");
+        assert_eq!(analyze(kind, &[first.clone(), wrong.clone()]).stale, 1, "{wrong:?}");
     }
-    assert_eq!(found(kind, &[transfer(2, done())]).undecided, 1);
+    assert_eq!(analyze(kind, &[transfer(2, done())]).undecided, 1);
 }
 
 #[test]
-fn followers_show_answers_that_are_older_than_their_bound_or_their_claim() {
+fn follower_check_detects_reads_older_than_their_bound_or_reported_staleness() {
     let kind = WorkloadKind::Follower;
-    let write = |value| (Call::Write { value }, ok(Answer::Done));
+    let write = |value| (Call::Write { value }, ok(OpResponse::Done));
     let read = |fresh, seen, staleness_us| (Call::Read { fresh }, value(seen, staleness_us));
     // The second write was acknowledged 10 microseconds before the read was called.
-    let after_two = |last: (Call, Outcome)| found(kind, &[write(1), write(2), last]);
-    assert!(after_two(read(Fresh::Bounded(1), 1, 50)).passes());
-    assert!(after_two(read(Fresh::Local, 1, 50)).passes());
-    assert!(after_two(read(Fresh::Local, 2, 0)).passes());
-    assert_eq!(after_two(read(Fresh::Bounded(1), 1, 5)).stale, 1);
-    assert_eq!(after_two(read(Fresh::Local, 1, 5)).stale, 1);
-    assert_eq!(after_two(read(Fresh::OwnWrites, 1, 50)).stale, 1);
-    assert_eq!(after_two(read(Fresh::Linearizable, 9, 0)).stale, 1);
+    let after_two = |last: (Call, Outcome)| analyze(kind, &[write(1), write(2), last]);
+    assert!(after_two(read(ReadConsistency::Bounded(1), 1, 50)).passes());
+    assert!(after_two(read(ReadConsistency::Local, 1, 50)).passes());
+    assert!(after_two(read(ReadConsistency::Local, 2, 0)).passes());
+    assert_eq!(after_two(read(ReadConsistency::Bounded(1), 1, 5)).stale, 1);
+    assert_eq!(after_two(read(ReadConsistency::Local, 1, 5)).stale, 1);
+    assert_eq!(after_two(read(ReadConsistency::OwnWrites, 1, 50)).stale, 1);
+    assert_eq!(after_two(read(ReadConsistency::Linearizable, 9, 0)).stale, 1);
 }
 
 /// The numbers of lost, duplicated and corrupt files after a file with checksum 7 was published and then downloaded.
 fn artifact_anomalies(published: Outcome, downloads: &[(Call, Outcome)]) -> [usize; 3] {
     let publish = [(Call::Publish { checksum: 7 }, published)];
-    let findings = found(WorkloadKind::Artifact, &[&publish, downloads].concat());
+    let findings = analyze(WorkloadKind::Artifact, &[&publish, downloads].concat());
     assert_eq!(findings.checked, 1);
     [findings.lost, findings.duplicated, findings.stale]
 }
 
 fn file(checksum: u64) -> Outcome {
-    ok(Answer::File { checksum })
+    ok(OpResponse::File { checksum })
 }
 
 #[test]
 fn an_acknowledged_artifact_must_download_intact_at_the_end() {
-    let check = |downloads: &[(Call, Outcome)]| artifact_anomalies(ok(Answer::Done), downloads);
+    let check = |downloads: &[(Call, Outcome)]| artifact_anomalies(ok(OpResponse::Done), downloads);
     let early = |outcome| (Call::Download, outcome);
     let last = |outcome| (Call::FinalDownload, outcome);
     assert_eq!(
@@ -216,5 +216,5 @@ fn an_unacknowledged_artifact_may_be_absent_but_must_download_if_it_is_reference
     assert_eq!(artifact_anomalies(unknown(), &last(failed())), [1, 0, 0]);
     assert_eq!(artifact_anomalies(failed(), &[]), [0, 0, 0]);
     assert_eq!(artifact_anomalies(failed(), &last(file(7))), [0, 1, 0]);
-    assert_eq!(found(WorkloadKind::Artifact, &last(file(7))).stale, 1);
+    assert_eq!(analyze(WorkloadKind::Artifact, &last(file(7))).stale, 1);
 }

@@ -1,7 +1,7 @@
 //! The integration tests of this crate, linked as one binary.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+#![check_size(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod checker;
-mod judge;
+mod analysis;
 mod short_mix;

@@ -30,7 +30,7 @@ fn disk() -> &'static str {
 }
 
 #[test]
-fn every_promise_is_kept_while_nodes_die_pause_and_are_cut_off() {
+fn guarantees_hold_while_nodes_are_killed_paused_and_partitioned() {
     let evidence = tempfile::tempdir().unwrap();
     let output = evidence.path().join("run");
     let run = Command::new(env!("CARGO_BIN_EXE_covey-jepsen"))
@@ -51,23 +51,23 @@ fn every_promise_is_kept_while_nodes_die_pause_and_are_cut_off() {
         .arg(&output)
         .output()
         .unwrap();
-    let said = format!(
+    let logs = format!(
         "{}{}",
         String::from_utf8_lossy(&run.stdout),
         String::from_utf8_lossy(&run.stderr)
     );
     if !run.status.success() {
-        let kept = evidence.keep();
-        panic!("evidence in {}\n{said}", kept.display());
+        let directory = evidence.keep();
+        panic!("evidence in {}\n{logs}", directory.display());
     }
     let verdict = std::fs::read_to_string(output.join("verdict.json")).unwrap();
     let verdict: Verdict = serde_json::from_str(&verdict).unwrap();
-    assert!(verdict.passed && verdict.findings.len() == 9, "{said}");
-    assert!(verdict.findings.iter().all(|found| found.checked > 0), "{said}");
-    let judged_again = Command::new(env!("CARGO_BIN_EXE_covey-jepsen"))
+    assert!(verdict.passed && verdict.findings.len() == 9, "{logs}");
+    assert!(verdict.findings.iter().all(|findings| findings.checked > 0), "{logs}");
+    let recheck = Command::new(env!("CARGO_BIN_EXE_covey-jepsen"))
         .arg("check")
         .arg(&output)
         .status()
         .unwrap();
-    assert!(judged_again.success());
+    assert!(recheck.success());
 }

@@ -3,7 +3,7 @@
 //! `cargo run --release --workspace --example boosting` generates 327,000 training rows with 22 columns. It also accepts files:
 //! `data.f64` holds little-endian `f64` columns, then the labels, then 1 for training rows and 0 for test rows, and `data.json`
 //! next to it gives the row count. `SETTINGS='{"num_leaves": 31}'` overrides parameters.
-#![allow(
+#![check_size(
     clippy::unwrap_used,
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -13,10 +13,10 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use covey_ml::boosting::message::Order;
-use covey_ml::training::growing::{Growing, shard};
+use covey_ml::boosting::message::WorkerCommand;
+use covey_ml::training::growing::{TreeTraining, shard};
 use covey_ml::training::trainer::Trainer;
-use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, Trained, TrainingSpec, metrics};
+use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, TrainedModel, TrainingSpec, metrics};
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256Plus;
 use sha2::{Digest, Sha256};
@@ -26,7 +26,7 @@ const PARTITION_ROWS: usize = 8_192;
 const LABEL: &str = "label";
 
 /// Synthetic training rows, test rows and columns.
-const MADE: (usize, usize, usize) = (327_000, 80_000, 22);
+const SYNTHETIC_SHAPE: (usize, usize, usize) = (327_000, 80_000, 22);
 
 fn main() {
     let mut paths: Vec<String> = std::env::args().skip(1).collect();
@@ -34,12 +34,12 @@ fn main() {
         paths.push("made".to_owned());
     }
     for path in paths {
-        let [learnt, measured] = if path == "made" { made() } else { read(&path) };
-        println!("{path}: {} rows", learnt.rows());
-        let model = Model::new(train(&learnt).artifact).unwrap();
-        let (labels, answers) = (measured.floats(LABEL).unwrap(), model.predict(&measured).unwrap());
-        let auc = metrics::auc(labels, &answers).unwrap();
-        let loss = metrics::log_loss(labels, &answers).unwrap();
+        let [training, test] = if path == "made" { generate() } else { read(&path) };
+        println!("{path}: {} rows", training.rows());
+        let model = Model::new(train(&training).artifact).unwrap();
+        let (labels, predictions) = (test.floats(LABEL).unwrap(), model.predict(&test).unwrap());
+        let auc = metrics::auc(labels, &predictions).unwrap();
+        let loss = metrics::log_loss(labels, &predictions).unwrap();
         let digest = Sha256::digest(model.artifact().to_bytes().unwrap());
         println!(
             "auc {auc:.5} log loss {loss:.5}, model {}",
@@ -54,10 +54,10 @@ fn main() {
 }
 
 /// Rows whose labels are a noisy nonlinear function of a few columns.
-fn made() -> [Frame; 2] {
+fn generate() -> [Frame; 2] {
     let mut random = Xoshiro256Plus::seed_from_u64(7);
-    [MADE.0, MADE.1].map(|rows| {
-        let mut columns = vec![Vec::with_capacity(rows); MADE.2];
+    [SYNTHETIC_SHAPE.0, SYNTHETIC_SHAPE.1].map(|rows| {
+        let mut columns = vec![Vec::with_capacity(rows); SYNTHETIC_SHAPE.2];
         let mut labels = Vec::with_capacity(rows);
         for _ in 0..rows {
             for column in &mut columns {
@@ -67,11 +67,11 @@ fn made() -> [Frame; 2] {
             }
             let x = |column: usize| columns[column][columns[column].len() - 1];
             let score = x(0) * x(1) + x(2) - x(3).abs() + 0.5 * libm::sin(3.0 * x(4));
-            let share = 1.0 / (1.0 + libm::exp(1.0 - 1.5 * score));
-            labels.push(f64::from(u8::from(random.gen_bool(share))));
+            let probability = 1.0 / (1.0 + libm::exp(1.0 - 1.5 * score));
+            labels.push(f64::from(u8::from(random.gen_bool(probability))));
         }
         let columns = columns.into_iter().enumerate();
-        let columns = columns.map(|(place, values)| Column::float(format!("x{place}"), values));
+        let columns = columns.map(|(index, values)| Column::float(format!("x{index}"), values));
         Frame::new(columns.chain([Column::float(LABEL, labels)]).collect()).unwrap()
     })
 }
@@ -85,19 +85,19 @@ fn read(path: &str) -> [Frame; 2] {
     let numbers = bytes.as_chunks().0.iter().map(|bytes| f64::from_le_bytes(*bytes));
     let numbers: Vec<f64> = numbers.collect();
     let mut lists: Vec<&[f64]> = numbers.chunks(rows).collect();
-    let learnt = lists.pop().unwrap();
+    let training = lists.pop().unwrap();
     let last = lists.len() - 1;
-    let all = learnt.iter().all(|learnt| *learnt > 0.0);
-    [true, all].map(|wanted| {
-        let column = |(place, list): (usize, &&[f64])| {
-            let rows = list.iter().zip(learnt);
-            let kept = rows.filter(|(_, learnt)| (**learnt > 0.0) == wanted);
-            let name = if place == last {
+    let all = training.iter().all(|training| *training > 0.0);
+    [true, all].map(|is_training| {
+        let column = |(index, list): (usize, &&[f64])| {
+            let rows = list.iter().zip(training);
+            let selected = rows.filter(|(_, training)| (**training > 0.0) == is_training);
+            let name = if index == last {
                 LABEL.to_owned()
             } else {
-                format!("x{place}")
+                format!("x{index}")
             };
-            Column::float(name, kept.map(|(value, _)| *value).collect())
+            Column::float(name, selected.map(|(value, _)| *value).collect())
         };
         Frame::new(lists.iter().enumerate().map(column).collect()).unwrap()
     })
@@ -110,11 +110,11 @@ fn algorithm() -> Algorithm {
         let changes: BTreeMap<String, f64> = serde_json::from_str(&changes).unwrap();
         numbers.extend(changes);
     }
-    Algorithm::worded("gradient_boosting", &numbers, &BTreeMap::new(), 0).unwrap()
+    Algorithm::from_parameters("gradient_boosting", &numbers, &BTreeMap::new(), 0).unwrap()
 }
 
 /// Trains, and prints where the time goes.
-fn train(rows: &Frame) -> Trained {
+fn train(rows: &Frame) -> TrainedModel {
     let part = |first: usize| {
         rows.slice(first..(first + PARTITION_ROWS).min(rows.rows()))
             .unwrap()
@@ -129,51 +129,51 @@ fn train(rows: &Frame) -> Trained {
         label: Some(LABEL.to_owned()),
         weight: None,
     };
-    let began = Instant::now();
+    let start = Instant::now();
     let mut trainer = Trainer::new(spec, parts.len()).unwrap();
     while let Some(task) = trainer.next_task() {
         let started = Instant::now();
-        if let Some(growing) = trainer.growing() {
+        if let Some(growing) = trainer.tree_training() {
             let coordinator = grow(trainer.spec(), growing, &parts);
-            trainer.grown(&coordinator).unwrap();
+            trainer.finish_trees(&coordinator).unwrap();
         } else {
             let partials = parts.iter().map(|part| task.execute(part).unwrap());
             trainer.advance(partials.collect()).unwrap();
         }
         println!("{}: {:.3} s", task.name(), started.elapsed().as_secs_f64());
     }
-    println!("all: {:.3} s", began.elapsed().as_secs_f64());
+    println!("all: {:.3} s", start.elapsed().as_secs_f64());
     trainer.into_trained().unwrap()
 }
 
 /// Grows the trees and prints the time per kind of command.
 fn grow(
     spec: &TrainingSpec,
-    growing: &Growing,
+    growing: &TreeTraining,
     parts: &[Frame],
 ) -> covey_ml::boosting::coordinator::Coordinator {
-    let began = Instant::now();
+    let start = Instant::now();
     let numbers: Vec<u32> = (0..parts.len() as u32).collect();
     let mut shard = shard(spec, &growing.plan, parts, &numbers).unwrap();
-    println!("    take in: {:.3} s", began.elapsed().as_secs_f64());
+    println!("    take in: {:.3} s", start.elapsed().as_secs_f64());
     let mut coordinator = growing.coordinator().unwrap();
     let mut by_order = BTreeMap::new();
-    while let Some(order) = coordinator.order() {
+    while let Some(order) = coordinator.next_command() {
         let name = match order {
-            Order::Survey | Order::Start { .. } => "start",
-            Order::Begin { .. } => "begin",
-            Order::Divide(_) => "divide",
-            Order::Rank(_) => "rank",
-            Order::Finish { .. } => "finish",
-            Order::Judge { .. } => "judge",
+            WorkerCommand::Survey | WorkerCommand::Start { .. } => "start",
+            WorkerCommand::Begin { .. } => "begin",
+            WorkerCommand::Divide(_) => "divide",
+            WorkerCommand::Rank(_) => "rank",
+            WorkerCommand::Finish { .. } => "finish",
+            WorkerCommand::Judge { .. } => "judge",
         };
-        let began = Instant::now();
-        let answer = shard.answer(&order).unwrap();
-        let answered = Instant::now();
-        coordinator.advance(answer).unwrap();
+        let start = Instant::now();
+        let response = shard.execute(&order).unwrap();
+        let responded = Instant::now();
+        coordinator.advance(response).unwrap();
         let times = by_order.entry(name).or_insert((0.0, 0.0));
-        times.0 += (answered - began).as_secs_f64();
-        times.1 += answered.elapsed().as_secs_f64();
+        times.0 += (responded - start).as_secs_f64();
+        times.1 += responded.elapsed().as_secs_f64();
     }
     for (name, (workers, coordinator)) in by_order {
         println!("    {name}: workers {workers:.3} s, coordinator {coordinator:.3} s");

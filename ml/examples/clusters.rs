@@ -1,7 +1,7 @@
 //! Benchmarks k-means on synthetic rows.
 //!
 //! `cargo run --release -p covey-ml --example clusters -- ROWS CLUSTERS`; the rows have ten numeric and two string columns, with 100 and 30 values.
-#![allow(
+#![check_size(
     clippy::unwrap_used,
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -39,7 +39,7 @@ fn main() {
     };
     let settings = BTreeMap::from([("clusters".to_owned(), clusters as f64)]);
     let spec = TrainingSpec {
-        algorithm: Algorithm::named("k_means", &settings, 1).unwrap(),
+        algorithm: Algorithm::from_name("k_means", &settings, 1).unwrap(),
         features: columns.iter().map(feature).collect(),
         label: None,
         weight: None,

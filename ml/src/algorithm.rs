@@ -2,19 +2,19 @@
 //!
 //! Invariant: an algorithm that passed `check` cannot make a trainer loop forever or a library panic.
 
-mod known;
-mod naming;
-mod wishes;
+mod catalog;
+mod class_names;
+mod constraints;
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
-use crate::boosting::settings::{Ensemble, Settings, within};
+use crate::boosting::settings::{Ensemble, Settings, check_range};
 use crate::training::fold::Fold;
-use crate::training::latest::Latest;
-pub use known::{ALGORITHMS, Known, Word};
-pub use wishes::Wishes;
+use crate::training::holdout::HoldoutBoundary;
+pub use catalog::{ALGORITHMS, AlgorithmInfo, StringParameter};
+pub use constraints::NamedConstraints;
 
 /// Maximum depth of a decision tree: linfa recurses once per level.
 pub const TREE_DEPTH_MAX: u32 = 32;
@@ -132,20 +132,20 @@ pub enum Algorithm {
         /// The algorithm.
         algorithm: Box<Algorithm>,
         /// The unresolved constraints and weights.
-        wishes: Wishes,
+        wishes: NamedConstraints,
     },
     /// An algorithm with a holdout, on rows that are not sorted by time.
     Dated {
         /// The algorithm.
         algorithm: Box<Algorithm>,
         /// The rows that are held out.
-        latest: Latest,
+        latest: HoldoutBoundary,
     },
 }
 
 impl Algorithm {
     /// Wraps the algorithm for a cross-validation fold. Disables calibration, because the held-out rows are used for evaluation.
-    pub fn tried(mut self, fold: Fold) -> Algorithm {
+    pub fn for_fold(mut self, fold: Fold) -> Algorithm {
         if let Some(settings) = self.trees_mut() {
             settings.calibration = None;
         }
@@ -154,56 +154,56 @@ impl Algorithm {
     }
 
     /// The underlying algorithm, without any wrappers.
-    pub fn plain(&self) -> &Algorithm {
+    pub fn base(&self) -> &Algorithm {
         match self {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
-            | Algorithm::Wishing { algorithm, .. } => algorithm.plain(),
+            | Algorithm::Wishing { algorithm, .. } => algorithm.base(),
             other => other,
         }
     }
 
     /// The algorithm's static description.
-    pub fn known(&self) -> &'static Known {
+    pub fn info(&self) -> &'static AlgorithmInfo {
         match self {
-            Algorithm::LinearRegression { .. } => &known::LINEAR_REGRESSION,
-            Algorithm::LogisticRegression { .. } => &known::LOGISTIC_REGRESSION,
-            Algorithm::DecisionTree { .. } => &known::DECISION_TREE,
-            Algorithm::RandomForest { .. } => &known::RANDOM_FOREST,
-            Algorithm::NaiveBayes { .. } | Algorithm::Bayes { .. } => &known::NAIVE_BAYES,
-            Algorithm::KMeans { .. } | Algorithm::Clusters { .. } => &known::K_MEANS,
+            Algorithm::LinearRegression { .. } => &catalog::LINEAR_REGRESSION,
+            Algorithm::LogisticRegression { .. } => &catalog::LOGISTIC_REGRESSION,
+            Algorithm::DecisionTree { .. } => &catalog::DECISION_TREE,
+            Algorithm::RandomForest { .. } => &catalog::RANDOM_FOREST,
+            Algorithm::NaiveBayes { .. } | Algorithm::Bayes { .. } => &catalog::NAIVE_BAYES,
+            Algorithm::KMeans { .. } | Algorithm::Clusters { .. } => &catalog::K_MEANS,
             Algorithm::GrownTrees { settings, .. } => match settings.ensemble {
-                Ensemble::Averaged { replacement: true } => &known::RANDOM_FOREST,
-                Ensemble::Averaged { replacement: false } => &known::DECISION_TREE,
+                Ensemble::Averaged { replacement: true } => &catalog::RANDOM_FOREST,
+                Ensemble::Averaged { replacement: false } => &catalog::DECISION_TREE,
                 Ensemble::Boosted { .. } if settings.objective.classes() == 0 => {
-                    &known::GRADIENT_BOOSTING_REGRESSION
+                    &catalog::GRADIENT_BOOSTING_REGRESSION
                 }
-                Ensemble::Boosted { .. } => &known::GRADIENT_BOOSTING,
+                Ensemble::Boosted { .. } => &catalog::GRADIENT_BOOSTING,
             },
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
-            | Algorithm::Wishing { algorithm, .. } => algorithm.known(),
+            | Algorithm::Wishing { algorithm, .. } => algorithm.info(),
         }
     }
 
     /// How to interpret its predictions.
     pub fn output(&self) -> Output {
-        match self.plain() {
+        match self.base() {
             Algorithm::GrownTrees { settings, .. } => settings.objective.output(),
             _ if self.classes().len() > 2 => Output::Class,
-            other => other.known().output,
+            other => other.info().output,
         }
     }
 
     /// Returns the reason if `label` is invalid for this algorithm.
-    pub(crate) fn refuses(&self, label: f64) -> Option<&'static str> {
+    pub(crate) fn label_error(&self, label: f64) -> Option<&'static str> {
         if !self.classes().is_empty() {
             return None;
         }
-        let (allowed, expected) = match (self.plain(), self.output()) {
-            (Algorithm::GrownTrees { settings, .. }, _) => return settings.objective.refuses(label),
+        let (allowed, expected) = match (self.base(), self.output()) {
+            (Algorithm::GrownTrees { settings, .. }, _) => return settings.objective.label_error(label),
             (_, Output::Probability) => (label == 0.0 || label == 1.0, "a label must be 0 or 1"),
             (_, Output::Number | Output::Cluster | Output::Class) => {
                 (label.is_finite(), "a label must be finite")
@@ -233,7 +233,7 @@ impl Algorithm {
 
     /// The fraction of rows held out for early stopping or calibration. A trial uses its fold instead.
     pub fn held_out_share(&self) -> Option<f64> {
-        match (self, self.plain()) {
+        match (self, self.base()) {
             (Algorithm::Tried { .. }, _) => None,
             (
                 _,
@@ -248,9 +248,9 @@ impl Algorithm {
     }
 
     /// Whether sample weights are supported.
-    pub(crate) fn weighs_rows(&self) -> bool {
+    pub(crate) fn supports_weights(&self) -> bool {
         matches!(
-            self.plain(),
+            self.base(),
             Algorithm::LinearRegression { .. }
                 | Algorithm::LogisticRegression { .. }
                 | Algorithm::GrownTrees { .. }
@@ -260,17 +260,17 @@ impl Algorithm {
     /// Rejects out-of-range hyperparameters.
     pub fn check(&self) -> Result<()> {
         match self {
-            Algorithm::LinearRegression { l2 } => within("l2", *l2, *l2 >= 0.0, "must be 0 or above"),
+            Algorithm::LinearRegression { l2 } => check_range("l2", *l2, *l2 >= 0.0, "must be 0 or above"),
             Algorithm::LogisticRegression { c, iterations_max } => {
-                within("c", *c, *c > 0.0, "must be above 0")?;
-                count("iterations_max", *iterations_max, ITERATIONS_MAX)
+                check_range("c", *c, *c > 0.0, "must be above 0")?;
+                check_count("iterations_max", *iterations_max, ITERATIONS_MAX)
             }
             Algorithm::DecisionTree {
                 depth_max,
                 leaf_rows_min,
             } => {
-                count("depth_max", *depth_max, TREE_DEPTH_MAX)?;
-                count("leaf_rows_min", *leaf_rows_min, u32::MAX)
+                check_count("depth_max", *depth_max, TREE_DEPTH_MAX)?;
+                check_count("leaf_rows_min", *leaf_rows_min, u32::MAX)
             }
             Algorithm::RandomForest {
                 trees,
@@ -279,12 +279,12 @@ impl Algorithm {
                 column_share,
                 seed: _,
             } => {
-                count("trees", *trees, FOREST_TREES_MAX)?;
-                count("depth_max", *depth_max, TREE_DEPTH_MAX)?;
-                share("row_share", *row_share)?;
-                share("column_share", *column_share)
+                check_count("trees", *trees, FOREST_TREES_MAX)?;
+                check_count("depth_max", *depth_max, TREE_DEPTH_MAX)?;
+                check_fraction("row_share", *row_share)?;
+                check_fraction("column_share", *column_share)
             }
-            Algorithm::NaiveBayes { variance_smoothing } | Algorithm::Bayes { variance_smoothing } => within(
+            Algorithm::NaiveBayes { variance_smoothing } | Algorithm::Bayes { variance_smoothing } => check_range(
                 "variance_smoothing",
                 *variance_smoothing,
                 *variance_smoothing > 0.0,
@@ -300,8 +300,8 @@ impl Algorithm {
                 iterations_max,
                 seed: _,
             } => {
-                count("clusters", *clusters, CLUSTERS_MAX)?;
-                count("iterations_max", *iterations_max, ITERATIONS_MAX)
+                check_count("clusters", *clusters, CLUSTERS_MAX)?;
+                check_count("iterations_max", *iterations_max, ITERATIONS_MAX)
             }
             Algorithm::GrownTrees {
                 settings,
@@ -311,7 +311,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.check(),
-            Algorithm::Named { algorithm, classes } => naming::check(algorithm, classes),
+            Algorithm::Named { algorithm, classes } => class_names::check(algorithm, classes),
         }
     }
 }
@@ -329,7 +329,7 @@ fn check_grown(settings: &Settings, validation_share: f64) -> Result<()> {
             limit: GROWN_LEAVES_MAX.into(),
         });
     }
-    within(
+    check_range(
         "validation_fraction",
         validation_share,
         validation_share > 0.0 && validation_share < 1.0,
@@ -337,8 +337,8 @@ fn check_grown(settings: &Settings, validation_share: f64) -> Result<()> {
     )
 }
 
-fn share(name: &'static str, value: f64) -> Result<()> {
-    within(
+fn check_fraction(name: &'static str, value: f64) -> Result<()> {
+    check_range(
         name,
         value,
         value > 0.0 && value <= 1.0,
@@ -346,7 +346,7 @@ fn share(name: &'static str, value: f64) -> Result<()> {
     )
 }
 
-fn count(name: &'static str, value: u32, limit: u32) -> Result<()> {
+fn check_count(name: &'static str, value: u32, limit: u32) -> Result<()> {
     if value == 0 {
         return Err(Error::Setting {
             name,

@@ -15,7 +15,7 @@ use crate::model::parameters::GaussianClass;
 use crate::preprocess::encode::{Design, Indicators};
 
 /// Stands in for log(0), the prior of a class with no rows.
-const NEVER: f64 = -1e300;
+const LOG_ZERO: f64 = -1e300;
 
 /// The moments of the rows of one class, column by column.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -109,20 +109,20 @@ impl ClassMoments {
         let mut all = Moments::default();
         self.0.iter().for_each(|class| all.merge(class));
         let rows = all.rows as f64;
-        let greatest = all.deviations[..numbers]
+        let max_variance = all.deviations[..numbers]
             .iter()
             .map(|sum| sum / rows)
             .fold(0.0, f64::max);
         // Keeps variances positive if no column varies.
-        let added = variance_smoothing * if greatest > 0.0 { greatest } else { 1.0 };
+        let epsilon = variance_smoothing * if max_variance > 0.0 { max_variance } else { 1.0 };
         let class = |class: &Moments| {
-            let variance = |sum: &f64| sum / class.rows.max(1) as f64 + added;
+            let variance = |sum: &f64| sum / class.rows.max(1) as f64 + epsilon;
             let mut variances: Vec<f64> = class.deviations[..numbers].iter().map(variance).collect();
-            let spread = |variance: &f64| libm::log(2.0 * std::f64::consts::PI * variance);
+            let log_normalizer = |variance: &f64| libm::log(2.0 * std::f64::consts::PI * variance);
             let mut constant = match class.rows {
-                0 => NEVER,
-                of_class => {
-                    libm::log(of_class as f64 / rows) - variances.iter().map(spread).sum::<f64>() / 2.0
+                0 => LOG_ZERO,
+                class_rows => {
+                    libm::log(class_rows as f64 / rows) - variances.iter().map(log_normalizer).sum::<f64>() / 2.0
                 }
             };
             let mut means = class.means[..numbers].to_vec();
@@ -191,7 +191,7 @@ mod tests {
     use crate::preprocess::encode::DesignRow;
 
     #[test]
-    fn moments_of_partitions_are_those_of_all_rows() {
+    fn merged_partition_moments_match_the_whole() {
         let numbers: Vec<[f64; 1]> = (0..40).map(|row| [f64::from(row * row % 17)]).collect();
         let sets: Vec<Vec<u32>> = (0..40)
             .map(|row| if row % 3 == 0 { vec![1] } else { vec![] })
@@ -202,14 +202,14 @@ mod tests {
         };
         let rows: Vec<DesignRow<'_>> = (0..40).map(row).collect();
         let labels: Vec<f64> = (0..40).map(|row| f64::from(row % 4 % 3)).collect();
-        let of = |range: std::ops::Range<usize>| {
-            ClassMoments::partial(&Design::of(2, &rows[range.clone()]), &labels[range], 3).unwrap()
+        let partial = |range: std::ops::Range<usize>| {
+            ClassMoments::partial(&Design::from_rows(2, &rows[range.clone()]), &labels[range], 3).unwrap()
         };
-        let mut merged = of(0..1);
-        merged.merge(&of(1..25)).unwrap();
-        merged.merge(&of(25..40)).unwrap();
+        let mut merged = partial(0..1);
+        merged.merge(&partial(1..25)).unwrap();
+        merged.merge(&partial(25..40)).unwrap();
         let [merged, whole] =
-            [merged, of(0..40)].map(|moments| moments.fit(1e-9, 1, &[Indicators::Missing(1)]));
+            [merged, partial(0..40)].map(|moments| moments.fit(1e-9, 1, &[Indicators::Missing(1)]));
         for (merged, whole) in merged.iter().zip(&whole) {
             assert!((merged.constant - whole.constant).abs() < 1e-12);
             for column in 0..2 {
@@ -217,6 +217,6 @@ mod tests {
                 assert!((merged.variances[column] - whole.variances[column]).abs() < 1e-12);
             }
         }
-        assert!(merged.len() == 3 && of(0..1).merge(&ClassMoments(Vec::new())).is_err());
+        assert!(merged.len() == 3 && partial(0..1).merge(&ClassMoments(Vec::new())).is_err());
     }
 }

@@ -46,7 +46,7 @@ use crate::feature::FeatureSpec;
 use coordinator::Coordinator;
 use partition::Partition;
 use plan::Plan;
-use pools::{Crowded, Tallies};
+use pools::{PooledColumn, Tallies};
 use settings::Settings;
 use shard::Shard;
 use summary::Summary;
@@ -72,14 +72,14 @@ pub fn prepare(
     settings.check(features.len())?;
     let mut summary: Option<Summary> = None;
     for partition in partitions {
-        let more = Summary::of(features, partition.frame)?;
+        let partial = Summary::of(features, partition.frame)?;
         match &mut summary {
-            None => summary = Some(more),
-            Some(summary) => summary.add(&more)?,
+            None => summary = Some(partial),
+            Some(summary) => summary.add(&partial)?,
         }
     }
     let mut columns = summary.as_ref().map(Summary::bins).unwrap_or_default();
-    let crowded = summary.map(|summary| Crowded::all(&summary, settings.objective));
+    let crowded = summary.map(|summary| PooledColumn::all(&summary, settings.objective));
     let crowded = crowded.unwrap_or_default();
     let tally = |partition| Tallies::of(&crowded, features, partition);
     let tallies = partitions.iter().map(tally).collect::<Result<Vec<_>>>()?;
@@ -108,8 +108,8 @@ pub fn grow(
         mut coordinator,
         mut shard,
     } = prepare(features, settings, partitions)?;
-    while let Some(order) = coordinator.order() {
-        coordinator.advance(shard.answer(&order)?)?;
+    while let Some(command) = coordinator.next_command() {
+        coordinator.advance(shard.execute(&command)?)?;
     }
     Ok(coordinator)
 }

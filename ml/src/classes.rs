@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::boosting::settings::CLASSES_MAX;
 use crate::error::{Error, Result};
-use crate::frame::texts::Texts;
+use crate::frame::strings::StringValues;
 
 /// Maximum length of a class name, in bytes.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -23,15 +23,15 @@ impl ClassCounts {
     /// # Errors
     /// [`Error::Limit`] if there are too many classes or a name is too long, which indicates that the column is not a class
     /// label.
-    pub fn of(labels: &Texts) -> Result<ClassCounts> {
+    pub fn of(labels: &StringValues) -> Result<ClassCounts> {
         let mut counts = ClassCounts::default();
         for label in labels.iter().flatten() {
             match counts.0.get_mut(label) {
                 Some(count) => *count += 1,
                 None => {
-                    limit("label length in bytes", label.len(), NAME_BYTES_MAX)?;
+                    check_limit("label length in bytes", label.len(), NAME_BYTES_MAX)?;
                     counts.0.insert(label.to_owned(), 1);
-                    limit("number of distinct labels", counts.0.len(), CLASSES_MAX as usize)?;
+                    check_limit("number of distinct labels", counts.0.len(), CLASSES_MAX as usize)?;
                 }
             }
         }
@@ -46,7 +46,7 @@ impl ClassCounts {
         for (name, count) in &other.0 {
             *self.0.entry(name.clone()).or_default() += count;
         }
-        limit("number of distinct labels", self.0.len(), CLASSES_MAX as usize)
+        check_limit("number of distinct labels", self.0.len(), CLASSES_MAX as usize)
     }
 
     /// The sorted classes with their row counts.
@@ -77,7 +77,7 @@ impl ClassCounts {
 }
 
 /// Encodes labels as class indices. A missing label becomes NaN, and an unknown one becomes `classes.len()`.
-pub fn numbers(labels: &Texts, classes: &[String]) -> Vec<f64> {
+pub fn encode_labels(labels: &StringValues, classes: &[String]) -> Vec<f64> {
     let number = |label: Option<&str>| match label {
         None => f64::NAN,
         Some(name) => classes
@@ -89,7 +89,7 @@ pub fn numbers(labels: &Texts, classes: &[String]) -> Vec<f64> {
 
 /// Checks that `classes` is a valid, sorted class list.
 pub(crate) fn check(classes: &[String]) -> Result<()> {
-    limit("number of distinct labels", classes.len(), CLASSES_MAX as usize)?;
+    check_limit("number of distinct labels", classes.len(), CLASSES_MAX as usize)?;
     if classes.len() >= 2 && classes.windows(2).all(|pair| pair[0] < pair[1]) {
         return Ok(());
     }
@@ -99,7 +99,7 @@ pub(crate) fn check(classes: &[String]) -> Result<()> {
     })
 }
 
-fn limit(what: &str, actual: usize, limit: usize) -> Result<()> {
+fn check_limit(what: &str, actual: usize, limit: usize) -> Result<()> {
     if actual <= limit {
         return Ok(());
     }
@@ -114,13 +114,13 @@ fn limit(what: &str, actual: usize, limit: usize) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn labels(names: &[&str]) -> Texts {
+    fn labels(names: &[&str]) -> StringValues {
         let label = |name: &&str| (!name.is_empty()).then(|| (*name).to_owned());
         names.iter().map(label).collect()
     }
 
     #[test]
-    fn classes_have_the_order_of_their_names_whoever_counts_first() {
+    fn classes_are_sorted_by_name_regardless_of_merge_order() {
         let parts = [["none", "fraud", ""], ["chargeback", "none", "none"]].map(|part| labels(&part));
         let counts = parts.each_ref().map(|part| ClassCounts::of(part).unwrap());
         for order in [[0, 1], [1, 0]] {
@@ -129,25 +129,25 @@ mod tests {
             assert_eq!(sum.names("a").unwrap(), ["chargeback", "fraud", "none"]);
         }
         let classes = ["chargeback", "fraud"].map(str::to_owned);
-        let found = numbers(&parts[0], &classes);
+        let encoded = encode_labels(&parts[0], &classes);
         assert_eq!(
-            found[..2],
+            encoded[..2],
             [2.0, 1.0],
             "an unknown class is indexed last"
         );
-        assert!(found[2].is_nan());
+        assert!(encoded[2].is_nan());
     }
 
     #[test]
-    fn a_column_that_holds_no_classes_is_refused_at_once() {
-        let ids: Texts = (0..2_000).map(|id| Some(format!("order {id}"))).collect();
+    fn column_with_too_many_or_too_few_classes_is_rejected() {
+        let ids: StringValues = (0..2_000).map(|id| Some(format!("order {id}"))).collect();
         assert_eq!(
             ClassCounts::of(&ids).unwrap_err().to_string(),
             "number of distinct labels is 1001, over the limit of 1000"
         );
         let one = ClassCounts::of(&labels(&["fraud", "fraud"])).unwrap();
-        let refused = one.names("naive_bayes").unwrap_err().to_string();
-        assert!(refused.contains("all 2 rows have the label fraud"), "{refused}");
+        let error = one.names("naive_bayes").unwrap_err().to_string();
+        assert!(error.contains("all 2 rows have the label fraud"), "{error}");
         assert!(ClassCounts::default().names("naive_bayes").is_err());
     }
 }

@@ -11,15 +11,15 @@ pub mod sums;
 
 use serde::{Deserialize, Serialize};
 
-use crate::boosting::hash::{hash, is_in};
+use crate::boosting::hash::{hash, is_sampled};
 use crate::error::{Error, Result};
 use crate::preprocess::encode::{Design, DesignRow};
-use members::between;
+use members::squared_row_distance;
 use sums::ClusterSums;
 
 /// Sample size for choosing the initial centres, and its minimum per cluster.
 const SAMPLE_ROWS: u64 = 10_000;
-const SAMPLE_ROWS_EACH: u64 = 10;
+const SAMPLE_ROWS_PER_CLUSTER: u64 = 10;
 /// Iteration stops when the total squared centre shift is below this fraction of the mean column variance.
 const TOLERANCE: f64 = 1e-4;
 
@@ -45,12 +45,12 @@ impl Clustering {
         if rows < clusters.into() {
             return Err(too_few(rows, clusters as usize));
         }
-        let wanted = SAMPLE_ROWS.max(SAMPLE_ROWS_EACH * u64::from(clusters));
+        let sample_size = SAMPLE_ROWS.max(SAMPLE_ROWS_PER_CLUSTER * u64::from(clusters));
         Ok(Clustering {
             clusters: clusters as usize,
             iterations_max,
             seed,
-            share: (wanted as f64 / rows as f64).min(1.0),
+            share: (sample_size as f64 / rows as f64).min(1.0),
             centres: Vec::new(),
             rounds: 0,
             inertia: None,
@@ -59,9 +59,9 @@ impl Clustering {
     }
 
     /// The sample from which to choose the initial centres, or `None` once they are chosen.
-    pub fn draw(&self) -> Option<Draw> {
+    pub fn initial_sample(&self) -> Option<SeedingSample> {
         let (seed, share) = (self.seed, self.share);
-        self.centres.is_empty().then_some(Draw { seed, share })
+        self.centres.is_empty().then_some(SeedingSample { seed, share })
     }
 
     /// The centres.
@@ -88,21 +88,21 @@ impl Clustering {
     ///
     /// # Errors
     /// [`Error::TooFew`] if fewer rows than clusters were sampled.
-    pub fn begin(&mut self, drawn: &[Design]) -> Result<()> {
-        let rows = drawn
+    pub fn begin(&mut self, sampled: &[Design]) -> Result<()> {
+        let rows = sampled
             .iter()
             .flat_map(|design| (0..design.rows()).map(|row| design.row(row)));
         let rows: Vec<DesignRow<'_>> = rows.collect();
         if rows.len() < self.clusters {
             return Err(too_few(rows.len() as u64, self.clusters));
         }
-        let columns = drawn.first().map_or(0, Design::columns);
+        let columns = sampled.first().map_or(0, Design::columns);
         let centre = |row: usize| {
             let mut centre = vec![0.0; columns];
             rows[row].write_dense(&mut centre);
             centre
         };
-        let chosen = choose(&rows, self.clusters, self.seed);
+        let chosen = kmeans_plus_plus(&rows, self.clusters, self.seed);
         self.centres = chosen.into_iter().map(centre).collect();
         Ok(())
     }
@@ -126,9 +126,9 @@ impl Clustering {
         }
         let mut moved = 0.0;
         for (cluster, centre) in self.centres.iter_mut().enumerate() {
-            for (place, mean) in centre.iter_mut().zip(sums.mean(cluster).into_iter().flatten()) {
-                moved += (mean - *place) * (mean - *place);
-                *place = mean;
+            for (coordinate, mean) in centre.iter_mut().zip(sums.mean(cluster).into_iter().flatten()) {
+                moved += (mean - *coordinate) * (mean - *coordinate);
+                *coordinate = mean;
             }
         }
         self.rounds += 1;
@@ -148,57 +148,57 @@ fn too_few(rows: u64, clusters: usize) -> Error {
 
 /// A deterministic row sample.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct Draw {
+pub struct SeedingSample {
     seed: u64,
     share: f64,
 }
 
-impl Draw {
+impl SeedingSample {
     /// Whether each row of a partition is sampled.
-    pub fn takes(&self, rows: usize) -> Vec<bool> {
-        let takes = |row: usize| is_in(hash(self.seed, u32::MAX, row as u64), self.share);
-        (0..rows).map(takes).collect()
+    pub fn mask(&self, rows: usize) -> Vec<bool> {
+        let is_sampled = |row: usize| is_sampled(hash(self.seed, u32::MAX, row as u64), self.share);
+        (0..rows).map(is_sampled).collect()
     }
 }
 
 /// Chooses initial centres with k-means++ (Arthur and Vassilvitskii, 2007), which samples rows in proportion to their squared
 /// distance from the nearest centre. As in scikit-learn, the best of several candidates is used.
-fn choose(rows: &[DesignRow<'_>], clusters: usize, seed: u64) -> Vec<usize> {
+fn kmeans_plus_plus(rows: &[DesignRow<'_>], clusters: usize, seed: u64) -> Vec<usize> {
     let uniform = |centre: usize, draw: usize| {
         (hash(seed, centre as u32, draw as u64) >> 11) as f64 / (1_u64 << 53) as f64
     };
     let first = (uniform(0, 0) * rows.len() as f64) as usize;
-    let mut distances: Vec<f64> = rows.iter().map(|row| between(*row, rows[first])).collect();
+    let mut distances: Vec<f64> = rows.iter().map(|row| squared_row_distance(*row, rows[first])).collect();
     let mut chosen = vec![first];
     let draws = 2 + libm::log(clusters as f64) as usize;
     while chosen.len() < clusters {
         let total: f64 = distances.iter().sum();
         let candidate = |draw: usize| {
             let mut left = uniform(chosen.len(), draw) * total;
-            let drawn = distances.iter().position(|distance| {
+            let sampled = distances.iter().position(|distance| {
                 left -= distance;
                 left < 0.0
             });
             // Every row is already a centre when the total is 0; any row is then as good.
-            let drawn = drawn.unwrap_or(rows.len() - 1);
-            let nearer = rows.iter().zip(&distances);
-            let nearer = nearer.map(|(row, distance)| distance.min(between(*row, rows[drawn])));
-            let nearer: Vec<f64> = nearer.collect();
-            (nearer.iter().sum::<f64>(), drawn, nearer)
+            let sampled = sampled.unwrap_or(rows.len() - 1);
+            let updated = rows.iter().zip(&distances);
+            let updated = updated.map(|(row, distance)| distance.min(squared_row_distance(*row, rows[sampled])));
+            let updated: Vec<f64> = updated.collect();
+            (updated.iter().sum::<f64>(), sampled, updated)
         };
         let best = (0..draws)
             .map(candidate)
             .min_by(|one, other| one.0.total_cmp(&other.0));
-        let (_, drawn, nearer) = best.expect("there are at least two draws");
-        chosen.push(drawn);
-        distances = nearer;
+        let (_, sampled, updated) = best.expect("there are at least two draws");
+        chosen.push(sampled);
+        distances = updated;
     }
     chosen
 }
 
 #[cfg(test)]
 mod tests {
-    use super::sums::Clustered;
+    use super::sums::ClusterPartition;
     use super::*;
 
     /// Overlapping blobs of points along a line. Each point has a category.
@@ -220,24 +220,24 @@ mod tests {
     fn design((numbers, sets): &(Vec<[f64; 2]>, Vec<[u32; 1]>), range: std::ops::Range<usize>) -> Design {
         let rows = numbers[range.clone()].iter().zip(&sets[range]);
         let rows: Vec<DesignRow<'_>> = rows.map(|(numeric, set)| DesignRow { numeric, set }).collect();
-        Design::of(5, &rows)
+        Design::from_rows(5, &rows)
     }
 
     #[test]
-    fn what_a_worker_keeps_between_rounds_changes_no_bit() {
+    fn cached_worker_state_does_not_change_the_result() {
         let (rows, ends) = (rows(3_000), [0, 700, 2_100, 3_000]);
         let designs = || ends.windows(2).map(|ends| design(&rows, ends[0]..ends[1]));
-        let run = |keeps: bool| {
+        let run = |cached: bool| {
             let mut clustering = Clustering::new(7, 100, 3, 3_000).unwrap();
             clustering.begin(&designs().collect::<Vec<_>>()).unwrap();
             let fresh = || {
                 designs()
-                    .map(|design| Clustered::new(design, 7))
+                    .map(|design| ClusterPartition::new(design, 7))
                     .collect::<Vec<_>>()
             };
             let mut partitions = fresh();
             loop {
-                if !keeps {
+                if !cached {
                     partitions = fresh();
                 }
                 let sums = partitions.iter_mut().map(|rows| rows.sums(clustering.centres()));
@@ -250,28 +250,28 @@ mod tests {
                 }
             }
         };
-        let found = run(true);
-        assert_eq!(found, run(false));
-        assert!(found.rounds() > 3, "{} rounds", found.rounds());
-        let (mut plain, mut dense) = (0.0, vec![0.0; 5]);
+        let result = run(true);
+        assert_eq!(result, run(false));
+        assert!(result.rounds() > 3, "{} rounds", result.rounds());
+        let (mut expected, mut dense) = (0.0, vec![0.0; 5]);
         for design in designs() {
             for row in 0..design.rows() {
                 design.row(row).write_dense(&mut dense);
-                plain += crate::model::parameters::nearest(found.centres(), &dense).1;
+                expected += crate::model::parameters::nearest(result.centres(), &dense).1;
             }
         }
-        let inertia = found.inertia().unwrap();
-        assert!((inertia / plain - 1.0).abs() < 1e-6, "{inertia} for {plain}");
+        let inertia = result.inertia().unwrap();
+        assert!((inertia / expected - 1.0).abs() < 1e-6, "{inertia} for {expected}");
     }
 
     #[test]
-    fn more_clusters_than_rows_are_refused_and_more_than_different_rows_are_found() {
-        let refused = Clustering::new(9, 100, 1, 8).unwrap_err().to_string();
-        assert_eq!(refused, "rows to cluster: 8 found, at least 9 needed");
-        let alike = (vec![[1.0, 2.0]; 8], vec![[3]; 8]);
+    fn clusters_may_exceed_distinct_rows_but_not_total_rows() {
+        let error = Clustering::new(9, 100, 1, 8).unwrap_err().to_string();
+        assert_eq!(error, "rows to cluster: 8 found, at least 9 needed");
+        let identical = (vec![[1.0, 2.0]; 8], vec![[3]; 8]);
         let mut clustering = Clustering::new(3, 100, 1, 8).unwrap();
-        clustering.begin(&[design(&alike, 0..8)]).unwrap();
-        let mut rows = Clustered::new(design(&alike, 0..8), 3);
+        clustering.begin(&[design(&identical, 0..8)]).unwrap();
+        let mut rows = ClusterPartition::new(design(&identical, 0..8), 3);
         assert!(clustering.step(&rows.sums(clustering.centres())).unwrap());
         assert_eq!(clustering.inertia(), Some(0.0));
     }

@@ -4,29 +4,29 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use crate::frame::texts::Texts;
+use crate::frame::strings::StringValues;
 
 /// With fewer rows per known string, binary search is as fast as building a hash table.
-const ROWS_EACH_MIN: usize = 4;
+const ROWS_PER_NAME_MIN: usize = 4;
 
 /// Maps distinct strings to indices.
 #[derive(Debug, Default)]
 pub(crate) struct Dictionary<'a> {
-    texts: Vec<&'a str>,
+    strings: Vec<&'a str>,
     /// Hash table keyed by the low hash bits. A slot holds an index plus 1, or 0 if empty. At most half full.
     slots: Vec<u32>,
 }
 
 impl<'a> Dictionary<'a> {
     /// Returns the index of a string, inserting it if it is new.
-    pub(crate) fn learn(&mut self, text: &'a str) -> usize {
-        if self.slots.len() <= 2 * self.texts.len() {
+    pub(crate) fn intern(&mut self, text: &'a str) -> usize {
+        if self.slots.len() <= 2 * self.strings.len() {
             self.grow();
         }
         let slot = self.slot(text);
         if self.slots[slot] == 0 {
-            self.texts.push(text);
-            self.slots[slot] = self.texts.len() as u32;
+            self.strings.push(text);
+            self.slots[slot] = self.strings.len() as u32;
         }
         self.slots[slot] as usize - 1
     }
@@ -40,8 +40,8 @@ impl<'a> Dictionary<'a> {
     }
 
     /// The strings in index order.
-    pub(crate) fn into_texts(self) -> Vec<&'a str> {
-        self.texts
+    pub(crate) fn into_strings(self) -> Vec<&'a str> {
+        self.strings
     }
 
     /// The slot that holds, or would hold, a string.
@@ -50,46 +50,46 @@ impl<'a> Dictionary<'a> {
         text.hash(&mut hasher);
         let mask = self.slots.len() - 1;
         let mut slot = hasher.finish() as usize & mask;
-        while self.slots[slot] > 0 && self.texts[self.slots[slot] as usize - 1] != text {
+        while self.slots[slot] > 0 && self.strings[self.slots[slot] as usize - 1] != text {
             slot = (slot + 1) & mask;
         }
         slot
     }
 
     fn grow(&mut self) {
-        self.slots = vec![0; (4 * self.texts.len()).next_power_of_two().max(16)];
-        for place in 0..self.texts.len() {
-            let slot = self.slot(self.texts[place]);
-            self.slots[slot] = place as u32 + 1;
+        self.slots = vec![0; (4 * self.strings.len()).next_power_of_two().max(16)];
+        for index in 0..self.strings.len() {
+            let slot = self.slot(self.strings[index]);
+            self.slots[slot] = index as u32 + 1;
         }
     }
 }
 
 /// The count of each string, in no particular order.
-pub(crate) fn counts(values: &Texts) -> Vec<(&str, u64)> {
+pub(crate) fn counts(values: &StringValues) -> Vec<(&str, u64)> {
     let (mut dictionary, mut counts) = (Dictionary::default(), Vec::new());
     for text in values.iter().flatten() {
-        let place = dictionary.learn(text);
-        if place == counts.len() {
+        let index = dictionary.intern(text);
+        if index == counts.len() {
             counts.push(0);
         }
-        counts[place] += 1;
+        counts[index] += 1;
     }
-    dictionary.into_texts().into_iter().zip(counts).collect()
+    dictionary.into_strings().into_iter().zip(counts).collect()
 }
 
 /// The index of each value in the sorted `names`, or `None` if it is missing or unknown.
-pub(crate) fn places<'a>(names: &'a [String], values: &'a Texts) -> impl Iterator<Item = Option<usize>> + 'a {
+pub(crate) fn lookup_indices<'a>(names: &'a [String], values: &'a StringValues) -> impl Iterator<Item = Option<usize>> + 'a {
     let mut dictionary = Dictionary::default();
-    if values.len() >= ROWS_EACH_MIN * names.len() {
+    if values.len() >= ROWS_PER_NAME_MIN * names.len() {
         names.iter().for_each(|name| {
-            dictionary.learn(name);
+            dictionary.intern(name);
         });
     }
-    let is_learnt = !dictionary.texts.is_empty();
+    let use_table = !dictionary.strings.is_empty();
     values.iter().map(move |value| match value {
         None => None,
-        Some(text) if is_learnt => dictionary.find(text),
+        Some(text) if use_table => dictionary.find(text),
         Some(text) => names.binary_search_by(|name| name.as_str().cmp(text)).ok(),
     })
 }
@@ -100,34 +100,34 @@ mod tests {
 
     use super::*;
 
-    fn values(rows: usize) -> Texts {
+    fn values(rows: usize) -> StringValues {
         let value = |row: usize| (!row.is_multiple_of(11)).then(|| format!("{}", row * row % 97));
         (0..rows).map(value).collect()
     }
 
     #[test]
-    fn texts_are_counted_as_in_a_sorted_map() {
+    fn counts_match_a_btree_map() {
         let values = values(5_000);
         let mut expected: BTreeMap<&str, u64> = BTreeMap::new();
         for value in values.iter().flatten() {
             *expected.entry(value).or_default() += 1;
         }
-        let found = counts(&values);
-        assert_eq!(found.len(), expected.len());
-        assert_eq!(found.into_iter().collect::<BTreeMap<_, _>>(), expected);
+        let actual = counts(&values);
+        assert_eq!(actual.len(), expected.len());
+        assert_eq!(actual.into_iter().collect::<BTreeMap<_, _>>(), expected);
         assert!(counts(&vec![None].into()).is_empty());
     }
 
     #[test]
-    fn texts_have_the_places_of_their_names_however_many_there_are() {
+    fn lookup_is_correct_for_small_and_large_columns() {
         let names: Vec<String> = ["1", "16", "4", "x", "é"].map(str::to_owned).to_vec();
         for rows in [3, 5_000] {
             let values = values(rows);
             let expected = values
                 .iter()
                 .map(|value| names.iter().position(|name| Some(name.as_str()) == value));
-            assert!(places(&names, &values).eq(expected), "{rows} rows");
+            assert!(lookup_indices(&names, &values).eq(expected), "{rows} rows");
         }
-        assert_eq!(places(&[], &vec![Some("a".to_owned())].into()).next(), Some(None));
+        assert_eq!(lookup_indices(&[], &vec![Some("a".to_owned())].into()).next(), Some(None));
     }
 }

@@ -28,7 +28,7 @@ pub enum Error {
     },
     /// A count is not an integer.
     #[error("{value} is not an integer")]
-    NotWhole {
+    NotInteger {
         /// The hyper-parameter.
         name: &'static str,
         /// The value.
@@ -135,7 +135,7 @@ pub enum Error {
         "none of its {rows} rows has a value for any feature; only feature values from before an example's time are used, so examples that \
          carry their own values need a later `timestamp`, or must pass them as request features"
     )]
-    NothingKnown {
+    NoFeatureValues {
         /// Number of training rows.
         rows: u64,
     },

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::algorithm::Output;
 use crate::error::{Error, Result};
 use crate::metrics;
-use crate::model::Answers;
+use crate::model::ModelOutputs;
 use crate::preprocess::sums::NumericSums;
 use classes::{ClassRows, ClassSums};
 
@@ -35,7 +35,7 @@ pub struct ProbabilitySums {
 
 /// Sums for regression metrics.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct NumberSums {
+pub struct RegressionSums {
     squared_error: f64,
     absolute_error: f64,
     labels: NumericSums,
@@ -47,7 +47,7 @@ pub enum EvaluationSums {
     /// Binary classification.
     Probability(ProbabilitySums),
     /// Regression.
-    Number(NumberSums),
+    Number(RegressionSums),
     /// Clustering: rows per cluster.
     Cluster(BTreeMap<u64, u64>),
     /// Multiclass classification.
@@ -58,8 +58,8 @@ pub enum EvaluationSums {
 
 impl EvaluationSums {
     /// The sums of one partition. A clustering needs no labels.
-    pub fn of(output: Output, labels: &[f64], answers: &Answers) -> Result<EvaluationSums> {
-        let predictions = &answers.predictions;
+    pub fn of(output: Output, labels: &[f64], outputs: &ModelOutputs) -> Result<EvaluationSums> {
+        let predictions = &outputs.predictions;
         if output != Output::Cluster && labels.len() != predictions.len() {
             let (expected, actual) = (predictions.len(), labels.len());
             return Err(Error::Shape {
@@ -70,12 +70,12 @@ impl EvaluationSums {
         }
         Ok(match output {
             // An unknown class is neither positive nor negative.
-            Output::Probability if !answers.shares.is_empty() && labels.iter().any(|label| *label > 1.0) => {
-                EvaluationSums::Class(ClassSums::of(labels, &answers.shares))
+            Output::Probability if !outputs.probabilities.is_empty() && labels.iter().any(|label| *label > 1.0) => {
+                EvaluationSums::Class(ClassSums::of(labels, &outputs.probabilities))
             }
-            Output::Probability if !answers.shares.is_empty() => EvaluationSums::Two(
+            Output::Probability if !outputs.probabilities.is_empty() => EvaluationSums::Two(
                 ProbabilitySums::of(labels, predictions),
-                ClassSums::of(labels, &answers.shares),
+                ClassSums::of(labels, &outputs.probabilities),
             ),
             Output::Probability => EvaluationSums::Probability(ProbabilitySums::of(labels, predictions)),
             Output::Number => {
@@ -85,7 +85,7 @@ impl EvaluationSums {
                         .zip(predictions)
                         .map(|(label, prediction)| label - prediction)
                 };
-                EvaluationSums::Number(NumberSums {
+                EvaluationSums::Number(RegressionSums {
                     squared_error: errors().map(|error| error * error).sum(),
                     absolute_error: errors().map(f64::abs).sum(),
                     labels: NumericSums::of(labels),
@@ -98,7 +98,7 @@ impl EvaluationSums {
                 }
                 EvaluationSums::Cluster(rows)
             }
-            Output::Class => EvaluationSums::Class(ClassSums::of(labels, &answers.shares)),
+            Output::Class => EvaluationSums::Class(ClassSums::of(labels, &outputs.probabilities)),
         })
     }
 
@@ -158,23 +158,23 @@ impl EvaluationSums {
 
     /// The metrics by name. Undefined metrics (no rows, one class) are omitted.
     pub fn metrics(&self) -> BTreeMap<String, f64> {
-        let mut named: Vec<(&str, f64)> = Vec::new();
+        let mut entries: Vec<(&str, f64)> = Vec::new();
         match self {
-            EvaluationSums::Probability(sums) | EvaluationSums::Two(sums, _) => sums.name_metrics(&mut named),
+            EvaluationSums::Probability(sums) | EvaluationSums::Two(sums, _) => sums.push_metrics(&mut entries),
             EvaluationSums::Number(sums) => {
                 let rows = sums.labels.count as f64;
-                named.push(("rows", rows));
-                named.push(("rmse", (sums.squared_error / rows).sqrt()));
-                named.push(("mae", sums.absolute_error / rows));
-                named.push(("r2", 1.0 - sums.squared_error / sums.labels.squared_deviations));
+                entries.push(("rows", rows));
+                entries.push(("rmse", (sums.squared_error / rows).sqrt()));
+                entries.push(("mae", sums.absolute_error / rows));
+                entries.push(("r2", 1.0 - sums.squared_error / sums.labels.squared_deviations));
             }
             EvaluationSums::Cluster(rows) => {
-                named.push(("rows", rows.values().sum::<u64>() as f64));
-                named.push(("clusters_used", rows.len() as f64));
+                entries.push(("rows", rows.values().sum::<u64>() as f64));
+                entries.push(("clusters_used", rows.len() as f64));
             }
-            EvaluationSums::Class(sums) => sums.name_metrics(&mut named),
+            EvaluationSums::Class(sums) => sums.push_metrics(&mut entries),
         }
-        let finite = named.into_iter().filter(|(_, value)| value.is_finite());
+        let finite = entries.into_iter().filter(|(_, value)| value.is_finite());
         finite.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
@@ -239,31 +239,31 @@ impl ProbabilitySums {
         }
     }
 
-    fn name_metrics(&self, named: &mut Vec<(&str, f64)>) {
+    fn push_metrics(&self, entries: &mut Vec<(&str, f64)>) {
         let rows = self.rows as f64;
-        named.push(("rows", rows));
-        named.push(("positive_share", self.positives as f64 / rows));
-        named.push(("accuracy", self.correct as f64 / rows));
-        named.push(("log_loss", self.loss / rows));
-        named.push(("brier", self.squared_error / rows));
-        named.push(("auc_binned", self.auc()));
+        entries.push(("rows", rows));
+        entries.push(("positive_share", self.positives as f64 / rows));
+        entries.push(("accuracy", self.correct as f64 / rows));
+        entries.push(("log_loss", self.loss / rows));
+        entries.push(("brier", self.squared_error / rows));
+        entries.push(("auc_binned", self.auc()));
     }
 
     /// Row counts for labels 0 and 1. A probability of at least 0.5 predicts 1.
     fn classes(&self) -> [ClassRows; 2] {
         let above = |by_score: &[u64]| by_score[SCORE_BINS / 2..].iter().sum::<u64>();
-        let (false_hits, hits) = (above(&self.negatives_by_score), above(&self.positives_by_score));
+        let (false_positives, true_positives) = (above(&self.negatives_by_score), above(&self.positives_by_score));
         let negatives = self.rows - self.positives;
         [
             ClassRows {
                 rows: negatives,
-                predicted: self.rows - false_hits - hits,
-                hits: negatives - false_hits,
+                predicted: self.rows - false_positives - true_positives,
+                hits: negatives - false_positives,
             },
             ClassRows {
                 rows: self.positives,
-                predicted: false_hits + hits,
-                hits,
+                predicted: false_positives + true_positives,
+                hits: true_positives,
             },
         ]
     }

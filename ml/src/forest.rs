@@ -98,9 +98,9 @@ impl Forest {
     /// # Panics
     /// As [`Forest::margins`].
     pub fn predict(&self, row: &[f64]) -> Vec<f64> {
-        let mut answers = self.margins(row);
-        self.transform.apply(&mut answers);
-        answers
+        let mut predictions = self.margins(row);
+        self.transform.apply(&mut predictions);
+        predictions
     }
 
     /// Converts an output's leaf sum to its margin. Identity steps are skipped to preserve the sign of zero.
@@ -125,21 +125,21 @@ impl Forest {
     /// # Errors
     /// [`Error::Artifact`] with the tree and the node.
     pub fn check(&self) -> Result<()> {
-        let broken = |reason: String| Error::Artifact {
+        let invalid = |reason: String| Error::Artifact {
             what: "forest",
             reason,
         };
         if self.start.is_empty() || self.offset.len() != self.start.len() {
-            return Err(broken(format!(
+            return Err(invalid(format!(
                 "it has {} base scores and {} offsets",
                 self.start.len(),
                 self.offset.len()
             )));
         }
-        self.transform.check(self.outputs()).map_err(broken)?;
-        for (place, tree) in self.trees.iter().enumerate() {
+        self.transform.check(self.outputs()).map_err(invalid)?;
+        for (index, tree) in self.trees.iter().enumerate() {
             tree.check(self.columns, self.outputs())
-                .map_err(|reason| broken(format!("tree {place}: {reason}")))?;
+                .map_err(|reason| invalid(format!("tree {index}: {reason}")))?;
         }
         Ok(())
     }
@@ -153,7 +153,7 @@ pub(crate) fn goes_left(value: f64, node: &tree::Split) -> bool {
     }
     match &node.rule {
         Rule::Below(threshold) => value < *threshold,
-        Rule::Among(categories) => categories.has(value),
+        Rule::Among(categories) => categories.contains(value),
     }
 }
 
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_compared_as_the_library_rounds_it() {
+    fn values_are_compared_at_the_library_precision() {
         let threshold = f64::from(0.1_f32);
         let mut forest = Forest::new(Precision::Double, 1, 1);
         forest.trees = vec![stump(threshold)];
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_numbers_go_where_the_node_says_and_zero_too_if_it_counts_as_missing() {
+    fn missing_values_and_zero_as_missing_take_the_default_direction() {
         let mut forest = Forest::new(Precision::Double, 1, 1);
         forest.trees = vec![stump(5.0)];
         assert_eq!(forest.predict(&[f64::NAN]), [2.0]);
@@ -229,13 +229,13 @@ mod tests {
     }
 
     #[test]
-    fn a_set_of_categories_takes_whole_numbers_in_it_and_nothing_else() {
+    fn category_set_matches_only_its_members() {
         let mut forest = Forest::new(Precision::Single, 1, 1);
         let mut tree = stump(0.0);
         tree.nodes[0] = split(0, Rule::Among(Categories::of([1, 40])), (1, 2));
         forest.trees = vec![tree];
-        let answers = [1.0, 40.0, 40.9, 2.0, -1.0, 1e12].map(|value| forest.predict(&[value])[0]);
-        assert_eq!(answers, [1.0, 1.0, 1.0, 2.0, 2.0, 2.0]);
+        let predictions = [1.0, 40.0, 40.9, 2.0, -1.0, 1e12].map(|value| forest.predict(&[value])[0]);
+        assert_eq!(predictions, [1.0, 1.0, 1.0, 2.0, 2.0, 2.0]);
     }
 
     #[test]
@@ -250,15 +250,15 @@ mod tests {
     }
 
     #[test]
-    fn a_child_that_points_backwards_is_refused() {
+    fn backward_child_reference_is_rejected() {
         let mut forest = Forest::new(Precision::Single, 1, 1);
         let mut tree = stump(0.0);
         tree.nodes[0] = split(0, Rule::Below(0.0), (0, 2));
         forest.trees = vec![tree];
-        let refused = forest.check().unwrap_err().to_string();
+        let error = forest.check().unwrap_err().to_string();
         assert!(
-            refused.contains("tree 0") && refused.contains("node 0"),
-            "{refused}"
+            error.contains("tree 0") && error.contains("node 0"),
+            "{error}"
         );
     }
 }

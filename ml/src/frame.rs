@@ -5,7 +5,7 @@
 //! Invariants: every column has as many values as the frame has rows; names are unique. Integers, booleans
 //! and timestamps arrive as floats; a missing number is NaN and a missing string is `None`.
 
-pub mod texts;
+pub mod strings;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,7 +14,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
-use texts::Texts;
+use strings::StringValues;
 
 /// The kind of values a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub enum ColumnValues {
     /// Numbers. NaN and the infinities count as missing wherever a feature is read.
     Float(Vec<f64>),
     /// Strings.
-    Text(Texts),
+    Text(StringValues),
 }
 
 impl ColumnValues {
@@ -69,7 +69,7 @@ impl ColumnValues {
     fn with_capacity(&self, rows: usize) -> ColumnValues {
         match self {
             ColumnValues::Float(_) => ColumnValues::Float(Vec::with_capacity(rows)),
-            ColumnValues::Text(_) => ColumnValues::Text(Texts::with_capacity(rows)),
+            ColumnValues::Text(_) => ColumnValues::Text(StringValues::with_capacity(rows)),
         }
     }
 
@@ -80,8 +80,8 @@ impl ColumnValues {
         }
     }
 
-    fn keep(&self, kept: &[bool]) -> ColumnValues {
-        let rows = (0..kept.len()).filter(|row| kept[*row]);
+    fn filter(&self, mask: &[bool]) -> ColumnValues {
+        let rows = (0..mask.len()).filter(|row| mask[*row]);
         match self {
             ColumnValues::Float(values) => ColumnValues::Float(rows.map(|row| values[row]).collect()),
             ColumnValues::Text(values) => ColumnValues::Text(rows.map(|row| values.at(row)).collect()),
@@ -158,7 +158,7 @@ impl Frame {
                 });
             }
         }
-        if let Some(name) = repeated(&columns) {
+        if let Some(name) = find_duplicate(&columns) {
             return Err(Error::DuplicateColumn {
                 name: name.to_owned(),
             });
@@ -196,7 +196,7 @@ impl Frame {
     }
 
     /// The values of the named string column.
-    pub fn texts(&self, name: &str) -> Result<&Texts> {
+    pub fn texts(&self, name: &str) -> Result<&StringValues> {
         self.column_near(name, 0)?.texts()
     }
 
@@ -216,20 +216,20 @@ impl Frame {
     }
 
     /// The rows selected by a mask. Borrows the frame if all rows are selected.
-    pub fn keep(&self, kept: &[bool]) -> Result<Cow<'_, Frame>> {
-        if kept.len() != self.rows {
+    pub fn filter(&self, mask: &[bool]) -> Result<Cow<'_, Frame>> {
+        if mask.len() != self.rows {
             return Err(Error::Shape {
                 what: "row mask",
                 expected: self.rows,
-                actual: kept.len(),
+                actual: mask.len(),
             });
         }
-        let rows = kept.iter().filter(|keep| **keep).count();
+        let rows = mask.iter().filter(|keep| **keep).count();
         if rows == self.rows {
             return Ok(Cow::Borrowed(self));
         }
         Ok(Cow::Owned(Frame {
-            columns: self.map_values(|values| values.keep(kept)),
+            columns: self.map_values(|values| values.filter(mask)),
             rows,
         }))
     }
@@ -246,10 +246,10 @@ impl Frame {
         };
         for frame in frames.iter().map(AsRef::as_ref) {
             for (position, column) in joined.columns.iter_mut().enumerate() {
-                let more = frame.column_near(&column.name, position)?;
+                let other = frame.column_near(&column.name, position)?;
                 match &mut column.values {
-                    ColumnValues::Float(values) => values.extend_from_slice(more.floats()?),
-                    ColumnValues::Text(values) => values.extend(more.texts()?.iter()),
+                    ColumnValues::Float(values) => values.extend_from_slice(other.floats()?),
+                    ColumnValues::Text(values) => values.extend(other.texts()?.iter()),
                 }
             }
             joined.rows += frame.rows;
@@ -276,7 +276,7 @@ impl Column {
     }
 
     /// The strings of this column.
-    pub fn texts(&self) -> Result<&Texts> {
+    pub fn texts(&self) -> Result<&StringValues> {
         match &self.values {
             ColumnValues::Text(values) => Ok(values),
             ColumnValues::Float(_) => Err(self.kind_error(ValueKind::Text)),
@@ -301,14 +301,14 @@ impl Column {
 }
 
 /// Finds a duplicate column name.
-fn repeated(columns: &[Column]) -> Option<&str> {
+fn find_duplicate(columns: &[Column]) -> Option<&str> {
     /// Up to this many columns, pairwise comparison is faster than sorting.
-    const FEW: usize = 32;
-    if columns.len() <= FEW {
+    const PAIRWISE_MAX: usize = 32;
+    if columns.len() <= PAIRWISE_MAX {
         let mut columns = columns
             .iter()
             .enumerate()
-            .map(|(place, column)| (&columns[..place], column));
+            .map(|(index, column)| (&columns[..index], column));
         let is_repeated = |(earlier, column): &(&[Column], &Column)| {
             earlier.iter().any(|earlier| earlier.name == column.name)
         };

@@ -45,7 +45,7 @@ pub struct LocalFit {
 
 /// The input of a library fit, as plain data, so that it can run in another process with the same result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Fitting {
+pub struct LocalFitInput {
     /// The algorithm, which is not distributed.
     pub algorithm: Algorithm,
     /// The encoded rows.
@@ -56,17 +56,17 @@ pub struct Fitting {
 
 /// The progress of a fit: trees grown, or rounds of a clustering.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grown {
+pub struct FitProgress {
     /// Completed steps.
     pub done: u32,
     /// Maximum number of steps.
     pub total: u32,
 }
 
-impl Fitting {
+impl LocalFitInput {
     /// Fits the model, and reports progress after every tree and every round.
-    pub fn run(&self, tell: &mut dyn FnMut(Grown)) -> Result<LocalFit> {
-        fit(&self.algorithm, &self.design, &self.labels, tell)
+    pub fn run(&self, on_progress: &mut dyn FnMut(FitProgress)) -> Result<LocalFit> {
+        fit(&self.algorithm, &self.design, &self.labels, on_progress)
     }
 }
 
@@ -74,10 +74,10 @@ fn fit(
     algorithm: &Algorithm,
     design: &Design,
     labels: &[f64],
-    tell: &mut dyn FnMut(Grown),
+    on_progress: &mut dyn FnMut(FitProgress),
 ) -> Result<LocalFit> {
-    limit("number of rows in a single-node fit", design.rows(), LOCAL_ROWS_MAX)?;
-    limit(
+    check_limit("number of rows in a single-node fit", design.rows(), LOCAL_ROWS_MAX)?;
+    check_limit(
         "size of the dense design matrix",
         design.rows() * design.columns(),
         LOCAL_ELEMENTS_MAX,
@@ -87,7 +87,7 @@ fn fit(
             depth_max,
             leaf_rows_min,
         } => (
-            trees::fit_tree(&labelled(design, labels)?, *depth_max, *leaf_rows_min)?,
+            trees::fit_tree(&binary_dataset(design, labels)?, *depth_max, *leaf_rows_min)?,
             BTreeMap::new(),
         ),
         Algorithm::RandomForest {
@@ -97,25 +97,25 @@ fn fit(
             column_share,
             seed,
         } => {
-            let draw = trees::Draw {
+            let sampling = trees::ForestSampling {
                 row_share: *row_share,
                 column_share: *column_share,
                 seed: *seed,
             };
             (
-                trees::fit_forest(&labelled(design, labels)?, (*trees, *depth_max), draw, tell)?,
+                trees::fit_forest(&binary_dataset(design, labels)?, (*trees, *depth_max), sampling, on_progress)?,
                 BTreeMap::new(),
             )
         }
         Algorithm::NaiveBayes { variance_smoothing } => (
-            naive_bayes::fit(&labelled(design, labels)?, *variance_smoothing)?,
+            naive_bayes::fit(&binary_dataset(design, labels)?, *variance_smoothing)?,
             BTreeMap::new(),
         ),
         Algorithm::KMeans {
             clusters,
             iterations_max,
             seed,
-        } => clusters::fit(design, (*clusters as usize, *seed), *iterations_max, tell)?,
+        } => clusters::fit(design, (*clusters as usize, *seed), *iterations_max, on_progress)?,
         Algorithm::LinearRegression { .. }
         | Algorithm::LogisticRegression { .. }
         | Algorithm::GrownTrees { .. }
@@ -128,7 +128,7 @@ fn fit(
             let expected = "must be a single-node algorithm";
             return Err(Error::Setting {
                 name: "algorithm",
-                value: algorithm.known().name.to_owned(),
+                value: algorithm.info().name.to_owned(),
                 expected,
             });
         }
@@ -136,7 +136,7 @@ fn fit(
     Ok(LocalFit { parameters, metrics })
 }
 
-fn limit(what: &str, actual: usize, limit: usize) -> Result<()> {
+fn check_limit(what: &str, actual: usize, limit: usize) -> Result<()> {
     if actual <= limit {
         return Ok(());
     }
@@ -158,9 +158,9 @@ fn dense(design: &Design) -> Array2<f64> {
 }
 
 /// A dense dataset with labels `false` and `true`.
-type Labelled = Dataset<f64, bool, Ix1>;
+type BinaryDataset = Dataset<f64, bool, Ix1>;
 
-fn labelled(design: &Design, labels: &[f64]) -> Result<Labelled> {
+fn binary_dataset(design: &Design, labels: &[f64]) -> Result<BinaryDataset> {
     if labels.len() != design.rows() {
         return Err(Error::Shape {
             what: "label vector",

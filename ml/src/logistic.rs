@@ -111,7 +111,7 @@ fn probability_and_loss(score: f64, label: f64) -> (f64, f64) {
 
 /// Why the solver stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
+pub enum StopReason {
     /// The gradient or the next step is within tolerance of zero.
     Converged,
     /// No shorter step lowers the objective: the point is as good as rounding allows.
@@ -122,7 +122,7 @@ pub enum Ending {
 
 /// The solver state between evaluations. It is sufficient for another coordinator to resume.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Descent {
+pub struct NewtonSolver {
     c: f64,
     iterations_max: u32,
     point: Vec<f64>,
@@ -132,13 +132,13 @@ pub struct Descent {
     gradient_max: f64,
     iterations: u32,
     halvings: u32,
-    ending: Option<Ending>,
+    ending: Option<StopReason>,
 }
 
-impl Descent {
+impl NewtonSolver {
     /// Starts at zero, for a design matrix with `columns` columns.
-    pub fn new(c: f64, iterations_max: u32, columns: usize) -> Descent {
-        Descent {
+    pub fn new(c: f64, iterations_max: u32, columns: usize) -> NewtonSolver {
+        NewtonSolver {
             c,
             iterations_max,
             point: vec![0.0; columns + 1],
@@ -162,7 +162,7 @@ impl Descent {
     }
 
     /// Why the solver stopped, if it has.
-    pub fn ending(&self) -> Option<Ending> {
+    pub fn stop_reason(&self) -> Option<StopReason> {
         self.ending
     }
 
@@ -232,9 +232,9 @@ impl Descent {
         if self.gradient_max <= GRADIENT_TOLERANCE * self.c * sums.weight
             || max_abs(&self.direction) <= STEP_TOLERANCE * (1.0 + max_abs(&self.point))
         {
-            self.ending = Some(Ending::Converged);
+            self.ending = Some(StopReason::Converged);
         } else if self.iterations >= self.iterations_max {
-            self.stay(Ending::OutOfIterations);
+            self.stop(StopReason::OutOfIterations);
         }
         Ok(())
     }
@@ -243,16 +243,16 @@ impl Descent {
         self.scale /= 2.0;
         self.halvings += 1;
         if self.halvings >= HALVINGS_MAX {
-            self.stay(Ending::Stalled);
+            self.stop(StopReason::Stalled);
         } else if self.iterations >= self.iterations_max {
-            self.stay(Ending::OutOfIterations);
+            self.stop(StopReason::OutOfIterations);
         }
     }
 
     /// Stops at the last accepted point.
-    fn stay(&mut self, ending: Ending) {
+    fn stop(&mut self, reason: StopReason) {
         self.direction.fill(0.0);
-        self.ending = Some(ending);
+        self.ending = Some(reason);
     }
 }
 
@@ -265,18 +265,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loss_and_probability_are_stable_far_out() {
+    fn loss_and_probability_are_stable_for_extreme_scores() {
         for (score, label) in [(800.0, 0.0), (-800.0, 1.0), (800.0, 1.0), (0.0, 1.0), (-2.0, 0.0)] {
-            let (found, loss) = probability_and_loss(score, label);
+            let (actual, loss) = probability_and_loss(score, label);
             assert!(loss.is_finite() && loss >= 0.0);
-            assert_eq!(found, probability(score));
+            assert_eq!(actual, probability(score));
         }
         assert_eq!(probability_and_loss(800.0, 0.0).1, 800.0);
     }
 
     #[test]
     fn a_step_that_raises_the_objective_is_halved() {
-        let mut descent = Descent::new(1.0, 100, 0);
+        let mut solver = NewtonSolver::new(1.0, 100, 0);
         let mut sums = LogisticSums {
             rows: 2,
             weight: 2.0,
@@ -291,10 +291,10 @@ mod tests {
             },
             0.25,
         );
-        descent.step(sums.clone(), 1).unwrap();
-        assert_eq!(descent.trial(), [-4.0]);
-        descent.step(LogisticSums { loss: 1.5, ..sums }, 1).unwrap();
-        assert_eq!(descent.trial(), [-2.0]);
-        assert_eq!((descent.iterations(), descent.ending()), (2, None));
+        solver.step(sums.clone(), 1).unwrap();
+        assert_eq!(solver.trial(), [-4.0]);
+        solver.step(LogisticSums { loss: 1.5, ..sums }, 1).unwrap();
+        assert_eq!(solver.trial(), [-2.0]);
+        assert_eq!((solver.iterations(), solver.stop_reason()), (2, None));
     }
 }

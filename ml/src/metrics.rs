@@ -16,7 +16,7 @@ pub(crate) fn row_log_loss(label: f64, prediction: f64) -> f64 {
 /// Area under the ROC curve: the fraction of correctly ranked (positive, negative) pairs, counting ties as half.
 pub fn auc(labels: &[f64], scores: &[f64]) -> Result<f64> {
     check(labels, scores)?;
-    check_two(labels)?;
+    check_binary(labels)?;
     let mut order: Vec<usize> = (0..labels.len()).collect();
     order.sort_by(|left, right| scores[*left].total_cmp(&scores[*right]));
     let (mut negatives, mut twice_ordered, mut start): (u128, u128, usize) = (0, 0, 0);
@@ -50,7 +50,7 @@ pub fn auc(labels: &[f64], scores: &[f64]) -> Result<f64> {
 /// Average precision: the precision at each threshold, weighted by the increase in recall. Tied scores form one threshold.
 pub fn average_precision(labels: &[f64], scores: &[f64]) -> Result<f64> {
     let (mut rows, mut positives, mut sum) = (0, 0, 0.0);
-    for (tied, hits) in from_the_highest(labels, scores)? {
+    for (tied, hits) in group_by_score(labels, scores)? {
         rows += tied;
         positives += hits;
         sum += hits as f64 * (positives as f64 / rows as f64);
@@ -60,21 +60,21 @@ pub fn average_precision(labels: &[f64], scores: &[f64]) -> Result<f64> {
 
 /// Recall within the top `rate` fraction of rows by score. Rows tied at the cutoff count proportionally.
 pub fn recall_at(labels: &[f64], scores: &[f64], rate: f64) -> Result<f64> {
-    let groups = from_the_highest(labels, scores)?;
-    let (mut left, mut found) = (rate * labels.len() as f64, 0.0);
+    let groups = group_by_score(labels, scores)?;
+    let (mut remaining, mut true_positives) = (rate * labels.len() as f64, 0.0);
     for (tied, hits) in &groups {
-        let taken = left.min(*tied as f64);
-        found += *hits as f64 * taken / *tied as f64;
-        left -= taken;
+        let taken = remaining.min(*tied as f64);
+        true_positives += *hits as f64 * taken / *tied as f64;
+        remaining -= taken;
     }
     let positives: u64 = groups.iter().map(|(_, hits)| hits).sum();
-    Ok(found / positives as f64)
+    Ok(true_positives / positives as f64)
 }
 
 /// The (rows, positives) counts of each score, in descending score order.
-fn from_the_highest(labels: &[f64], scores: &[f64]) -> Result<Vec<(u64, u64)>> {
+fn group_by_score(labels: &[f64], scores: &[f64]) -> Result<Vec<(u64, u64)>> {
     check(labels, scores)?;
-    check_two(labels)?;
+    check_binary(labels)?;
     let mut order: Vec<usize> = (0..labels.len()).collect();
     order.sort_by(|left, right| scores[*right].total_cmp(&scores[*left]));
     let groups = order.chunk_by(|one, other| scores[*one] == scores[*other]);
@@ -92,7 +92,7 @@ fn from_the_highest(labels: &[f64], scores: &[f64]) -> Result<Vec<(u64, u64)>> {
 
 /// Mean −ln probability of the label, in nats.
 pub fn log_loss(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
-    check_two(labels)?;
+    check_binary(labels)?;
     mean(labels, probabilities, row_log_loss)
 }
 
@@ -105,8 +105,8 @@ pub fn brier(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
 
 /// Fraction of rows classified correctly. A probability of at least ½ predicts label 1.
 pub fn accuracy(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
-    let right = |label: f64, probability: f64| f64::from(u8::from((label > 0.5) == (probability >= 0.5)));
-    mean(labels, probabilities, right)
+    let is_correct = |label: f64, probability: f64| f64::from(u8::from((label > 0.5) == (probability >= 0.5)));
+    mean(labels, probabilities, is_correct)
 }
 
 /// Root mean squared error.
@@ -124,17 +124,17 @@ pub fn mae(labels: &[f64], predictions: &[f64]) -> Result<f64> {
     })
 }
 
-fn mean(labels: &[f64], predictions: &[f64], of_row: impl Fn(f64, f64) -> f64) -> Result<f64> {
+fn mean(labels: &[f64], predictions: &[f64], row_metric: impl Fn(f64, f64) -> f64) -> Result<f64> {
     check(labels, predictions)?;
     let rows = labels.iter().zip(predictions);
     Ok(rows
-        .map(|(label, prediction)| of_row(*label, *prediction))
+        .map(|(label, prediction)| row_metric(*label, *prediction))
         .sum::<f64>()
         / labels.len() as f64)
 }
 
 /// Rejects labels other than 0 and 1, for which these metrics are meaningless.
-fn check_two(labels: &[f64]) -> Result<()> {
+fn check_binary(labels: &[f64]) -> Result<()> {
     let other = labels.iter().position(|label| *label != 0.0 && *label != 1.0);
     other.map_or(Ok(()), |row| {
         Err(Error::Value {
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_highest_scores_find_the_positives() {
+    fn average_precision_and_recall_match_known_values() {
         let labels = [0.0, 0.0, 1.0, 1.0];
         // The example in the documentation of scikit-learn's `average_precision_score`.
         let found = average_precision(&labels, &[0.1, 0.4, 0.35, 0.8]).unwrap();

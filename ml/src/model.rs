@@ -7,7 +7,7 @@
 //! number in it is finite; `predict` rejects a frame that does not match the signature and names the column.
 
 mod explain;
-mod grown;
+mod compiled;
 pub mod parameters;
 pub mod tree;
 mod trees;
@@ -19,16 +19,16 @@ use sha2::{Digest, Sha256};
 
 use crate::algorithm::{Algorithm, Output};
 use crate::boosting::bins::ColumnBins;
-use crate::clusters::centres::places;
+use crate::clusters::centres::assign_clusters;
 use crate::error::{Error, Result};
-use crate::evaluation::classes::first_greatest;
+use crate::evaluation::classes::argmax;
 use crate::feature::{FeatureSpec, check_features};
 use crate::frame::Frame;
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::Encoder;
-use grown::Grown;
+use compiled::CompiledForest;
 use parameters::Parameters;
-use trees::Trees;
+use trees::CompiledTrees;
 
 /// The format this crate writes, and the only one it reads.
 pub const FORMAT_VERSION: u32 = 1;
@@ -58,11 +58,11 @@ impl Artifact {
     /// The canonical bytes.
     pub fn to_bytes(&self) -> Result<Vec<u8>> {
         self.check()?;
-        let failed = |error: serde_json::Error| Error::Artifact {
+        let to_error = |error: serde_json::Error| Error::Artifact {
             what: "model",
             reason: error.to_string(),
         };
-        serde_json::to_vec(self).map_err(failed)
+        serde_json::to_vec(self).map_err(to_error)
     }
 
     /// Parses and validates canonical bytes.
@@ -71,11 +71,11 @@ impl Artifact {
         struct Version {
             format_version: u32,
         }
-        let failed = |error: serde_json::Error| Error::Artifact {
+        let to_error = |error: serde_json::Error| Error::Artifact {
             what: "model",
             reason: error.to_string(),
         };
-        let version: Version = serde_json::from_slice(bytes).map_err(failed)?;
+        let version: Version = serde_json::from_slice(bytes).map_err(to_error)?;
         if version.format_version != FORMAT_VERSION {
             let reason = format!(
                 "format version {} is not {FORMAT_VERSION}",
@@ -86,24 +86,24 @@ impl Artifact {
                 reason,
             });
         }
-        let artifact: Artifact = serde_json::from_slice(bytes).map_err(failed)?;
+        let artifact: Artifact = serde_json::from_slice(bytes).map_err(to_error)?;
         artifact.check()?;
         Ok(artifact)
     }
 
     /// The categorical features whose vocabulary was truncated, with the number of categories retained.
-    pub fn cut_features(&self) -> Vec<(&str, usize)> {
+    pub fn truncated_features(&self) -> Vec<(&str, usize)> {
         let Parameters::Grown(forest) = &self.parameters else {
-            return self.preprocessor.cut_features().collect();
+            return self.preprocessor.truncated_features().collect();
         };
         let features = self.features.iter().zip(&forest.columns);
-        let cut = features.filter_map(|(feature, bins)| match bins {
+        let truncated = features.filter_map(|(feature, bins)| match bins {
             ColumnBins::Texts {
                 names, others: true, ..
             } => Some((feature.name.as_str(), names.len())),
             ColumnBins::Texts { .. } | ColumnBins::Numbers(_) => None,
         });
-        cut.collect()
+        truncated.collect()
     }
 
     /// Checks that the artifact is internally consistent.
@@ -155,36 +155,36 @@ impl Artifact {
 pub struct Model {
     artifact: Artifact,
     encoder: Encoder,
-    trees: Option<Trees>,
-    grown: Option<Grown>,
+    trees: Option<CompiledTrees>,
+    forest: Option<CompiledForest>,
     classes: Vec<String>,
 }
 
 /// A model's output for a batch of rows.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answers {
+pub struct ModelOutputs {
     /// One number per row.
     pub predictions: Vec<f64>,
     /// Row-major class probabilities, if the model has more than two classes or named classes.
-    pub shares: Vec<f64>,
+    pub probabilities: Vec<f64>,
 }
 
-impl Answers {
+impl ModelOutputs {
     /// `values` holds one number per row without classes, the second class's probability with two, and all probabilities with
     /// more.
-    fn of(values: Vec<f64>, classes: usize) -> Answers {
-        let (predictions, shares) = match classes {
+    fn new(values: Vec<f64>, classes: usize) -> ModelOutputs {
+        let (predictions, probabilities) = match classes {
             0 => (values, Vec::new()),
             2 => {
-                let shares = values.iter().flat_map(|share| [1.0 - share, *share]).collect();
-                (values, shares)
+                let probabilities = values.iter().flat_map(|probability| [1.0 - probability, *probability]).collect();
+                (values, probabilities)
             }
             classes => {
-                let class = |shares: &[f64]| first_greatest(shares) as f64;
+                let class = |probabilities: &[f64]| argmax(probabilities) as f64;
                 (values.chunks_exact(classes).map(class).collect(), values)
             }
         };
-        Answers { predictions, shares }
+        ModelOutputs { predictions, probabilities }
     }
 }
 
@@ -193,8 +193,8 @@ impl Model {
     pub fn new(artifact: Artifact) -> Result<Model> {
         artifact.check()?;
         let encoder = Encoder::new(&artifact.preprocessor);
-        let trees = Trees::of(&artifact.parameters, encoder.columns());
-        let grown = Grown::of(&artifact.parameters);
+        let trees = CompiledTrees::compile(&artifact.parameters, encoder.columns());
+        let compiled = CompiledForest::compile(&artifact.parameters);
         let classes = match (&artifact.parameters, artifact.algorithm.classes()) {
             (Parameters::Grown(forest), []) if artifact.output == Output::Class => {
                 let numbers = 0..forest.objective.classes();
@@ -207,7 +207,7 @@ impl Model {
             artifact,
             encoder,
             trees,
-            grown,
+            forest: compiled,
         })
     }
 
@@ -235,32 +235,32 @@ impl Model {
     ///
     /// Columns are found by name; columns the signature does not name are ignored.
     pub fn predict(&self, frame: &Frame) -> Result<Vec<f64>> {
-        self.answer(frame).map(|answers| answers.predictions)
+        self.predict_with_probabilities(frame).map(|outputs| outputs.predictions)
     }
 
     /// Predicts every row of a frame, with the probabilities of all classes if there are more than two.
-    pub fn answer(&self, frame: &Frame) -> Result<Answers> {
-        if let Some(grown) = &self.grown {
-            let answers = grown.predict(&self.artifact.features, frame)?;
-            return Ok(Answers::of(answers, self.classes.len()));
+    pub fn predict_with_probabilities(&self, frame: &Frame) -> Result<ModelOutputs> {
+        if let Some(compiled) = &self.forest {
+            let outputs = compiled.predict(&self.artifact.features, frame)?;
+            return Ok(ModelOutputs::new(outputs, self.classes.len()));
         }
         let design = self.encoder.encode(frame)?;
         if let Some(trees) = &self.trees {
-            return Ok(Answers::of(trees.predict(&design), self.classes.len()));
+            return Ok(ModelOutputs::new(trees.predict(&design), self.classes.len()));
         }
         let parameters = &self.artifact.parameters;
         if let Parameters::KMeans { centres } = parameters {
-            return Ok(Answers::of(places(centres, &design), 0));
+            return Ok(ModelOutputs::new(assign_clusters(centres, &design), 0));
         }
         let mut scratch = parameters.scratch(design.columns());
         let mut values = Vec::with_capacity(design.rows() * self.classes.len().max(1));
         for row in 0..design.rows() {
-            let has_shares = parameters.shares(design.row(row), &mut scratch, &mut values);
-            if !has_shares {
+            let has_probabilities = parameters.probabilities(design.row(row), &mut scratch, &mut values);
+            if !has_probabilities {
                 values.push(parameters.predict(design.row(row), &mut scratch));
             }
         }
-        Ok(Answers::of(values, self.classes.len()))
+        Ok(ModelOutputs::new(values, self.classes.len()))
     }
 }
 

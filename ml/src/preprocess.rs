@@ -112,7 +112,7 @@ impl Preprocessor {
                 actual,
             });
         }
-        check_known(sums)?;
+        check_has_values(sums)?;
         let frequent = |sums: &FeatureSums| match sums {
             FeatureSums::Numeric(_) => Counts::new(),
             FeatureSums::Categorical(sums) => sums.most_frequent(CATEGORIES_MAX),
@@ -120,9 +120,9 @@ impl Preprocessor {
         let counts: Vec<Counts> = sums.features.iter().map(frequent).collect();
         let mut preprocessor = assemble(features, sums, &counts);
         if preprocessor.columns() > columns_max {
-            let without = assemble(features, sums, &vec![Counts::new(); counts.len()]);
-            let room = columns_max.saturating_sub(without.columns());
-            preprocessor = assemble(features, sums, &rare::keep(counts, room));
+            let minimal = assemble(features, sums, &vec![Counts::new(); counts.len()]);
+            let budget = columns_max.saturating_sub(minimal.columns());
+            preprocessor = assemble(features, sums, &rare::retain_most_frequent(counts, budget));
         }
         check_columns(preprocessor.columns(), columns_max)?;
         preprocessor.check()?;
@@ -132,9 +132,9 @@ impl Preprocessor {
     /// A placeholder for models that read raw features: one unused column per numeric feature, and no categories.
     ///
     /// # Errors
-    /// [`Error::NothingKnown`], and [`Error::Limit`] if there are too many features.
+    /// [`Error::NoFeatureValues`], and [`Error::Limit`] if there are too many features.
     pub fn without_design(features: &[FeatureSpec], sums: &PreprocessSums) -> Result<Preprocessor> {
-        check_known(sums)?;
+        check_has_values(sums)?;
         let feature = |feature: &FeatureSpec| match feature.kind {
             FeatureKind::Numeric => FittedFeature::Numeric {
                 name: feature.name.clone(),
@@ -156,7 +156,7 @@ impl Preprocessor {
     }
 
     /// The categorical features whose vocabulary was truncated, with the number of categories retained.
-    pub fn cut_features(&self) -> impl Iterator<Item = (&str, usize)> {
+    pub fn truncated_features(&self) -> impl Iterator<Item = (&str, usize)> {
         self.features.iter().filter_map(|feature| match feature {
             FittedFeature::Categorical {
                 name,
@@ -251,14 +251,14 @@ fn check_columns(columns: usize, limit: usize) -> Result<()> {
 }
 
 /// Rejects data in which no feature has a value.
-fn check_known(sums: &PreprocessSums) -> Result<()> {
-    let missing = |of_feature: &FeatureSums| match of_feature {
+fn check_has_values(sums: &PreprocessSums) -> Result<()> {
+    let missing = |feature_sums: &FeatureSums| match feature_sums {
         FeatureSums::Numeric(numbers) => numbers.missing,
         FeatureSums::Categorical(texts) => texts.missing,
     };
     let features = &sums.features;
-    if sums.rows > 0 && !features.is_empty() && features.iter().all(|of| missing(of) == sums.rows) {
-        return Err(Error::NothingKnown { rows: sums.rows });
+    if sums.rows > 0 && !features.is_empty() && features.iter().all(|feature| missing(feature) == sums.rows) {
+        return Err(Error::NoFeatureValues { rows: sums.rows });
     }
     Ok(())
 }
@@ -278,25 +278,25 @@ fn fit_numeric(name: &str, sums: &NumericSums) -> FittedFeature {
     }
 }
 
-fn fit_categorical(name: &str, (sums, rows): (&CategoricalSums, u64), kept: &Counts) -> FittedFeature {
+fn fit_categorical(name: &str, (sums, rows): (&CategoricalSums, u64), retained: &Counts) -> FittedFeature {
     FittedFeature::Categorical {
         name: name.to_owned(),
-        categories: kept.keys().cloned().collect(),
-        other: sums.others(kept, rows) > 0,
+        categories: retained.keys().cloned().collect(),
+        other: sums.others(retained, rows) > 0,
         missing: sums.missing > 0,
     }
 }
 
 /// Builds a preprocessor with columns for the given categories.
-fn assemble(features: &[FeatureSpec], sums: &PreprocessSums, kept: &[Counts]) -> Preprocessor {
+fn assemble(features: &[FeatureSpec], sums: &PreprocessSums, retained: &[Counts]) -> Preprocessor {
     let fitted = features
         .iter()
         .zip(&sums.features)
-        .zip(kept)
-        .map(|((spec, of_feature), kept)| match of_feature {
-            FeatureSums::Numeric(of_feature) => fit_numeric(&spec.name, of_feature),
-            FeatureSums::Categorical(of_feature) => {
-                fit_categorical(&spec.name, (of_feature, sums.rows), kept)
+        .zip(retained)
+        .map(|((spec, feature_sums), retained)| match feature_sums {
+            FeatureSums::Numeric(feature_sums) => fit_numeric(&spec.name, feature_sums),
+            FeatureSums::Categorical(feature_sums) => {
+                fit_categorical(&spec.name, (feature_sums, sums.rows), retained)
             }
         });
     Preprocessor {
@@ -336,36 +336,36 @@ mod tests {
     }
 
     #[test]
-    fn columns_of_ids_are_cut_to_the_frequent_ones_instead_of_refusing_the_job() {
+    fn id_columns_are_truncated_to_frequent_values() {
         let names = ["merchant", "device", "postcode"];
         let frame = ids(&names, 4_000, 2_500);
-        let whole = fitted(&names, &frame, 1).unwrap();
+        let preprocessor = fitted(&names, &frame, 1).unwrap();
         assert_eq!(
-            whole.cut_features().collect::<Vec<_>>(),
+            preprocessor.truncated_features().collect::<Vec<_>>(),
             names.map(|name| (name, 50)),
             "only repeated IDs are retained"
         );
-        assert_eq!(whole.columns(), 1 + 3 * 51);
+        assert_eq!(preprocessor.columns(), 1 + 3 * 51);
     }
 
     #[test]
-    fn a_design_that_has_room_for_all_categories_keeps_them_however_rare_they_are() {
+    fn rare_categories_are_retained_if_they_all_fit() {
         let names = ["merchant"];
         let frame = ids(&names, 1_000, 900);
-        let whole = fitted(&names, &frame, 1).unwrap();
-        assert_eq!((whole.columns(), whole.cut_features().count()), (901, 0));
+        let preprocessor = fitted(&names, &frame, 1).unwrap();
+        assert_eq!((preprocessor.columns(), preprocessor.truncated_features().count()), (901, 0));
     }
 
     #[test]
-    fn features_without_any_value_are_nothing_to_learn_from() {
+    fn training_data_without_feature_values_is_rejected() {
         let frame = Frame::new(vec![Column::float("x", vec![f64::NAN; 3])]).unwrap();
         let features = [FeatureSpec::numeric("x")];
-        let refused = Preprocessor::fit(&features, &PreprocessSums::of(&features, &frame).unwrap());
-        assert_eq!(refused.unwrap_err(), Error::NothingKnown { rows: 3 });
+        let result = Preprocessor::fit(&features, &PreprocessSums::of(&features, &frame).unwrap());
+        assert_eq!(result.unwrap_err(), Error::NoFeatureValues { rows: 3 });
     }
 
     #[test]
-    fn numbers_alone_may_still_be_too_many() {
+    fn too_many_numeric_features_are_rejected() {
         let columns = (0..=DESIGN_COLUMNS_MAX).map(|column| Column::float(format!("c{column}"), vec![1.0]));
         let frame = Frame::new(columns.collect()).unwrap();
         let features: Vec<FeatureSpec> = frame
@@ -373,7 +373,7 @@ mod tests {
             .iter()
             .map(|column| FeatureSpec::numeric(&*column.name))
             .collect();
-        let refused = Preprocessor::fit(&features, &PreprocessSums::of(&features, &frame).unwrap());
-        assert!(matches!(refused, Err(Error::Limit { .. })));
+        let result = Preprocessor::fit(&features, &PreprocessSums::of(&features, &frame).unwrap());
+        assert!(matches!(result, Err(Error::Limit { .. })));
     }
 }

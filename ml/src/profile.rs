@@ -59,7 +59,7 @@ impl NumericShape {
         }
         let ascending = self.edges.windows(2).all(|pair| pair[0] < pair[1]);
         if !ascending || self.edges.len() == 1 {
-            return Err(broken(format!("bin edges of {name:?} are invalid")));
+            return Err(invalid_profile(format!("bin edges of {name:?} are invalid")));
         }
         Ok(())
     }
@@ -80,10 +80,10 @@ pub struct CategoricalShape {
 
 impl CategoricalShape {
     fn of(sums: &CategoricalSums, rows: u64) -> CategoricalShape {
-        let kept = sums.most_frequent(CATEGORIES_MAX);
+        let retained = sums.most_frequent(CATEGORIES_MAX);
         CategoricalShape {
-            cut: sums.others(&kept, rows) > 0,
-            categories: kept.into_keys().collect(),
+            cut: sums.others(&retained, rows) > 0,
+            categories: retained.into_keys().collect(),
         }
     }
 }
@@ -138,13 +138,13 @@ impl ReferenceProfile {
     /// The canonical bytes: JSON, like those of a model.
     pub fn to_bytes(&self) -> Result<Vec<u8>> {
         self.check()?;
-        serde_json::to_vec(self).map_err(|error| broken(error.to_string()))
+        serde_json::to_vec(self).map_err(|error| invalid_profile(error.to_string()))
     }
 
     /// Parses and validates canonical bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<ReferenceProfile> {
         let profile: ReferenceProfile =
-            serde_json::from_slice(bytes).map_err(|error| broken(error.to_string()))?;
+            serde_json::from_slice(bytes).map_err(|error| invalid_profile(error.to_string()))?;
         profile.check()?;
         Ok(profile)
     }
@@ -157,12 +157,12 @@ impl ReferenceProfile {
                 FeatureShape::Numeric(shape) => shape.check(&feature.name)?,
                 FeatureShape::Categorical(shape) => {
                     if !shape.categories.windows(2).all(|pair| pair[0] < pair[1]) {
-                        return Err(broken(format!("categories of {:?} are not sorted", feature.name)));
+                        return Err(invalid_profile(format!("categories of {:?} are not sorted", feature.name)));
                     }
                 }
             }
         }
-        ProfileCounts::zero(self).check_fits(&self.reference)
+        ProfileCounts::zero(self).check_compatible(&self.reference)
     }
 
     /// Profiles a single frame, for a model that was trained elsewhere.
@@ -182,7 +182,7 @@ impl ReferenceProfile {
     }
 }
 
-fn broken(reason: String) -> Error {
+fn invalid_profile(reason: String) -> Error {
     Error::Artifact {
         what: "reference profile",
         reason,
@@ -204,7 +204,7 @@ impl FeatureProfile {
 
 /// Freezes the bins of every feature.
 pub fn shape_features(features: &[FeatureSpec], sums: &PreprocessSums) -> Vec<FeatureProfile> {
-    let shape = |(spec, of_feature)| FeatureProfile::of(spec, of_feature, sums.rows);
+    let shape = |(spec, feature_sums)| FeatureProfile::of(spec, feature_sums, sums.rows);
     features.iter().zip(&sums.features).map(shape).collect()
 }
 

@@ -195,11 +195,11 @@ fn calibration(sums: &ReportSums, names: &[String]) -> Vec<Calibration> {
 fn importance(artifact: &Artifact, sums: &ReportSums) -> Vec<Importance> {
     let margins = sums.amounts.len() / artifact.features.len().max(1);
     let explained = (sums.explained as f64 * margins as f64).max(1.0);
-    let amount = |(place, feature): (usize, &crate::FeatureSpec)| {
-        let of_margins = sums.amounts.iter().skip(place).step_by(artifact.features.len());
+    let amount = |(index, feature): (usize, &crate::FeatureSpec)| {
+        let per_margin = sums.amounts.iter().skip(index).step_by(artifact.features.len());
         Importance {
             feature: feature.name.clone(),
-            mean_amount: of_margins.sum::<f64>() / explained,
+            mean_amount: per_margin.sum::<f64>() / explained,
         }
     };
     if margins == 0 {
@@ -213,12 +213,12 @@ fn importance(artifact: &Artifact, sums: &ReportSums) -> Vec<Importance> {
 /// The slices by descending mean loss.
 fn slices(profile: &ReferenceProfile, sums: &ReportSums) -> Vec<Slice> {
     let mut slices = Vec::new();
-    for (feature, of_feature) in profile.features.iter().zip(&sums.slices) {
+    for (feature, feature_slices) in profile.features.iter().zip(&sums.slices) {
         let FeatureShape::Categorical(shape) = &feature.shape else {
             continue;
         };
         let values = shape.categories.iter().map(|value| Some(value.clone()));
-        for (value, sums) in values.chain([None]).zip(of_feature) {
+        for (value, sums) in values.chain([None]).zip(feature_slices) {
             if sums.rows >= SLICE_ROWS_MIN {
                 slices.push((sums.mean_loss(), feature.name.clone(), value, sums));
             }
@@ -231,12 +231,12 @@ fn slices(profile: &ReferenceProfile, sums: &ReportSums) -> Vec<Slice> {
             .then_with(|| (&one.1, &one.2).cmp(&(&other.1, &other.2)))
     });
     slices.truncate(SLICES_MAX);
-    let is_number = matches!(sums.evaluation, EvaluationSums::Number(_));
+    let is_regression = matches!(sums.evaluation, EvaluationSums::Number(_));
     let slice = |(_, feature, value, sums): (f64, String, Option<String>, &SliceSums)| Slice {
         feature,
         value,
         rows: sums.rows,
-        metrics: sums.metrics(is_number),
+        metrics: sums.metrics(is_regression),
     };
     slices.into_iter().map(slice).collect()
 }

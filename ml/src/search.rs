@@ -74,7 +74,7 @@ impl Search {
     /// Samples the hyperparameters of every trial.
     pub fn new(plan: Plan) -> Search {
         let trial = |trial| Trial {
-            parameters: plan.draw(trial),
+            parameters: plan.sample(trial),
             rungs: Vec::new(),
         };
         Search {
@@ -86,14 +86,14 @@ impl Search {
     /// The next attempt, or `None` if the search is finished.
     pub fn next(&self) -> Option<Attempt> {
         for rung in 0..self.plan.rungs() {
-            for trial in self.reach(rung) {
+            for trial in self.trials_at_rung(rung) {
                 let done = self.trials[trial].rungs.get(rung as usize).map_or(0, Vec::len) as u32;
                 if (done as usize) < self.plan.folds.len() {
                     return Some(Attempt {
                         trial: trial as u32,
                         rung,
                         fold: done,
-                        share: self.plan.share(rung),
+                        share: self.plan.row_fraction(rung),
                     });
                 }
             }
@@ -120,7 +120,7 @@ impl Search {
     }
 
     /// The trials that reach a rung, in order.
-    fn reach(&self, rung: u32) -> Vec<usize> {
+    fn trials_at_rung(&self, rung: u32) -> Vec<usize> {
         let mut reached: Vec<usize> = (0..self.trials.len()).collect();
         for rung in 0..rung as usize {
             // On a tie, the earlier trial advances.
@@ -150,7 +150,7 @@ impl Search {
             return None;
         }
         let last = self.plan.rungs() - 1;
-        let best = self.reach(last).into_iter().min_by(|one, other| {
+        let best = self.trials_at_rung(last).into_iter().min_by(|one, other| {
             let scores = [*one, *other].map(|trial| self.score(trial, last as usize));
             scores[0].total_cmp(&scores[1])
         })?;
@@ -165,8 +165,8 @@ impl Search {
             .flat_map(|trial| &trial.rungs)
             .map(Vec::len)
             .sum();
-        let all: usize = (0..self.plan.rungs()).map(|rung| self.plan.survivors(rung)).sum();
-        (done as u32, (all * self.plan.folds.len()) as u32)
+        let total: usize = (0..self.plan.rungs()).map(|rung| self.plan.survivors(rung)).sum();
+        (done as u32, (total * self.plan.folds.len()) as u32)
     }
 }
 
@@ -194,10 +194,10 @@ mod tests {
         while let Some(attempt) = search.next() {
             attempts.push(attempt);
             let rate = search.trials[attempt.trial as usize].parameters["learning_rate"];
-            let mist = f64::from(attempt.trial % 3) * 0.05 * (1.0 - attempt.share);
+            let noise = f64::from(attempt.trial % 3) * 0.05 * (1.0 - attempt.share);
             let metrics = BTreeMap::from([(
                 "log_loss".to_owned(),
-                (libm::log(rate) - libm::log(0.1)).abs() + mist,
+                (libm::log(rate) - libm::log(0.1)).abs() + noise,
             )]);
             let curve = Vec::new();
             search.record(Outcome { metrics, curve });
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_random_search_tries_every_setting_on_every_fold_and_finds_a_good_one() {
+    fn random_search_runs_every_trial_on_every_fold_and_finds_a_good_one() {
         let (search, attempts) = run(Search::new(plan(Method::Random)));
         assert_eq!(attempts.len(), 54);
         assert_eq!(search.progress(), (54, 54));
@@ -216,12 +216,12 @@ mod tests {
     }
 
     #[test]
-    fn halving_gives_more_rows_to_ever_fewer_settings() {
+    fn halving_gives_more_rows_to_fewer_trials() {
         let (search, attempts) = run(Search::new(plan(Method::Halving)));
-        let of_rung = |rung| attempts.iter().filter(move |attempt| attempt.rung == rung);
-        let counts: Vec<usize> = (0..5).map(|rung| of_rung(rung).count()).collect();
+        let at_rung = |rung| attempts.iter().filter(move |attempt| attempt.rung == rung);
+        let counts: Vec<usize> = (0..5).map(|rung| at_rung(rung).count()).collect();
         assert_eq!(counts, [54, 18, 6, 2, 0]);
-        let shares: Vec<f64> = (0..4).map(|rung| of_rung(rung).next().unwrap().share).collect();
+        let shares: Vec<f64> = (0..4).map(|rung| at_rung(rung).next().unwrap().share).collect();
         assert_eq!(shares, [1.0 / 27.0, 1.0 / 9.0, 1.0 / 3.0, 1.0]);
         assert_eq!(search.progress(), (80, 80));
         let rate = search.best().unwrap().parameters["learning_rate"];
@@ -229,15 +229,15 @@ mod tests {
     }
 
     #[test]
-    fn a_search_that_was_interrupted_goes_on_as_if_nothing_had_been() {
-        let (whole, _) = run(Search::new(plan(Method::Halving)));
-        let mut begun = Search::new(plan(Method::Halving));
-        assert!(begun.best().is_none());
-        for outcome in whole.trials[0].rungs[0].clone() {
-            begun.record(outcome);
+    fn resumed_search_matches_an_uninterrupted_one() {
+        let (uninterrupted, _) = run(Search::new(plan(Method::Halving)));
+        let mut interrupted = Search::new(plan(Method::Halving));
+        assert!(interrupted.best().is_none());
+        for outcome in uninterrupted.trials[0].rungs[0].clone() {
+            interrupted.record(outcome);
         }
-        let kept = serde_json::to_vec(&begun).unwrap();
-        let (resumed, _) = run(serde_json::from_slice(&kept).unwrap());
-        assert_eq!(resumed, whole);
+        let checkpoint = serde_json::to_vec(&interrupted).unwrap();
+        let (resumed, _) = run(serde_json::from_slice(&checkpoint).unwrap());
+        assert_eq!(resumed, uninterrupted);
     }
 }

@@ -31,9 +31,9 @@ pub struct QuantileSketch {
 
 impl QuantileSketch {
     /// Summarises finite values sorted in ascending order.
-    pub fn of_sorted(values: &[f64]) -> QuantileSketch {
+    pub fn from_sorted(values: &[f64]) -> QuantileSketch {
         QuantileSketch {
-            points: summarised(values, POINTS_MAX),
+            points: summarize_sorted(values, POINTS_MAX),
         }
     }
 
@@ -41,7 +41,7 @@ impl QuantileSketch {
     pub fn of(values: &[f64]) -> QuantileSketch {
         let mut finite = finite(values);
         sort(&mut finite);
-        QuantileSketch::of_sorted(&finite)
+        QuantileSketch::from_sorted(&finite)
     }
 
     /// Number of values summarised.
@@ -51,7 +51,7 @@ impl QuantileSketch {
 
     /// Adds the values of another summary.
     pub fn merge(&mut self, other: &QuantileSketch) {
-        join(&mut self.points, &other.points);
+        merge_points(&mut self.points, &other.points);
         if self.points.len() > MERGED_POINTS_MAX {
             self.points = shrink(std::mem::take(&mut self.points), MERGED_POINTS_MAX / 2);
         }
@@ -108,7 +108,7 @@ pub(crate) fn finite(values: &[f64]) -> Vec<f64> {
 }
 
 /// Summarizes sorted values as at most `limit` points. Equivalent to [`shrink`], without allocating a point per value.
-pub(crate) fn summarised(sorted: &[f64], limit: usize) -> Vec<Point> {
+pub(crate) fn summarize_sorted(sorted: &[f64], limit: usize) -> Vec<Point> {
     let runs = || sorted.chunk_by(|one, next| one == next);
     if runs().nth(limit).is_none() {
         let point = |run: &[f64]| Point {
@@ -131,12 +131,12 @@ pub(crate) fn summarised(sorted: &[f64], limit: usize) -> Vec<Point> {
 /// Sorts floats in total order using integer keys, which compare faster.
 pub(crate) fn sort(values: &mut [f64]) {
     // Flip all bits but the sign of negative numbers, as `f64::total_cmp` does.
-    let turned = |bits: i64| bits ^ ((bits >> 63) as u64 >> 1) as i64;
-    let keys = values.iter().map(|value| turned(value.to_bits() as i64));
+    let flip = |bits: i64| bits ^ ((bits >> 63) as u64 >> 1) as i64;
+    let keys = values.iter().map(|value| flip(value.to_bits() as i64));
     let mut keys: Vec<i64> = keys.collect();
     keys.sort_unstable();
     for (value, key) in values.iter_mut().zip(keys) {
-        *value = f64::from_bits(turned(key) as u64);
+        *value = f64::from_bits(flip(key) as u64);
     }
 }
 
@@ -153,7 +153,7 @@ pub(crate) fn distinct(sorted: impl Iterator<Item = Point>) -> Vec<Point> {
 }
 
 /// Merges two sorted lists of points in place.
-pub(crate) fn join(points: &mut Vec<Point>, more: &[Point]) {
+pub(crate) fn merge_points(points: &mut Vec<Point>, more: &[Point]) {
     let (mut own, mut left) = (points.len(), more.len());
     points.extend_from_slice(more);
     while left > 0 {
@@ -165,9 +165,9 @@ pub(crate) fn join(points: &mut Vec<Point>, more: &[Point]) {
             points[own + left] = more[left];
         }
     }
-    points.dedup_by(|point, before| {
-        let is_same = point.value == before.value;
-        before.weight += point.weight * u64::from(is_same);
+    points.dedup_by(|point, previous| {
+        let is_same = point.value == previous.value;
+        previous.weight += point.weight * u64::from(is_same);
         is_same
     });
 }
@@ -178,7 +178,7 @@ fn shrink(points: Vec<Point>, limit: usize) -> Vec<Point> {
         return points;
     }
     let total: u64 = points.iter().map(|point| point.weight).sum();
-    let mut kept = Vec::with_capacity(limit);
+    let mut retained = Vec::with_capacity(limit);
     let (mut position, mut below) = (0, 0);
     for share in 0..limit as u64 {
         let start = share_start(total, share, limit);
@@ -188,12 +188,12 @@ fn shrink(points: Vec<Point>, limit: usize) -> Vec<Point> {
             below += points[position].weight;
             position += 1;
         }
-        kept.push(Point {
+        retained.push(Point {
             value: points[position].value,
             weight: end - start,
         });
     }
-    distinct(kept.into_iter().filter(|point| point.weight > 0))
+    distinct(retained.into_iter().filter(|point| point.weight > 0))
 }
 
 fn share_start(total: u64, share: u64, shares: usize) -> u64 {
@@ -206,28 +206,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn joined_points_are_those_of_all_values() {
+    fn merged_points_match_the_points_of_all_values() {
         let points = |values: &[f64]| QuantileSketch::of(values).points;
         let (one, other) = ([-3.0, 1.0, 1.0, 4.0, 9.0], [-7.0, 1.0, 2.0, 9.0, 12.0]);
         for (own, more) in [(&one[..], &other[..]), (&other, &one), (&[], &one), (&one, &[])] {
             let mut joined = points(own);
-            join(&mut joined, &points(more));
+            merge_points(&mut joined, &points(more));
             assert_eq!(joined, points(&[own, more].concat()));
         }
     }
 
     #[test]
-    fn sorted_numbers_are_summarised_as_a_point_for_each_would_be() {
-        for (rows, different) in [(0, 1), (900, 7), (900, 8), (9, 9), (900, 9), (1_001, 500)] {
-            let value = |row: i32| f64::from(row % different - 3) * if row % 5 == 0 { -1.0 } else { 1.0 };
+    fn summarizing_sorted_values_matches_shrink() {
+        for (rows, cardinality) in [(0, 1), (900, 7), (900, 8), (9, 9), (900, 9), (1_001, 500)] {
+            let value = |row: i32| f64::from(row % cardinality - 3) * if row % 5 == 0 { -1.0 } else { 1.0 };
             let mut values: Vec<f64> = (0..rows).map(value).collect();
             sort(&mut values);
             let each = distinct(values.iter().map(|value| Point {
                 value: *value,
                 weight: 1,
             }));
-            let (found, expected) = (summarised(&values, 8), shrink(each, 8));
-            assert_eq!(format!("{found:?}"), format!("{expected:?}"));
+            let (actual, expected) = (summarize_sorted(&values, 8), shrink(each, 8));
+            assert_eq!(format!("{actual:?}"), format!("{expected:?}"));
         }
     }
 

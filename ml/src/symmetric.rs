@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::preprocess::encode::DesignRow;
-use cholesky::Factor;
+use cholesky::CholeskyFactor;
 
 /// A pivot below this fraction of its diagonal element marks a column as linearly dependent on earlier ones.
 const ALIASED_PIVOT: f64 = 1e-11;
@@ -79,9 +79,9 @@ impl PackedSymmetric {
     pub(crate) fn add_block(&mut self, row: DesignRow<'_>, (first, second): (usize, usize), weight: f64) {
         let numbers = row.numeric.iter().copied().enumerate();
         let set = row.set.iter().map(|column| (*column as usize, 1.0));
-        for (place, (line, value)) in numbers.chain(set).enumerate() {
+        for (index, (line, value)) in numbers.chain(set).enumerate() {
             // A row's elements are in column order.
-            let from = if first == second { place } else { 0 };
+            let from = if first == second { index } else { 0 };
             let scaled = weight * value;
             let start = self.start(first + line) + second - first - line;
             let numbers = row.numeric.len();
@@ -96,7 +96,7 @@ impl PackedSymmetric {
     }
 
     /// Adds `weight · x` to a column, starting at row `first`. The column index must exceed all affected rows.
-    pub(crate) fn add_line(&mut self, row: DesignRow<'_>, (first, column): (usize, usize), weight: f64) {
+    pub(crate) fn add_to_column(&mut self, row: DesignRow<'_>, (first, column): (usize, usize), weight: f64) {
         for (line, value) in row.numeric.iter().enumerate() {
             self.add_at((first + line, column), weight * value);
         }
@@ -107,8 +107,8 @@ impl PackedSymmetric {
 
     /// Adds a number to the element (row, column) with row ≤ column.
     pub(crate) fn add_at(&mut self, (row, column): (usize, usize), number: f64) {
-        let place = self.start(row) + column - row;
-        self.upper[place] += number;
+        let index = self.start(row) + column - row;
+        self.upper[index] += number;
     }
 
     /// Adds another matrix of the same order.
@@ -145,15 +145,15 @@ impl PackedSymmetric {
     ///
     /// A linearly dependent column (its pivot vanishes) gets the coefficient 0, as R does for aliased
     /// terms, so least squares with a full one-hot encoding and no penalty still has a well-defined solution.
-    pub fn solve(&self, right: &[f64]) -> Result<Vec<f64>> {
-        if right.len() != self.order {
+    pub fn solve(&self, rhs: &[f64]) -> Result<Vec<f64>> {
+        if rhs.len() != self.order {
             return Err(Error::Shape {
                 what: "right-hand side",
                 expected: self.order,
-                actual: right.len(),
+                actual: rhs.len(),
             });
         }
-        let solution = Factor::of(self).solve(right);
+        let solution = CholeskyFactor::new(self).solve(rhs);
         if solution.iter().all(|value| value.is_finite()) {
             return Ok(solution);
         }
@@ -195,12 +195,12 @@ mod tests {
             solved
                 .iter()
                 .zip(&truth)
-                .all(|(found, wanted)| (found - wanted).abs() < 1e-12)
+                .all(|(actual, expected)| (actual - expected).abs() < 1e-12)
         );
     }
 
     #[test]
-    fn an_explained_column_gets_coefficient_zero() {
+    fn linearly_dependent_column_gets_coefficient_zero() {
         let mut matrix = PackedSymmetric::zero(3);
         matrix.add_outer(
             DesignRow {

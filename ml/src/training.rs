@@ -4,15 +4,15 @@
 //! Invariant: the trained bytes depend only on the spec, the partitions and their order; not on which worker processed which
 //! partition, nor on how often the coordinator moved. Library trees and forests are an exception (see `local`).
 
-pub mod answer;
+pub mod execute;
 pub mod curve;
 mod fit;
 pub mod fold;
 pub mod growing;
-pub mod latest;
-mod measuring;
+pub mod holdout;
+mod finalize;
 mod reduce;
-mod seen;
+mod first_pass;
 pub mod task;
 pub mod trainer;
 
@@ -28,9 +28,9 @@ use crate::frame::{ColumnValues, Frame};
 use crate::model::Artifact;
 use crate::profile::ReferenceProfile;
 use crate::search::Outcome;
-use answer::Kept;
-use fold::Side;
-use growing::Place;
+use execute::PartitionCache;
+use fold::RowRole;
+use growing::PartitionSpan;
 use trainer::Trainer;
 
 /// The algorithm and columns of a training run.
@@ -51,7 +51,7 @@ impl TrainingSpec {
     pub fn check(&self) -> Result<()> {
         self.algorithm.check()?;
         check_features(&self.features)?;
-        self.algorithm.check_wishes(&self.features)?;
+        self.algorithm.check_constraints(&self.features)?;
         let clustering = self.algorithm.output() == Output::Cluster;
         if self.label.is_none() != clustering {
             let expected = "must name a column, except for clustering, which takes no label";
@@ -61,7 +61,7 @@ impl TrainingSpec {
                 expected,
             });
         }
-        if self.weight.is_some() && !self.algorithm.weighs_rows() {
+        if self.weight.is_some() && !self.algorithm.supports_weights() {
             let expected = "must be absent: only linear and logistic regression and trees support row weights";
             return Err(Error::Setting {
                 name: "weight",
@@ -79,31 +79,31 @@ impl TrainingSpec {
 
     /// The rows of a partition that can be trained on: those whose label is not missing.
     pub(crate) fn rows<'a>(&self, partition: &'a Frame) -> Result<TrainingRows<'a>> {
-        self.rows_that(partition, |side| side == Side::Teaches)
+        self.rows_with_role(partition, |role| role == RowRole::Train)
     }
 
     /// The evaluation rows: the validation rows in a search trial, otherwise the training rows.
-    pub(crate) fn judging<'a>(&self, partition: &'a Frame) -> Result<TrainingRows<'a>> {
-        self.rows_that(partition, |side| side == Side::Judges)
+    pub(crate) fn evaluation_rows<'a>(&self, partition: &'a Frame) -> Result<TrainingRows<'a>> {
+        self.rows_with_role(partition, |role| role == RowRole::Validation)
     }
 
     /// Each row's role in a search trial, or `None` outside a search.
-    pub(crate) fn sides(&self, partition: &Frame) -> Result<Option<Vec<Side>>> {
+    pub(crate) fn row_roles(&self, partition: &Frame) -> Result<Option<Vec<RowRole>>> {
         match &self.algorithm {
-            Algorithm::Tried { fold, .. } => fold.sides(partition).map(Some),
+            Algorithm::Tried { fold, .. } => fold.row_roles(partition).map(Some),
             _ => Ok(None),
         }
     }
 
-    /// The labelled rows. In a search trial, only those whose role matches `takes`.
-    pub(crate) fn rows_that<'a>(
+    /// The labelled rows. In a search trial, only those whose role matches `includes`.
+    pub(crate) fn rows_with_role<'a>(
         &self,
         partition: &'a Frame,
-        takes: impl Fn(Side) -> bool,
+        includes: impl Fn(RowRole) -> bool,
     ) -> Result<TrainingRows<'a>> {
-        let sides = self.sides(partition)?;
+        let roles = self.row_roles(partition)?;
         self.rows_where(partition, |row| {
-            sides.as_ref().is_none_or(|sides| takes(sides[row]))
+            roles.as_ref().is_none_or(|roles| includes(roles[row]))
         })
     }
 
@@ -111,21 +111,21 @@ impl TrainingSpec {
     pub(crate) fn rows_where<'a>(
         &self,
         partition: &'a Frame,
-        is_taken: impl Fn(usize) -> bool,
+        predicate: impl Fn(usize) -> bool,
     ) -> Result<TrainingRows<'a>> {
         let (frame, labels) = match &self.label {
             None => (Cow::Borrowed(partition), Vec::new()),
             Some(label) => {
-                let numbers = self.numbers(partition, label)?;
-                let taken: Vec<bool> = numbers
+                let numbers = self.numeric_labels(partition, label)?;
+                let mask: Vec<bool> = numbers
                     .iter()
                     .enumerate()
-                    .map(|(row, number)| !number.is_nan() && is_taken(row))
+                    .map(|(row, number)| !number.is_nan() && predicate(row))
                     .collect();
                 let mut labels = Vec::with_capacity(numbers.len());
-                labels.extend((0..taken.len()).filter(|row| taken[*row]).map(|row| numbers[row]));
+                labels.extend((0..mask.len()).filter(|row| mask[*row]).map(|row| numbers[row]));
                 self.check_labels(label, &labels)?;
-                (partition.keep(&taken)?, labels)
+                (partition.filter(&mask)?, labels)
             }
         };
         let weights = match &self.weight {
@@ -140,15 +140,15 @@ impl TrainingSpec {
     }
 
     /// The label of each row as a number, NaN where it is missing.
-    pub(crate) fn numbers<'a>(&self, frame: &'a Frame, label: &str) -> Result<Cow<'a, [f64]>> {
+    pub(crate) fn numeric_labels<'a>(&self, frame: &'a Frame, label: &str) -> Result<Cow<'a, [f64]>> {
         match self.algorithm.classes() {
             [] => frame.floats(label).map(Cow::Borrowed),
-            classes => Ok(Cow::Owned(classes::numbers(frame.texts(label)?, classes))),
+            classes => Ok(Cow::Owned(classes::encode_labels(frame.texts(label)?, classes))),
         }
     }
 
     /// Counts a partition's classes if the label is a string and the class names are not yet known.
-    pub(crate) fn unnamed(&self, partition: &Frame) -> Result<Option<ClassCounts>> {
+    pub(crate) fn discover_classes(&self, partition: &Frame) -> Result<Option<ClassCounts>> {
         let label = self.label.as_ref().and_then(|label| partition.column(label));
         match label.map(|column| &column.values) {
             Some(ColumnValues::Text(labels)) if self.algorithm.classes().is_empty() => {
@@ -159,8 +159,8 @@ impl TrainingSpec {
     }
 
     fn check_labels(&self, name: &str, labels: &[f64]) -> Result<()> {
-        let refused = |(row, label): (usize, &f64)| Some((row, self.algorithm.refuses(*label)?));
-        match labels.iter().enumerate().find_map(refused) {
+        let invalid = |(row, label): (usize, &f64)| Some((row, self.algorithm.label_error(*label)?));
+        match labels.iter().enumerate().find_map(invalid) {
             None => Ok(()),
             Some((row, expected)) => Err(Error::Value {
                 name: name.to_owned(),
@@ -202,7 +202,7 @@ pub(crate) struct TrainingRows<'a> {
 
 /// The outcome of training.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Trained {
+pub struct TrainedModel {
     /// The model.
     pub artifact: Artifact,
     /// The distributions it was trained on, against which drift is measured.
@@ -212,7 +212,7 @@ pub struct Trained {
 /// Trains in this process, partition by partition: the reference for every distributed run.
 ///
 /// An algorithm that is not distributed is given all partitions joined into one.
-pub fn train(spec: &TrainingSpec, partitions: &[Frame]) -> Result<Trained> {
+pub fn train(spec: &TrainingSpec, partitions: &[Frame]) -> Result<TrainedModel> {
     let (trainer, _) = run(spec, partitions)?;
     Ok(trainer
         .into_trained()
@@ -223,9 +223,9 @@ pub fn train(spec: &TrainingSpec, partitions: &[Frame]) -> Result<Trained> {
 ///
 /// # Errors
 /// As [`train`].
-pub fn try_out(spec: &TrainingSpec, partitions: &[Frame]) -> Result<Outcome> {
+pub fn run_trial(spec: &TrainingSpec, partitions: &[Frame]) -> Result<Outcome> {
     let (trainer, curve) = run(spec, partitions)?;
-    let metrics = trainer.judged().cloned().unwrap_or_default();
+    let metrics = trainer.trial_metrics().cloned().unwrap_or_default();
     Ok(Outcome::new(metrics, &curve))
 }
 
@@ -240,26 +240,26 @@ fn run(spec: &TrainingSpec, partitions: &[Frame]) -> Result<(Trainer, Vec<f64>)>
     };
     let mut trainer = Trainer::new(spec.clone(), partitions.len())?;
     let mut curve = Vec::new();
-    let places = Place::of_all(partitions.iter().map(Frame::rows));
-    let mut kept: Vec<Kept> = partitions.iter().map(|_| Kept::default()).collect();
+    let spans = PartitionSpan::from_sizes(partitions.iter().map(Frame::rows));
+    let mut cache: Vec<PartitionCache> = partitions.iter().map(|_| PartitionCache::default()).collect();
     while let Some(task) = trainer.next_task()
-        && trainer.judged().is_none()
+        && trainer.trial_metrics().is_none()
     {
-        if let Some(growing) = trainer.growing() {
+        if let Some(growing) = trainer.tree_training() {
             let numbers: Vec<u32> = (0..partitions.len() as u32).collect();
             let mut shard = growing::shard(trainer.spec(), &growing.plan, partitions, &numbers)?;
             let mut coordinator = growing.coordinator()?;
-            while let Some(order) = coordinator.order() {
-                coordinator.advance(shard.answer(&order)?)?;
+            while let Some(command) = coordinator.next_command() {
+                coordinator.advance(shard.execute(&command)?)?;
             }
-            trainer.grown(&coordinator)?;
+            trainer.finish_trees(&coordinator)?;
             let losses = coordinator.rounds().iter().filter_map(|round| round.loss);
             curve = losses.collect();
             continue;
         }
-        let task = task.ready()?;
-        let partials = partitions.iter().zip(&places).zip(&mut kept);
-        let partials = partials.map(|(partition, kept)| task.answer_in(partition, kept));
+        let task = task.prepare()?;
+        let partials = partitions.iter().zip(&spans).zip(&mut cache);
+        let partials = partials.map(|(partition, cache)| task.execute_in(partition, cache));
         trainer.advance(partials.collect::<Result<_>>()?)?;
     }
     Ok((trainer, curve))

@@ -7,7 +7,7 @@ mod pools;
 mod stored;
 
 use covey_ml::boosting::coordinator::{Coordinator, Round};
-use covey_ml::boosting::message::{Answer, Order};
+use covey_ml::boosting::message::{WorkerResponse, WorkerCommand};
 use covey_ml::boosting::objective::Objective;
 use covey_ml::boosting::partition::Partition;
 use covey_ml::boosting::plan::Plan;
@@ -29,7 +29,7 @@ struct Data {
 }
 
 /// A pseudorandom number between 0 and 1.
-fn chance(seed: u64) -> f64 {
+fn uniform(seed: u64) -> f64 {
     let mut value = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     for _ in 0..3 {
         value = (value ^ (value >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -55,8 +55,8 @@ impl Data {
             queries: vec![(0..rows as u32).map(|row| row / 9).collect(); parts],
         };
         for part in 0..parts {
-            let draw = |row: usize, what: u64| chance(((part * rows + row) as u64) << 4 | what);
-            let numbers = |what| (0..rows).map(|row| draw(row, what)).collect::<Vec<f64>>();
+            let draw = |row: usize, stream: u64| uniform(((part * rows + row) as u64) << 4 | stream);
+            let numbers = |stream| (0..rows).map(|row| draw(row, stream)).collect::<Vec<f64>>();
             let (a, b, mut c) = (numbers(0), numbers(1), numbers(2));
             let towns: Vec<usize> = (0..rows).map(|row| (draw(row, 3) * 12.0) as usize).collect();
             let labels = (0..rows).map(|row| label([a[row], b[row], c[row]], towns[row], draw(row, 4)));
@@ -121,13 +121,13 @@ impl Data {
     }
 }
 
-fn steep([a, b, c]: [f64; 3], town: usize, luck: f64) -> f64 {
+fn nonlinear_label([a, b, c]: [f64; 3], town: usize, noise: f64) -> f64 {
     let score = 6.0 * (a - 0.5) * (b - 0.5) + c + if town.is_multiple_of(3) { 1.0 } else { -1.0 };
-    f64::from(u8::from(luck < 1.0 / (1.0 + libm::exp(-2.0 * score))))
+    f64::from(u8::from(noise < 1.0 / (1.0 + libm::exp(-2.0 * score))))
 }
 
 /// Trains on `workers` workers, summing their responses in rotating order. The split lookahead equals the number of workers.
-fn spread(data: &Data, settings: &Settings, workers: usize) -> Coordinator {
+fn train_distributed(data: &Data, settings: &Settings, workers: usize) -> Coordinator {
     let plan = data.plan(settings.clone());
     let mut shards: Vec<Shard> = (0..workers)
         .map(|worker| {
@@ -141,23 +141,23 @@ fn spread(data: &Data, settings: &Settings, workers: usize) -> Coordinator {
         })
         .collect();
     let mut coordinator = Coordinator::new(plan, Vec::new()).unwrap();
-    coordinator.divide_ahead(workers);
-    while let Some(order) = coordinator.order() {
+    coordinator.set_lookahead(workers);
+    while let Some(command) = coordinator.next_command() {
         shards.rotate_left(1);
-        let answer = add_up(&mut shards, &order);
-        coordinator.advance(answer).unwrap();
+        let response = execute_on_shards(&mut shards, &command);
+        coordinator.advance(response).unwrap();
     }
     coordinator
 }
 
-fn add_up(shards: &mut [Shard], order: &Order) -> Answer {
-    let mut answers = shards.iter_mut().map(|shard| shard.answer(order).unwrap());
-    let mut sum = answers.next().unwrap();
-    answers.for_each(|answer| sum.add(&answer).unwrap());
+fn execute_on_shards(shards: &mut [Shard], command: &WorkerCommand) -> WorkerResponse {
+    let mut responses = shards.iter_mut().map(|shard| shard.execute(command).unwrap());
+    let mut sum = responses.next().unwrap();
+    responses.for_each(|response| sum.add(&response).unwrap());
     sum
 }
 
-fn kinds() -> Vec<Settings> {
+fn all_settings() -> Vec<Settings> {
     let base = |objective| Settings {
         rounds: 6,
         leaves_max: 12,
@@ -193,41 +193,41 @@ fn kinds() -> Vec<Settings> {
 }
 
 #[test]
-fn the_trees_do_not_depend_on_how_many_workers_there_are_nor_on_leaves_divided_ahead() {
-    let data = Data::new(5, 900, steep);
-    for settings in kinds() {
-        let alone = spread(&data, &settings, 1);
-        assert!(alone.rounds()[0].trees[0].nodes.len() > 1);
+fn trees_do_not_depend_on_worker_count_or_split_lookahead() {
+    let data = Data::new(5, 900, nonlinear_label);
+    for settings in all_settings() {
+        let single = train_distributed(&data, &settings, 1);
+        assert!(single.rounds()[0].trees[0].nodes.len() > 1);
         for workers in [2, 3, 5] {
-            let together = spread(&data, &settings, workers);
+            let distributed = train_distributed(&data, &settings, workers);
             assert_eq!(
-                alone.rounds(),
-                together.rounds(),
+                single.rounds(),
+                distributed.rounds(),
                 "{workers} workers, {settings:?}"
             );
-            assert_eq!(alone.forest(), together.forest());
+            assert_eq!(single.forest(), distributed.forest());
         }
     }
 }
 
 #[test]
-fn lost_workers_and_coordinators_are_replaced_at_any_moment_and_nothing_changes() {
-    let data = Data::new(3, 600, steep);
-    for settings in kinds() {
-        let expected = spread(&data, &settings, 1);
+fn replacing_workers_and_coordinators_does_not_change_the_trees() {
+    let data = Data::new(3, 600, nonlinear_label);
+    for settings in all_settings() {
+        let expected = train_distributed(&data, &settings, 1);
         let plan = data.plan(settings.clone());
         let fresh = |part| Shard::new(plan.clone(), &[data.partition(part)]).unwrap();
         let mut shards: Vec<Shard> = (0..3).map(fresh).collect();
         let mut coordinator = Coordinator::new(plan.clone(), Vec::new()).unwrap();
         // Coordinator failures become rarer, so that even the longest round can finish.
         let (mut steps, mut coordinator_lost) = (0, 40);
-        while let Some(order) = coordinator.order() {
+        while let Some(command) = coordinator.next_command() {
             steps += 1;
             if steps % 7 == 0 {
                 let lost = steps % 3;
                 shards[lost] = fresh(lost);
-                for order in coordinator.past() {
-                    shards[lost].answer(&order).unwrap();
+                for command in coordinator.replay_commands() {
+                    shards[lost].execute(&command).unwrap();
                 }
             }
             if steps == coordinator_lost {
@@ -236,7 +236,7 @@ fn lost_workers_and_coordinators_are_replaced_at_any_moment_and_nothing_changes(
                 coordinator = Coordinator::new(plan.clone(), rounds).unwrap();
                 continue;
             }
-            coordinator.advance(add_up(&mut shards, &order)).unwrap();
+            coordinator.advance(execute_on_shards(&mut shards, &command)).unwrap();
         }
         assert_eq!(expected.rounds(), coordinator.rounds(), "{settings:?}");
         assert_eq!(expected.forest(), coordinator.forest());
@@ -244,8 +244,8 @@ fn lost_workers_and_coordinators_are_replaced_at_any_moment_and_nothing_changes(
 }
 
 #[test]
-fn a_forest_answers_with_the_scores_that_it_was_trained_with() {
-    let data = Data::new(2, 2_000, steep);
+fn forest_predictions_match_training_scores() {
+    let data = Data::new(2, 2_000, nonlinear_label);
     let settings = Settings::new(Objective::Logistic);
     let plan = data.plan(settings.clone());
     let coordinator = grow(&data.features, settings, &data.partitions()).unwrap();
@@ -257,18 +257,18 @@ fn a_forest_answers_with_the_scores_that_it_was_trained_with() {
     for part in 0..2 {
         let inputs = data.inputs(part, &plan.columns);
         let views: Vec<&[f64]> = inputs.iter().map(Vec::as_slice).collect();
-        let mut answers = vec![0.0; 2_000];
-        kernel.predict(&views, &mut answers);
-        for (row, answer) in answers.iter().enumerate() {
+        let mut predictions = vec![0.0; 2_000];
+        kernel.predict(&views, &mut predictions);
+        for (row, prediction) in predictions.iter().enumerate() {
             let values: Vec<f64> = inputs.iter().map(|column| column[row]).collect();
-            assert_eq!(forest.predict(&values)[0].to_bits(), answer.to_bits());
+            assert_eq!(forest.predict(&values)[0].to_bits(), prediction.to_bits());
             if data.held_out[part][row] {
                 let label = data.labels[part][row];
-                let share = if label == 1.0 { *answer } else { 1.0 - answer };
-                loss -= data.weights[part][row] * libm::log(share);
+                let probability = if label == 1.0 { *prediction } else { 1.0 - prediction };
+                loss -= data.weights[part][row] * libm::log(probability);
                 weight += data.weights[part][row];
                 labels.push(label);
-                all.push(*answer);
+                all.push(*prediction);
             }
         }
     }
@@ -286,8 +286,8 @@ fn a_forest_answers_with_the_scores_that_it_was_trained_with() {
 }
 
 #[test]
-fn training_ends_when_the_loss_does_not_fall_any_more_and_keeps_the_best_rounds() {
-    let data = Data::new(2, 500, |_, _, luck| f64::from(u8::from(luck < 0.5)));
+fn early_stopping_retains_the_best_rounds() {
+    let data = Data::new(2, 500, |_, _, noise| f64::from(u8::from(noise < 0.5)));
     let settings = Settings {
         patience: 5,
         ..Settings::new(Objective::Logistic)
@@ -299,15 +299,15 @@ fn training_ends_when_the_loss_does_not_fall_any_more_and_keeps_the_best_rounds(
         .map(|round| round.loss.unwrap())
         .collect();
     let best = losses.iter().copied().fold(f64::INFINITY, f64::min);
-    let kept = coordinator.forest().trees.len();
-    assert_eq!(losses[kept - 1], best);
-    assert_eq!(losses.len(), kept + 5, "{losses:?}");
+    let tree_count = coordinator.forest().trees.len();
+    assert_eq!(losses[tree_count - 1], best);
+    assert_eq!(losses.len(), tree_count + 5, "{losses:?}");
 }
 
 #[test]
-fn answers_follow_a_column_as_they_are_told_to() {
+fn predictions_respect_monotonic_constraints() {
     // Noise dominates for small values of `a`, and the label decreases in `b`.
-    let data = Data::new(1, 3_000, |[a, b, _], _, luck| a * a - b + 0.8 * (luck - 0.5));
+    let data = Data::new(1, 3_000, |[a, b, _], _, noise| a * a - b + 0.8 * (noise - 0.5));
     let settings = Settings {
         monotone: vec![
             Monotone::Rising,
@@ -318,30 +318,30 @@ fn answers_follow_a_column_as_they_are_told_to() {
         leaf_rows_min: 5,
         ..Settings::new(Objective::Squared)
     };
-    let ends = |settings: Settings| {
+    let evaluate = |settings: Settings| {
         let forest = grow(&data.features, settings, &data.partitions())
             .unwrap()
             .forest();
-        let mut broken = 0;
+        let mut violations = 0;
         for other in [0.1, 0.3, 0.5, 0.7, 0.9] {
             let at = |a: f64, b: f64| forest.predict(&[a, b, other, 3.0])[0];
             for step in 0..100 {
                 let (low, high) = (f64::from(step) / 100.0, f64::from(step + 1) / 100.0);
-                broken +=
+                violations +=
                     u32::from(at(low, other) > at(high, other)) + u32::from(at(other, low) < at(other, high));
             }
         }
-        (broken, forest.predict(&[0.95, 0.05, 0.5, 3.0])[0])
+        (violations, forest.predict(&[0.95, 0.05, 0.5, 3.0])[0])
     };
-    let (broken, high) = ends(settings.clone());
-    assert_eq!(broken, 0);
+    let (violations, high) = evaluate(settings.clone());
+    assert_eq!(violations, 0);
     assert!((high - 0.85).abs() < 0.15, "{high}");
-    let free = Settings {
+    let unconstrained = Settings {
         monotone: Vec::new(),
         ..settings
     };
     assert!(
-        ends(free).0 > 10,
+        evaluate(unconstrained).0 > 10,
         "the unconstrained model is not monotonic"
     );
 }

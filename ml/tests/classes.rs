@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use covey_ml::model::Answers;
+use covey_ml::model::ModelOutputs;
 use covey_ml::model::parameters::Parameters;
-use covey_ml::training::try_out;
+use covey_ml::training::run_trial;
 use covey_ml::{
     Algorithm, Artifact, Column, FeatureSpec, Frame, Model, Output, Partial, Trainer, TrainingSpec, train,
 };
@@ -48,7 +48,7 @@ fn spec(algorithm: &str, parameters: &[(&str, f64)]) -> TrainingSpec {
     let parameters = parameters
         .iter()
         .map(|(name, value)| ((*name).to_owned(), *value));
-    let algorithm = Algorithm::named(algorithm, &parameters.collect::<BTreeMap<_, _>>(), 5).unwrap();
+    let algorithm = Algorithm::from_name(algorithm, &parameters.collect::<BTreeMap<_, _>>(), 5).unwrap();
     TrainingSpec {
         label: (algorithm.output() != Output::Cluster).then(|| "outcome".to_owned()),
         algorithm,
@@ -61,48 +61,48 @@ fn spec(algorithm: &str, parameters: &[(&str, f64)]) -> TrainingSpec {
     }
 }
 
-fn answers(artifact: &Artifact, frame: &Frame) -> Answers {
+fn predict_outputs(artifact: &Artifact, frame: &Frame) -> ModelOutputs {
     let loaded = Model::from_bytes(&artifact.to_bytes().unwrap()).unwrap();
-    loaded.answer(frame).unwrap()
+    loaded.predict_with_probabilities(frame).unwrap()
 }
 
 #[track_caller]
-fn all_close(found: &[f64], wanted: &Value, tolerance: f64) {
-    let wanted = wanted.as_array().unwrap().iter();
-    let wanted: Vec<f64> = wanted
+fn all_close(actual: &[f64], reference: &Value, tolerance: f64) {
+    let reference = reference.as_array().unwrap().iter();
+    let reference: Vec<f64> = reference
         .flat_map(|row| row.as_array().unwrap())
         .map(|value| value.as_f64().unwrap())
         .collect();
-    assert_eq!(found.len(), wanted.len());
-    for (found, wanted) in found.iter().zip(wanted) {
-        assert!((found - wanted).abs() <= tolerance, "{found} is not {wanted}");
+    assert_eq!(actual.len(), reference.len());
+    for (actual, reference) in actual.iter().zip(reference) {
+        assert!((actual - reference).abs() <= tolerance, "{actual} is not {reference}");
     }
 }
 
 #[test]
-fn three_classes_have_the_probabilities_of_scikit_learn() {
+fn multiclass_probabilities_match_scikit_learn() {
     let (frame, expected) = (rows(), expected());
     let logistic = train(&spec("logistic_regression", &[("c", 0.7)]), &partitions(&frame))
         .unwrap()
         .artifact;
     assert_eq!(logistic.algorithm.classes(), ["chargeback", "fraud", "none"]);
-    let Parameters::Softmax(found) = &logistic.parameters else {
+    let Parameters::Softmax(actual) = &logistic.parameters else {
         panic!("{:?}", logistic.parameters)
     };
-    let weights: Vec<f64> = found.iter().flat_map(|class| class.weights.clone()).collect();
+    let weights: Vec<f64> = actual.iter().flat_map(|class| class.weights.clone()).collect();
     all_close(&weights, &expected["coefficients"], 1e-8);
-    all_close(&answers(&logistic, &frame).shares, &expected["logistic"], 1e-9);
+    all_close(&predict_outputs(&logistic, &frame).probabilities, &expected["logistic"], 1e-9);
     let bayes = train(
         &spec("naive_bayes", &[("variance_smoothing", 1e-3)]),
         &partitions(&frame),
     )
     .unwrap()
     .artifact;
-    all_close(&answers(&bayes, &frame).shares, &expected["bayes"], 1e-9);
+    all_close(&predict_outputs(&bayes, &frame).probabilities, &expected["bayes"], 1e-9);
 }
 
 #[test]
-fn every_classifier_learns_the_names_of_a_text_column() {
+fn every_classifier_supports_string_labels() {
     let frame = rows();
     let labels = frame.texts("outcome").unwrap();
     for algorithm in [
@@ -117,20 +117,20 @@ fn every_classifier_learns_the_names_of_a_text_column() {
             .artifact;
         let model = Model::new(artifact.clone()).unwrap();
         assert_eq!(model.classes(), ["chargeback", "fraud", "none"], "{algorithm}");
-        let found = answers(&artifact, &frame);
-        let right = found.predictions.iter().zip(labels.iter());
-        let right = right.filter(|(class, label)| Some(&*model.classes()[**class as usize]) == *label);
-        let right = right.count() as f64 / 400.0;
+        let actual = predict_outputs(&artifact, &frame);
+        let correct = actual.predictions.iter().zip(labels.iter());
+        let correct = correct.filter(|(class, label)| Some(&*model.classes()[**class as usize]) == *label);
+        let correct = correct.count() as f64 / 400.0;
         assert!(
-            right > 0.6 && (artifact.metrics["accuracy"] - right).abs() < 1e-12,
-            "{algorithm}: {right}"
+            correct > 0.6 && (artifact.metrics["accuracy"] - correct).abs() < 1e-12,
+            "{algorithm}: {correct}"
         );
         assert!(
             artifact.metrics.contains_key("recall:fraud"),
             "{:?}",
             artifact.metrics
         );
-        let sums = found.shares.chunks(3).map(|shares| shares.iter().sum::<f64>());
+        let sums = actual.probabilities.chunks(3).map(|shares| shares.iter().sum::<f64>());
         assert!(
             sums.map(|sum| (sum - 1.0).abs()).fold(0.0, f64::max) < 1e-9,
             "{algorithm}"
@@ -139,7 +139,7 @@ fn every_classifier_learns_the_names_of_a_text_column() {
 }
 
 #[test]
-fn of_two_classes_the_second_by_name_has_the_probability() {
+fn positive_class_is_the_second_by_name() {
     let frame = rows();
     let labels = frame.texts("outcome").unwrap().iter();
     let two = labels.map(|label| label.map(|name| if name == "none" { "ok" } else { "bad" }.to_owned()));
@@ -163,33 +163,33 @@ fn of_two_classes_the_second_by_name_has_the_probability() {
             (named.output, named.algorithm.classes().len()),
             (Output::Probability, 2)
         );
-        let (named_answers, plain_answers) = (answers(&named, &frame), answers(&plain, &frame));
+        let (named_outputs, plain_outputs) = (predict_outputs(&named, &frame), predict_outputs(&plain, &frame));
         assert_eq!(
-            named_answers.predictions, plain_answers.predictions,
+            named_outputs.predictions, plain_outputs.predictions,
             "{algorithm}"
         );
-        assert_eq!((named_answers.shares.len(), plain_answers.shares.len()), (800, 0));
+        assert_eq!((named_outputs.probabilities.len(), plain_outputs.probabilities.len()), (800, 0));
         assert_eq!(named.metrics["auc_binned"], plain.metrics["auc_binned"]);
     }
 }
 
 #[test]
-fn texts_are_refused_where_numbers_are_learnt_and_one_class_alone_by_its_name() {
+fn string_labels_for_regression_and_single_class_labels_are_rejected() {
     let frame = rows();
-    let refused = |algorithm: &str, parameters: &[(&str, f64)], frame: &Frame| {
+    let error_for = |algorithm: &str, parameters: &[(&str, f64)], frame: &Frame| {
         let spec = spec(algorithm, parameters);
         train(&spec, std::slice::from_ref(frame)).unwrap_err().to_string()
     };
-    let number = refused("linear_regression", &[], &frame);
+    let number = error_for("linear_regression", &[], &frame);
     assert!(
         number.contains("label is a column of texts, and the algorithm linear_regression"),
         "{number}"
     );
-    let number = refused("gradient_boosting_regression", &[], &frame);
+    let number = error_for("gradient_boosting_regression", &[], &frame);
     assert!(number.contains("objective is one for numbers"), "{number}");
     let labels = frame.texts("outcome").unwrap().iter();
     let is_fraud: Vec<bool> = labels.map(|label| label == Some("fraud")).collect();
-    let one = refused("naive_bayes", &[], &frame.keep(&is_fraud).unwrap());
+    let one = error_for("naive_bayes", &[], &frame.filter(&is_fraud).unwrap());
     assert!(
         one.contains("have the label fraud, and naive_bayes needs both"),
         "{one}"
@@ -197,20 +197,20 @@ fn texts_are_refused_where_numbers_are_learnt_and_one_class_alone_by_its_name() 
 }
 
 #[test]
-fn settings_are_tried_out_on_classes_with_names() {
+fn search_trials_support_named_classes() {
     use covey_ml::training::fold::{Fold, Split};
     let frame = rows();
     let spec = spec("gradient_boosting", &[("n_estimators", 10.0)]);
     let split = Split::by_group("colour", 2).unwrap().remove(0);
-    let tried = TrainingSpec {
-        algorithm: spec.algorithm.clone().tried(Fold {
+    let trial = TrainingSpec {
+        algorithm: spec.algorithm.clone().for_fold(Fold {
             split,
             share: 1.0,
             seed: 1,
         }),
         ..spec
     };
-    let outcome = try_out(&tried, &partitions(&frame)).unwrap();
+    let outcome = run_trial(&trial, &partitions(&frame)).unwrap();
     assert!(
         outcome.metrics["log_loss"] > 0.0 && outcome.curve.len() == 10,
         "{outcome:?}"
@@ -218,20 +218,20 @@ fn settings_are_tried_out_on_classes_with_names() {
 }
 
 #[test]
-fn clusters_are_as_tight_as_those_of_scikit_learn() {
+fn k_means_inertia_is_close_to_scikit_learn() {
     let (frame, expected) = (rows(), expected());
     for clusters in [2, 4, 8] {
-        let wanted = expected["inertia"][clusters.to_string()].as_f64().unwrap();
+        let reference = expected["inertia"][clusters.to_string()].as_f64().unwrap();
         // Compares one initialization with scikit-learn's best of fifty.
         let trained = train(
             &spec("k_means", &[("clusters", f64::from(clusters))]),
             &partitions(&frame),
         )
         .unwrap();
-        let found = trained.artifact.metrics["inertia"];
+        let actual = trained.artifact.metrics["inertia"];
         assert!(
-            found < wanted * 1.1 && found > wanted * (1.0 - 1e-6),
-            "{clusters}: {found} for {wanted}"
+            actual < reference * 1.1 && actual > reference * (1.0 - 1e-6),
+            "{clusters}: {actual} for {reference}"
         );
     }
 }
@@ -242,12 +242,12 @@ fn train_with(spec: &TrainingSpec, partitions: &[Frame], workers: usize) -> Vec<
     while let Some(task) = trainer.next_task() {
         let mut partials: Vec<(usize, Partial)> = Vec::new();
         for worker in 0..workers {
-            let own = (0..partitions.len())
+            let assigned = (0..partitions.len())
                 .rev()
-                .filter(|place| place % workers == worker);
-            partials.extend(own.map(|place| (place, task.execute(&partitions[place]).unwrap())));
+                .filter(|index| index % workers == worker);
+            partials.extend(assigned.map(|index| (index, task.execute(&partitions[index]).unwrap())));
         }
-        partials.sort_by_key(|(place, _)| *place);
+        partials.sort_by_key(|(index, _)| *index);
         let wire = partials
             .into_iter()
             .map(|(_, partial)| postcard::to_allocvec(&partial).unwrap());
@@ -260,14 +260,14 @@ fn train_with(spec: &TrainingSpec, partitions: &[Frame], workers: usize) -> Vec<
 }
 
 #[test]
-fn one_two_and_three_workers_make_the_same_bytes() {
+fn worker_count_does_not_change_the_model_bytes() {
     let partitions = partitions(&rows());
     for algorithm in ["logistic_regression", "naive_bayes", "k_means"] {
         let spec = spec(algorithm, &[]);
-        let alone = train(&spec, &partitions).unwrap().artifact.to_bytes().unwrap();
+        let baseline = train(&spec, &partitions).unwrap().artifact.to_bytes().unwrap();
         for workers in [1, 2, 3] {
             assert!(
-                train_with(&spec, &partitions, workers) == alone,
+                train_with(&spec, &partitions, workers) == baseline,
                 "{algorithm} with {workers} workers"
             );
         }

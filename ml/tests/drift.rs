@@ -5,15 +5,15 @@
 use covey_ml::drift::{binning, distance, proportion, sample};
 
 #[track_caller]
-fn close(found: f64, wanted: f64, tolerance: f64) {
+fn assert_close(actual: f64, expected: f64, tolerance: f64) {
     assert!(
-        (found - wanted).abs() <= tolerance * wanted.abs(),
-        "{found} is not {wanted}"
+        (actual - expected).abs() <= tolerance * expected.abs(),
+        "{actual} is not {expected}"
     );
 }
 
 /// The measured values were recorded with twelve digits.
-const DIGITS: f64 = 1e-11;
+const TOLERANCE: f64 = 1e-11;
 
 struct Golden {
     psi: f64,
@@ -27,29 +27,29 @@ struct Golden {
 
 #[track_caller]
 fn check(reference: &[f64], current: &[f64], golden: &Golden) {
-    let (before, now) = binning::common_shares(reference, current);
-    close(distance::psi(&before, &now), golden.psi, DIGITS);
-    close(
-        distance::jensen_shannon(&before, &now),
+    let (baseline, observed) = binning::common_shares(reference, current);
+    assert_close(distance::psi(&baseline, &observed), golden.psi, TOLERANCE);
+    assert_close(
+        distance::jensen_shannon(&baseline, &observed),
         golden.jensen_shannon,
-        DIGITS,
+        TOLERANCE,
     );
-    close(
-        distance::kullback_leibler(&before, &now),
+    assert_close(
+        distance::kullback_leibler(&baseline, &observed),
         golden.kullback_leibler,
-        DIGITS,
+        TOLERANCE,
     );
-    close(
+    assert_close(
         sample::wasserstein(reference, current).unwrap(),
         golden.wasserstein,
-        DIGITS,
+        TOLERANCE,
     );
-    let (before, now) = binning::distinct_shares(reference, current);
-    close(distance::hellinger(&before, &now), golden.hellinger, DIGITS);
+    let (baseline, observed) = binning::distinct_shares(reference, current);
+    assert_close(distance::hellinger(&baseline, &observed), golden.hellinger, TOLERANCE);
     if let Some(energy) = golden.energy {
-        close(sample::energy(reference, current).unwrap(), energy, DIGITS);
+        assert_close(sample::energy(reference, current).unwrap(), energy, TOLERANCE);
     }
-    close(
+    assert_close(
         sample::kolmogorov_smirnov(reference, current).unwrap().p_value,
         golden.ks_p,
         1e-8,
@@ -107,12 +107,12 @@ fn g2_a_wider_normal_of_another_size() {
         ks_p: 3.36774911362e-06,
     };
     check(&reference, &current, &golden);
-    close(
+    assert_close(
         sample::kolmogorov_smirnov(&reference, &current)
             .unwrap()
             .statistic,
         0.1285,
-        DIGITS,
+        TOLERANCE,
     );
 }
 
@@ -146,7 +146,7 @@ fn g4_samples_beyond_the_exact_test() {
         ks_p: 0.634721211162,
     };
     check(&reference, &current, &golden);
-    close(
+    assert_close(
         sample::kolmogorov_smirnov(&reference, &current)
             .unwrap()
             .statistic,
@@ -157,66 +157,66 @@ fn g4_samples_beyond_the_exact_test() {
 
 #[test]
 fn c1_a_new_category() {
-    let (before, now) = ([500, 300, 200, 0], [220, 150, 100, 30]);
-    let (reference, current) = (distance::shares(&before), distance::shares(&now));
-    close(distance::psi(&reference, &current), 0.390846088638, DIGITS);
-    close(
+    let (baseline, observed) = ([500, 300, 200, 0], [220, 150, 100, 30]);
+    let (reference, current) = (distance::shares(&baseline), distance::shares(&observed));
+    assert_close(distance::psi(&reference, &current), 0.390846088638, TOLERANCE);
+    assert_close(
         distance::jensen_shannon(&reference, &current),
         0.147487333124,
-        DIGITS,
+        TOLERANCE,
     );
-    close(
+    assert_close(
         distance::kullback_leibler(&reference, &current),
         0.0631706707225,
-        DIGITS,
+        TOLERANCE,
     );
-    close(distance::hellinger(&reference, &current), 0.175950061147, DIGITS);
-    assert_eq!(proportion::chi_squared_p(&before, &now), Ok(0.0));
+    assert_close(distance::hellinger(&reference, &current), 0.175950061147, TOLERANCE);
+    assert_eq!(proportion::chi_squared_p(&baseline, &observed), Ok(0.0));
 }
 
 #[test]
-fn c2_a_moved_mix() {
-    let (before, now) = ([500, 300, 200], [220, 180, 100]);
-    let (reference, current) = (distance::shares(&before), distance::shares(&now));
-    close(distance::psi(&reference, &current), 0.0186092956982, DIGITS);
-    close(
+fn c2_shifted_category_proportions() {
+    let (baseline, observed) = ([500, 300, 200], [220, 180, 100]);
+    let (reference, current) = (distance::shares(&baseline), distance::shares(&observed));
+    assert_close(distance::psi(&reference, &current), 0.0186092956982, TOLERANCE);
+    assert_close(
         distance::jensen_shannon(&reference, &current),
         0.0482039303668,
-        DIGITS,
+        TOLERANCE,
     );
-    close(
+    assert_close(
         distance::kullback_leibler(&reference, &current),
         0.00922021871676,
-        DIGITS,
+        TOLERANCE,
     );
-    close(distance::hellinger(&reference, &current), 0.0482171081107, DIGITS);
-    close(
-        proportion::chi_squared_p(&before, &now).unwrap(),
+    assert_close(distance::hellinger(&reference, &current), 0.0482171081107, TOLERANCE);
+    assert_close(
+        proportion::chi_squared_p(&baseline, &observed).unwrap(),
         0.00822974704902,
-        DIGITS,
+        TOLERANCE,
     );
 }
 
 #[test]
 fn the_z_test_pools_both_proportions() {
-    close(
+    assert_close(
         proportion::two_proportion_p(400, 1000, 170, 500),
         0.0240173566459,
-        DIGITS,
+        TOLERANCE,
     );
     assert_eq!(proportion::two_proportion_p(0, 10, 0, 10), 1.0);
 }
 
 #[test]
 fn evidentlys_own_fixtures() {
-    let (before, now) = ([16, 18, 16, 14, 12, 12], [16, 16, 16, 16, 16, 8]);
-    assert!((proportion::chi_squared_p(&before, &now).unwrap() - 0.67309).abs() < 1e-5);
-    let distance = distance::hellinger(&distance::shares(&before), &distance::shares(&now));
+    let (baseline, observed) = ([16, 18, 16, 14, 12, 12], [16, 16, 16, 16, 16, 8]);
+    assert!((proportion::chi_squared_p(&baseline, &observed).unwrap() - 0.67309).abs() < 1e-5);
+    let distance = distance::hellinger(&distance::shares(&baseline), &distance::shares(&observed));
     assert!((distance - 0.06812).abs() < 1e-5);
 }
 
 #[test]
-fn statistics_of_nothing_are_refused_or_neutral() {
+fn empty_samples_are_rejected_or_neutral() {
     assert!(sample::kolmogorov_smirnov(&[1.0], &[f64::NAN]).is_err());
     assert!(sample::wasserstein(&[], &[1.0]).is_err());
     assert_eq!(proportion::chi_squared_p(&[1, 2], &[0, 0]), Ok(1.0));

@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng, seq::SliceRandom};
 use rand_xoshiro::Xoshiro256Plus;
 
 /// Boundary values, used as both thresholds and inputs.
-const NUMBERS: [f64; 16] = [
+const BOUNDARY_VALUES: [f64; 16] = [
     f64::NEG_INFINITY,
     -1e300,
     -2.5,
@@ -57,50 +57,50 @@ const PLAIN: Kind = Kind {
     columns: 5,
 };
 
-fn number(random: &mut Xoshiro256Plus) -> f64 {
-    let number = *NUMBERS.choose(random).unwrap();
-    match random.gen_range(0..6) {
+fn number(rng: &mut Xoshiro256Plus) -> f64 {
+    let number = *BOUNDARY_VALUES.choose(rng).unwrap();
+    match rng.gen_range(0..6) {
         0 => number.next_up(),
         1 => number.next_down(),
-        2 => f64::from(random.gen_range(-9..9_i8)),
-        3 => random.gen_range(-4.0..4.0),
+        2 => f64::from(rng.gen_range(-9..9_i8)),
+        3 => rng.gen_range(-4.0..4.0),
         _ => number,
     }
 }
 
-fn rule(random: &mut Xoshiro256Plus, sets: bool) -> Rule {
-    if sets && random.gen_bool(0.5) {
-        let count = random.gen_range(0..9);
-        let category = |_| match random.gen_range(0..200) {
+fn rule(rng: &mut Xoshiro256Plus, sets: bool) -> Rule {
+    if sets && rng.gen_bool(0.5) {
+        let count = rng.gen_range(0..9);
+        let category = |_| match rng.gen_range(0..200) {
             0 => CATEGORY_MAX,
             small => small % 9 * 8,
         };
         return Rule::Among(Categories::of((0..count).map(category)));
     }
-    Rule::Below(number(random))
+    Rule::Below(number(rng))
 }
 
-fn tree(random: &mut Xoshiro256Plus, kind: &Kind, columns: u32) -> Tree {
+fn tree(rng: &mut Xoshiro256Plus, kind: &Kind, columns: u32) -> Tree {
     let (outputs, width) = kind.outputs;
     // Grown like LightGBM's: a leaf anywhere becomes a split, and its children go to the end.
-    let leaves = random.gen_range(1..=kind.leaves);
+    let leaves = rng.gen_range(1..=kind.leaves);
     let mut nodes = vec![None];
     let mut open = vec![0];
     while open.len() < leaves {
-        let oldest = if kind.chains && random.gen_bool(0.95) {
+        let oldest = if kind.chains && rng.gen_bool(0.95) {
             open.len().saturating_sub(2)
         } else {
             0
         };
-        let place = open.swap_remove(random.gen_range(oldest..open.len()));
+        let index = open.swap_remove(rng.gen_range(oldest..open.len()));
         let left = nodes.len() as u32;
         open.extend([left as usize, left as usize + 1]);
         nodes.extend([None, None]);
-        nodes[place] = Some(Node::Split(Split {
-            column: random.gen_range(0..columns),
-            rule: rule(random, kind.sets),
-            missing_left: random.r#gen(),
-            zero_is_missing: random.gen_bool(0.2),
+        nodes[index] = Some(Node::Split(Split {
+            column: rng.gen_range(0..columns),
+            rule: rule(rng, kind.sets),
+            missing_left: rng.r#gen(),
+            zero_is_missing: rng.gen_bool(0.2),
             left,
             right: left + 1,
         }));
@@ -111,7 +111,7 @@ fn tree(random: &mut Xoshiro256Plus, kind: &Kind, columns: u32) -> Tree {
         let constant = Leaf::Constant {
             first: first - width as u32,
         };
-        if !kind.linear || random.gen_bool(0.5) {
+        if !kind.linear || rng.gen_bool(0.5) {
             return Node::Leaf(constant);
         }
         Node::Leaf(Leaf::Linear {
@@ -124,10 +124,10 @@ fn tree(random: &mut Xoshiro256Plus, kind: &Kind, columns: u32) -> Tree {
         .into_iter()
         .map(|node| node.unwrap_or_else(&mut leaf))
         .collect();
-    let mut value = || f64::from(random.gen_range(-1.0..1.0_f32));
+    let mut value = || f64::from(rng.gen_range(-1.0..1.0_f32));
     let values = (0..leaves * width).map(|_| value()).collect();
     Tree {
-        output: random.gen_range(0..=outputs - width) as u32,
+        output: rng.gen_range(0..=outputs - width) as u32,
         width: width as u32,
         nodes,
         values,
@@ -135,10 +135,10 @@ fn tree(random: &mut Xoshiro256Plus, kind: &Kind, columns: u32) -> Tree {
     }
 }
 
-fn forest(random: &mut Xoshiro256Plus, kind: &Kind) -> Forest {
-    let columns = random.gen_range(1..=kind.columns);
+fn forest(rng: &mut Xoshiro256Plus, kind: &Kind) -> Forest {
+    let columns = rng.gen_range(1..=kind.columns);
     let mut forest = Forest::new(kind.precision, columns as usize, kind.outputs.0);
-    forest.trees = (0..kind.trees).map(|_| tree(random, kind, columns)).collect();
+    forest.trees = (0..kind.trees).map(|_| tree(rng, kind, columns)).collect();
     forest.start.fill(0.5);
     forest.divisor = 3.0;
     forest.offset.fill(-0.1);
@@ -149,37 +149,37 @@ fn forest(random: &mut Xoshiro256Plus, kind: &Kind) -> Forest {
 
 /// Compares every prediction at several batch sizes and every SIMD level.
 fn compare(seed: u64, kind: &Kind) -> Result<(), TestCaseError> {
-    let mut random = Xoshiro256Plus::seed_from_u64(seed);
-    let forest = forest(&mut random, kind);
+    let mut rng = Xoshiro256Plus::seed_from_u64(seed);
+    let forest = forest(&mut rng, kind);
     let kernels = Kernel::variants(&forest);
     for rows in [700, 1, 200, 40, 3, 0, 64, 16, 512] {
         let mut value = || {
-            if random.gen_bool(0.1) {
+            if rng.gen_bool(0.1) {
                 f64::NAN
             } else {
-                number(&mut random)
+                number(&mut rng)
             }
         };
         let columns: Vec<Vec<f64>> = (0..forest.columns)
             .map(|_| (0..rows).map(|_| value()).collect())
             .collect();
         let views: Vec<&[f64]> = columns.iter().map(Vec::as_slice).collect();
-        let bits = |answers: &[f64]| answers.iter().map(|answer| answer.to_bits()).collect::<Vec<_>>();
-        let row = |place: usize| columns.iter().map(|column| column[place]).collect::<Vec<f64>>();
-        let expected: Vec<f64> = (0..rows).flat_map(|place| forest.predict(&row(place))).collect();
+        let bits = |predictions: &[f64]| predictions.iter().map(|prediction| prediction.to_bits()).collect::<Vec<_>>();
+        let row = |index: usize| columns.iter().map(|column| column[index]).collect::<Vec<f64>>();
+        let expected: Vec<f64> = (0..rows).flat_map(|index| forest.predict(&row(index))).collect();
         for kernel in &kernels {
-            let mut answers = vec![f64::NAN; expected.len()];
-            kernel.predict(&views, &mut answers);
+            let mut predictions = vec![f64::NAN; expected.len()];
+            kernel.predict(&views, &mut predictions);
             let outputs = kernel.outputs();
-            for (place, answers) in answers.chunks_exact(outputs).enumerate() {
-                let expected = &expected[place * outputs..][..outputs];
+            for (index, predictions) in predictions.chunks_exact(outputs).enumerate() {
+                let expected = &expected[index * outputs..][..outputs];
                 prop_assert_eq!(
-                    bits(answers),
+                    bits(predictions),
                     bits(expected),
                     "row {} of {}: {:?}",
-                    place,
+                    index,
                     rows,
-                    row(place)
+                    row(index)
                 );
             }
         }
@@ -196,11 +196,11 @@ fn precision() -> impl Strategy<Value = Precision> {
 }
 
 #[test]
-fn a_row_is_scored_without_an_allocation_once_another_one_was() {
+fn scoring_does_not_allocate_after_the_first_row() {
     for (seed, (trees, leaves, sets)) in (0..).zip([(100, 31, false), (100, 31, true), (40, 255, false)]) {
-        let mut random = Xoshiro256Plus::seed_from_u64(seed);
+        let mut rng = Xoshiro256Plus::seed_from_u64(seed);
         let forest = forest(
-            &mut random,
+            &mut rng,
             &Kind {
                 trees,
                 leaves,
@@ -210,7 +210,7 @@ fn a_row_is_scored_without_an_allocation_once_another_one_was() {
         );
         for kernel in Kernel::variants(&forest) {
             let mut allocations = |_| {
-                let row: Vec<[f64; 1]> = (0..forest.columns).map(|_| [number(&mut random)]).collect();
+                let row: Vec<[f64; 1]> = (0..forest.columns).map(|_| [number(&mut rng)]).collect();
                 let columns: Vec<&[f64]> = row.iter().map(|value| &value[..]).collect();
                 allocation_counter::measure(|| kernel.predict(&columns, &mut [0.0])).count_total
             };
@@ -224,34 +224,34 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn small_trees_with_all_kinds_of_tests_answer_alike(
+    fn small_trees_with_all_split_kinds_match(
         seed: u64, precision in precision(), trees in 0_usize..40, leaves in 1_usize..40, sets: bool,
     ) {
         compare(seed, &Kind { precision, trees, leaves, sets, ..PLAIN })?;
     }
 
     #[test]
-    fn bins_that_share_a_line_of_masks_answer_alike(seed: u64, leaves in 20_usize..=64) {
+    fn bins_that_share_a_mask_line_match(seed: u64, leaves in 20_usize..=64) {
         compare(seed, &Kind { trees: 250, leaves, ..PLAIN })?;
     }
 
     #[test]
-    fn trees_up_to_and_beyond_the_leaves_of_a_byte_answer_alike(seed: u64, precision in precision(), leaves in 200_usize..400) {
+    fn trees_with_around_256_leaves_match(seed: u64, precision in precision(), leaves in 200_usize..400) {
         compare(seed, &Kind { precision, trees: 4, leaves, ..PLAIN })?;
     }
 
     #[test]
-    fn trees_of_all_sizes_answer_alike_in_any_number(seed: u64, trees in 1_usize..70, leaves in 1_usize..=70) {
+    fn any_tree_size_and_count_matches(seed: u64, trees in 1_usize..70, leaves in 1_usize..=70) {
         compare(seed, &Kind { trees, leaves, ..PLAIN })?;
     }
 
     #[test]
-    fn the_longest_ways_answer_alike(seed: u64, leaves in 2_usize..=140, sets: bool) {
+    fn deep_trees_match(seed: u64, leaves in 2_usize..=140, sets: bool) {
         compare(seed, &Kind { leaves, sets, chains: true, ..PLAIN })?;
     }
 
     #[test]
-    fn many_columns_answer_alike(seed: u64, trees in 1_usize..40) {
+    fn many_columns_match(seed: u64, trees in 1_usize..40) {
         compare(seed, &Kind { trees, columns: 90, ..PLAIN })?;
     }
 
@@ -262,7 +262,7 @@ proptest! {
     }
 
     #[test]
-    fn linear_leaves_answer_alike(seed: u64, precision in precision()) {
+    fn linear_leaves_match(seed: u64, precision in precision()) {
         compare(seed, &Kind { precision, outputs: (2, 1), sets: true, linear: true, ..PLAIN })?;
     }
 }

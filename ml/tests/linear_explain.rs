@@ -2,7 +2,7 @@
 //! those of the training rows.
 
 use covey_ml::{
-    Algorithm, Column, ColumnValues, Error, FeatureSpec, Frame, Model, Trained, TrainingSpec, train,
+    Algorithm, Column, ColumnValues, Error, FeatureSpec, Frame, Model, TrainedModel, TrainingSpec, train,
 };
 
 const FEATURES: [&str; 3] = ["wind", "hour", "origin"];
@@ -30,7 +30,7 @@ fn rows() -> Frame {
     .unwrap()
 }
 
-fn trained(algorithm: Algorithm) -> Trained {
+fn trained(algorithm: Algorithm) -> TrainedModel {
     let spec = TrainingSpec {
         algorithm,
         features: vec![
@@ -45,10 +45,10 @@ fn trained(algorithm: Algorithm) -> Trained {
     train(&spec, &[rows.slice(0..60).unwrap(), rows.slice(60..200).unwrap()]).unwrap()
 }
 
-/// The training rows with one row's value in each column but that of `kept`.
-fn with_row(all: &Frame, row: usize, kept: Option<&str>) -> Frame {
+/// The training rows with one row's value in each column but that of `unchanged`.
+fn with_row(all: &Frame, row: usize, unchanged: Option<&str>) -> Frame {
     let columns = all.columns().iter().map(|column| match &column.values {
-        _ if Some(column.name.as_str()) == kept => column.clone(),
+        _ if Some(column.name.as_str()) == unchanged => column.clone(),
         ColumnValues::Float(values) => Column::float(&column.name, vec![values[row]; all.rows()]),
         ColumnValues::Text(values) => {
             Column::text(&column.name, vec![values.at(row).map(str::to_owned); all.rows()])
@@ -58,7 +58,7 @@ fn with_row(all: &Frame, row: usize, kept: Option<&str>) -> Frame {
 }
 
 /// Compares the values of some rows with their definition. `margin` converts a prediction to its margin.
-fn compare(trained: &Trained, margin: fn(f64) -> f64) {
+fn compare(trained: &TrainedModel, margin: fn(f64) -> f64) {
     let (model, all) = (Model::new(trained.artifact.clone()).unwrap(), rows());
     let mean = |rows: &Frame| {
         let predictions = model.predict(rows).unwrap();
@@ -72,9 +72,9 @@ fn compare(trained: &Trained, margin: fn(f64) -> f64) {
     assert_eq!(values.len(), all.rows() * 4);
     for row in [0, 1, 3, 5, 100] {
         let values = &values[row * 4..][..4];
-        let own = mean(&with_row(&all, row, None));
+        let row_margin = mean(&with_row(&all, row, None));
         for (value, feature) in values.iter().zip(FEATURES) {
-            let expected = own - mean(&with_row(&all, row, Some(feature)));
+            let expected = row_margin - mean(&with_row(&all, row, Some(feature)));
             assert!(
                 (value - expected).abs() < 1e-9,
                 "{feature} of row {row}: {value}, not {expected}"
@@ -85,14 +85,14 @@ fn compare(trained: &Trained, margin: fn(f64) -> f64) {
             "the expected margin is the mean"
         );
         assert!(
-            (values.iter().sum::<f64>() - own).abs() < 1e-9,
+            (values.iter().sum::<f64>() - row_margin).abs() < 1e-9,
             "the values sum to the margin"
         );
     }
 }
 
 #[test]
-fn what_a_feature_adds_is_its_part_less_the_mean_over_the_training_rows() {
+fn contribution_is_the_term_minus_its_training_mean() {
     compare(&trained(Algorithm::LinearRegression { l2: 0.5 }), |prediction| {
         prediction
     });
@@ -105,12 +105,12 @@ fn what_a_feature_adds_is_its_part_less_the_mean_over_the_training_rows() {
 }
 
 #[test]
-fn a_model_that_is_not_linear_is_refused_by_its_name() {
+fn unsupported_model_error_names_the_algorithm() {
     let trained = trained(Algorithm::NaiveBayes {
         variance_smoothing: 1e-9,
     });
     let model = Model::new(trained.artifact).unwrap();
-    let refused = model.explain(&rows(), &trained.profile).unwrap_err();
-    assert!(matches!(refused, Error::Unexplained { .. }), "{refused}");
-    assert!(refused.to_string().contains("naive_bayes"), "{refused}");
+    let error = model.explain(&rows(), &trained.profile).unwrap_err();
+    assert!(matches!(error, Error::Unexplained { .. }), "{error}");
+    assert!(error.to_string().contains("naive_bayes"), "{error}");
 }

@@ -5,7 +5,7 @@ mod edges;
 
 use covey_ml::model::parameters::Parameters;
 use covey_ml::{
-    Algorithm, Artifact, Column, Error, FeatureSpec, Frame, Model, Trained, TrainingSpec, ValueKind,
+    Algorithm, Artifact, Column, Error, FeatureSpec, Frame, Model, TrainedModel, TrainingSpec, ValueKind,
 };
 use covey_ml::{sha256_hex, train};
 use serde_json::Value;
@@ -55,7 +55,7 @@ impl Golden {
             .collect()
     }
 
-    fn train(&self, algorithm: Algorithm, label: Option<&str>) -> Trained {
+    fn train(&self, algorithm: Algorithm, label: Option<&str>) -> TrainedModel {
         let spec = TrainingSpec {
             algorithm,
             features: features(),
@@ -82,15 +82,15 @@ fn split(frame: &Frame) -> Vec<Frame> {
 }
 
 #[track_caller]
-fn all_close(found: &[f64], wanted: &[f64], tolerance: f64) {
-    assert_eq!(found.len(), wanted.len());
-    for (found, wanted) in found.iter().zip(wanted) {
-        assert!((found - wanted).abs() <= tolerance, "{found} is not {wanted}");
+fn all_close(actual: &[f64], expected: &[f64], tolerance: f64) {
+    assert_eq!(actual.len(), expected.len());
+    for (actual, expected) in actual.iter().zip(expected) {
+        assert!((actual - expected).abs() <= tolerance, "{actual} is not {expected}");
     }
 }
 
 #[test]
-fn logistic_regression_is_that_of_scikit_learn() {
+fn logistic_regression_matches_scikit_learn() {
     let golden = Golden::load();
     let algorithm = Algorithm::LogisticRegression {
         c: golden.number("c"),
@@ -100,17 +100,17 @@ fn logistic_regression_is_that_of_scikit_learn() {
     assert_eq!(artifact.preprocessor.column_names(), golden.columns());
     assert_eq!(artifact.metrics["converged"], 1.0);
     assert!(artifact.metrics["iterations"] <= 10.0);
-    let Parameters::Logistic(found) = &artifact.parameters else {
+    let Parameters::Logistic(actual) = &artifact.parameters else {
         panic!("not logistic")
     };
-    all_close(&found.weights, &golden.vector("logistic"), 1e-9);
-    all_close(&[found.intercept], &[golden.number("logistic_intercept")], 1e-9);
+    all_close(&actual.weights, &golden.vector("logistic"), 1e-9);
+    all_close(&[actual.intercept], &[golden.number("logistic_intercept")], 1e-9);
     let predicted = Model::new(artifact).unwrap().predict(&golden.frame()).unwrap();
     all_close(&predicted, &golden.vector("probabilities"), 1e-9);
 }
 
 #[test]
-fn ridge_regression_is_that_of_scikit_learn() {
+fn ridge_regression_matches_scikit_learn() {
     let golden = Golden::load();
     let artifact = golden
         .train(
@@ -120,11 +120,11 @@ fn ridge_regression_is_that_of_scikit_learn() {
             Some("target"),
         )
         .artifact;
-    let Parameters::Linear(found) = &artifact.parameters else {
+    let Parameters::Linear(actual) = &artifact.parameters else {
         panic!("not linear")
     };
-    all_close(&found.weights, &golden.vector("ridge"), 1e-10);
-    all_close(&[found.intercept], &[golden.number("ridge_intercept")], 1e-10);
+    all_close(&actual.weights, &golden.vector("ridge"), 1e-10);
+    all_close(&[actual.intercept], &[golden.number("ridge_intercept")], 1e-10);
     assert!(artifact.metrics["r2"] > 0.8);
 }
 
@@ -153,7 +153,7 @@ fn least_squares_without_a_penalty_leaves_residuals_orthogonal_to_the_columns() 
 }
 
 #[test]
-fn naive_bayes_is_that_of_scikit_learn() {
+fn naive_bayes_matches_scikit_learn() {
     let golden = Golden::load();
     let algorithm = Algorithm::NaiveBayes {
         variance_smoothing: golden.number("smoothing"),
@@ -164,7 +164,7 @@ fn naive_bayes_is_that_of_scikit_learn() {
 }
 
 #[test]
-fn trees_learn_and_predict_shares() {
+fn trees_learn_and_predict_probabilities() {
     let golden = Golden::load();
     let tree = golden
         .train(
@@ -187,7 +187,7 @@ fn trees_learn_and_predict_shares() {
         assert!(artifact.metrics["auc_binned"] > 0.75, "{:?}", artifact.metrics);
         let loaded = Model::from_bytes(&artifact.to_bytes().unwrap()).unwrap();
         let predicted = loaded.predict(&golden.frame()).unwrap();
-        assert!(predicted.iter().all(|share| (0.0..=1.0).contains(share)));
+        assert!(predicted.iter().all(|probability| (0.0..=1.0).contains(probability)));
         assert_eq!(
             predicted,
             Model::new(artifact).unwrap().predict(&golden.frame()).unwrap()
@@ -196,7 +196,7 @@ fn trees_learn_and_predict_shares() {
 }
 
 #[test]
-fn clusters_are_found_and_repeat() {
+fn k_means_finds_clusters_reproducibly() {
     let values = (0..300)
         .map(|i| f64::from(i % 3) * 10.0 + f64::from(i % 7) * 0.1)
         .collect();
@@ -232,7 +232,7 @@ fn logistic() -> Artifact {
 }
 
 #[test]
-fn an_artifact_reads_back_to_the_same_bytes_and_digest() {
+fn artifact_round_trips_to_the_same_bytes_and_digest() {
     let bytes = logistic().to_bytes().unwrap();
     let again = Model::from_bytes(&bytes).unwrap().to_bytes().unwrap();
     assert_eq!(sha256_hex(&bytes), sha256_hex(&again));
@@ -244,7 +244,7 @@ fn an_artifact_reads_back_to_the_same_bytes_and_digest() {
 }
 
 #[test]
-fn a_broken_artifact_is_refused() {
+fn invalid_artifact_is_rejected() {
     let good = logistic();
     assert!(Artifact::from_bytes(b"{").is_err());
     let other_version = Artifact {
@@ -278,7 +278,7 @@ fn a_broken_artifact_is_refused() {
 }
 
 #[test]
-fn a_frame_that_does_not_match_the_signature_is_refused_by_column() {
+fn signature_mismatch_names_the_column() {
     let model = Model::new(logistic()).unwrap();
     let without = Frame::new(vec![Column::float("x", vec![1.0])]).unwrap();
     assert_eq!(

@@ -77,7 +77,7 @@ fn every_row_of_the_reference_is_counted_once_per_feature() {
 }
 
 #[test]
-fn a_profile_reads_back_and_a_broken_one_is_refused() {
+fn profile_round_trips_and_an_invalid_one_is_rejected() {
     let profile = profile();
     let bytes = profile.to_bytes().unwrap();
     assert_eq!(ReferenceProfile::from_bytes(&bytes), Ok(profile.clone()));
@@ -122,7 +122,7 @@ fn the_same_distribution_is_stable_even_in_a_small_window() {
 }
 
 /// Pseudo-random numbers, the same in each run.
-fn drawn(rows: u32, seed: u64) -> Vec<f64> {
+fn random_values(rows: u32, seed: u64) -> Vec<f64> {
     let mut state = seed;
     let next = |_| {
         state = state
@@ -134,10 +134,10 @@ fn drawn(rows: u32, seed: u64) -> Vec<f64> {
 }
 
 #[test]
-fn a_usual_hour_with_a_hundred_rows_raises_no_alarm_and_one_without_values_does() {
+fn small_window_drifts_on_missing_values_but_not_on_noise() {
     let column = |values| Frame::new(vec![Column::float("x", values)]).unwrap();
     let features = [FeatureSpec::numeric("x")];
-    let training = column(drawn(1500, 1));
+    let training = column(random_values(1500, 1));
     let profile =
         ReferenceProfile::build(&features, &training, Output::Probability, &probabilities(1500)).unwrap();
     let thresholds = Thresholds {
@@ -150,17 +150,17 @@ fn a_usual_hour_with_a_hundred_rows_raises_no_alarm_and_one_without_values_does(
         let counts = window(&profile, &column(values));
         score(&profile, &counts, &thresholds).unwrap().features[0].drifted
     };
-    let alarms = (2..202).filter(|hour| drifted(drawn(100, *hour))).count();
+    let alarms = (2..202).filter(|hour| drifted(random_values(100, *hour))).count();
     assert!(alarms <= 4, "{alarms} false alarms in 200 hours");
     for missing in [50, 100] {
-        let mut values = drawn(100, 7);
+        let mut values = random_values(100, 7);
         values[..missing].fill(f64::NAN);
         assert!(drifted(values), "{missing} of 100 values are missing");
     }
 }
 
 #[test]
-fn a_shift_a_new_category_and_vanished_values_are_seen() {
+fn shift_new_category_and_missing_values_are_detected() {
     let profile = profile();
     let thresholds = Thresholds::default();
     let report = score(
@@ -194,7 +194,7 @@ fn a_shift_a_new_category_and_vanished_values_are_seen() {
 }
 
 #[test]
-fn a_watched_feature_decides_alone_and_few_rows_decide_nothing() {
+fn watched_feature_triggers_drift_unless_there_are_too_few_rows() {
     let profile = profile();
     let moved = window(&profile, &frame(600, 0.4, city));
     let lenient = Thresholds {
@@ -225,7 +225,7 @@ fn a_watched_feature_decides_alone_and_few_rows_decide_nothing() {
 }
 
 #[test]
-fn counts_on_other_bins_are_refused_and_empty_windows_are_neutral() {
+fn mismatched_bins_are_rejected_and_empty_windows_are_neutral() {
     let profile = profile();
     let other = ReferenceProfile::build(
         &features()[..1],

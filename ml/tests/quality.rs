@@ -18,41 +18,41 @@ fn vector(value: &Value) -> Vec<f64> {
 }
 
 #[track_caller]
-fn close(found: f64, wanted: f64, tolerance: f64) {
-    let gap = (found - wanted).abs();
+fn assert_close(actual: f64, expected: f64, tolerance: f64) {
+    let gap = (actual - expected).abs();
     assert!(
-        gap <= tolerance * wanted.abs().max(f64::MIN_POSITIVE),
-        "{found} is not {wanted}"
+        gap <= tolerance * expected.abs().max(f64::MIN_POSITIVE),
+        "{actual} is not {expected}"
     );
 }
 
 #[test]
-fn metrics_are_those_of_scikit_learn() {
+fn metrics_match_scikit_learn() {
     let golden = golden(include_str!("golden/metrics.json"));
     let (labels, scores) = (vector(&golden["labels"]), vector(&golden["scores"]));
-    let wanted = |name: &str| golden[name].as_f64().unwrap();
-    close(metrics::auc(&labels, &scores).unwrap(), wanted("auc"), 1e-12);
-    close(
+    let expected = |name: &str| golden[name].as_f64().unwrap();
+    assert_close(metrics::auc(&labels, &scores).unwrap(), expected("auc"), 1e-12);
+    assert_close(
         metrics::log_loss(&labels, &scores).unwrap(),
-        wanted("log_loss"),
+        expected("log_loss"),
         1e-12,
     );
-    close(metrics::brier(&labels, &scores).unwrap(), wanted("brier"), 1e-12);
-    close(
+    assert_close(metrics::brier(&labels, &scores).unwrap(), expected("brier"), 1e-12);
+    assert_close(
         metrics::accuracy(&labels, &scores).unwrap(),
-        wanted("accuracy"),
+        expected("accuracy"),
         1e-12,
     );
-    let (numbers, guesses) = (vector(&golden["numbers"]), vector(&golden["guesses"]));
-    close(metrics::rmse(&numbers, &guesses).unwrap(), wanted("rmse"), 1e-12);
-    close(metrics::mae(&numbers, &guesses).unwrap(), wanted("mae"), 1e-12);
+    let (numbers, predictions) = (vector(&golden["numbers"]), vector(&golden["guesses"]));
+    assert_close(metrics::rmse(&numbers, &predictions).unwrap(), expected("rmse"), 1e-12);
+    assert_close(metrics::mae(&numbers, &predictions).unwrap(), expected("mae"), 1e-12);
 }
 
 #[test]
-fn calibration_is_that_of_scikit_learn() {
+fn calibration_matches_scikit_learn() {
     let golden = golden(include_str!("golden/metrics.json"));
     let (labels, spread) = (vector(&golden["labels"]), vector(&golden["spread"]));
-    close(
+    assert_close(
         calibration::expected_error(&labels, &spread).unwrap(),
         golden["calibration_error"].as_f64().unwrap(),
         1e-12,
@@ -68,7 +68,7 @@ fn calibration_is_that_of_scikit_learn() {
 }
 
 #[test]
-fn metrics_refuse_what_they_do_not_define() {
+fn metrics_reject_invalid_input() {
     assert!(metrics::auc(&[1.0, 1.0], &[0.1, 0.2]).is_err());
     assert!(metrics::log_loss(&[], &[]).is_err());
     let three = metrics::auc(&[0.0, 1.0, 2.0], &[0.1, 0.2, 0.3])
@@ -80,14 +80,14 @@ fn metrics_refuse_what_they_do_not_define() {
 }
 
 #[test]
-fn the_kolmogorov_distribution_is_that_of_scipy() {
+fn kolmogorov_distribution_matches_scipy() {
     let golden = golden(include_str!("golden/kolmogorov.json"));
     for case in golden["survival"].as_array().unwrap() {
         let case = vector(case);
-        let (found, wanted) = (kolmogorov::survival(case[0] as u64, case[1]), case[2]);
+        let (actual, expected) = (kolmogorov::survival(case[0] as u64, case[1]), case[2]);
         assert!(
-            (found - wanted).abs() <= 1e-8 * wanted,
-            "n={} d={}: {found} is not {wanted}",
+            (actual - expected).abs() <= 1e-8 * expected,
+            "n={} d={}: {actual} is not {expected}",
             case[0],
             case[1]
         );
@@ -95,16 +95,16 @@ fn the_kolmogorov_distribution_is_that_of_scipy() {
 }
 
 #[test]
-fn two_sample_tests_and_chi_squared_are_those_of_scipy() {
+fn two_sample_tests_and_chi_squared_match_scipy() {
     let golden = golden(include_str!("golden/kolmogorov.json"));
     for pair in golden["pairs"].as_array().unwrap() {
         let test = sample::kolmogorov_smirnov(&vector(&pair["first"]), &vector(&pair["second"])).unwrap();
-        close(test.statistic, pair["statistic"].as_f64().unwrap(), 1e-12);
-        close(test.p_value, pair["p"].as_f64().unwrap(), 1e-10);
+        assert_close(test.statistic, pair["statistic"].as_f64().unwrap(), 1e-12);
+        assert_close(test.p_value, pair["p"].as_f64().unwrap(), 1e-10);
     }
     for case in golden["chi_squared"].as_array().unwrap() {
         let case = vector(case);
-        close(
+        assert_close(
             proportion::chi_squared_survival(case[0] as u32, case[1]),
             case[2],
             1e-10,

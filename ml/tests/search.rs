@@ -6,7 +6,7 @@ use covey_ml::search::Search;
 use covey_ml::search::plan::{Method, Plan};
 use covey_ml::search::space::default_ranges;
 use covey_ml::training::fold::Split;
-use covey_ml::training::try_out;
+use covey_ml::training::run_trial;
 use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Result, TrainingSpec};
 
 const ROWS: usize = 4_000;
@@ -37,10 +37,10 @@ fn parts() -> Vec<Frame> {
     vec![all.slice(0..1_500).unwrap(), all.slice(1_500..ROWS).unwrap()]
 }
 
-fn make(numbers: &BTreeMap<String, f64>) -> Result<Algorithm> {
+fn build_algorithm(parameters: &BTreeMap<String, f64>) -> Result<Algorithm> {
     let mut all = BTreeMap::from([("n_estimators".to_owned(), 30.0)]);
-    all.extend(numbers.clone());
-    Algorithm::named("gradient_boosting", &all, 3)
+    all.extend(parameters.clone());
+    Algorithm::from_name("gradient_boosting", &all, 3)
 }
 
 fn search(method: Method, parts: &[Frame]) -> Search {
@@ -53,28 +53,28 @@ fn search(method: Method, parts: &[Frame]) -> Search {
         metric: Some("log_loss".to_owned()),
         ranges: ranges.collect(),
     };
-    plan.check(make).unwrap();
+    plan.check(build_algorithm).unwrap();
     let mut search = Search::new(plan);
     while let Some(attempt) = search.next() {
         let parameters = &search.trials[attempt.trial as usize].parameters;
         let spec = TrainingSpec {
-            algorithm: make(parameters).unwrap().tried(search.fold(&attempt)),
+            algorithm: build_algorithm(parameters).unwrap().for_fold(search.fold(&attempt)),
             features: ["a", "b", "c", "d", "e"].map(FeatureSpec::numeric).to_vec(),
             label: Some("label".to_owned()),
             weight: None,
         };
-        search.record(try_out(&spec, parts).unwrap());
+        search.record(run_trial(&spec, parts).unwrap());
     }
     search
 }
 
 #[test]
-fn the_best_setting_is_found_again_and_is_better_than_most() {
+fn best_trial_is_reproducible_and_beats_the_others() {
     let parts = parts();
     for method in [Method::Random, Method::Halving] {
-        let found = search(method, &parts);
-        assert_eq!(found, search(method, &parts), "the same seed gives the same result");
-        let best = found.best().unwrap();
+        let result = search(method, &parts);
+        assert_eq!(result, search(method, &parts), "the same seed gives the same result");
+        let best = result.best().unwrap();
         let last = best.rungs.last().unwrap();
         let rows = |fold: usize| last[fold].metrics["rows"];
         assert!(
@@ -90,12 +90,12 @@ fn the_best_setting_is_found_again_and_is_better_than_most() {
                 .map(|outcome| outcome.metrics["log_loss"])
                 .sum::<f64>()
         };
-        let tried = found
+        let finalists = result
             .trials
             .iter()
             .filter_map(|trial| trial.rungs.get(best.rungs.len() - 1));
-        assert!(tried.clone().all(|rung| loss(rung) >= loss(last)));
-        let first = found.trials.iter().map(|trial| loss(&trial.rungs[0]));
+        assert!(finalists.clone().all(|rung| loss(rung) >= loss(last)));
+        let first = result.trials.iter().map(|trial| loss(&trial.rungs[0]));
         let worst = first.fold(0.0, f64::max);
         assert!(
             worst > loss(last) * 1.02,
@@ -106,8 +106,8 @@ fn the_best_setting_is_found_again_and_is_better_than_most() {
 }
 
 #[test]
-fn a_range_that_leaves_what_is_allowed_is_refused_before_anything_is_trained() {
-    let range = covey_ml::search::space::Range::read("0.5..1.5", false).unwrap();
+fn out_of_bounds_range_is_rejected_before_training() {
+    let range = covey_ml::search::space::Range::parse("0.5..1.5", false).unwrap();
     let plan = Plan {
         method: Method::Random,
         trials: 5,
@@ -116,6 +116,6 @@ fn a_range_that_leaves_what_is_allowed_is_refused_before_anything_is_trained() {
         metric: None,
         ranges: BTreeMap::from([("subsample".to_owned(), range)]),
     };
-    let refused = plan.check(make).unwrap_err().to_string();
-    assert_eq!(refused, "subsample is 1.5: must be above 0 and at most 1");
+    let error = plan.check(build_algorithm).unwrap_err().to_string();
+    assert_eq!(error, "subsample is 1.5: must be above 0 and at most 1");
 }

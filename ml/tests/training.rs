@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use covey_ml::boosting::shard::Shard;
 use covey_ml::training::growing::shard;
 use covey_ml::{
-    Algorithm, Column, Error, FeatureSpec, Frame, Model, Partial, Task, Trained, Trainer, TrainingSpec,
+    Algorithm, Column, Error, FeatureSpec, Frame, Model, Partial, Task, TrainedModel, Trainer, TrainingSpec,
     metrics, train,
 };
 use proptest::prelude::*;
 
 /// A small reproducible generator, so that tests need no unseeded randomness.
-struct Congruential(u64);
+struct Lcg(u64);
 
-impl Congruential {
+impl Lcg {
     fn next(&mut self) -> f64 {
         self.0 = self
             .0
@@ -24,29 +24,29 @@ impl Congruential {
 }
 
 fn rows(count: usize, seed: u64) -> Frame {
-    let mut random = Congruential(seed);
+    let mut rng = Lcg(seed);
     let (mut x, mut y, mut place, mut label, mut weight) = (vec![], vec![], vec![], vec![], vec![]);
     for row in 0..count {
-        let value = random.next() * 4.0 - 2.0;
+        let value = rng.next() * 4.0 - 2.0;
         x.push(value);
-        y.push(if random.next() < 0.1 {
+        y.push(if rng.next() < 0.1 {
             f64::NAN
         } else {
-            random.next() * 100.0
+            rng.next() * 100.0
         });
-        let city = ["ams", "ber", "cdg", "dub"][(random.next() * 4.0) as usize];
-        place.push((random.next() > 0.05).then(|| city.to_owned()));
+        let city = ["ams", "ber", "cdg", "dub"][(rng.next() * 4.0) as usize];
+        place.push((rng.next() > 0.05).then(|| city.to_owned()));
         // Both classes are present in every sample, and one row in twenty has no label yet.
-        let chance = 0.5 + value / 5.0;
-        let drawn = f64::from(u8::from(random.next() < chance));
+        let probability = 0.5 + value / 5.0;
+        let sampled = f64::from(u8::from(rng.next() < probability));
         label.push(if row < 2 {
             row as f64
         } else if row % 20 == 7 {
             f64::NAN
         } else {
-            drawn
+            sampled
         });
-        weight.push(0.5 + random.next());
+        weight.push(0.5 + rng.next());
     }
     Frame::new(vec![
         Column::float("x", x),
@@ -79,11 +79,11 @@ fn spec(algorithm: Algorithm) -> TrainingSpec {
 }
 
 fn algorithms() -> [Algorithm; 6] {
-    let grown = |name, parameters: &[(&str, f64)]| {
-        let given = parameters
+    let named = |name, parameters: &[(&str, f64)]| {
+        let overrides = parameters
             .iter()
             .map(|(name, value)| ((*name).to_owned(), *value));
-        Algorithm::named(name, &given.collect::<BTreeMap<_, _>>(), 3).unwrap()
+        Algorithm::from_name(name, &overrides.collect::<BTreeMap<_, _>>(), 3).unwrap()
     };
     [
         Algorithm::LogisticRegression {
@@ -91,13 +91,13 @@ fn algorithms() -> [Algorithm; 6] {
             iterations_max: 100,
         },
         Algorithm::LinearRegression { l2: 0.1 },
-        grown("decision_tree", &[("leaf_rows_min", 3.0)]),
-        grown("random_forest", &[("trees", 4.0)]),
-        grown(
+        named("decision_tree", &[("leaf_rows_min", 3.0)]),
+        named("random_forest", &[("trees", 4.0)]),
+        named(
             "gradient_boosting",
             &[("trees", 8.0), ("subsample", 0.8), ("num_leaves", 5.0)],
         ),
-        grown(
+        named(
             "gradient_boosting_regression",
             &[
                 ("trees", 9.0),
@@ -109,22 +109,22 @@ fn algorithms() -> [Algorithm; 6] {
 }
 
 /// Executes a task as `workers` workers would, each in its own order, then sorts the results by partition.
-fn answer(task: &Task, partitions: &[Frame], workers: usize) -> Vec<Partial> {
-    let mut answers: Vec<(usize, Partial)> = Vec::new();
+fn execute_task(task: &Task, partitions: &[Frame], workers: usize) -> Vec<Partial> {
+    let mut results: Vec<(usize, Partial)> = Vec::new();
     for worker in 0..workers {
         for part in (0..partitions.len())
             .rev()
             .filter(|part| part % workers == worker)
         {
             let wire = postcard::to_allocvec(&task.execute(&partitions[part]).unwrap()).unwrap();
-            answers.push((part, postcard::from_bytes(&wire).unwrap()));
+            results.push((part, postcard::from_bytes(&wire).unwrap()));
         }
     }
-    answers.sort_by_key(|(part, _)| *part);
-    answers.into_iter().map(|(_, partial)| partial).collect()
+    results.sort_by_key(|(part, _)| *part);
+    results.into_iter().map(|(_, partial)| partial).collect()
 }
 
-fn bytes(trained: &Trained) -> (Vec<u8>, Vec<u8>) {
+fn bytes(trained: &TrainedModel) -> (Vec<u8>, Vec<u8>) {
     (
         trained.artifact.to_bytes().unwrap(),
         serde_json::to_vec(&trained.profile).unwrap(),
@@ -135,50 +135,50 @@ fn bytes(trained: &Trained) -> (Vec<u8>, Vec<u8>) {
 /// rounds.
 fn grow(trainer: &mut Trainer, partitions: &[Frame], workers: usize, resume: bool) {
     let spec = trainer.spec().clone();
-    let mut written = Vec::new();
+    let mut checkpointed = Vec::new();
     loop {
-        let growing = trainer.growing().unwrap();
+        let growing = trainer.tree_training().unwrap();
         let mut coordinator = growing.coordinator().unwrap();
         let mut shards: Vec<Shard> = (0..workers as u32)
             .map(|worker| {
-                let own: Vec<u32> = (worker..partitions.len() as u32).step_by(workers).collect();
-                shard(&spec, &growing.plan, partitions, &own).unwrap()
+                let assigned: Vec<u32> = (worker..partitions.len() as u32).step_by(workers).collect();
+                shard(&spec, &growing.plan, partitions, &assigned).unwrap()
             })
             .collect();
-        while let Some(order) = coordinator.order() {
-            let answers = shards.iter_mut().map(|shard| shard.answer(&order).unwrap());
-            let sum = answers.reduce(|mut sum, next| {
+        while let Some(command) = coordinator.next_command() {
+            let results = shards.iter_mut().map(|shard| shard.execute(&command).unwrap());
+            let sum = results.reduce(|mut sum, next| {
                 sum.add(&next).unwrap();
                 sum
             });
             coordinator.advance(sum.unwrap()).unwrap();
-            if resume && coordinator.rounds().len() == written.len() + 3 {
+            if resume && coordinator.rounds().len() == checkpointed.len() + 3 {
                 break;
             }
         }
-        if coordinator.order().is_none() {
-            trainer.grown(&coordinator).unwrap();
+        if coordinator.next_command().is_none() {
+            trainer.finish_trees(&coordinator).unwrap();
             return;
         }
-        written = coordinator.rounds().to_vec();
+        checkpointed = coordinator.rounds().to_vec();
         let state = postcard::to_allocvec(&*trainer).unwrap();
         *trainer = postcard::from_bytes(&state).unwrap();
         assert!(
-            trainer.growing().unwrap().rounds.is_empty(),
+            trainer.tree_training().unwrap().rounds.is_empty(),
             "rounds are stored separately"
         );
-        trainer.add_rounds(written.clone());
+        trainer.add_rounds(checkpointed.clone());
     }
 }
 
 fn train_with(spec: &TrainingSpec, partitions: &[Frame], workers: usize, resume: bool) -> (Vec<u8>, Vec<u8>) {
     let mut trainer = Trainer::new(spec.clone(), partitions.len()).unwrap();
     while let Some(task) = trainer.next_task() {
-        if trainer.growing().is_some() {
+        if trainer.tree_training().is_some() {
             grow(&mut trainer, partitions, workers, resume);
             continue;
         }
-        trainer.advance(answer(&task, partitions, workers)).unwrap();
+        trainer.advance(execute_task(&task, partitions, workers)).unwrap();
         if resume {
             let state = postcard::to_allocvec(&trainer).unwrap();
             trainer = postcard::from_bytes(&state).unwrap();
@@ -224,39 +224,39 @@ fn naive_bayes_repeats_and_resumes_to_the_same_bytes() {
 }
 
 #[test]
-fn progress_tells_the_learning_curve() {
+fn progress_reports_the_learning_curve() {
     let partitions = partitions(&rows(200, 1), 2);
     let [algorithm, ..] = algorithms();
     let mut trainer = Trainer::new(spec(algorithm), 2).unwrap();
-    let mut told = Vec::new();
+    let mut reports = Vec::new();
     while let Some(task) = trainer.next_task() {
-        told.push(trainer.advance(answer(&task, &partitions, 1)).unwrap());
+        reports.push(trainer.advance(execute_task(&task, &partitions, 1)).unwrap());
     }
-    let objectives: Vec<f64> = told.iter().filter_map(|progress| progress.objective).collect();
+    let objectives: Vec<f64> = reports.iter().filter_map(|progress| progress.objective).collect();
     assert!(
         objectives.len() > 3
             && objectives
                 .windows(2)
                 .all(|pair| pair[1] <= pair[0] * (1.0 + 1e-12))
     );
-    let names: Vec<&str> = told.iter().map(|progress| progress.task.as_str()).collect();
+    let names: Vec<&str> = reports.iter().map(|progress| progress.task.as_str()).collect();
     assert_eq!(
         (names[0], names[names.len() - 2], names[names.len() - 1]),
         ("preprocess", "evaluate", "profile")
     );
-    assert!(told.iter().rev().skip(1).all(|progress| !progress.finished));
-    assert!(told[told.len() - 1].finished);
+    assert!(reports.iter().rev().skip(1).all(|progress| !progress.finished));
+    assert!(reports[reports.len() - 1].finished);
 }
 
 #[test]
-fn partials_of_another_task_or_number_are_refused_and_change_nothing() {
+fn partials_with_the_wrong_task_or_count_are_rejected_without_effect() {
     let partitions = partitions(&rows(100, 2), 2);
     let [logistic, linear, ..] = algorithms();
     let mut trainer = Trainer::new(spec(logistic), 2).unwrap();
     let first = trainer.next_task().unwrap();
-    trainer.advance(answer(&first, &partitions, 1)).unwrap();
+    trainer.advance(execute_task(&first, &partitions, 1)).unwrap();
     let before = trainer.clone();
-    let stale = trainer.advance(answer(&first, &partitions, 1));
+    let stale = trainer.advance(execute_task(&first, &partitions, 1));
     assert_eq!(
         stale,
         Err(Error::UnexpectedPartial {
@@ -265,7 +265,7 @@ fn partials_of_another_task_or_number_are_refused_and_change_nothing() {
         })
     );
     let next = trainer.next_task().unwrap();
-    let short = trainer.advance(answer(&next, &partitions[..1], 1));
+    let short = trainer.advance(execute_task(&next, &partitions[..1], 1));
     assert!(matches!(
         short,
         Err(Error::Shape {
@@ -274,7 +274,7 @@ fn partials_of_another_task_or_number_are_refused_and_change_nothing() {
         })
     ));
     assert_eq!(trainer, before);
-    let late = answer(&next, &partitions, 1);
+    let late = execute_task(&next, &partitions, 1);
     trainer.advance(late.clone()).unwrap();
     let error = trainer.advance(late).unwrap_err();
     assert_eq!(
@@ -299,7 +299,7 @@ fn partials_of_another_task_or_number_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn bad_labels_weights_and_settings_are_refused_by_name() {
+fn errors_name_the_invalid_label_weight_or_setting() {
     let bad_label = |value: f64| {
         Frame::new(vec![
             Column::float("x", vec![1.0, 2.0, 3.0]),
@@ -353,18 +353,18 @@ fn bad_labels_weights_and_settings_are_refused_by_name() {
 }
 
 #[test]
-fn trees_of_every_kind_rank_rare_labels_and_know_how_rare_they_are() {
-    let mut random = Congruential(11);
+fn tree_models_rank_rare_labels_and_match_the_base_rate() {
+    let mut rng = Lcg(11);
     let (mut a, mut b, mut label) = (vec![], vec![], vec![]);
     for _ in 0..20_000 {
-        let (x, y) = (random.next(), random.next());
+        let (x, y) = (rng.next(), rng.next());
         // The average positive rate is 2%.
-        let chance = 0.08 * x * y;
+        let probability = 0.08 * x * y;
         a.push(x);
         b.push(y);
-        label.push(f64::from(u8::from(random.next() < chance)));
+        label.push(f64::from(u8::from(rng.next() < probability)));
     }
-    let share = label.iter().sum::<f64>() / 20_000.0;
+    let base_rate = label.iter().sum::<f64>() / 20_000.0;
     let columns = vec![
         Column::float("a", a),
         Column::float("b", b),
@@ -373,19 +373,19 @@ fn trees_of_every_kind_rank_rare_labels_and_know_how_rare_they_are() {
     let frame = Frame::new(columns).unwrap();
     for algorithm in ["decision_tree", "random_forest", "gradient_boosting"] {
         let spec = TrainingSpec {
-            algorithm: Algorithm::named(algorithm, &BTreeMap::new(), 5).unwrap(),
+            algorithm: Algorithm::from_name(algorithm, &BTreeMap::new(), 5).unwrap(),
             features: vec![FeatureSpec::numeric("a"), FeatureSpec::numeric("b")],
             label: Some("label".into()),
             weight: None,
         };
         let artifact = train(&spec, &partitions(&frame, 3)).unwrap().artifact;
-        let answers = Model::new(artifact).unwrap().predict(&frame).unwrap();
-        let auc = metrics::auc(frame.floats("label").unwrap(), &answers).unwrap();
+        let predictions = Model::new(artifact).unwrap().predict(&frame).unwrap();
+        let auc = metrics::auc(frame.floats("label").unwrap(), &predictions).unwrap();
         assert!(auc > 0.75, "{algorithm} ranks the rows with an AUC of {auc}");
-        let mean = answers.iter().sum::<f64>() / 20_000.0;
+        let mean = predictions.iter().sum::<f64>() / 20_000.0;
         assert!(
-            (mean / share - 1.0).abs() < 0.1,
-            "{algorithm} predicts a mean of {mean} for a base rate of {share}"
+            (mean / base_rate - 1.0).abs() < 0.1,
+            "{algorithm} predicts a mean of {mean} for a base rate of {base_rate}"
         );
     }
 }

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use covey_cli::access::Access;
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
+use covey_cli_core::output::print_notice;
 
 /// The smallest number of worker threads; with at least two, one long poll does not block all tasks.
 const WORKERS_MIN: usize = 2;
@@ -40,11 +40,11 @@ struct Cli {
     #[command(flatten)]
     access: Access,
     #[command(subcommand)]
-    verb: Verb,
+    verb: NodeCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum NodeCommand {
     /// Create a cluster by initializing its first node's data directory
     Init(init::Init),
     /// Restore a backup into the first node of a new cluster
@@ -56,17 +56,17 @@ enum Verb {
         subcommand,
         after_help = "Examples:\n  covey mirror follow --data-dir mirror --context production"
     )]
-    Mirror(Box<mirror::MirrorVerb>),
+    Mirror(Box<mirror::MirrorCommand>),
     /// Run a node in the foreground
     Start(Box<start::Start>),
     #[command(flatten)]
-    Client(Box<covey_cli::Verb>),
+    Client(Box<covey_cli::ClientCommand>),
     /// Run the flights demo on its own local cluster
     #[cfg(feature = "demo")]
-    Demo(covey_demo::verb::Demo),
+    Demo(covey_demo::args::Demo),
     /// Run benchmarks on this machine
     #[cfg(feature = "bench")]
-    Bench(covey_bench::verb::Bench),
+    Bench(covey_bench::command::Bench),
     /// Run a key-value node for `covey bench consensus`
     #[cfg(feature = "bench")]
     #[command(hide = true)]
@@ -94,9 +94,9 @@ pub fn main() -> ExitCode {
     };
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(trouble) => {
-            remark(&trouble.to_string());
-            trouble.exit_code()
+        Err(failure) => {
+            print_notice(&failure.to_string());
+            failure.exit_code()
         }
     }
 }
@@ -109,7 +109,7 @@ fn run(cli: Cli) -> Result<(), CliError> {
         .enable_all()
         .build()
         .map_err(|error| {
-            CliError::refused(
+            CliError::rejected(
                 format!("cannot start threads: {error}"),
                 "raise the limit on processes",
             )
@@ -120,21 +120,21 @@ fn run(cli: Cli) -> Result<(), CliError> {
 async fn dispatch(cli: Cli) -> Result<(), CliError> {
     let Cli { access, verb } = cli;
     match verb {
-        Verb::Init(verb) => verb.run(access.output),
-        Verb::Restore(verb) => verb.run(access.output).await,
-        Verb::Recover(verb) => verb.run(access.output).await,
-        Verb::Mirror(verb) => verb.run(&access).await,
-        Verb::Start(verb) => verb.run(access.token).await,
-        Verb::Client(verb) => verb.run(&access).await,
+        NodeCommand::Init(verb) => verb.run(access.output),
+        NodeCommand::Restore(verb) => verb.run(access.output).await,
+        NodeCommand::Recover(verb) => verb.run(access.output).await,
+        NodeCommand::Mirror(verb) => verb.run(&access).await,
+        NodeCommand::Start(verb) => verb.run(access.token).await,
+        NodeCommand::Client(verb) => verb.run(&access).await,
         #[cfg(feature = "demo")]
-        Verb::Demo(verb) => verb.run().await,
+        NodeCommand::Demo(verb) => verb.run().await,
         #[cfg(feature = "bench")]
-        Verb::Bench(verb) => verb.run().await,
+        NodeCommand::Bench(verb) => verb.run().await,
         #[cfg(feature = "bench")]
-        Verb::KvNode(verb) => verb.run().await,
-        Verb::Fit(verb) => verb.run(),
-        Verb::RunExternal(verb) => verb.run().await,
-        Verb::Completion(verb) => verb.run(),
+        NodeCommand::KvNode(verb) => verb.run().await,
+        NodeCommand::Fit(verb) => verb.run(),
+        NodeCommand::RunExternal(verb) => verb.run().await,
+        NodeCommand::Completion(verb) => verb.run(),
     }
 }
 
@@ -146,17 +146,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_of_the_command_line_is_sound() {
+    fn cli_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn the_variable_with_the_key_of_a_nodes_files_belongs_to_no_option() {
+    fn disk_key_variable_is_not_bound_to_an_option() {
         let command = Cli::command();
         let start = command.find_subcommand("start").unwrap();
         let options = command.get_arguments().chain(start.get_arguments());
-        let taken: Vec<_> = options.filter_map(Arg::get_env).collect();
-        assert!(taken.iter().any(|name| *name == "COVEY_KEY_FILE"), "{taken:?}");
-        assert!(taken.iter().all(|name| *name != KeySource::VARIABLE), "{taken:?}");
+        let variables: Vec<_> = options.filter_map(Arg::get_env).collect();
+        assert!(variables.iter().any(|name| *name == "COVEY_KEY_FILE"), "{variables:?}");
+        assert!(variables.iter().all(|name| *name != KeySource::VARIABLE), "{variables:?}");
     }
 }

@@ -2,7 +2,7 @@
 
 mod driver;
 mod encryption;
-mod founding;
+mod bootstrap;
 mod invitation;
 pub(crate) mod mirror;
 mod node;
@@ -18,10 +18,10 @@ use std::path::Path;
 
 use anyhow::bail;
 use covey_runtime::config::Config;
-use covey_runtime::identity::{DataDir, Founding, Identity};
+use covey_runtime::identity::{DataDir, BootstrapSettings, Identity};
 use covey_state::{ClusterVersion, NodeId};
 pub(crate) use invitation::claim_certificate;
-pub(crate) use recover::{Survey, recover, survey};
+pub(crate) use recover::{RecoveryReport, recover, inspect};
 pub(crate) use restore::restore;
 pub use server::Server;
 use tokio::signal::unix::{SignalKind, signal};
@@ -43,7 +43,7 @@ pub struct NewCluster {
 
 /// How a node starts if its data directory is empty.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Beginning {
+pub enum StartMode {
     /// Join a cluster.
     Join {
         /// Nodes of the cluster, separated by commas. A node that already belongs to it uses them to find the other nodes if their
@@ -53,9 +53,9 @@ pub enum Beginning {
         token: Option<String>,
     },
     /// Create a new cluster.
-    Found(NewCluster),
+    Bootstrap(NewCluster),
     /// Fail to start.
-    Refuse,
+    Fail,
 }
 
 /// Writes the identity of a new cluster's first node. The cluster is created when this node starts for the first time.
@@ -63,24 +63,24 @@ pub(crate) fn init(data_dir: &Path, new: NewCluster) -> anyhow::Result<Identity>
     new.validate()?;
     let data = DataDir::lock(data_dir)?;
     data.check_complete()?;
-    if let Some(known) = data.identity()? {
-        let shown = data_dir.display();
+    if let Some(existing) = data.identity()? {
+        let display_path = data_dir.display();
         bail!(
-            "data directory `{shown}` already belongs to node {} of cluster {}; nothing was changed",
-            known.node_id,
-            known.cluster_id
+            "data directory `{display_path}` already belongs to node {} of cluster {}; nothing was changed",
+            existing.node_id,
+            existing.cluster_id
         );
     }
-    found(&data, new)
+    create_identity(&data, new)
 }
 
-fn found(data: &DataDir, new: NewCluster) -> anyhow::Result<Identity> {
+fn create_identity(data: &DataDir, new: NewCluster) -> anyhow::Result<Identity> {
     let identity = Identity {
         cluster_id: Uuid::new_v4(),
         node_id: FIRST_NODE,
         incarnation: 0,
         groups: new.groups,
-        founding: Some(Founding {
+        founding: Some(BootstrapSettings {
             name: new.name,
             replication_factor: new.replication_factor,
         }),
@@ -93,21 +93,21 @@ fn found(data: &DataDir, new: NewCluster) -> anyhow::Result<Identity> {
     Ok(identity)
 }
 
-impl Beginning {
+impl StartMode {
     /// The addresses at which other nodes may be found.
-    fn places(&self) -> Vec<String> {
+    fn seeds(&self) -> Vec<String> {
         match self {
-            Self::Join { addresses, .. } => covey_membership::each_address(addresses)
+            Self::Join { addresses, .. } => covey_membership::split_addresses(addresses)
                 .map(str::to_owned)
                 .collect(),
-            Self::Found(_) | Self::Refuse => Vec::new(),
+            Self::Bootstrap(_) | Self::Fail => Vec::new(),
         }
     }
 }
 
 /// Runs the node until it receives a signal to stop. An existing identity in the data directory takes precedence over
-/// `beginning`.
-pub(crate) async fn start(config: Config, beginning: Beginning) -> anyhow::Result<()> {
+/// `mode`.
+pub(crate) async fn start(config: Config, mode: StartMode) -> anyhow::Result<()> {
     telemetry::install(&config)?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -115,48 +115,48 @@ pub(crate) async fn start(config: Config, beginning: Beginning) -> anyhow::Resul
     );
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let told = async move {
+    let shutdown = async move {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
     };
-    tokio::pin!(told);
+    tokio::pin!(shutdown);
 
     let server = tokio::select! {
-        server = Server::start(config, beginning) => server?,
-        () = &mut told => return Ok(()),
+        server = Server::start(config, mode) => server?,
+        () = &mut shutdown => return Ok(()),
     };
     let outcome = tokio::select! {
         error = server.failure() => Err(error),
-        () = &mut told => Ok(()),
+        () = &mut shutdown => Ok(()),
     };
     server.stop().await?;
     outcome
 }
 
-async fn identify(config: &Config, data: &DataDir, beginning: Beginning) -> anyhow::Result<Identity> {
+async fn load_or_create_identity(config: &Config, data: &DataDir, mode: StartMode) -> anyhow::Result<Identity> {
     data.check_complete()?;
     if let Some(identity) = data.identity()? {
         return Ok(identity);
     }
-    match beginning {
-        Beginning::Join { addresses, token } => {
+    match mode {
+        StartMode::Join { addresses, token } => {
             let identity = covey_membership::join(config, data, (&addresses, token.as_deref())).await?;
             data.store(&identity)?;
             tracing::info!(node = %identity.node_id, cluster = %identity.cluster_id, "joined");
             Ok(identity)
         }
-        Beginning::Found(new) => {
+        StartMode::Bootstrap(new) => {
             new.validate()?;
-            let identity = found(data, new)?;
+            let identity = create_identity(data, new)?;
             tracing::info!(cluster = %identity.cluster_id, "creating a new cluster on this node");
             Ok(identity)
         }
-        Beginning::Refuse => {
-            let shown = config.data_dir.display();
+        StartMode::Fail => {
+            let display_path = config.data_dir.display();
             bail!(
-                "data directory `{shown}` is empty: run `covey init` or start with --init NAME for a new cluster, or start \
+                "data directory `{display_path}` is empty: run `covey init` or start with --init NAME for a new cluster, or start \
                  with --join HOST:PORT"
             );
         }

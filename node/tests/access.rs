@@ -1,11 +1,11 @@
 //! Access control tests on real nodes: every call with every role, and the operator workflow for securing a cluster.
 
 mod documented;
-mod encrypted;
-mod erased;
+mod encryption;
+mod erasure;
 mod files;
-mod forgotten;
-mod invited;
+mod cascading_erasure;
+mod join_tokens;
 mod limits;
 mod machines;
 mod matrix;
@@ -13,8 +13,8 @@ mod model_pii;
 mod operator;
 mod payments;
 mod people;
-mod personal;
-mod programs;
+mod pii;
+mod custom_jobs;
 mod registration;
-mod statements;
-mod world;
+mod jwt;
+mod fixture;

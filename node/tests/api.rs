@@ -18,35 +18,35 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-fn asked(service: &str) -> HealthCheckRequest {
+fn health_request(service: &str) -> HealthCheckRequest {
     HealthCheckRequest {
         service: service.to_owned(),
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_says_of_each_service_whether_it_serves_and_that_it_stops() {
+async fn health_checks_report_each_service_and_shutdown() {
     let mut cluster = Nodes::start(1, 2).await;
     // This channel has no timeout, because a watch never ends.
     let endpoint = Endpoint::from_shared(format!("http://{}", cluster.node(0).api())).unwrap();
     let mut health = HealthClient::new(endpoint.connect_lazy());
     for service in ["", "covey.v1.Features", "covey.v1.Serving", "covey.v1.Monitoring"] {
-        let answer = health.check(asked(service)).await.unwrap().into_inner();
-        assert_eq!(answer.status(), ServingStatus::Serving, "{service}");
+        let response = health.check(health_request(service)).await.unwrap().into_inner();
+        assert_eq!(response.status(), ServingStatus::Serving, "{service}");
     }
-    let unknown = health.check(asked("covey.v1.Nothing")).await.unwrap_err();
+    let unknown = health.check(health_request("covey.v1.Nothing")).await.unwrap_err();
     assert_eq!(unknown.code(), Code::NotFound);
 
     let mut watch = health
-        .watch(asked("covey.v1.Serving"))
+        .watch(health_request("covey.v1.Serving"))
         .await
         .unwrap()
         .into_inner();
     let first = watch.message().await.unwrap().unwrap();
     assert_eq!(first.status(), ServingStatus::Serving);
-    let told = tokio::spawn(async move { watch.message().await });
+    let next_update = tokio::spawn(async move { watch.message().await });
     assert!(cluster.node_mut(0).stop().await, "{}", cluster.node(0).log());
-    let last = told.await.unwrap().unwrap().unwrap();
+    let last = next_update.await.unwrap().unwrap().unwrap();
     assert_eq!(last.status(), ServingStatus::NotServing);
 }
 
@@ -84,7 +84,7 @@ macro_rules! reflected {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_and_old_clients_of_reflection_find_the_services() {
+async fn reflection_v1_and_v1alpha_list_the_services() {
     let cluster = Nodes::start(1, 2).await;
     let channel = || cluster.node(0).channel();
     for listed in [reflected!(v1, channel()), reflected!(v1alpha, channel())] {
@@ -98,16 +98,16 @@ async fn new_and_old_clients_of_reflection_find_the_services() {
 }
 
 /// Sends a GET request and returns the response headers and body.
-async fn page(node: &Node, path: &str) -> (String, String) {
+async fn http_get(node: &Node, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect(node.api()).await.unwrap();
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n",
         node.api()
     );
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.to_lowercase(), body.to_owned())
 }
 
@@ -115,18 +115,18 @@ async fn page(node: &Node, path: &str) -> (String, String) {
 fn families(text: &str) -> BTreeMap<&str, &str> {
     let typed = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let typed: BTreeMap<&str, &str> = typed.filter_map(|line| line.split_once(' ')).collect();
-    let helped = text.lines().filter_map(|line| line.strip_prefix("# HELP "));
-    let helped: Vec<&str> = helped.filter_map(|line| line.split(' ').next()).collect();
-    assert_eq!(helped, typed.keys().copied().collect::<Vec<_>>());
+    let documented = text.lines().filter_map(|line| line.strip_prefix("# HELP "));
+    let documented: Vec<&str> = documented.filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(documented, typed.keys().copied().collect::<Vec<_>>());
     typed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_are_in_the_format_and_with_the_names_that_prometheus_expects() {
+async fn metrics_follow_the_prometheus_format_and_naming_conventions() {
     let cluster = Nodes::start(1, 2).await;
     let mut registry = RegistryClient::new(cluster.node(0).channel());
     registry.list_models(v1::ListModelsRequest {}).await.unwrap();
-    let (head, text) = page(cluster.node(0), "/metrics").await;
+    let (head, text) = http_get(cluster.node(0), "/metrics").await;
     assert!(head.starts_with("http/1.1 200"), "{head}");
     assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
     for (name, kind) in families(&text) {
@@ -141,26 +141,26 @@ async fn metrics_are_in_the_format_and_with_the_names_that_prometheus_expects() 
         line.starts_with("covey_requests_total{code=\"Ok\"") && line.contains("covey.v1.Registry/ListModels")
     });
     assert!(counted.is_some_and(|line| line.ends_with(" 1")), "{counted:?}");
-    let mut operators = ClusterClient::new(cluster.node(0).channel());
-    let told = operators.get_activity(v1::GetActivityRequest {}).await.unwrap();
-    let [node] = told.into_inner().nodes.try_into().unwrap();
+    let mut cluster_client = ClusterClient::new(cluster.node(0).channel());
+    let activity = cluster_client.get_activity(v1::GetActivityRequest {}).await.unwrap();
+    let [node] = activity.into_inner().nodes.try_into().unwrap();
     let listed = node.calls.iter().find(|call| call.call.ends_with("/ListModels"));
     assert_eq!(listed.map(|call| (call.requests, call.failed)), Some((1, 0)));
     assert!(node.running_seconds > 0.0 && node.memory_bytes > 0, "{node:?}");
 
-    let (head, html) = page(cluster.node(0), "/").await;
+    let (head, html) = http_get(cluster.node(0), "/").await;
     assert!(head.contains("content-type: text/html"), "{head}");
     assert!(
         head.contains("content-security-policy: default-src 'none'"),
         "{head}"
     );
     let script = html.split('"').find(|text| text.ends_with("app.js")).unwrap();
-    let (head, _) = page(cluster.node(0), &format!("/{script}")).await;
+    let (head, _) = http_get(cluster.node(0), &format!("/{script}")).await;
     assert!(head.contains("content-type: text/javascript"), "{head}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_keeps_its_id_on_every_node_that_it_passes() {
+async fn a_request_id_propagates_across_nodes() {
     let cluster = Nodes::start(3, 2).await;
     let id = "0123456789abcdef0123456789abcdef";
     let create = |name: &str, id: &str| {
@@ -175,24 +175,24 @@ async fn a_request_keeps_its_id_on_every_node_that_it_passes() {
     };
     for position in 0..3 {
         let mut registry = RegistryClient::new(cluster.node(position).channel());
-        let answer = registry.create_model(create("delay", id)).await.unwrap();
-        assert_eq!(answer.metadata().get("covey-request-id").unwrap(), id);
+        let response = registry.create_model(create("delay", id)).await.unwrap();
+        assert_eq!(response.metadata().get("covey-request-id").unwrap(), id);
     }
     let mut registry = RegistryClient::new(cluster.node(0).channel());
-    let refused = registry.create_model(create("delay", "order-17")).await;
-    let refused = refused.expect_err("an ID that cannot deduplicate retries is invalid");
-    assert_eq!(refused.code(), tonic::Code::InvalidArgument);
-    assert!(refused.message().contains("order-17"), "{refused}");
+    let rejected = registry.create_model(create("delay", "order-17")).await;
+    let rejected = rejected.expect_err("an ID that cannot deduplicate retries is invalid");
+    assert_eq!(rejected.code(), tonic::Code::InvalidArgument);
+    assert!(rejected.message().contains("order-17"), "{rejected}");
     let without = registry.list_models(v1::ListModelsRequest {}).await.unwrap();
-    let given = without.metadata().get("covey-request-id").unwrap();
+    let assigned = without.metadata().get("covey-request-id").unwrap();
     assert_eq!(
-        given.to_str().unwrap().len(),
+        assigned.to_str().unwrap().len(),
         32,
         "a request without an id gets one"
     );
 
     // The request goes through a follower; the leader's node must log the same request id.
-    let names = |position: usize, text: &str| cluster.node(position).log().contains(text);
+    let log_contains = |position: usize, text: &str| cluster.node(position).log().contains(text);
     until(
         "the leader to log the ID of a forwarded request",
         || async {
@@ -205,15 +205,15 @@ async fn a_request_keeps_its_id_on_every_node_that_it_passes() {
                     .ok()?;
             }
             let proposal = format!("proposal{{id={id}");
-            (0..3).any(|position| names(position, &proposal)).then_some(())
+            (0..3).any(|position| log_contains(position, &proposal)).then_some(())
         },
     )
     .await;
 }
 
 /// Opens requests that never complete until one is rejected.
-async fn fill(node: &Node) -> (JoinSet<tonic::Status>, tonic::Status) {
-    let mut unanswered = JoinSet::new();
+async fn saturate(node: &Node) -> (JoinSet<tonic::Status>, tonic::Status) {
+    let mut in_flight = JoinSet::new();
     // A node admits 2,048 concurrent requests across all connections.
     for _ in 0..15 {
         let endpoint = Endpoint::from_shared(format!("http://{}", node.api())).unwrap();
@@ -222,25 +222,25 @@ async fn fill(node: &Node) -> (JoinSet<tonic::Status>, tonic::Status) {
             let mut features = FeaturesClient::new(channel.clone());
             let mut request = Request::new(futures::stream::pending::<v1::PushRequest>());
             request.set_timeout(Duration::from_secs(600));
-            unanswered.spawn(async move { features.push_stream(request).await.unwrap_err() });
+            in_flight.spawn(async move { features.push_stream(request).await.unwrap_err() });
         }
     }
-    let refused = tokio::time::timeout(Duration::from_secs(60), unanswered.join_next());
-    let refused = refused.await.unwrap().unwrap().unwrap();
-    (unanswered, refused)
+    let rejected = tokio::time::timeout(Duration::from_secs(60), in_flight.join_next());
+    let rejected = rejected.await.unwrap().unwrap().unwrap();
+    (in_flight, rejected)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_too_many_unanswered_requests_says_so_and_still_answers_its_operator() {
+async fn an_overloaded_node_rejects_requests_but_still_serves_admin_calls() {
     let cluster = Nodes::start(1, 2).await;
     let node = cluster.node(0);
-    let (unanswered, refused) = fill(node).await;
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
-    assert_eq!(refused.metadata().get("covey-code").unwrap(), "busy");
-    assert!(refused.metadata().contains_key("retry-after-ms"), "{refused:?}");
+    let (in_flight, rejected) = saturate(node).await;
+    assert_eq!(rejected.code(), Code::ResourceExhausted, "{rejected:?}");
+    assert_eq!(rejected.metadata().get("covey-code").unwrap(), "busy");
+    assert!(rejected.metadata().contains_key("retry-after-ms"), "{rejected:?}");
     assert!(node.status().await.is_some());
 
-    drop(unanswered);
+    drop(in_flight);
     until("the node to accept requests again", || async {
         let mut registry = RegistryClient::new(node.channel());
         registry.list_models(v1::ListModelsRequest {}).await.ok()
@@ -249,7 +249,7 @@ async fn a_node_with_too_many_unanswered_requests_says_so_and_still_answers_its_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_of_other_sites_cannot_use_a_node_through_a_browser_and_programs_can() {
+async fn cross_site_browser_requests_are_rejected_and_other_clients_are_accepted() {
     let cluster = Nodes::start(1, 2).await;
     let api = cluster.node(0).api();
     let list = "POST /covey.v1.Registry/ListModels";
@@ -268,22 +268,22 @@ async fn pages_of_other_sites_cannot_use_a_node_through_a_browser_and_programs_c
         (list, &format!("{json}\nOrigin: http://{api}"), 200),
         ("GET /v2/models", "Sec-Fetch-Site: cross-site", 200),
     ] {
-        let answer = http::send(api, request, headers, b"{}").await;
-        assert_eq!(answer.status, expected, "{request} {headers}: {answer:?}");
+        let response = http::send(api, request, headers, b"{}").await;
+        assert_eq!(response.status, expected, "{request} {headers}: {response:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_probe_with_a_large_body_is_refused_before_anybody_is_known() {
+async fn a_probe_with_a_large_body_is_rejected_before_authentication() {
     let cluster = Nodes::start(1, 2).await;
-    let ask = async |size: usize| {
+    let probe = async |size: usize| {
         let (api, headers) = (cluster.node(0).api(), "Content-Type: application/json");
         let request = "POST /inference.GRPCInferenceService/ServerLive";
         http::send(api, request, headers, &vec![b' '; size]).await
     };
-    assert_eq!(ask(1_000).await.status, 200);
-    let refused = ask(300_000).await;
-    assert_eq!(refused.status, 400);
-    let message = refused.json()["message"].to_string();
+    assert_eq!(probe(1_000).await.status, 200);
+    let rejected = probe(300_000).await;
+    assert_eq!(rejected.status, 400);
+    let message = rejected.json()["message"].to_string();
     assert!(message.contains("more than 262144 bytes"), "{message}");
 }

@@ -1,7 +1,7 @@
 //! Disaster recovery: restoring a lost cluster from a backup, or failing over to its mirror.
 
 mod mirror;
-mod moments;
+mod point_in_time;
 mod writer;
 
 use std::fs;
@@ -14,7 +14,7 @@ use covey_proto::v1::spine::{Kind, ViewSpine};
 use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::transport::Channel;
 
-use crate::features::definitions::{HOUR, NOON, catalog, flag, integer, moment, push, table, text, winds};
+use crate::features::definitions::{HOUR, NOON, catalog, flag, integer, timestamp, push, table, text, winds};
 
 /// Enough airports to cover every group.
 const AIRPORTS: usize = 24;
@@ -28,7 +28,7 @@ fn covey(arguments: &[&str]) -> Output {
     command.args(arguments).output().unwrap()
 }
 
-fn printed(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     let both = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     both.concat()
 }
@@ -36,7 +36,7 @@ fn printed(output: &Output) -> String {
 /// Runs a command that has to succeed, and returns its output.
 fn succeeds(arguments: &[&str]) -> Vec<u8> {
     let output = covey(arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", printed(&output));
+    assert!(output.status.success(), "{arguments:?}: {}", combined_output(&output));
     output.stdout
 }
 
@@ -69,7 +69,7 @@ async fn read(node: &Node) -> Option<v1::Table> {
 }
 
 /// Stores winds and flights, and builds a training set from them.
-async fn fill(features: &mut FeaturesClient<Channel>) {
+async fn populate(features: &mut FeaturesClient<Channel>) {
     features.apply_catalog(catalog()).await.unwrap();
     let names: Vec<String> = (0..AIRPORTS).map(airport).collect();
     let rows: Vec<(&str, i64, f64)> = (0..3)
@@ -82,8 +82,8 @@ async fn fill(features: &mut FeaturesClient<Channel>) {
     features.push(push("weather", winds(&rows))).await.unwrap();
     let flights = table([
         ("flight_id", names.iter().map(|name| text(name)).collect()),
-        ("event_time", vec![moment(NOON); AIRPORTS]),
-        ("departure", vec![moment(NOON); AIRPORTS]),
+        ("event_time", vec![timestamp(NOON); AIRPORTS]),
+        ("departure", vec![timestamp(NOON); AIRPORTS]),
         ("origin", names.iter().map(|name| text(name)).collect()),
         ("hour", vec![integer(12); AIRPORTS]),
         (
@@ -118,12 +118,12 @@ fn restore(node: &Node, backups: &Path, options: &[&str]) -> Output {
 }
 
 /// Whether any file under `directory` contains `text`.
-fn tells(directory: &Path, text: &str) -> bool {
+fn any_file_contains(directory: &Path, text: &str) -> bool {
     let entries = fs::read_dir(directory).unwrap();
     entries
         .map(|entry| entry.unwrap().path())
         .any(|path| match path.is_dir() {
-            true => tells(&path, text),
+            true => any_file_contains(&path, text),
             false => fs::read(&path)
                 .unwrap()
                 .windows(text.len())
@@ -132,50 +132,50 @@ fn tells(directory: &Path, text: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_which_nothing_is_left_comes_back_whole_from_its_backup() {
+async fn a_lost_cluster_is_fully_restored_from_its_backup() {
     let mut lost = Nodes::start(3, 4).await;
-    fill(&mut FeaturesClient::new(lost.node(0).channel())).await;
+    populate(&mut FeaturesClient::new(lost.node(0).channel())).await;
     let before = until("the winds can be read", || read(lost.node(0))).await;
     let backups = tempfile::tempdir().unwrap();
-    let folder = backups.path().to_str().unwrap();
+    let directory = backups.path().to_str().unwrap();
     let endpoint = format!("http://{}", lost.node(1).api());
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("key");
     fs::write(&key, "5a".repeat(32)).unwrap();
     let with_key = ["--backup-key-file", key.to_str().unwrap()];
-    let create = ["--endpoint", &endpoint, "backup", "create", folder];
-    let made = covey(&[create.as_slice(), &with_key].concat());
-    assert!(made.status.success(), "{}", printed(&made));
-    assert!(!tells(backups.path(), lost.node(0).peer()), "the backup is encrypted");
-    let verify = ["backup", "verify", folder];
+    let create = ["--endpoint", &endpoint, "backup", "create", directory];
+    let created = covey(&[create.as_slice(), &with_key].concat());
+    assert!(created.status.success(), "{}", combined_output(&created));
+    assert!(!any_file_contains(backups.path(), lost.node(0).peer()), "the backup is encrypted");
+    let verify = ["backup", "verify", directory];
     let verified = covey(&[verify.as_slice(), &with_key].concat());
-    assert!(verified.status.success(), "{}", printed(&verified));
+    assert!(verified.status.success(), "{}", combined_output(&verified));
     // Two backups that start in the same second would have the same name.
     until("there is a second backup", || {
-        let made = covey(&[create.as_slice(), &with_key].concat());
-        std::future::ready(made.status.success().then_some(()))
+        let created = covey(&[create.as_slice(), &with_key].concat());
+        std::future::ready(created.status.success().then_some(()))
     })
     .await;
-    let listed = covey(&["--output", "json", "backup", "list", folder]);
+    let listed = covey(&["--output", "json", "backup", "list", directory]);
     let listed: serde_json::Value = serde_json::from_slice(&listed.stdout).unwrap();
     let number = |field: &str| listed[1][field].as_u64().unwrap();
     assert!(number("bytes_added") < number("bytes"), "{listed}");
-    let refused = covey(&verify);
+    let rejected = covey(&verify);
     assert!(
-        printed(&refused).contains("--backup-key-file"),
+        combined_output(&rejected).contains("--backup-key-file"),
         "{}",
-        printed(&refused)
+        combined_output(&rejected)
     );
     for position in 0..3 {
         lost.node_mut(position).kill();
     }
 
-    the_last_node_is_enough(&mut lost, &before).await;
+    assert_recovers_from_one_node(&mut lost, &before).await;
 
     let mut cluster = Nodes::empty();
-    let first = cluster.plan();
+    let first = cluster.next_node();
     let restored = restore(&first, backups.path(), &with_key);
-    assert!(restored.status.success(), "{}", printed(&restored));
+    assert!(restored.status.success(), "{}", combined_output(&restored));
     cluster.resume(first);
     cluster.settled(1).await;
     let after = until("the winds can be read again", || read(cluster.node(0))).await;
@@ -197,23 +197,23 @@ async fn a_cluster_of_which_nothing_is_left_comes_back_whole_from_its_backup() {
     cluster.join();
     cluster.join();
     cluster.settled(3).await;
-    let elsewhere = until("the third node knows the catalog", || read(cluster.node(2))).await;
-    assert_eq!(elsewhere, before);
+    let on_third_node = until("the third node knows the catalog", || read(cluster.node(2))).await;
+    assert_eq!(on_third_node, before);
 }
 
 /// Recovers the cluster from the second node alone, after all nodes were killed.
-async fn the_last_node_is_enough(lost: &mut Nodes, before: &v1::Table) {
+async fn assert_recovers_from_one_node(lost: &mut Nodes, before: &v1::Table) {
     let recover = |lost: &Nodes, arguments: &[&str]| {
         let mut command = lost.node(1).command("recover");
         command.args(arguments).output().unwrap()
     };
-    let looked = recover(lost, &[]);
-    let told = printed(&looked);
+    let dry_run = recover(lost, &[]);
+    let report = combined_output(&dry_run);
     for part in ["g0: up to entry", "g4: up to entry", "nothing has changed"] {
-        assert!(told.contains(part), "{told}");
+        assert!(report.contains(part), "{report}");
     }
     let recovered = recover(lost, &["--accept-loss"]);
-    assert!(recovered.status.success(), "{}", printed(&recovered));
+    assert!(recovered.status.success(), "{}", combined_output(&recovered));
     lost.node_mut(1).start(None);
     let after = until("the winds can be read", || read(lost.node(1))).await;
     assert_eq!(&after, before);
@@ -221,45 +221,45 @@ async fn the_last_node_is_enough(lost: &mut Nodes, before: &v1::Table) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_backup_is_refused_and_a_half_restored_node_does_not_start() {
+async fn a_corrupt_backup_is_rejected_and_a_partially_restored_node_does_not_start() {
     let nodes = Nodes::start(1, 1).await;
     let backups = tempfile::tempdir().unwrap();
-    let folder = backups.path().to_str().unwrap();
+    let directory = backups.path().to_str().unwrap();
     let endpoint = format!("http://{}", nodes.node(0).api());
-    let made = covey(&["--endpoint", &endpoint, "backup", "create", folder]);
-    assert!(made.status.success(), "{}", printed(&made));
+    let created = covey(&["--endpoint", &endpoint, "backup", "create", directory]);
+    assert!(created.status.success(), "{}", combined_output(&created));
 
     assert!(
-        tells(backups.path(), nodes.node(0).peer()),
+        any_file_contains(backups.path(), nodes.node(0).peer()),
         "a backup without a key is not encrypted"
     );
 
     // Files shared between backups are stored in subdirectories named by a two-character prefix.
-    let first_of = |folder: &Path| fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
-    let file = first_of(&first_of(&backups.path().join("files")));
+    let first_entry = |directory: &Path| fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
+    let file = first_entry(&first_entry(&backups.path().join("files")));
     let intact = fs::read(&file).unwrap();
-    let mut damaged = intact.clone();
-    damaged[intact.len() / 2] ^= 1;
-    fs::write(&file, damaged).unwrap();
-    let verified = covey(&["backup", "verify", folder]);
-    assert!(printed(&verified).contains("hashes to"), "{}", printed(&verified));
+    let mut corrupt = intact.clone();
+    corrupt[intact.len() / 2] ^= 1;
+    fs::write(&file, corrupt).unwrap();
+    let verified = covey(&["backup", "verify", directory]);
+    assert!(combined_output(&verified).contains("hashes to"), "{}", combined_output(&verified));
 
     let root = tempfile::tempdir().unwrap();
     let node = Node::new(root.path(), 1);
     assert!(!restore(&node, backups.path(), &[]).status.success());
     let started = node.command("start").output().unwrap();
     assert!(
-        printed(&started).contains("was interrupted"),
+        combined_output(&started).contains("was interrupted"),
         "{}",
-        printed(&started)
+        combined_output(&started)
     );
     fs::write(&file, intact).unwrap();
     let restored = restore(&node, backups.path(), &[]);
-    assert!(restored.status.success(), "{}", printed(&restored));
+    assert!(restored.status.success(), "{}", combined_output(&restored));
     let again = restore(&node, backups.path(), &[]);
     assert!(
-        printed(&again).contains("is there already"),
+        combined_output(&again).contains("is there already"),
         "{}",
-        printed(&again)
+        combined_output(&again)
     );
 }

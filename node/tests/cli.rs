@@ -4,16 +4,16 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 /// An endpoint on which nothing listens: port 9 of this machine, which is reserved for the discard protocol.
-const NOBODY: &str = "http://127.0.0.1:9";
+const UNREACHABLE_ENDPOINT: &str = "http://127.0.0.1:9";
 
 fn covey(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-    let surroundings = std::env::vars().filter(|(name, _)| name.starts_with("COVEY_"));
-    for (name, _) in surroundings {
+    let inherited = std::env::vars().filter(|(name, _)| name.starts_with("COVEY_"));
+    for (name, _) in inherited {
         command.env_remove(name);
     }
     command
-        .env("COVEY_ENDPOINT", NOBODY)
+        .env("COVEY_ENDPOINT", UNREACHABLE_ENDPOINT)
         .env("COVEY_TIMEOUT", "2s")
         .args(arguments)
         .output()
@@ -33,7 +33,7 @@ fn code(output: &Output) -> i32 {
 }
 
 /// Returns the subcommands listed in a help text.
-fn verbs_of(help: &str) -> Vec<String> {
+fn parse_subcommands(help: &str) -> Vec<String> {
     let lines = help
         .split("\n\n")
         .filter_map(|section| section.split_once('\n'))
@@ -43,51 +43,51 @@ fn verbs_of(help: &str) -> Vec<String> {
         .filter(|line| !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next());
     first_words
-        .filter(|verb| *verb != "help")
+        .filter(|command| *command != "help")
         .map(str::to_owned)
         .collect()
 }
 
 /// Checks the help of a command and of all its subcommands. Returns the number of checked help texts.
-fn look_at_help(verb: &[&str]) -> usize {
-    let output = covey(&[verb, &["--help"]].concat());
+fn check_help(command: &[&str]) -> usize {
+    let output = covey(&[command, &["--help"]].concat());
     assert_eq!(
         code(&output),
         0,
         "covey {} --help: {}",
-        verb.join(" "),
+        command.join(" "),
         stderr(&output)
     );
     let help = stdout(&output);
-    let beneath = verbs_of(&help);
-    if beneath.is_empty() {
+    let subcommands = parse_subcommands(&help);
+    if subcommands.is_empty() {
         assert!(
             help.contains("Examples:"),
             "covey {} --help has no examples",
-            verb.join(" ")
+            command.join(" ")
         );
     }
-    1 + beneath
+    1 + subcommands
         .iter()
-        .map(|name| look_at_help(&[verb, &[name.as_str()]].concat()))
+        .map(|name| check_help(&[command, &[name.as_str()]].concat()))
         .sum::<usize>()
 }
 
 #[test]
-fn every_verb_explains_itself_with_examples() {
-    let seen = look_at_help(&[]);
-    assert!(seen > 45, "only {seen} commands were found");
+fn every_command_has_help_with_examples() {
+    let checked = check_help(&[]);
+    assert!(checked > 45, "only {checked} commands were found");
 }
 
 #[test]
-fn an_unknown_verb_is_wrong_usage() {
+fn an_unknown_command_is_a_usage_error() {
     let output = covey(&["conquer"]);
     assert_eq!(code(&output), 2);
     assert!(stderr(&output).contains("conquer"));
 }
 
 #[test]
-fn without_a_verb_the_help_is_shown() {
+fn help_is_shown_without_a_command() {
     let mut bare = Command::new(env!("CARGO_BIN_EXE_covey"));
     let output = bare.env_clear().output().unwrap();
     assert_eq!(code(&output), 2);
@@ -95,7 +95,7 @@ fn without_a_verb_the_help_is_shown() {
 }
 
 #[test]
-fn completion_scripts_know_the_verbs() {
+fn completion_scripts_include_subcommands() {
     for shell in ["bash", "zsh", "fish"] {
         let output = covey(&["completion", shell]);
         assert_eq!(code(&output), 0);
@@ -107,27 +107,27 @@ fn completion_scripts_know_the_verbs() {
 }
 
 #[test]
-fn the_version_is_json_for_programs() {
+fn version_supports_json_output() {
     let output = covey(&["version", "--output", "json"]);
     let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
 }
 
 #[test]
-fn a_cluster_that_cannot_be_reached_is_told_from_a_refusal() {
+fn an_unreachable_cluster_has_its_own_exit_code() {
     let output = covey(&["status"]);
     assert_eq!(code(&output), 3);
-    let said = stderr(&output);
+    let message = stderr(&output);
     assert!(
-        said.contains(NOBODY) && said.contains("next:") && said.contains("covey start"),
-        "{said}"
+        message.contains(UNREACHABLE_ENDPOINT) && message.contains("next:") && message.contains("covey start"),
+        "{message}"
     );
 }
 
 #[test]
-fn a_node_that_belongs_to_no_cluster_says_how_to_make_or_join_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("n1");
+fn an_uninitialized_node_suggests_init_or_join() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("n1");
     let data = data.to_str().unwrap();
     let output = covey(&[
         "start",
@@ -139,47 +139,47 @@ fn a_node_that_belongs_to_no_cluster_says_how_to_make_or_join_one() {
         "127.0.0.1:17401",
     ]);
     assert_eq!(code(&output), 1, "{}", stderr(&output));
-    let said = stderr(&output);
-    assert!(said.contains("covey init") && said.contains("--join"), "{said}");
+    let message = stderr(&output);
+    assert!(message.contains("covey init") && message.contains("--join"), "{message}");
 }
 
 #[test]
-fn a_node_either_makes_a_cluster_or_joins_one() {
+fn init_and_join_are_mutually_exclusive() {
     let output = covey(&["start", "--init", "flights", "--join", "127.0.0.1:17400"]);
     assert_eq!(code(&output), 2, "{}", stderr(&output));
-    let said = stderr(&output);
-    assert!(said.contains("--init") && said.contains("--join"), "{said}");
+    let message = stderr(&output);
+    assert!(message.contains("--init") && message.contains("--join"), "{message}");
 }
 
 #[test]
-fn a_second_init_changes_nothing_and_says_so() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("n1");
+fn a_second_init_is_rejected() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("n1");
     let arguments = ["init", "--data-dir", data.to_str().unwrap(), "--output", "json"];
     let first = covey(&arguments);
     assert_eq!(code(&first), 0, "{}", stderr(&first));
-    let made: serde_json::Value = serde_json::from_slice(&first.stdout).unwrap();
-    assert_eq!(made["node"], "n1");
+    let created: serde_json::Value = serde_json::from_slice(&first.stdout).unwrap();
+    assert_eq!(created["node"], "n1");
     let second = covey(&arguments);
     assert_eq!(code(&second), 1);
-    let said = stderr(&second);
+    let message = stderr(&second);
     assert!(
-        said.contains("already belongs to") && said.contains("next:"),
-        "{said}"
+        message.contains("already belongs to") && message.contains("next:"),
+        "{message}"
     );
 }
 
 #[test]
-fn an_impossible_cluster_is_refused_before_anything_is_written() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("n1");
+fn an_invalid_group_count_is_rejected_before_anything_is_written() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("n1");
     let output = covey(&["init", "--data-dir", data.to_str().unwrap(), "--groups", "12"]);
     assert_eq!(code(&output), 1);
     assert!(stderr(&output).contains("groups = 12"), "{}", stderr(&output));
 }
 
 #[test]
-fn the_definitions_of_the_demo_are_checked_without_a_cluster() {
+fn the_demo_definitions_validate_without_a_cluster() {
     let examples = Path::new("../examples/flights");
     let output = covey(&[
         "apply",
@@ -202,22 +202,22 @@ fn the_definitions_of_the_demo_are_checked_without_a_cluster() {
 }
 
 #[test]
-fn malformed_yaml_is_refused_by_file_line_and_field_before_a_cluster_is_asked() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("views.yaml");
+fn malformed_yaml_is_rejected_locally_with_file_line_and_field() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("views.yaml");
     let text =
         "kind: Entity\nname: a\njoin_keys: [{name: a, type: string}]\n---\nkind: Entity\nname: b\nkeys: []\n";
     std::fs::write(&file, text).unwrap();
     let output = covey(&["apply", "-f", file.to_str().unwrap()]);
     assert_eq!(code(&output), 1);
-    let said = stderr(&output);
+    let message = stderr(&output);
     for part in ["views.yaml:7:", "document 2", "`keys`", "nothing has changed"] {
-        assert!(said.contains(part), "no `{part}` in {said}");
+        assert!(message.contains(part), "no `{part}` in {message}");
     }
 }
 
 #[test]
-fn a_wrong_number_or_pair_is_wrong_usage() {
+fn an_invalid_number_or_pair_is_a_usage_error() {
     let train = [
         "train",
         "--dataset",
@@ -236,13 +236,13 @@ fn a_wrong_number_or_pair_is_wrong_usage() {
 }
 
 #[test]
-fn an_ordinary_user_without_tools_is_told_which_packages_to_install_and_nothing_changes() {
+fn prerequisites_lists_missing_packages_for_a_non_root_user_and_installs_nothing() {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     let script = Path::new("../deploy/prerequisites.sh");
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // Provide standard Debian tools and an `id` that never reports root, but no build tools.
-    let tools = folder.path().join("bin");
+    let tools = directory.path().join("bin");
     std::fs::create_dir(&tools).unwrap();
     for tool in ["bash", "dirname", "sed", "sort", "head", "cut"] {
         let found = ["/usr/bin", "/bin"].map(|dir| Path::new(dir).join(tool));
@@ -255,11 +255,11 @@ fn an_ordinary_user_without_tools_is_told_which_packages_to_install_and_nothing_
         .arg(script)
         .env_clear()
         .env("PATH", &tools)
-        .env("HOME", folder.path())
+        .env("HOME", directory.path())
         .output()
         .unwrap();
     assert_eq!(code(&output), 1, "{}", stderr(&output));
-    let said = stderr(&output);
+    let message = stderr(&output);
     for part in [
         "apt-get install -y build-essential",
         "curl",
@@ -267,17 +267,17 @@ fn an_ordinary_user_without_tools_is_told_which_packages_to_install_and_nothing_
         "rustup-init.sh",
         "same make target",
     ] {
-        assert!(said.contains(part), "no `{part}` in {said}");
+        assert!(message.contains(part), "no `{part}` in {message}");
     }
     assert_eq!(
-        std::fs::read_dir(folder.path()).unwrap().count(),
+        std::fs::read_dir(directory.path()).unwrap().count(),
         1,
         "nothing was installed"
     );
 }
 
 #[test]
-fn a_switch_in_the_environment_takes_any_word_for_yes() {
+fn a_boolean_environment_variable_accepts_common_truthy_values() {
     let start = |word: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
         command.env("COVEY_INSECURE", word);

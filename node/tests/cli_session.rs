@@ -1,7 +1,7 @@
 //! A CLI session against a real node, from definitions to predictions. All output is JSON.
 
 mod operations;
-mod surprises;
+mod regressions;
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -36,25 +36,25 @@ request: [{name: amount, type: float64}]
 ";
 
 /// Maximum number of attempts when polling with a command. Each attempt takes a while.
-const TRIES: usize = 200;
+const ATTEMPTS_MAX: usize = 200;
 
 /// Runs commands against one node.
 struct Session {
     nodes: Nodes,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Session {
-    async fn begin(nodes: usize) -> Self {
+    async fn start(nodes: usize) -> Self {
         let nodes = Nodes::start(nodes, 2).await;
         Self {
             nodes,
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
         }
     }
 
     fn file(&self, name: &str, text: &str) -> String {
-        let path: PathBuf = self.folder.path().join(name);
+        let path: PathBuf = self.directory.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     }
@@ -71,24 +71,24 @@ impl Session {
     /// Runs a command that must succeed. Returns its standard output as JSON.
     fn json(&self, arguments: &[&str]) -> Value {
         let output = self.run(arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "covey {}: {said}", arguments.join(" "));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
     /// Runs a command that must succeed. Returns its stdout and stderr.
-    fn said(&self, arguments: &[&str]) -> String {
+    fn succeeds(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
-        let said = [output.stdout, output.stderr]
-            .map(|said| String::from_utf8_lossy(&said).into_owned())
+        let combined = [output.stdout, output.stderr]
+            .map(|combined| String::from_utf8_lossy(&combined).into_owned())
             .concat();
-        assert!(output.status.success(), "covey {}: {said}", arguments.join(" "));
-        said
+        assert!(output.status.success(), "covey {}: {combined}", arguments.join(" "));
+        combined
     }
 
     /// Runs a command until it succeeds. Returns its standard output as JSON.
     fn eventually(&self, arguments: &[&str]) -> Value {
-        for _ in 0..TRIES {
+        for _ in 0..ATTEMPTS_MAX {
             let output = self.run(arguments);
             if output.status.success() {
                 return serde_json::from_slice(&output.stdout).unwrap();
@@ -98,12 +98,12 @@ impl Session {
     }
 
     /// Runs a command that must fail. Returns the error message.
-    fn refused(&self, arguments: &[&str]) -> String {
+    fn fails(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         assert_eq!(output.status.code(), Some(1), "covey {}", arguments.join(" "));
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains("next:"), "{said}");
-        said
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(stderr.contains("next:"), "{stderr}");
+        stderr
     }
 }
 
@@ -220,9 +220,9 @@ fn build_and_train(session: &Session) {
         (&trained["state"], &trained["version"]),
         (&"succeeded".into(), &1.into())
     );
-    let moves = session.json(&["model", "alias", "history", "demand", "champion"]);
+    let history = session.json(&["model", "alias", "history", "demand", "champion"]);
     assert_eq!(
-        (&moves[0]["version"], &moves[0]["by"]),
+        (&history[0]["version"], &history[0]["by"]),
         (&1.into(), &"ada".into())
     );
     let at = |at| session.json(&["model", "alias", "history", "demand", "champion", "--at", at]);
@@ -232,7 +232,7 @@ fn build_and_train(session: &Session) {
         "the alias did not exist yet"
     );
     assert_eq!(at("2100-01-01")[0]["version"], 1);
-    let said = session.refused(&[
+    let stderr = session.fails(&[
         "model",
         "alias",
         "set",
@@ -242,8 +242,8 @@ fn build_and_train(session: &Session) {
         "--expected",
         "7",
     ]);
-    assert!(said.contains('7'), "{said}");
-    let said = session.refused(&[
+    assert!(stderr.contains('7'), "{stderr}");
+    let stderr = session.fails(&[
         "train",
         "--dataset",
         "demand",
@@ -252,10 +252,10 @@ fn build_and_train(session: &Session) {
         "--model",
         "demand",
     ]);
-    assert!(said.contains("`guess`"), "{said}");
+    assert!(stderr.contains("`guess`"), "{stderr}");
 }
 
-fn serve_and_watch(session: &Session) {
+fn serve_and_monitor(session: &Session) {
     let deploy = [
         "deploy",
         "demand",
@@ -272,12 +272,12 @@ fn serve_and_watch(session: &Session) {
         (&shown["dataset"], &shown["job"], &shown["deployments"]),
         (&"demand@1".into(), &"first".into(), &vec!["demand"].into())
     );
-    let asked = session.file("asked.csv", "id,shop,amount\na,s1,95\nb,s2,12\n");
+    let input = session.file("asked.csv", "id,shop,amount\na,s1,95\nb,s2,12\n");
     let predict = [
         "predict",
         "demand",
         "--file",
-        asked.as_str(),
+        input.as_str(),
         "--id-column",
         "id",
         "--as-of",
@@ -296,15 +296,15 @@ fn serve_and_watch(session: &Session) {
         (&joined["joined"], &joined["without_prediction"]),
         (&1.into(), &1.into())
     );
-    let said = session.refused(&["predict", "nobody", "--row", "shop=s1"]);
-    assert!(said.contains("`nobody`"), "{said}");
+    let stderr = session.fails(&["predict", "nobody", "--row", "shop=s1"]);
+    assert!(stderr.contains("`nobody`"), "{stderr}");
 }
 
 /// Inspects the groups of a single-node cluster, and checks the commands that such a cluster rejects.
-fn look_after_the_groups(session: &Session) {
-    let spaces = session.json(&["namespace", "list"]);
+fn manage_groups(session: &Session) {
+    let namespaces = session.json(&["namespace", "list"]);
     assert_eq!(
-        (&spaces[1]["namespace"], &spaces[1]["groups"]),
+        (&namespaces[1]["namespace"], &namespaces[1]["groups"]),
         (&"shops".into(), &"3-4".into())
     );
     let group = session.json(&["group", "show", "g3"]);
@@ -317,11 +317,11 @@ fn look_after_the_groups(session: &Session) {
         session.json(&["rebalance", "--dry-run"]),
         Value::Array(Vec::new())
     );
-    let said = session.refused(&["group", "move", "g3", "--from", "n1", "--to", "n2"]);
-    assert!(said.contains("`n2` does not exist"), "{said}");
-    let said = session.refused(&["group", "transfer-leader", "g3", "--to", "n2"]);
-    assert!(said.contains("whose voters are n1"), "{said}");
-    let said = session.refused(&[
+    let stderr = session.fails(&["group", "move", "g3", "--from", "n1", "--to", "n2"]);
+    assert!(stderr.contains("`n2` does not exist"), "{stderr}");
+    let stderr = session.fails(&["group", "transfer-leader", "g3", "--to", "n2"]);
+    assert!(stderr.contains("whose voters are n1"), "{stderr}");
+    let stderr = session.fails(&[
         "namespace",
         "set",
         "shops",
@@ -331,27 +331,27 @@ fn look_after_the_groups(session: &Session) {
         "zone",
     ]);
     assert!(
-        said.contains("needs active nodes in 3 zones and has them in 1"),
-        "{said}"
+        stderr.contains("needs active nodes in 3 zones and has them in 1"),
+        "{stderr}"
     );
-    let said = session.refused(&["namespace", "create", "shops"]);
-    assert!(said.contains("namespace set"), "{said}");
+    let stderr = session.fails(&["namespace", "create", "shops"]);
+    assert!(stderr.contains("namespace set"), "{stderr}");
     assert_eq!(session.json(&["namespace", "create", "scratch"])["made"], true);
     assert_eq!(session.json(&["namespace", "show", "scratch"])["groups"], "5-5");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_gets_from_definitions_to_predictions_and_every_answer_is_json() {
-    let session = Session::begin(1).await;
+async fn a_session_runs_from_definitions_to_predictions_with_json_output() {
+    let session = Session::start(1).await;
     declare_and_push(&session);
-    surprises::another_file_of_a_producer_is_no_repetition(&session);
-    surprises::a_file_that_is_pushed_again_sends_only_what_is_missing(&session);
+    regressions::another_file_from_the_same_producer_is_not_a_duplicate(&session);
+    regressions::a_file_that_is_pushed_again_sends_only_what_is_missing(&session);
     build_and_train(&session);
-    surprises::a_training_set_that_is_defined_otherwise_is_to_be_built(&session);
-    serve_and_watch(&session);
-    surprises::ids_that_look_like_numbers_are_texts(&session);
-    surprises::a_deployment_is_ready_when_it_serves_what_was_asked_for(&session);
-    look_after_the_groups(&session);
+    regressions::a_training_set_with_a_changed_definition_is_rebuilt(&session);
+    serve_and_monitor(&session);
+    regressions::numeric_looking_ids_stay_strings(&session);
+    regressions::a_deployment_is_ready_only_when_it_serves_the_requested_version(&session);
+    manage_groups(&session);
     let status = session.json(&["status"]);
     assert_eq!(status["nodes"][0]["state"], "active");
     assert_eq!(

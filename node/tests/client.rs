@@ -1,13 +1,13 @@
 //! The client library against real nodes: it fails over when a node dies, and a retried write is applied once.
 
-use covey::{Beginning, Config, NewCluster, Options, Server};
+use covey::{StartMode, Config, NewCluster, Options, Server};
 use covey_client::{Client, TableBuilder, code_of, v1};
 use covey_testkit::nodes::{Nodes, free_address};
 use tonic::Code;
 
 const NODES: usize = 3;
 /// 2024-03-01T08:30:00Z.
-const AT: i64 = 1_709_281_800_000_000;
+const EVENT_TIME: i64 = 1_709_281_800_000_000;
 
 fn catalog() -> v1::ApplyCatalogRequest {
     let join_key = v1::JoinKey {
@@ -39,7 +39,7 @@ fn payment(card: &str) -> v1::PushRequest {
     let rows = TableBuilder::default()
         .texts("card", [card])
         .numbers("amount", [Some(12.5)])
-        .times("event_time", [AT]);
+        .times("event_time", [EVENT_TIME]);
     v1::PushRequest {
         view: "payments".to_owned(),
         rows: Some(rows.build()),
@@ -48,7 +48,7 @@ fn payment(card: &str) -> v1::PushRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_three_nodes_notices_the_death_of_one_only_by_the_time() {
+async fn a_client_fails_over_when_one_of_three_nodes_dies() {
     let mut cluster = Nodes::start(NODES, 4).await;
     cluster.settled(NODES).await;
     let endpoint = |position: usize| format!("http://{}", cluster.node(position).api());
@@ -88,7 +88,7 @@ async fn an_in_process_server_accepts_writes_and_releases_its_port() {
         peer_listen: Some(free_address().parse().unwrap()),
         ..Options::default()
     };
-    let mode = Beginning::Found(NewCluster::named("embedded".to_owned()));
+    let mode = StartMode::Bootstrap(NewCluster::named("embedded".to_owned()));
     let server = Server::start(Config::resolve(options).unwrap(), mode)
         .await
         .unwrap();

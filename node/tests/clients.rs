@@ -26,7 +26,7 @@ const SCRIPTS: [&str; 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unmodified_clients_of_other_servers_work_with_a_node() {
+async fn unmodified_triton_and_kserve_clients_work_with_a_node() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let cluster = Cluster::start(1).await;
     world::declare(&cluster).await;
@@ -36,41 +36,41 @@ async fn unmodified_clients_of_other_servers_work_with_a_node() {
     world::deploy(&cluster, "live", (1, version)).await;
     register_shapes(&cluster);
 
-    let some = &trips(1..2, 0.0)[..5];
-    let facts = json!({
+    let sample = &trips(1..2, 0.0)[..5];
+    let fixture = json!({
         "address": cluster.address(0),
-        "trips": some.iter().map(|trip| &trip.id).collect::<Vec<_>>(),
-        "wind": some.iter().map(|trip| trip.wind).collect::<Vec<_>>(),
-        "origin": some.iter().map(|trip| trip.origin).collect::<Vec<_>>(),
-        "predictions": predictions(&cluster, some).await,
+        "trips": sample.iter().map(|trip| &trip.id).collect::<Vec<_>>(),
+        "wind": sample.iter().map(|trip| trip.wind).collect::<Vec<_>>(),
+        "origin": sample.iter().map(|trip| trip.origin).collect::<Vec<_>>(),
+        "predictions": predictions(&cluster, sample).await,
     });
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("facts.json");
-    std::fs::write(&file, facts.to_string()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("facts.json");
+    std::fs::write(&file, fixture.to_string()).unwrap();
     for script in SCRIPTS {
         let (python, file) = (python.clone(), file.clone());
-        let ran = tokio::task::spawn_blocking(move || python.run(script, &file)).await;
-        ran.unwrap();
+        let result = tokio::task::spawn_blocking(move || python.run(script, &file)).await;
+        result.unwrap();
     }
-    metrics_have_the_names_of_triton(&cluster);
+    assert_triton_metrics(&cluster);
 }
 
 /// Registers a three-class LightGBM model for the clients to deploy.
 fn register_shapes(cluster: &Cluster) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/shapes.lightgbm.txt");
     let endpoint = format!("http://{}", cluster.address(0));
-    let import = |more: &[&str]| {
+    let import = |extra_args: &[&str]| {
         let mut import = Command::new(env!("CARGO_BIN_EXE_covey"));
         import.args(["model", "import", "shapes", "--file"]).arg(&file);
         import.args(["--output", "json", "--endpoint", &endpoint]);
-        import.args(more).output().unwrap()
+        import.args(extra_args).output().unwrap()
     };
-    let refused = import(&["--alias", "no name"]);
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("alias"), "{said}");
+    let rejected = import(&["--alias", "no name"]);
+    let stderr = String::from_utf8_lossy(&rejected.stderr);
+    assert!(!rejected.status.success() && stderr.contains("alias"), "{stderr}");
     let output = import(&[]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
     let card: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(card["version"], 1, "the rejected import created no version");
 }
@@ -87,7 +87,7 @@ async fn predictions(cluster: &Cluster, trips: &[Trip]) -> Vec<f64> {
 }
 
 /// Checks the deployment's counters, with the labels that dashboards select on.
-fn metrics_have_the_names_of_triton(cluster: &Cluster) {
+fn assert_triton_metrics(cluster: &Cluster) {
     let mut stream = TcpStream::connect(cluster.address(0)).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
     let mut text = String::new();

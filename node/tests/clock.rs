@@ -30,40 +30,40 @@ async fn create_everywhere(node: &Node, prefix: &str) {
 }
 
 /// Whether the status is a clock skew error that names the node and its offset.
-fn is_of_clock(refused: &Status, node: &str) -> bool {
-    let code = refused.metadata().get("covey-code").map(|code| code.as_bytes());
+fn is_clock_skew_error(error: &Status, node: &str) -> bool {
+    let code = error.metadata().get("covey-code").map(|code| code.as_bytes());
     let node = format!("node {node}");
     let parts = [node.as_str(), "86400.0 s ahead", "10.0 s", "NTP"];
-    refused.code() == Code::Unavailable
+    error.code() == Code::Unavailable
         && code == Some(b"clock_skew")
-        && parts.iter().all(|part| refused.message().contains(part))
+        && parts.iter().all(|part| error.message().contains(part))
 }
 
 /// Returns node `id` once it reports clock skew and leads no group.
-async fn given_up(seen_by: &Node, id: &str) -> Option<v1::Node> {
-    let status = seen_by.status().await?;
+async fn stepped_down(observer: &Node, id: &str) -> Option<v1::Node> {
+    let status = observer.status().await?;
     let node = status.nodes.into_iter().find(|node| node.id == id)?;
     (node.clock_doubted && node.leaders == 0 && status.groups_without_leader == 0).then_some(node)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_starts_a_day_ahead_writes_nothing_until_its_clock_is_right_and_the_others_go_on() {
+async fn a_node_that_starts_a_day_ahead_rejects_writes_until_fixed_while_others_continue() {
     let mut cluster = Nodes::start(3, GROUPS).await;
     let settled = cluster.settled(3).await;
     // The ids depend on the order in which the nodes joined.
-    let is_it = |node: &&v1::Node| node.api_addr == cluster.node(2).api();
-    let id = settled.nodes.iter().find(is_it).unwrap().id.clone();
+    let is_target = |node: &&v1::Node| node.api_addr == cluster.node(2).api();
+    let id = settled.nodes.iter().find(is_target).unwrap().id.clone();
     cluster.node_mut(2).kill();
-    cluster.node_mut(2).break_at("clock::wall=return(86400)");
+    cluster.node_mut(2).set_fail_points("clock::wall=return(86400)");
     cluster.node_mut(2).start(None);
     until("the node responds", || cluster.node(2).status()).await;
     // Even the first write is rejected, because the node has already compared its clock with its peers.
-    let refused = create(cluster.node(2), "of-tomorrow").await.unwrap_err();
-    assert!(is_of_clock(&refused, &id), "{refused:?}");
+    let error = create(cluster.node(2), "of-tomorrow").await.unwrap_err();
+    assert!(is_clock_skew_error(&error, &id), "{error:?}");
     create_everywhere(cluster.node(0), "first").await;
     create_everywhere(cluster.node(1), "second").await;
 
-    let skewed = until("the node leads nothing", || given_up(cluster.node(0), &id)).await;
+    let skewed = until("the node leads nothing", || stepped_down(cluster.node(0), &id)).await;
     assert!(
         (86_399_000..=86_401_000).contains(&skewed.clock_ahead_ms),
         "{skewed:?}"
@@ -77,19 +77,19 @@ async fn a_node_that_starts_a_day_ahead_writes_nothing_until_its_clock_is_right_
     assert!(listed.contains("s, doubted"), "{listed}");
 
     cluster.node_mut(2).kill();
-    cluster.node_mut(2).break_at("");
+    cluster.node_mut(2).set_fail_points("");
     cluster.node_mut(2).start(None);
     cluster.settled(3).await;
     create_everywhere(cluster.node(2), "third").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_clock_jumps_a_day_ahead_hands_over_and_no_request_is_too_old() {
+async fn a_leader_whose_clock_jumps_a_day_ahead_steps_down_and_no_request_expires() {
     let mut cluster = Nodes::empty();
-    let mut first = cluster.plan();
+    let mut first = cluster.next_node();
     // The clock jumps after a fixed number of reads. Background work reaches it within some minutes, writes reach it sooner.
-    first.break_at("clock::wall=1500*off->return(86400)");
-    cluster.found(first, GROUPS, 3);
+    first.set_fail_points("clock::wall=1500*off->return(86400)");
+    cluster.bootstrap(first, GROUPS, 3);
     cluster.join();
     cluster.join();
     let settled = cluster.settled(3).await;
@@ -99,24 +99,24 @@ async fn a_leader_whose_clock_jumps_a_day_ahead_hands_over_and_no_request_is_too
     );
 
     let mut number = 0;
-    let refused = until("the clock has jumped", || {
+    let error = until("the clock has jumped", || {
         number += 1;
         let (node, first) = (cluster.node(0), number * 100);
         async move {
             for number in first..first + 100 {
-                if let Err(refused) = create(node, &format!("before-{number}")).await {
-                    return Some(refused);
+                if let Err(error) = create(node, &format!("before-{number}")).await {
+                    return Some(error);
                 }
             }
             None
         }
     })
     .await;
-    assert!(is_of_clock(&refused, "n1"), "{refused:?}");
+    assert!(is_clock_skew_error(&error, "n1"), "{error:?}");
     // The node may still lead groups. Writes through other nodes succeed, because they are checked against the clocks of the
     // majority.
     create_everywhere(cluster.node(1), "second").await;
     create_everywhere(cluster.node(2), "third").await;
-    until("the node has transferred leadership", || given_up(cluster.node(1), "n1")).await;
+    until("the node has transferred leadership", || stepped_down(cluster.node(1), "n1")).await;
     create_everywhere(cluster.node(2), "fourth").await;
 }

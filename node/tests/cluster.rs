@@ -30,7 +30,7 @@ async fn replicas(node: &Node) -> Option<Vec<v1::list_groups_reply::Replica>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_is_initialised_once_and_a_node_alone_makes_a_cluster() {
+async fn init_runs_once_and_creates_a_single_node_cluster() {
     let root = tempfile::tempdir().unwrap();
     let mut node = Node::new(root.path(), 1);
     node.init(GROUPS);
@@ -57,19 +57,19 @@ async fn a_directory_is_initialised_once_and_a_node_alone_makes_a_cluster() {
     assert!(!second.status.success());
     assert!(String::from_utf8_lossy(&second.stderr).contains("in use by another process"));
 
-    let described = AdminClient::new(node.channel())
+    let node_info = AdminClient::new(node.channel())
         .get_node(v1::GetNodeRequest {})
         .await
         .unwrap()
         .into_inner();
     assert_eq!(
-        (described.node_id.as_str(), described.cluster_id),
+        (node_info.node_id.as_str(), node_info.cluster_id),
         ("n1", status.id.clone())
     );
     assert!(node.stop().await, "{}", node.log());
 
     node.start(None);
-    let as_before = |later: &v1::ClusterStatus| {
+    let is_unchanged = |later: &v1::ClusterStatus| {
         // Free disk space changes constantly.
         let node = v1::Node {
             disk_free_bytes: status.nodes[0].disk_free_bytes,
@@ -78,28 +78,28 @@ async fn a_directory_is_initialised_once_and_a_node_alone_makes_a_cluster() {
         (&later.id, [node].as_slice()) == (&status.id, status.nodes.as_slice())
     };
     until("the node has its previous status and leads every group", || async {
-        node.status().await.filter(as_before)
+        node.status().await.filter(is_unchanged)
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_refuses_settings_that_are_wrong_and_a_directory_without_a_cluster() {
+async fn a_node_rejects_invalid_settings_and_an_uninitialized_directory() {
     let root = tempfile::tempdir().unwrap();
     let node = Node::new(root.path(), 1);
-    let spaced = node
+    let invalid_zone = node
         .command("start")
         .args(["--zone", "two words"])
         .output()
         .unwrap();
-    assert!(String::from_utf8_lossy(&spaced.stderr).contains("zone is invalid"));
-    let lost = node.command("start").output().unwrap();
-    assert!(!lost.status.success());
-    assert!(String::from_utf8_lossy(&lost.stderr).contains("covey init"));
+    assert!(String::from_utf8_lossy(&invalid_zone.stderr).contains("zone is invalid"));
+    let uninitialized = node.command("start").output().unwrap();
+    assert!(!uninitialized.status.success());
+    assert!(String::from_utf8_lossy(&uninitialized.stderr).contains("covey init"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_share_every_group_and_outlive_the_death_of_one() {
+async fn three_nodes_replicate_every_group_and_survive_the_loss_of_one() {
     let mut cluster = Nodes::start(3, GROUPS).await;
     let status = cluster.settled(3).await;
     assert!(
@@ -130,18 +130,18 @@ async fn three_nodes_share_every_group_and_outlive_the_death_of_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fourth_node_takes_over_and_the_first_one_leaves_for_good() {
+async fn a_fourth_node_takes_over_and_the_first_is_removed_permanently() {
     let mut cluster = Nodes::start(3, GROUPS).await;
     let fourth = cluster.join();
     cluster.settled(4).await;
 
     // With four nodes and three replicas, every node gets requests for groups of which it has no replica.
-    let named = v1::CreateModelRequest {
+    let request = v1::CreateModelRequest {
         name: "delay".to_owned(),
         description: String::new(),
     };
     RegistryClient::new(cluster.node(fourth).channel())
-        .create_model(named)
+        .create_model(request)
         .await
         .unwrap();
     for position in 0..=fourth {
@@ -188,19 +188,19 @@ async fn a_fourth_node_takes_over_and_the_first_one_leaves_for_good() {
     .await;
     assert_eq!(removed.state(), v1::NodeState::Removed);
 
-    is_out(cluster.node(0)).await;
+    wait_until_removed(cluster.node(0)).await;
     cluster.node_mut(0).kill();
     cluster.node_mut(0).start(None);
-    is_out(cluster.node(0)).await;
+    wait_until_removed(cluster.node(0)).await;
     cluster.settled(3).await;
 }
 
 /// Waits until the node reports that it has been removed.
-async fn is_out(node: &Node) {
+async fn wait_until_removed(node: &Node) {
     until("the node reports its removal", || async {
         let mut client = ClusterClient::new(node.channel());
-        let refused = client.get_status(v1::GetStatusRequest {}).await.err()?;
-        (refused.code() == Code::FailedPrecondition && refused.message().contains("has been removed"))
+        let error = client.get_status(v1::GetStatusRequest {}).await.err()?;
+        (error.code() == Code::FailedPrecondition && error.message().contains("has been removed"))
             .then_some(())
     })
     .await;

@@ -11,15 +11,15 @@
 //!
 //! The Python package of each release is tested by `python/tests/test_releases.py`.
 
-mod answers;
+mod responses;
 mod archives;
-mod changeover;
+mod rolling_upgrade;
 mod command_line;
 mod interface;
 mod load;
-mod opening;
-mod programs;
+mod rollback;
+mod regressions;
 mod record;
 mod release;
 mod terminal;
-mod world;
+mod fixture;

@@ -22,7 +22,7 @@ fn airport(number: usize) -> String {
 }
 
 /// The push with this sequence number, with one row for each airport.
-fn numbered(number: u64) -> v1::PushRequest {
+fn sequenced_push(number: u64) -> v1::PushRequest {
     let airports: Vec<String> = (0..AIRPORTS).map(airport).collect();
     let rows: Vec<(&str, i64, f64)> = airports
         .iter()
@@ -36,11 +36,11 @@ fn numbered(number: u64) -> v1::PushRequest {
 }
 
 /// Retries a push through the given nodes until one acknowledges it.
-async fn acknowledged(nodes: &[&Node], request: v1::PushRequest) {
-    let mut turn = 0;
+async fn push_until_acknowledged(nodes: &[&Node], request: v1::PushRequest) {
+    let mut attempt = 0;
     let reply = until("a push to be acknowledged", || {
-        turn += 1;
-        let mut features = FeaturesClient::new(nodes[turn % nodes.len()].channel());
+        attempt += 1;
+        let mut features = FeaturesClient::new(nodes[attempt % nodes.len()].channel());
         let request = request.clone();
         // This output appears only if the test fails.
         async move {
@@ -56,7 +56,7 @@ async fn acknowledged(nodes: &[&Node], request: v1::PushRequest) {
 }
 
 /// The number of rows in each airport's window, according to this node's own replicas.
-async fn counted(node: &Node) -> Option<Vec<v1::Value>> {
+async fn window_counts(node: &Node) -> Option<Vec<v1::Value>> {
     let airports = || (0..AIRPORTS).map(|number| text(&airport(number))).collect();
     let entities = table([
         ("origin", airports()),
@@ -85,7 +85,7 @@ async fn counted(node: &Node) -> Option<Vec<v1::Value>> {
 }
 
 /// Waits until every node has this number of rows for each airport. A greater number fails the test.
-async fn all_hold(cluster: &Nodes, rows: u64) {
+async fn assert_all_nodes_have(cluster: &Nodes, rows: u64) {
     let expected = vec![integer(rows.cast_signed()); AIRPORTS];
     for position in 0..3 {
         let node = cluster.node(position);
@@ -97,7 +97,7 @@ async fn all_hold(cluster: &Nodes, rows: u64) {
             counts.iter().all(|count| number(count) >= rows.cast_signed())
         };
         let counts = until("every acknowledged row to be replicated", || async {
-            counted(node).await.filter(at_least)
+            window_counts(node).await.filter(at_least)
         })
         .await;
         assert_eq!(counts, expected, "node {position}");
@@ -105,55 +105,55 @@ async fn all_hold(cluster: &Nodes, rows: u64) {
 }
 
 /// Reads a metric from a node.
-async fn measured(node: &Node, name: &str) -> Option<f64> {
+async fn metric_value(node: &Node, name: &str) -> Option<f64> {
     let mut stream = TcpStream::connect(node.api()).await.ok()?;
     let request = format!(
         "GET /metrics HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n",
         node.api()
     );
     stream.write_all(request.as_bytes()).await.ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.ok()?;
-    let line = answer.lines().find(|line| line.starts_with(name))?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.ok()?;
+    let line = response.lines().find(|line| line.starts_with(name))?;
     line.rsplit(' ').next()?.parse().ok()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_away_gets_a_snapshot_and_no_acknowledged_row_is_lost() {
+async fn a_lagging_node_receives_a_snapshot_and_no_acknowledged_row_is_lost() {
     let mut cluster = Nodes::start_with(3, 2, &["--snapshot-every", "40"]).await;
     FeaturesClient::new(cluster.node(0).channel())
         .apply_catalog(catalog())
         .await
         .unwrap();
     for number in 1..=10 {
-        acknowledged(&[cluster.node(0), cluster.node(1)], numbered(number)).await;
+        push_until_acknowledged(&[cluster.node(0), cluster.node(1)], sequenced_push(number)).await;
     }
     cluster.node_mut(1).kill();
     // Each push adds a log entry in both groups, so the log that the dead node needs is truncated meanwhile.
     for number in 11..=150 {
-        acknowledged(&[cluster.node(0), cluster.node(2)], numbered(number)).await;
+        push_until_acknowledged(&[cluster.node(0), cluster.node(2)], sequenced_push(number)).await;
     }
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
-    acknowledged(&[cluster.node(1)], numbered(151)).await;
-    all_hold(&cluster, 151).await;
-    let received = measured(cluster.node(1), "covey_raft_snapshots_received_total").await;
+    push_until_acknowledged(&[cluster.node(1)], sequenced_push(151)).await;
+    assert_all_nodes_have(&cluster, 151).await;
+    let received = metric_value(cluster.node(1), "covey_raft_snapshots_received_total").await;
     assert!(received.is_some_and(|snapshots| snapshots >= 1.0), "{received:?}");
-    a_node_that_drains_hands_everything_over(&cluster).await;
+    assert_draining_transfers_leadership(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_log_cannot_be_synced_ends_and_says_so_instead_of_running_on() {
-    a_node_that_cannot_write_ends("raftdb::before_sync=40*off->return").await;
+async fn a_node_exits_with_an_error_when_log_sync_fails() {
+    assert_exits_on_write_failure("raftdb::before_sync=40*off->return").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_state_cannot_be_written_ends_and_says_so_instead_of_running_on() {
-    a_node_that_cannot_write_ends("statedb::write=60*off->return").await;
+async fn a_node_exits_with_an_error_when_a_state_write_fails() {
+    assert_exits_on_write_failure("statedb::write=60*off->return").await;
 }
 
 /// The node must exit and report the reason. After a restart it must have every row that was acknowledged meanwhile.
-async fn a_node_that_cannot_write_ends(fault: &str) {
+async fn assert_exits_on_write_failure(fault: &str) {
     let mut cluster = Nodes::start(3, 2).await;
     FeaturesClient::new(cluster.node(0).channel())
         .apply_catalog(catalog())
@@ -161,29 +161,29 @@ async fn a_node_that_cannot_write_ends(fault: &str) {
         .unwrap();
     let broken = cluster.node_mut(1);
     broken.kill();
-    broken.break_at(fault);
+    broken.set_fail_points(fault);
     broken.start(None);
-    broken.break_at("");
+    broken.set_fail_points("");
 
     let mut pushes = 0;
-    let ended = tokio::time::timeout(Duration::from_secs(90), async {
-        while cluster.node_mut(1).runs() {
+    let exited = tokio::time::timeout(Duration::from_secs(90), async {
+        while cluster.node_mut(1).is_running() {
             pushes += 1;
-            acknowledged(&[cluster.node(0), cluster.node(2)], numbered(pushes)).await;
+            push_until_acknowledged(&[cluster.node(0), cluster.node(2)], sequenced_push(pushes)).await;
         }
     });
-    ended.await.expect("a node that cannot write exits");
-    assert!(!cluster.node_mut(1).ended().await, "the exit status must be nonzero");
+    exited.await.expect("a node that cannot write exits");
+    assert!(!cluster.node_mut(1).wait_for_exit().await, "the exit status must be nonzero");
     let log = cluster.node(1).log();
     assert!(log.contains("start the node again"), "{log}");
 
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
-    all_hold(&cluster, pushes).await;
+    assert_all_nodes_have(&cluster, pushes).await;
 }
 
 /// A draining node must lead no group, rows must still be acknowledged, and afterwards the node must lead groups again.
-async fn a_node_that_drains_hands_everything_over(cluster: &Nodes) {
+async fn assert_draining_transfers_leadership(cluster: &Nodes) {
     let set = async |state: v1::NodeState| {
         let request = v1::SetNodeStateRequest {
             node: "n1".to_owned(),
@@ -195,7 +195,7 @@ async fn a_node_that_drains_hands_everything_over(cluster: &Nodes) {
             .await
             .unwrap();
     };
-    let led = async || {
+    let leader_count = async || {
         let status = cluster.node(2).status().await?;
         (status.groups_without_leader == 0).then_some(())?;
         status
@@ -206,17 +206,17 @@ async fn a_node_that_drains_hands_everything_over(cluster: &Nodes) {
     };
     set(v1::NodeState::Draining).await;
     until("the draining node to lead nothing", || async {
-        led().await.filter(|led| *led == 0)
+        leader_count().await.filter(|leader_count| *leader_count == 0)
     })
     .await;
     for number in 152..=156 {
-        acknowledged(&[cluster.node(0), cluster.node(2)], numbered(number)).await;
+        push_until_acknowledged(&[cluster.node(0), cluster.node(2)], sequenced_push(number)).await;
     }
-    all_hold(cluster, 156).await;
-    assert_eq!(led().await, Some(0));
+    assert_all_nodes_have(cluster, 156).await;
+    assert_eq!(leader_count().await, Some(0));
     set(v1::NodeState::Active).await;
     until("the node to lead again", || async {
-        led().await.filter(|led| *led > 0)
+        leader_count().await.filter(|leader_count| *leader_count > 0)
     })
     .await;
 }
@@ -232,21 +232,21 @@ async fn the_same_push_through_several_nodes_while_the_leader_dies_counts_once()
     for number in 1..=rounds {
         if number == rounds / 2 {
             // The same push is in flight through all three nodes when one of them dies.
-            let on_the_way: Vec<_> = (0..3)
+            let in_flight: Vec<_> = (0..3)
                 .map(|position| {
                     let mut features = FeaturesClient::new(cluster.node(position).channel());
-                    tokio::spawn(async move { features.push(numbered(number)).await.is_ok() })
+                    tokio::spawn(async move { features.push(sequenced_push(number)).await.is_ok() })
                 })
                 .collect();
             let leader = leader_of(&cluster, 1).await;
             cluster.node_mut(leader).kill();
-            acknowledged(&survivors(&cluster, leader), numbered(number)).await;
-            for push in on_the_way {
+            push_until_acknowledged(&survivors(&cluster, leader), sequenced_push(number)).await;
+            for push in in_flight {
                 // Whether or not it was acknowledged, the push must count exactly once.
                 push.await.unwrap();
             }
             for number in number + 1..number + 10 {
-                acknowledged(&survivors(&cluster, leader), numbered(number)).await;
+                push_until_acknowledged(&survivors(&cluster, leader), sequenced_push(number)).await;
             }
             cluster.node_mut(leader).start(None);
             cluster.settled(3).await;
@@ -254,10 +254,10 @@ async fn the_same_push_through_several_nodes_while_the_leader_dies_counts_once()
         // The pushes that followed the kill are sent a second time here.
         let all: Vec<&Node> = (0..3).map(|position| cluster.node(position)).collect();
         for node in &all {
-            acknowledged(&[node], numbered(number)).await;
+            push_until_acknowledged(&[node], sequenced_push(number)).await;
         }
     }
-    all_hold(&cluster, rounds).await;
+    assert_all_nodes_have(&cluster, rounds).await;
 }
 
 async fn leader_of(cluster: &Nodes, group: u64) -> usize {

@@ -39,11 +39,11 @@ async fn create_models(node: &Node, numbers: Range<usize>) {
 }
 
 /// Whether any file under `directory` contains the secret.
-fn tells(directory: &Path) -> bool {
+fn contains_secret(directory: &Path) -> bool {
     // The node is running, so files and directories may disappear.
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).any(|path| match path.is_dir() {
-        true => tells(&path),
+        true => contains_secret(&path),
         false => {
             let bytes = fs::read(&path).unwrap_or_default();
             bytes
@@ -56,20 +56,20 @@ fn tells(directory: &Path) -> bool {
 /// Returns the user data files under `directory`, each with the ID of its data key.
 fn data_keys(directory: &Path) -> Vec<(PathBuf, String)> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let of_path = |path: PathBuf| match path.is_dir() {
+    let keys_under = |path: PathBuf| match path.is_dir() {
         true => data_keys(&path),
         false => {
-            let is_of_database = path
+            let is_database_file = path
                 .extension()
-                .is_some_and(|ending| ending == "sst" || ending == "log");
+                .is_some_and(|extension| extension == "sst" || extension == "log");
             let is_chunk = path.components().any(|part| part.as_os_str() == "artifacts");
             // The key ID follows the magic bytes.
             let header = fs::read(&path).unwrap_or_default().get(8..16).map(hex::encode);
-            let header = header.filter(|_| is_of_database || is_chunk);
+            let header = header.filter(|_| is_database_file || is_chunk);
             header.map(|key| (path, key)).into_iter().collect()
         }
     };
-    entries.flat_map(|entry| of_path(entry.path())).collect()
+    entries.flat_map(|entry| keys_under(entry.path())).collect()
 }
 
 /// The newest data key of a node.
@@ -81,7 +81,7 @@ fn newest_key(node: &Node) -> String {
 }
 
 /// Waits until all replicas have caught up enough to be compared, and asserts that they are equal.
-async fn all_equal(node: &Node) {
+async fn assert_replicas_equal(node: &Node) {
     let endpoint = format!("http://{}", node.api());
     let verified = until("all replicas can be compared", || {
         let verified = Command::new(env!("CARGO_BIN_EXE_covey"))
@@ -91,12 +91,12 @@ async fn all_equal(node: &Node) {
         ready((verified.status.code() != Some(NOT_COMPARED)).then_some(verified))
     })
     .await;
-    let said = String::from_utf8_lossy(&verified.stderr);
-    assert!(verified.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&verified.stderr);
+    assert!(verified.status.success(), "{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_encrypts_what_it_had_exchanges_snapshots_with_others_and_refuses_to_start_without_its_key() {
+async fn a_node_encrypts_existing_data_exchanges_snapshots_and_does_not_start_without_its_key() {
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("key");
     fs::write(&key, "5a".repeat(32)).unwrap();
@@ -105,47 +105,47 @@ async fn a_node_encrypts_what_it_had_exchanges_snapshots_with_others_and_refuses
     let mut cluster = Nodes::start_with(3, 2, &SHORT_LOGS).await;
     create_models(cluster.node(0), 0..60).await;
     assert!(cluster.node_mut(1).stop().await);
-    assert!(tells(cluster.node(1).dir()));
+    assert!(contains_secret(cluster.node(1).dir()));
     // The node falls behind the retained logs, so an unencrypted node sends it a snapshot.
     create_models(cluster.node(0), 60..220).await;
-    cluster.node_mut(1).settle_on(&with_key);
+    cluster.node_mut(1).set_options(&with_key);
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
-    all_equal(cluster.node(1)).await;
-    assert!(!tells(cluster.node(1).dir()));
+    assert_replicas_equal(cluster.node(1)).await;
+    assert!(!contains_secret(cluster.node(1).dir()));
 
     // The reverse direction: with one unencrypted node down, the encrypted node holds half of the data to send.
     cluster.node_mut(2).kill();
     create_models(cluster.node(0), 220..380).await;
     cluster.node_mut(2).start(None);
     cluster.settled(3).await;
-    all_equal(cluster.node(1)).await;
+    assert_replicas_equal(cluster.node(1)).await;
 
     cluster.node_mut(1).kill();
-    cluster.node_mut(1).settle_on(&SHORT_LOGS);
+    cluster.node_mut(1).set_options(&SHORT_LOGS);
     cluster.node_mut(1).start(None);
     assert!(
-        !cluster.node_mut(1).ended().await,
+        !cluster.node_mut(1).wait_for_exit().await,
         "the node must not start without its key"
     );
     let log = cluster.node(1).log();
     assert!(log.contains("give its key with --key-file"), "{log}");
-    cluster.node_mut(1).settle_on(&with_key);
+    cluster.node_mut(1).set_options(&with_key);
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
-    assert!(!tells(cluster.node(1).dir()));
+    assert!(!contains_secret(cluster.node(1).dir()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_running_node_writes_everything_anew_when_its_operator_brings_another_key() {
+async fn a_running_node_reencrypts_all_files_on_key_rotation() {
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("key");
-    let (former, present) = ("5a".repeat(32), "6b".repeat(32));
-    fs::write(&key, &former).unwrap();
+    let (old_key, new_key) = ("5a".repeat(32), "6b".repeat(32));
+    fs::write(&key, &old_key).unwrap();
     let mut cluster = Nodes::empty();
-    let mut node = cluster.plan().with(&["--key-file", key.to_str().unwrap()]);
-    node.break_at("keys::look=return");
-    cluster.found(node, 2, 1);
+    let mut node = cluster.next_node().with(&["--key-file", key.to_str().unwrap()]);
+    node.set_fail_points("keys::look=return");
+    cluster.bootstrap(node, 2, 1);
     cluster.settled(1).await;
     create_models(cluster.node(0), 0..20).await;
     let part = v1::UploadArtifactRequest {
@@ -164,7 +164,7 @@ async fn a_running_node_writes_everything_anew_when_its_operator_brings_another_
         "{stored:?}"
     );
 
-    fs::write(&key, format!("{present}\n{former}\n")).unwrap();
+    fs::write(&key, format!("{new_key}\n{old_key}\n")).unwrap();
     until("every file has a new data key", || {
         let newest = newest_key(cluster.node(0));
         let stored = data_keys(cluster.node(0).dir());
@@ -173,7 +173,7 @@ async fn a_running_node_writes_everything_anew_when_its_operator_brings_another_
     })
     .await;
     // The old key is no longer needed.
-    fs::write(&key, &present).unwrap();
+    fs::write(&key, &new_key).unwrap();
     cluster.node_mut(0).kill();
     cluster.node_mut(0).start(None);
     cluster.settled(1).await;

@@ -2,11 +2,11 @@
 
 pub(crate) mod definitions;
 mod erasure;
-mod hot;
+mod hot_entities;
 mod loads;
 mod retention;
 mod roles;
-mod served;
+mod training_serving_skew;
 mod server;
 mod training_sets;
 
@@ -18,13 +18,13 @@ use futures::StreamExt as _;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use definitions::{HOUR, NOON, catalog, float, integer, moment, null, push, table, text, winds};
+use definitions::{HOUR, NOON, catalog, float, integer, timestamp, null, push, table, text, winds};
 use server::Server;
 
 type Features = FeaturesClient<Channel>;
 
 /// A node with the declared catalog.
-async fn ready() -> (Server, Features) {
+async fn start_with_catalog() -> (Server, Features) {
     let server = Server::start(4);
     let mut features = server.features().await;
     features.apply_catalog(catalog()).await.unwrap();
@@ -86,7 +86,7 @@ async fn dead_letters(features: &mut Features) -> Vec<v1::DeadLetter> {
 }
 
 /// The stable name of an error, and its message.
-fn refusal(status: &Status) -> (&str, &str) {
+fn code_and_message(status: &Status) -> (&str, &str) {
     (
         status.metadata().get("covey-code").unwrap().to_str().unwrap(),
         status.message(),
@@ -94,8 +94,8 @@ fn refusal(status: &Status) -> (&str, &str) {
 }
 
 #[tokio::test]
-async fn what_is_written_is_read_with_its_windows_and_statuses() {
-    let (_server, mut features) = ready().await;
+async fn pushed_rows_are_read_with_their_windows_and_statuses() {
+    let (_server, mut features) = start_with_catalog().await;
     let rows = winds(&[("JFK", -2, 2.0), ("JFK", -1, 4.0), ("LGA", -8, 1.0)]);
     let reply = features.push(push("weather", rows)).await.unwrap().into_inner();
     assert_eq!((reply.accepted, reply.refused.len()), (3, 0));
@@ -135,9 +135,9 @@ async fn what_is_written_is_read_with_its_windows_and_statuses() {
 }
 
 #[tokio::test]
-async fn a_push_that_cannot_be_rows_of_the_view_is_refused_as_a_whole_and_changes_nothing() {
-    let (_server, mut features) = ready().await;
-    let at = || ("event_time", vec![moment(NOON)]);
+async fn a_push_with_a_mismatched_schema_is_rejected_entirely() {
+    let (_server, mut features) = start_with_catalog().await;
+    let at = || ("event_time", vec![timestamp(NOON)]);
     let bad = [
         (
             table([("origin", vec![text("JFK")]), at(), ("windy", vec![float(1.0)])]),
@@ -153,7 +153,7 @@ async fn a_push_that_cannot_be_rows_of_the_view_is_refused_as_a_whole_and_change
     for (rows, expected) in bad {
         let status = features.push(push("weather", rows)).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument);
-        let (name, message) = refusal(&status);
+        let (name, message) = code_and_message(&status);
         assert!(name == "invalid" && message.contains(expected), "{message}");
     }
     let status = features
@@ -169,35 +169,35 @@ async fn a_push_that_cannot_be_rows_of_the_view_is_refused_as_a_whole_and_change
 }
 
 #[tokio::test]
-async fn bad_rows_become_dead_letters_and_the_good_ones_go_in() {
-    let (_server, mut features) = ready().await;
+async fn invalid_rows_become_dead_letters_and_valid_rows_are_accepted() {
+    let (_server, mut features) = start_with_catalog().await;
     let future = 9_000_000_000_000_000;
     let rows = table([
         ("origin", vec![text("JFK"), text("LGA"), null(), text("EWR")]),
         (
             "event_time",
-            vec![moment(NOON), moment(NOON), moment(NOON), moment(future)],
+            vec![timestamp(NOON), timestamp(NOON), timestamp(NOON), timestamp(future)],
         ),
         ("wind", vec![float(1.0), text("strong"), float(2.0), float(3.0)]),
     ]);
     let reply = features.push(push("weather", rows)).await.unwrap().into_inner();
     assert_eq!(reply.accepted, 1);
-    let refused: Vec<(u64, &str)> = reply
+    let rejected: Vec<(u64, &str)> = reply
         .refused
         .iter()
         .map(|row| (row.row, row.reason.as_str()))
         .collect();
-    assert_eq!(refused.iter().map(|(row, _)| *row).collect::<Vec<_>>(), [1, 2, 3]);
+    assert_eq!(rejected.iter().map(|(row, _)| *row).collect::<Vec<_>>(), [1, 2, 3]);
     assert!(
-        refused[0].1.contains("column `wind` must be float64"),
-        "{refused:?}"
+        rejected[0].1.contains("column `wind` must be float64"),
+        "{rejected:?}"
     );
-    assert!(refused[1].1.contains("join key `origin` is null"), "{refused:?}");
-    assert!(refused[2].1.contains("event time"), "{refused:?}");
+    assert!(rejected[1].1.contains("join key `origin` is null"), "{rejected:?}");
+    assert!(rejected[2].1.contains("event time"), "{rejected:?}");
 
     let letters = dead_letters(&mut features).await;
     let reasons: BTreeSet<&str> = letters.iter().map(|letter| letter.reason.as_str()).collect();
-    assert_eq!(reasons, refused.iter().map(|(_, reason)| *reason).collect());
+    assert_eq!(reasons, rejected.iter().map(|(_, reason)| *reason).collect());
     let lga = letters
         .iter()
         .find(|letter| letter.reason.contains("float64"))
@@ -216,11 +216,11 @@ async fn bad_rows_become_dead_letters_and_the_good_ones_go_in() {
 }
 
 #[tokio::test]
-async fn a_row_without_a_time_or_with_a_number_that_is_none_is_no_fault_of_the_others() {
-    let (_server, mut features) = ready().await;
+async fn an_invalid_timestamp_or_nan_rejects_only_its_row() {
+    let (_server, mut features) = start_with_catalog().await;
     let rows = table([
         ("origin", ["JFK", "LGA", "EWR"].map(text).to_vec()),
-        ("event_time", vec![text("31/02/2013"), moment(NOON), moment(NOON)]),
+        ("event_time", vec![text("31/02/2013"), timestamp(NOON), timestamp(NOON)]),
         ("wind", vec![float(1.0), float(f64::NAN), float(3.0)]),
     ]);
     let reply = features.push(push("weather", rows)).await.unwrap().into_inner();
@@ -236,8 +236,8 @@ async fn a_row_without_a_time_or_with_a_number_that_is_none_is_no_fault_of_the_o
 }
 
 #[tokio::test]
-async fn a_row_that_no_entry_can_hold_is_refused_by_its_size_and_the_others_go_in() {
-    let (_server, mut features) = ready().await;
+async fn an_oversized_row_is_rejected_and_the_others_are_accepted() {
+    let (_server, mut features) = start_with_catalog().await;
     let large = "x".repeat(17 << 20);
     let rows = winds(&[("JFK", 0, 1.0), (&large, 0, 1.0), ("LGA", 0, 2.0)]);
     let pushed = features.push(push("weather", rows)).await.unwrap().into_inner();
@@ -250,8 +250,8 @@ async fn a_row_that_no_entry_can_hold_is_refused_by_its_size_and_the_others_go_i
 }
 
 #[tokio::test]
-async fn a_push_that_is_repeated_counts_once() {
-    let (_server, mut features) = ready().await;
+async fn a_repeated_push_counts_once() {
+    let (_server, mut features) = start_with_catalog().await;
     let rows: Vec<(String, i64, f64)> = (0..2_500)
         .map(|n| (format!("A{}", n % 7), -(n % 3), f64::from(n as i32)))
         .collect();
@@ -259,22 +259,22 @@ async fn a_push_that_is_repeated_counts_once() {
         .iter()
         .map(|(origin, hours, wind)| (origin.as_str(), *hours, *wind))
         .collect();
-    let produced = v1::PushRequest {
+    let sequenced = v1::PushRequest {
         producer: "station".to_owned(),
         sequence: 7,
         ..push("weather", winds(&rows))
     };
-    let first = features.push(produced.clone()).await.unwrap().into_inner();
+    let first = features.push(sequenced.clone()).await.unwrap().into_inner();
     assert_eq!(first.accepted, 2_500);
     let before = read(&mut features, &["A0", "A1"], &[0]).await;
-    let again = features.push(produced).await.unwrap().into_inner();
+    let again = features.push(sequenced).await.unwrap().into_inner();
     assert_eq!(again.accepted, 2_500);
-    let named = v1::PushRequest {
+    let with_id = v1::PushRequest {
         request_id: vec![9; 16].into(),
         ..push("weather", winds(&[("JFK", 0, 1.0)]))
     };
-    features.push(named.clone()).await.unwrap();
-    features.push(named).await.unwrap();
+    features.push(with_id.clone()).await.unwrap();
+    features.push(with_id).await.unwrap();
 
     let after = read(&mut features, &["A0", "A1"], &[0]).await;
     assert_eq!(after.features, before.features);
@@ -283,14 +283,14 @@ async fn a_push_that_is_repeated_counts_once() {
 }
 
 #[tokio::test]
-async fn a_stream_is_answered_with_its_totals() {
-    let (_server, mut features) = ready().await;
+async fn a_push_stream_returns_its_totals() {
+    let (_server, mut features) = start_with_catalog().await;
     let batch = |wind: f64| push("weather", winds(&[("JFK", 0, wind), ("LGA", 0, wind)]));
     let bad = push(
         "weather",
         table([
             ("origin", vec![null()]),
-            ("event_time", vec![moment(NOON)]),
+            ("event_time", vec![timestamp(NOON)]),
             ("wind", vec![float(0.0)]),
         ]),
     );
@@ -304,7 +304,7 @@ async fn a_stream_is_answered_with_its_totals() {
 
 #[tokio::test]
 async fn a_stream_of_small_messages_faster_than_the_node_keeps_its_connection() {
-    let (_server, mut features) = ready().await;
+    let (_server, mut features) = start_with_catalog().await;
     let batch = push("weather", winds(&[("JFK", 0, 1.0)]));
     let batches = futures::stream::iter(0..2_000).then(move |_| {
         let batch = batch.clone();
@@ -319,21 +319,21 @@ async fn a_stream_of_small_messages_faster_than_the_node_keeps_its_connection() 
 }
 
 #[tokio::test]
-async fn a_view_that_grows_keeps_its_rows_and_gives_null_for_what_they_do_not_have() {
-    let (_server, mut features) = ready().await;
+async fn an_added_column_is_null_in_existing_rows() {
+    let (_server, mut features) = start_with_catalog().await;
     features
         .push(push("weather", winds(&[("JFK", 0, 1.0)])))
         .await
         .unwrap();
-    let mut grown = definitions::weather();
-    grown.columns.push(v1::Column {
+    let mut extended = definitions::weather();
+    extended.columns.push(v1::Column {
         name: "rain".to_owned(),
         data_type: v1::DataType::Float64.into(),
         nullable: true,
         ..v1::Column::default()
     });
     let request = v1::ApplyCatalogRequest {
-        views: vec![grown],
+        views: vec![extended],
         ..Default::default()
     };
     let applied = features

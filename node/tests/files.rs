@@ -4,10 +4,10 @@
 
 mod batch;
 mod cases;
-mod forms;
+mod notations;
 mod items;
 mod loads;
 mod models;
-mod programs;
+mod exporters;
 mod spines;
 mod terminal;

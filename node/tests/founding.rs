@@ -6,9 +6,9 @@ use std::process::{Child, Stdio};
 use covey_testkit::nodes::{Node, until};
 
 /// A process that is killed on drop.
-struct Running(Child);
+struct ChildGuard(Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // An error means that the process has already exited.
         let _ = self.0.kill();
@@ -16,25 +16,25 @@ impl Drop for Running {
     }
 }
 
-fn start(node: &Node, name: &str) -> Running {
+fn start(node: &Node, name: &str) -> ChildGuard {
     let mut command = node.command("start");
     command
         .env("COVEY_INIT", name)
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    Running(command.spawn().unwrap())
+    ChildGuard(command.spawn().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_makes_its_cluster_when_it_first_starts_and_no_second_one() {
+async fn a_node_initializes_its_cluster_only_on_first_start() {
     let root = tempfile::tempdir().unwrap();
     let node = Node::new(root.path(), 1);
     let first = start(&node, "flights");
-    let made = until("the node has initialized its cluster", || node.status()).await;
-    assert_eq!((made.name.as_str(), made.nodes.len()), ("flights", 1));
+    let initial = until("the node has initialized its cluster", || node.status()).await;
+    assert_eq!((initial.name.as_str(), initial.nodes.len()), ("flights", 1));
     drop(first);
 
     let _again = start(&node, "another");
-    let kept = until("the node is back", || node.status()).await;
-    assert_eq!((kept.name, kept.id), (made.name, made.id));
+    let restarted = until("the node is back", || node.status()).await;
+    assert_eq!((restarted.name, restarted.id), (initial.name, initial.id));
 }

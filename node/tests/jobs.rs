@@ -3,12 +3,12 @@
 
 mod alias;
 mod boosted;
-mod calm_weeks;
-mod cancelled;
+mod single_class;
+mod cancellation;
 mod champion;
 mod classes;
 mod dry_run;
 mod merchant_ids;
-mod operating;
+mod operations;
 mod serving_node;
 mod terminal;

@@ -13,26 +13,26 @@ use serde::Deserialize;
 
 /// The models that `models.py` logged, and the libraries' own predictions.
 #[derive(Debug, Deserialize)]
-struct Logged {
+struct LoggedModels {
     amount: Vec<f64>,
     age: Vec<f64>,
-    models: Models,
+    models: ModelNames,
     xgboost: Vec<f64>,
     lightgbm: Vec<f64>,
 }
 
 /// The names of the registered models.
 #[derive(Debug, Deserialize)]
-struct Models {
+struct ModelNames {
     xgboost: String,
     lightgbm: String,
     python: String,
 }
 
-async fn script(python: &Python, release: Release, name: &'static str, node: &str, file: &Path) {
+async fn run_script(python: &Python, release: Release, name: &'static str, node: &str, file: &Path) {
     let (python, node, file) = (python.clone(), node.to_owned(), file.to_owned());
-    let ran = tokio::task::spawn_blocking(move || python.run(release, name, (&node, &file)));
-    ran.await.unwrap();
+    let task = tokio::task::spawn_blocking(move || python.run(release, name, (&node, &file)));
+    task.await.unwrap();
 }
 
 /// Serves version 1 of a model under its own name.
@@ -44,10 +44,10 @@ fn deploy(node: &str, model: &str, wait: &str) -> Output {
         .unwrap()
 }
 
-async fn serves(node: &str, model: &str, logged: &Logged, expected: &[f64]) {
+async fn assert_serves(node: &str, model: &str, logged: &LoggedModels, expected: &[f64]) {
     let deployed = deploy(node, model, "60s");
-    let said = String::from_utf8_lossy(&deployed.stderr);
-    assert!(deployed.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&deployed.stderr);
+    assert!(deployed.status.success(), "{stderr}");
     let rows = TableBuilder::default()
         .numbers("amount", logged.amount.iter().copied().map(Some))
         .numbers("age", logged.age.iter().copied().map(Some));
@@ -67,20 +67,20 @@ async fn unmodified_clients_track_runs_and_their_models_are_served() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let nodes = Nodes::start(1, 2).await;
     let node = nodes.node(0).api();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("logged.json");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("logged.json");
     for release in [Release::Three, Release::Two] {
         for name in ["tracking.py", "registry.py", "models.py"] {
-            script(&python, release, name, node, &file).await;
+            run_script(&python, release, name, node, &file).await;
         }
-        let logged: Logged = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-        serves(node, &logged.models.xgboost, &logged, &logged.xgboost).await;
-        serves(node, &logged.models.lightgbm, &logged, &logged.lightgbm).await;
-        let refused = deploy(node, &logged.models.python, "3s");
-        let said = String::from_utf8_lossy(&refused.stderr);
+        let logged: LoggedModels = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        assert_serves(node, &logged.models.xgboost, &logged, &logged.xgboost).await;
+        assert_serves(node, &logged.models.lightgbm, &logged, &logged.lightgbm).await;
+        let rejected = deploy(node, &logged.models.python, "3s");
+        let stderr = String::from_utf8_lossy(&rejected.stderr);
         assert!(
-            !refused.status.success() && said.contains("is a pickle of Python"),
-            "{said}"
+            !rejected.status.success() && stderr.contains("is a pickle of Python"),
+            "{stderr}"
         );
     }
     let other = Nodes::start(1, 2).await;
@@ -88,8 +88,8 @@ async fn unmodified_clients_track_runs_and_their_models_are_served() {
     let (copying, from, to) = (python.clone(), node.to_owned(), target.clone());
     let copied = tokio::task::spawn_blocking(move || copying.copy(&from, &to));
     copied.await.unwrap();
-    script(&python, Release::Three, "copied.py", &target, Path::new(node)).await;
+    run_script(&python, Release::Three, "copied.py", &target, Path::new(node)).await;
     for release in [Release::Three, Release::Two] {
-        script(&python, release, "places.py", node, &file).await;
+        run_script(&python, release, "places.py", node, &file).await;
     }
 }

@@ -70,13 +70,13 @@ async fn move_replica(channel: Channel, group: u64, from: &str, to: &str) -> Res
 }
 
 /// Retries a request while there is no leader, because leaders change until the groups have settled.
-async fn taken<T, F: Future<Output = Result<T, Status>>>(mut ask: impl FnMut() -> F) -> T {
+async fn retry_while_unavailable<T, F: Future<Output = Result<T, Status>>>(mut call: impl FnMut() -> F) -> T {
     until("a leader accepts the request", || {
-        let asked = ask();
+        let pending = call();
         async move {
-            match asked.await {
+            match pending.await {
                 Err(status) if status.code() == Code::Unavailable => None,
-                taken => Some(taken.unwrap()),
+                result => Some(result.unwrap()),
             }
         }
     })
@@ -85,7 +85,7 @@ async fn taken<T, F: Future<Output = Result<T, Status>>>(mut ask: impl FnMut() -
 
 /// The moves of a rebalance, or those that it would make.
 async fn rebalance(node: &Node, dry_run: bool) -> Vec<v1::rebalance_reply::Move> {
-    let reply = taken(|| async move {
+    let reply = retry_while_unavailable(|| async move {
         ClusterClient::new(node.channel())
             .rebalance(v1::RebalanceRequest { dry_run })
             .await
@@ -111,10 +111,10 @@ fn names<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_with_replication_factor_one_moves_and_is_led_where_others_find_it() {
+async fn a_group_with_replication_factor_one_moves_and_its_leader_stays_discoverable() {
     let mut cluster = Nodes::empty();
-    let node = cluster.plan();
-    cluster.found(node, 1, 1);
+    let node = cluster.next_node();
+    cluster.bootstrap(node, 1, 1);
     until("the node responds", || cluster.node(0).status()).await;
     write(cluster.node(0), "m0").await;
     cluster.join();
@@ -138,64 +138,64 @@ async fn a_group_with_replication_factor_one_moves_and_is_led_where_others_find_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_and_leaders_go_where_an_operator_wants_them_and_stay_there_until_a_rebalance() {
+async fn manual_replica_and_leader_placement_is_pinned_until_a_rebalance() {
     let mut cluster = Nodes::start(3, 2).await;
     cluster.join();
     cluster.settled(4).await;
-    let ask = cluster.node(0);
-    let (voters, _) = settled(ask, 1).await;
+    let gateway = cluster.node(0);
+    let (voters, _) = settled(gateway, 1).await;
     let from = voters.first().unwrap().clone();
-    let outside = (1..=4)
+    let non_voter = (1..=4)
         .map(|number| format!("n{number}"))
         .find(|node| !voters.contains(node))
         .unwrap();
 
-    let refused = move_replica(ask.channel(), 1, &outside, &from).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
+    let error = move_replica(gateway.channel(), 1, &non_voter, &from).await.unwrap_err();
+    assert_eq!(error.code(), Code::InvalidArgument);
     assert!(
-        refused.message().contains("has no replica of g1"),
+        error.message().contains("has no replica of g1"),
         "{}",
-        refused.message()
+        error.message()
     );
-    let refused = move_replica(ask.channel(), 9, &from, &outside).await.unwrap_err();
-    assert_eq!(refused.code(), Code::NotFound);
+    let error = move_replica(gateway.channel(), 9, &from, &non_voter).await.unwrap_err();
+    assert_eq!(error.code(), Code::NotFound);
 
-    taken(|| move_replica(ask.channel(), 1, &from, &outside)).await;
-    let (moved, _) = settled(ask, 1).await;
-    assert!(moved.contains(&outside) && !moved.contains(&from), "{moved:?}");
+    retry_while_unavailable(|| move_replica(gateway.channel(), 1, &from, &non_voter)).await;
+    let (moved, _) = settled(gateway, 1).await;
+    assert!(moved.contains(&non_voter) && !moved.contains(&from), "{moved:?}");
     let request = v1::TransferLeaderRequest {
         group: 1,
-        to: outside.clone(),
+        to: non_voter.clone(),
     };
-    taken(|| {
+    retry_while_unavailable(|| {
         let request = request.clone();
-        async move { ClusterClient::new(ask.channel()).transfer_leader(request).await }
+        async move { ClusterClient::new(gateway.channel()).transfer_leader(request).await }
     })
     .await;
     until("the chosen node leads", || async {
-        (settled(ask, 1).await.1 == outside).then_some(())
+        (settled(gateway, 1).await.1 == non_voter).then_some(())
     })
     .await;
-    let placement = show(ask, 1).await.unwrap().placement.unwrap();
+    let placement = show(gateway, 1).await.unwrap().placement.unwrap();
     assert!(placement.replicas_pinned && placement.leader_pinned && placement.made);
 
-    let before = rebalance(ask, true).await;
+    let before = rebalance(gateway, true).await;
     assert!(
-        show(ask, 1).await.unwrap().placement.unwrap().replicas_pinned,
+        show(gateway, 1).await.unwrap().placement.unwrap().replicas_pinned,
         "a dry run changes nothing"
     );
-    assert_eq!(before, rebalance(ask, false).await);
-    assert!(!show(ask, 1).await.unwrap().placement.unwrap().replicas_pinned);
+    assert_eq!(before, rebalance(gateway, false).await);
+    assert!(!show(gateway, 1).await.unwrap().placement.unwrap().replicas_pinned);
     cluster.settled(4).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_nodes_replicas_are_rebuilt_and_it_comes_back_harmlessly() {
+async fn a_dead_nodes_replicas_are_rebuilt_and_it_rejoins_safely() {
     let mut cluster = Nodes::empty();
     for number in 0..4 {
-        let node = cluster.plan().with(&["--dead-after", "12s"]);
+        let node = cluster.next_node().with(&["--dead-after", "12s"]);
         let position = if number == 0 {
-            cluster.found(node, 2, 3)
+            cluster.bootstrap(node, 2, 3)
         } else {
             cluster.join_as(node)
         };
@@ -223,8 +223,8 @@ async fn a_dead_nodes_replicas_are_rebuilt_and_it_comes_back_harmlessly() {
     cluster.settled(4).await;
     until("the node hosts replicas again", || async {
         let status = cluster.node(0).status().await?;
-        let back = status.nodes.iter().find(|node| node.id == "n2")?;
-        (back.replicas >= 2 && status.groups_moving == 0).then_some(())
+        let rejoined = status.nodes.iter().find(|node| node.id == "n2")?;
+        (rejoined.replicas >= 2 && status.groups_moving == 0).then_some(())
     })
     .await;
     let found = until("the node responds", || models(cluster.node(1))).await;
@@ -232,18 +232,18 @@ async fn a_dead_nodes_replicas_are_rebuilt_and_it_comes_back_harmlessly() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_three_voters_need_is_not_let_go() {
+async fn a_node_needed_for_the_replication_factor_cannot_be_decommissioned() {
     let cluster = Nodes::start(3, 1).await;
     let request = v1::SetNodeStateRequest {
         node: "n3".to_owned(),
         state: v1::NodeState::Decommissioning.into(),
         allow_artifact_loss: false,
     };
-    let refused = ClusterClient::new(cluster.node(0).channel())
+    let error = ClusterClient::new(cluster.node(0).channel())
         .set_node_state(request)
         .await
         .unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    let told = "without it each group would have 1 of 3 voters: add a node first";
-    assert!(refused.message().contains(told), "{}", refused.message());
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    let expected = "without it each group would have 1 of 3 voters: add a node first";
+    assert!(error.message().contains(expected), "{}", error.message());
 }

@@ -28,7 +28,7 @@ fn largest_log(node: &Node) -> PathBuf {
     let files = fs::read_dir(node.dir().join("raft"))
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let logs = files.filter(|path| path.extension().is_some_and(|ending| ending == "log"));
+    let logs = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
     logs.max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap()
 }
 
@@ -50,16 +50,16 @@ fn all_equal(node: &Node) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_a_damaged_write_ahead_log_begins_anew_but_not_while_its_entries_are_needed() {
+async fn a_node_with_a_corrupt_wal_rebuilds_only_once_its_entries_are_not_needed() {
     let mut cluster = Nodes::start(3, 2).await;
     create_models(cluster.node(0)).await;
     // The first node was alone when the cluster was created, but it has learned the addresses of the others since.
     cluster.node_mut(0).kill();
     cluster.node_mut(2).kill();
-    let damaged = largest_log(cluster.node(0));
-    flip(&damaged);
-    let witness = damaged.with_file_name("witness");
-    fs::write(&witness, "what is erased with the log").unwrap();
+    let corrupt = largest_log(cluster.node(0));
+    flip(&corrupt);
+    let marker = corrupt.with_file_name("witness");
+    fs::write(&marker, "what is erased with the log").unwrap();
     cluster.node_mut(0).start(None);
 
     // One of three voters is down and another is corrupt, so the groups still need the corrupt node's entries.
@@ -68,9 +68,9 @@ async fn a_node_with_a_damaged_write_ahead_log_begins_anew_but_not_while_its_ent
         ready(log.contains("this node cannot begin anew yet").then_some(()))
     })
     .await;
-    let said = cluster.node(0).log();
-    assert!(said.contains(&damaged.display().to_string()), "{said}");
-    assert!(witness.exists());
+    let output = cluster.node(0).log();
+    assert!(output.contains(&corrupt.display().to_string()), "{output}");
+    assert!(marker.exists());
 
     cluster.node_mut(2).start(None);
     cluster.settled(3).await;
@@ -78,7 +78,7 @@ async fn a_node_with_a_damaged_write_ahead_log_begins_anew_but_not_while_its_ent
         ready(all_equal(cluster.node(1)).then_some(()))
     })
     .await;
-    assert!(!witness.exists());
+    assert!(!marker.exists());
     assert!(cluster.node(0).log().contains("it begins anew with nothing"));
     let models = RegistryClient::new(cluster.node(0).channel())
         .list_models(v1::ListModelsRequest {})
@@ -87,7 +87,7 @@ async fn a_node_with_a_damaged_write_ahead_log_begins_anew_but_not_while_its_ent
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_chunk_of_a_file_that_has_gone_bad_is_fetched_anew_before_anybody_needs_it() {
+async fn a_corrupt_artifact_chunk_is_repaired_before_it_is_read() {
     let mut cluster = Nodes::start(2, 1).await;
     let part = v1::UploadArtifactRequest {
         name: "model.json".to_owned(),
@@ -96,16 +96,16 @@ async fn a_chunk_of_a_file_that_has_gone_bad_is_fetched_anew_before_anybody_need
     let mut registry = RegistryClient::new(cluster.node(0).channel());
     let uploaded = registry.upload_artifact(tokio_stream::iter([part])).await;
     let name = uploaded.unwrap().into_inner().chunks.remove(0);
-    let shelf = cluster.node(1).dir().join("artifacts").join(&name[..2]);
-    let file = shelf.join(&name);
+    let directory = cluster.node(1).dir().join("artifacts").join(&name[..2]);
+    let file = directory.join(&name);
     until("both nodes have the file", || ready(file.exists().then_some(()))).await;
-    let whole = fs::read(&file).unwrap();
+    let intact = fs::read(&file).unwrap();
     cluster.node_mut(1).kill();
     flip(&file);
     cluster.node_mut(1).start(None);
     until("the file is repaired", || {
         let found = fs::read(&file).unwrap_or_default();
-        ready((found == whole).then_some(()))
+        ready((found == intact).then_some(()))
     })
     .await;
 }

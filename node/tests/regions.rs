@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::features_client::FeaturesClient;
-use covey_testkit::distance::Map;
+use covey_testkit::distance::LatencyMap;
 use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::Code;
 
@@ -19,47 +19,47 @@ const GROUPS: u64 = 2;
 const ROUND_TRIPS: [(&str, &str, u64); 3] = [("eu", "us", 80), ("ap", "eu", 120), ("ap", "us", 40)];
 
 /// A cluster in several regions, with the region of each node.
-struct World {
-    map: Map,
+struct Fixture {
+    map: LatencyMap,
     nodes: Nodes,
     regions: Vec<&'static str>,
 }
 
-impl World {
+impl Fixture {
     /// Starts a node in each of these regions and zones, and waits until all have settled.
-    async fn start(places: &[(&'static str, &'static str)]) -> Self {
-        let map = Map::new(&ROUND_TRIPS);
-        let mut world = Self {
+    async fn start(locations: &[(&'static str, &'static str)]) -> Self {
+        let map = LatencyMap::new(&ROUND_TRIPS);
+        let mut fixture = Self {
             map,
             nodes: Nodes::empty(),
             regions: Vec::new(),
         };
-        for (region, zone) in places {
-            let node = world.nodes.plan().with(&["--region", region, "--zone", zone]);
-            let relay = world.map.relay(node.peer().to_owned(), region).await;
+        for (region, zone) in locations {
+            let node = fixture.nodes.next_node().with(&["--region", region, "--zone", zone]);
+            let relay = fixture.map.relay(node.peer().to_owned(), region).await;
             let node = node.with(&["--peer-advertise", &relay]);
-            let position = match world.regions.is_empty() {
-                true => world.nodes.found(node, GROUPS, 3),
-                false => world.nodes.join_as(node),
+            let position = match fixture.regions.is_empty() {
+                true => fixture.nodes.bootstrap(node, GROUPS, 3),
+                false => fixture.nodes.join_as(node),
             };
-            world.regions.push(region);
-            world
+            fixture.regions.push(region);
+            fixture
                 .map
-                .put(world.nodes.node(position).process().unwrap(), region);
-            until("the node responds", || world.nodes.node(position).status()).await;
+                .assign(fixture.nodes.node(position).pid().unwrap(), region);
+            until("the node responds", || fixture.nodes.node(position).status()).await;
         }
-        world.nodes.settled(places.len()).await;
-        world
+        fixture.nodes.settled(locations.len()).await;
+        fixture
     }
 
     /// The first node of a region.
-    fn at(&self, region: &str) -> &Node {
+    fn node_in(&self, region: &str) -> &Node {
         let position = self.regions.iter().position(|each| *each == region);
         self.nodes.node(position.expect("a region with nodes"))
     }
 
     /// Kills the nodes at the positions for which `lost` is true.
-    fn lose(&mut self, lost: impl Fn(usize) -> bool) {
+    fn kill_where(&mut self, lost: impl Fn(usize) -> bool) {
         for position in (0..self.regions.len()).filter(|position| lost(*position)) {
             self.nodes.node_mut(position).kill();
         }
@@ -71,9 +71,9 @@ impl World {
     }
 
     /// The numbers of voters and learners of a group in each region, as its leader reports them, and the region of the leader.
-    async fn members(&self, ask: &Node, group: u64) -> Option<(Counts, Counts, &'static str)> {
+    async fn members(&self, gateway: &Node, group: u64) -> Option<(Counts, Counts, &'static str)> {
         let request = v1::GetGroupRequest { group };
-        let detail = ClusterClient::new(ask.channel())
+        let detail = ClusterClient::new(gateway.channel())
             .get_group(request)
             .await
             .ok()?
@@ -172,72 +172,72 @@ fn wind(reply: &v1::GetOnlineFeaturesReply) -> Vec<v1::Value> {
 const AIRPORTS: [&str; 6] = ["JFK", "LGA", "EWR", "BOS", "SFO", "TXL"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_loss_of_the_home_region_is_survived_and_led_from_elsewhere_until_it_is_back() {
-    let places = [("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b"), ("ap", "a")];
-    let mut world = World::start(&places).await;
-    let refused = put_namespace(world.at("us"), ("payments", 2), ("ap", v1::Survival::Region))
+async fn leadership_fails_over_when_the_primary_region_is_lost_and_returns_with_it() {
+    let locations = [("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b"), ("ap", "a")];
+    let mut fixture = Fixture::start(&locations).await;
+    let error = put_namespace(fixture.node_in("us"), ("payments", 2), ("ap", v1::Survival::Region))
         .await
         .unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
+    assert_eq!(error.code(), Code::InvalidArgument);
     assert!(
-        refused.message().contains("1 nodes at home"),
+        error.message().contains("1 nodes at home"),
         "{}",
-        refused.message()
+        error.message()
     );
 
-    let made = put_namespace(world.at("us"), ("payments", 2), ("eu", v1::Survival::Region))
+    let created = put_namespace(fixture.node_in("us"), ("payments", 2), ("eu", v1::Survival::Region))
         .await
         .unwrap();
-    let groups = made.first_group..made.first_group + made.groups;
+    let groups = created.first_group..created.first_group + created.groups;
     assert_eq!(groups, GROUPS + 1..GROUPS + 3);
-    declare(world.at("us"), "payments").await;
+    declare(fixture.node_in("us"), "payments").await;
     for group in groups.clone() {
         until(
             "two voters are in eu, two in us and one in ap, and eu leads",
             || async {
-                let (voters, learners, leads) = world.members(world.at("us"), group).await?;
-                let wanted = Counts::from([("ap", 1), ("eu", 2), ("us", 2)]);
-                (voters == wanted && learners.is_empty() && leads == "eu").then_some(())
+                let (voters, learners, leader_region) = fixture.members(fixture.node_in("us"), group).await?;
+                let expected = Counts::from([("ap", 1), ("eu", 2), ("us", 2)]);
+                (voters == expected && learners.is_empty() && leader_region == "eu").then_some(())
             },
         )
         .await;
     }
-    world.nodes.settled(places.len()).await;
+    fixture.nodes.settled(locations.len()).await;
     until("a write is acknowledged", || async {
-        write(world.at("us"), &AIRPORTS, 3.0).await.then_some(())
+        write(fixture.node_in("us"), &AIRPORTS, 3.0).await.then_some(())
     })
     .await;
 
-    world.lose(|position| places[position].0 == "eu");
+    fixture.kill_where(|position| locations[position].0 == "eu");
     let lost_at = Instant::now();
     until("writes resume without the primary region", || async {
-        write(world.at("us"), &AIRPORTS[..3], 4.0).await.then_some(())
+        write(fixture.node_in("us"), &AIRPORTS[..3], 4.0).await.then_some(())
     })
     .await;
     println!(
         "writes resumed {} ms after the loss of the primary region",
         lost_at.elapsed().as_millis()
     );
-    let fresh = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
+    let linearizable = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
     let found = until("the acknowledged rows can be read", || {
-        read(world.at("ap"), &AIRPORTS, &fresh)
+        read(fixture.node_in("ap"), &AIRPORTS, &linearizable)
     })
     .await;
     assert_eq!(wind(&found), [4.0, 4.0, 4.0, 3.0, 3.0, 3.0].map(float));
 
     for position in 0..2 {
-        let node = world.nodes.node_mut(position);
+        let node = fixture.nodes.node_mut(position);
         node.start(None);
-        world.map.put(node.process().unwrap(), "eu");
+        fixture.map.assign(node.pid().unwrap(), "eu");
     }
     for group in groups {
         until("the primary region leads again", || async {
-            let (.., leads) = world.members(world.at("us"), group).await?;
-            (leads == "eu").then_some(())
+            let (.., leader_region) = fixture.members(fixture.node_in("us"), group).await?;
+            (leader_region == "eu").then_some(())
         })
         .await;
     }
-    world.nodes.settled(places.len()).await;
+    fixture.nodes.settled(locations.len()).await;
 }
 
 /// The number of reads that the replicas of data groups have served, by node.
@@ -261,19 +261,19 @@ async fn reads(node: &Node) -> BTreeMap<String, u64> {
 
 /// A read with a staleness bound of two seconds must be served within the region. A round trip to the leader's region takes twice
 /// the limit checked here.
-async fn reads_stay_in_the_region(world: &World) {
+async fn reads_stay_in_the_region(fixture: &Fixture) {
     let bounded = v1::consistency::Kind::BoundedMs(2_000);
     until("the learner has caught up", || async {
-        let found = read(world.at("ap"), &AIRPORTS, &bounded).await?;
+        let found = read(fixture.node_in("ap"), &AIRPORTS, &bounded).await?;
         (wind(&found) == [3.0; 6].map(float)).then_some(())
     })
     .await;
-    let before = reads(world.at("ap")).await;
+    let before = reads(fixture.node_in("ap")).await;
     let mut times: Vec<Duration> = Vec::new();
     for _ in 0..20 {
-        let asked = Instant::now();
-        let found = read(world.at("ap"), &AIRPORTS, &bounded).await.unwrap();
-        times.push(asked.elapsed());
+        let started = Instant::now();
+        let found = read(fixture.node_in("ap"), &AIRPORTS, &bounded).await.unwrap();
+        times.push(started.elapsed());
         assert!(found.read_point.unwrap().staleness_micros <= 2_000_000);
     }
     times.sort();
@@ -282,7 +282,7 @@ async fn reads_stay_in_the_region(world: &World) {
         times[10].as_micros()
     );
     assert!(times[10] < Duration::from_millis(60), "{times:?}");
-    let after = reads(world.at("ap")).await;
+    let after = reads(fixture.node_in("ap")).await;
     assert!(
         after["n4"] >= before["n4"] + 20,
         "the learner was not read: {before:?} {after:?}"
@@ -290,33 +290,33 @@ async fn reads_stay_in_the_region(world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_loss_of_a_zone_at_home_is_survived_and_the_other_region_reads_its_own_learner() {
-    let places = [("eu", "a"), ("eu", "b"), ("eu", "c"), ("ap", "a")];
-    let mut world = World::start(&places).await;
-    put_namespace(world.at("ap"), ("default", 0), ("eu", v1::Survival::Zone))
+async fn a_zone_failure_in_the_primary_region_is_survived_and_remote_reads_use_the_local_learner() {
+    let locations = [("eu", "a"), ("eu", "b"), ("eu", "c"), ("ap", "a")];
+    let mut fixture = Fixture::start(&locations).await;
+    put_namespace(fixture.node_in("ap"), ("default", 0), ("eu", v1::Survival::Zone))
         .await
         .unwrap();
-    declare(world.at("ap"), "default").await;
+    declare(fixture.node_in("ap"), "default").await;
     for group in 1..=GROUPS {
         until("three voters are in eu and a learner is in ap", || async {
-            let (voters, learners, leads) = world.members(world.at("ap"), group).await?;
-            let wanted = (Counts::from([("eu", 3)]), Counts::from([("ap", 1)]));
-            ((voters, learners) == wanted && leads == "eu").then_some(())
+            let (voters, learners, leader_region) = fixture.members(fixture.node_in("ap"), group).await?;
+            let expected = (Counts::from([("eu", 3)]), Counts::from([("ap", 1)]));
+            ((voters, learners) == expected && leader_region == "eu").then_some(())
         })
         .await;
     }
-    world.nodes.settled(places.len()).await;
+    fixture.nodes.settled(locations.len()).await;
     until("a write is acknowledged", || async {
-        write(world.at("ap"), &AIRPORTS, 3.0).await.then_some(())
+        write(fixture.node_in("ap"), &AIRPORTS, 3.0).await.then_some(())
     })
     .await;
 
-    reads_stay_in_the_region(&world).await;
+    reads_stay_in_the_region(&fixture).await;
 
     // Determines the zone of the group's leader, because only the loss of that zone has an effect.
-    let led = until("the group has a leader", || async {
+    let leader = until("the group has a leader", || async {
         let request = v1::GetGroupRequest { group: 1 };
-        let detail = ClusterClient::new(world.at("ap").channel())
+        let detail = ClusterClient::new(fixture.node_in("ap").channel())
             .get_group(request)
             .await
             .ok()?
@@ -328,12 +328,12 @@ async fn the_loss_of_a_zone_at_home_is_survived_and_the_other_region_reads_its_o
             .map(|replica| replica.node)
     })
     .await;
-    let lost: usize = led.trim_start_matches('n').parse::<usize>().unwrap() - 1;
-    world.lose(|position| position == lost);
+    let lost: usize = leader.trim_start_matches('n').parse::<usize>().unwrap() - 1;
+    fixture.kill_where(|position| position == lost);
     until("writes resume without the zone", || async {
-        write(world.at("ap"), &AIRPORTS, 5.0).await.then_some(())
+        write(fixture.node_in("ap"), &AIRPORTS, 5.0).await.then_some(())
     })
     .await;
-    let (.., leads) = until("a new leader is elected", || world.members(world.at("ap"), 1)).await;
-    assert_eq!(leads, "eu", "a learner cannot lead");
+    let (.., leader_region) = until("a new leader is elected", || fixture.members(fixture.node_in("ap"), 1)).await;
+    assert_eq!(leader_region, "eu", "a learner cannot lead");
 }

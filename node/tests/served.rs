@@ -3,6 +3,6 @@
 
 mod early_labels;
 mod missing_features;
-mod record;
+mod prediction_log;
 mod shop;
-mod whole_windows;
+mod complete_windows;

@@ -4,13 +4,13 @@ mod alerts;
 mod batch;
 pub(crate) mod cluster;
 mod cost;
-mod declared;
+mod catalog_visibility;
 mod drift;
 mod ensembles;
-mod explained;
+mod explanations;
 mod fallback;
 mod models;
-mod plain;
+mod connect;
 mod predictions;
 mod repository;
 mod rollouts;
@@ -36,13 +36,13 @@ fn request(rows: v1::Table, raw: bool) -> v1::PredictRequest {
 }
 
 /// A cluster with a model that was trained on four days and is served as `live`.
-async fn learnt(nodes: usize, replicas: u32) -> Cluster {
+async fn start_with_model(nodes: usize, replicas: u32) -> Cluster {
     let cluster = Cluster::start(nodes).await;
-    learn(&cluster, replicas).await;
+    train_and_deploy(&cluster, replicas).await;
     cluster
 }
 
-async fn learn(cluster: &Cluster, replicas: u32) {
+async fn train_and_deploy(cluster: &Cluster, replicas: u32) {
     world::declare(cluster).await;
     world::push(cluster, &trips(0..4, 0.0)).await;
     world::build(cluster, 4).await;

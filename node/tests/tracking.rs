@@ -1,7 +1,7 @@
 //! Experiment tracking on three nodes: a leader failure loses and duplicates no metric points, and the CLI shows the logged data.
 //! Training jobs also appear as runs.
 
-mod work;
+mod job_runs;
 
 use std::collections::BTreeMap;
 use std::process::{Command, Output};
@@ -16,7 +16,7 @@ const NODES: usize = 3;
 const GROUPS: u64 = 4;
 /// The number of logged batches, and the round in which the leader is killed.
 const ROUNDS: i64 = 60;
-const DEATH: i64 = 20;
+const KILL_ROUND: i64 = 20;
 
 async fn client_of(cluster: &Nodes) -> Client {
     let endpoint = |position: usize| format!("http://{}", cluster.node(position).api());
@@ -26,7 +26,7 @@ async fn client_of(cluster: &Nodes) -> Client {
     builder.user("ada").connect().await.unwrap()
 }
 
-fn texts(texts: &[(&str, &str)]) -> BTreeMap<String, String> {
+fn string_map(texts: &[(&str, &str)]) -> BTreeMap<String, String> {
     texts
         .iter()
         .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()))
@@ -54,8 +54,8 @@ async fn create(client: &Client, name: &str, params: &[(&str, &str)], tags: &[(&
     let request = v1::CreateRunRequest {
         experiment: "churn".to_owned(),
         name: name.to_owned(),
-        params: texts(params),
-        tags: texts(tags),
+        params: string_map(params),
+        tags: string_map(tags),
     };
     client.tracking().create_run(request).await.unwrap().into_inner()
 }
@@ -73,18 +73,18 @@ fn covey(cluster: &Nodes, position: usize, arguments: &[&str]) -> Output {
 /// Runs a command that must succeed, and returns its stdout as JSON.
 fn json(cluster: &Nodes, position: usize, arguments: &[&str]) -> Value {
     let output = covey(cluster, position, arguments);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "covey {}: {said}", arguments.join(" "));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_dies_while_points_are_logged_loses_and_doubles_none() {
+async fn a_leader_failure_loses_and_duplicates_no_metric_points() {
     let mut cluster = Nodes::start(NODES, GROUPS).await;
     let client = client_of(&cluster).await;
     let experiment = v1::CreateExperimentRequest {
         name: "churn".to_owned(),
-        tags: texts(&[("team", "growth")]),
+        tags: string_map(&[("team", "growth")]),
     };
     client
         .tracking()
@@ -104,7 +104,7 @@ async fn a_leader_that_dies_while_points_are_logged_loses_and_doubles_none() {
     .await;
     let dead = leader_of(&cluster, &client, group_of_name(&child.id, GROUPS).get()).await;
     for round in 0..ROUNDS {
-        if round == DEATH {
+        if round == KILL_ROUND {
             cluster.node_mut(dead).kill();
         }
         client
@@ -135,37 +135,37 @@ async fn a_leader_that_dies_while_points_are_logged_loses_and_doubles_none() {
     assert_eq!(steps, (0..ROUNDS).collect::<Vec<_>>());
 
     let alive = (dead + 1) % NODES;
-    look(&cluster, alive, (&parent.id, &child.id));
+    assert_cli_shows_runs(&cluster, alive, (&parent.id, &child.id));
     search_in_pages(&client).await;
-    keep_files(&cluster, alive, &child.id);
+    assert_artifacts_round_trip(&cluster, alive, &child.id);
 }
 
 /// A run's artifacts round-trip unchanged.
-fn keep_files(cluster: &Nodes, node: usize, run: &str) {
-    let folder = tempfile::tempdir().unwrap();
-    let (file, back) = (folder.path().join("roc.bin"), folder.path().join("back.bin"));
+fn assert_artifacts_round_trip(cluster: &Nodes, node: usize, run: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, downloaded) = (directory.path().join("roc.bin"), directory.path().join("back.bin"));
     let content: Vec<u8> = (0..700_000_u32).map(|number| (number % 251) as u8).collect();
     std::fs::write(&file, &content).unwrap();
-    let verb = |words: &[&str]| {
-        let output = covey(cluster, node, words);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "covey {}: {said}", words.join(" "));
+    let succeeds = |arguments: &[&str]| {
+        let output = covey(cluster, node, arguments);
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
     };
-    let (file, to) = (file.to_str().unwrap(), back.to_str().unwrap());
-    verb(&["run", "upload", run, file]);
-    verb(&["run", "upload", run, file, "--to", "plots/a/roc.bin"]);
+    let (file, to) = (file.to_str().unwrap(), downloaded.to_str().unwrap());
+    succeeds(&["run", "upload", run, file]);
+    succeeds(&["run", "upload", run, file, "--to", "plots/a/roc.bin"]);
     let top = json(cluster, node, &["run", "files", run]);
     let expected =
         serde_json::json!([{"path": "plots/", "bytes": null}, {"path": "roc.bin", "bytes": 700_000}]);
     assert_eq!(top, expected);
     let inner = json(cluster, node, &["run", "files", run, "plots/a"]);
     assert_eq!(inner[0]["path"], "plots/a/roc.bin");
-    verb(&["run", "download", run, "plots/a/roc.bin", "--to", to]);
-    assert!(std::fs::read(back).unwrap() == content);
+    succeeds(&["run", "download", run, "plots/a/roc.bin", "--to", to]);
+    assert!(std::fs::read(downloaded).unwrap() == content);
 }
 
 /// Checks how the CLI displays the runs.
-fn look(cluster: &Nodes, node: usize, (parent, child): (&str, &str)) {
+fn assert_cli_shows_runs(cluster: &Nodes, node: usize, (parent, child): (&str, &str)) {
     let experiments = json(cluster, node, &["experiment", "list"]);
     let names: Vec<&Value> = experiments
         .as_array()
@@ -176,8 +176,8 @@ fn look(cluster: &Nodes, node: usize, (parent, child): (&str, &str)) {
     assert_eq!(names, ["Default", "churn"]);
     assert_eq!(experiments[1]["tags"]["team"], "growth");
 
-    let part_of = format!("tags.`mlflow.parentRunId` = '{parent}'");
-    let children = json(cluster, node, &["run", "list", "churn", "--where", &part_of]);
+    let filter = format!("tags.`mlflow.parentRunId` = '{parent}'");
+    let children = json(cluster, node, &["run", "list", "churn", "--where", &filter]);
     assert_eq!(
         (children.as_array().unwrap().len(), &children[0]["run"]),
         (1, &child.into())
@@ -198,11 +198,11 @@ fn look(cluster: &Nodes, node: usize, (parent, child): (&str, &str)) {
         .collect();
     assert_eq!(values, ["metrics.auc", "metrics.loss", "name", "params.lr"]);
 
-    let refused = covey(cluster, node, &["run", "list", "--where", "metrics.auc > high"]);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
+    let rejected = covey(cluster, node, &["run", "list", "--where", "metrics.auc > high"]);
+    let stderr = String::from_utf8_lossy(&rejected.stderr).into_owned();
     assert!(
-        !refused.status.success() && said.contains("filter is invalid"),
-        "{said}"
+        !rejected.status.success() && stderr.contains("filter is invalid"),
+        "{stderr}"
     );
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use covey_cluster::{Identity, Stamp};
+use covey_cluster::{Identity, IdentityInterceptor};
 use covey_proto::node::v1::CondemnRequest;
 use covey_proto::node::v1::node_peer_client::NodePeerClient;
 use covey_proto::v1;
@@ -20,9 +20,9 @@ const G1: GroupId = GroupId::new(1);
 /// Enough models that each record type fills several blocks of a file.
 const MODELS: usize = 300;
 /// Offsets into that file, in percent, of the catalog, the cached responses, and the audit log.
-const CATALOG: usize = 0;
-const ANSWERS: usize = 30;
-const AUDIT_TRAIL: usize = 75;
+const CATALOG_PERCENT: usize = 0;
+const RESPONSES_PERCENT: usize = 30;
+const AUDIT_LOG_PERCENT: usize = 75;
 
 fn covey(node: &Node, arguments: &[&str]) -> Output {
     let endpoint = format!("http://{}", node.api());
@@ -36,9 +36,9 @@ fn covey(node: &Node, arguments: &[&str]) -> Output {
 /// Runs `covey verify`. Returns its exit code, its rows and its standard error.
 fn verify(node: &Node, arguments: &[&str]) -> (Option<i32>, Value, String) {
     let output = covey(node, &[&["verify"], arguments].concat());
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let rows = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-    (output.status.code(), rows, said)
+    (output.status.code(), rows, stderr)
 }
 
 async fn create_models(node: &Node) {
@@ -65,7 +65,7 @@ async fn open_state(node: &Node) -> StateDb {
 }
 
 /// Waits until all replicas of all groups are equal.
-async fn all_equal(node: &Node) {
+async fn wait_until_replicas_equal(node: &Node) {
     until("all replicas are the same", || {
         let (code, _, _) = verify(node, &[]);
         std::future::ready((code == Some(0)).then_some(()))
@@ -74,11 +74,11 @@ async fn all_equal(node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_differs_is_named_and_rebuilt_when_an_operator_says_so() {
+async fn a_divergent_replica_is_reported_and_rebuilt_on_request() {
     let mut cluster = Nodes::start(3, 2).await;
     create_models(cluster.node(0)).await;
-    let (code, rows, said) = verify(cluster.node(0), &[]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, rows, stderr) = verify(cluster.node(0), &[]);
+    assert_eq!(code, Some(0), "{stderr}");
     let rows = rows.as_array().unwrap();
     let groups: Vec<&str> = rows.iter().map(|row| row["group"].as_str().unwrap()).collect();
     assert_eq!(groups, ["g0", "g1", "g2"]);
@@ -104,8 +104,8 @@ async fn a_replica_that_differs_is_named_and_rebuilt_when_an_operator_says_so() 
     cluster.node_mut(2).start(None);
     cluster.settled(3).await;
 
-    let (code, rows, said) = verify(cluster.node(0), &["--group", "g1"]);
-    assert_eq!(code, Some(1), "{said}");
+    let (code, rows, stderr) = verify(cluster.node(0), &["--group", "g1"]);
+    assert_eq!(code, Some(1), "{stderr}");
     assert_eq!(rows[0]["verdict"], "different");
     let finding = &rows[0]["findings"][0];
     assert!(
@@ -115,10 +115,10 @@ async fn a_replica_that_differs_is_named_and_rebuilt_when_an_operator_says_so() 
             .starts_with("has state of group g1, table records, key Model(\"nobody\")"),
         "{finding}"
     );
-    assert!(said.contains("--repair"), "{said}");
+    assert!(stderr.contains("--repair"), "{stderr}");
 
-    let (code, rows, said) = verify(cluster.node(1), &["--group", "g1", "--repair"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, rows, stderr) = verify(cluster.node(1), &["--group", "g1", "--repair"]);
+    assert_eq!(code, Some(0), "{stderr}");
     assert_eq!(rows[0]["verdict"], "equal");
     let log = cluster.node(2).log();
     assert!(
@@ -130,18 +130,18 @@ async fn a_replica_that_differs_is_named_and_rebuilt_when_an_operator_says_so() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_in_the_state_of_one_node_is_found_in_the_background_and_repaired() {
-    flip_and_repair(AUDIT_TRAIL).await;
+    flip_and_repair(AUDIT_LOG_PERCENT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_meets_the_damaged_block_of_the_one_before_is_not_rebuilt_without_end() {
-    let log = flip_and_repair(ANSWERS).await;
+async fn a_rebuilt_replica_that_hits_the_old_corrupt_block_does_not_loop() {
+    let log = flip_and_repair(RESPONSES_PERCENT).await;
     assert!(log.contains("is stopped by a damaged block"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_catalog_is_not_read_again_and_again() {
-    let log = flip_and_repair(CATALOG).await;
+async fn a_corrupt_catalog_is_not_reread_in_a_loop() {
+    let log = flip_and_repair(CATALOG_PERCENT).await;
     let reads = log.matches("the catalog could not be read").count();
     assert!((1..100).contains(&reads), "{reads} reads");
 }
@@ -150,7 +150,7 @@ async fn a_damaged_catalog_is_not_read_again_and_again() {
 async fn flip_and_repair(percent: usize) -> String {
     let mut cluster = Nodes::start_with(3, 1, &["--verify-every", "2s"]).await;
     create_models(cluster.node(0)).await;
-    all_equal(cluster.node(0)).await;
+    wait_until_replicas_equal(cluster.node(0)).await;
     assert!(cluster.node_mut(1).stop().await);
     drop(open_state(cluster.node(1)).await);
     flip_in_largest(&cluster.node(1).dir().join("state").join("db"), percent);
@@ -168,8 +168,8 @@ async fn flip_and_repair(percent: usize) -> String {
     until("all three replicas are the same", || {
         keep_running(cluster.node_mut(1));
         let (code, rows, _) = verify(cluster.node(0), &[]);
-        let is_whole = |row: &Value| row["compared"].as_array().unwrap().len() == 3;
-        let equal = code == Some(0) && rows.as_array().unwrap().iter().all(is_whole);
+        let is_complete = |row: &Value| row["compared"].as_array().unwrap().len() == 3;
+        let equal = code == Some(0) && rows.as_array().unwrap().iter().all(is_complete);
         std::future::ready(equal.then_some(()))
     })
     .await;
@@ -180,7 +180,7 @@ async fn flip_and_repair(percent: usize) -> String {
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
     assert!(!request.exists() && is_rewritten(cluster.node(1)));
-    all_equal(cluster.node(2)).await;
+    wait_until_replicas_equal(cluster.node(2)).await;
     let models = RegistryClient::new(cluster.node(1).channel())
         .list_models(v1::ListModelsRequest {})
         .await;
@@ -190,7 +190,7 @@ async fn flip_and_repair(percent: usize) -> String {
 
 /// Restarts a node whose process has exited on its own, like a supervisor.
 fn keep_running(node: &mut Node) {
-    if !node.runs() {
+    if !node.is_running() {
         node.start(None);
     }
 }
@@ -200,36 +200,36 @@ fn flip_in_largest(directory: &Path, percent: usize) {
     let files = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let tables = files.filter(|path| path.extension().is_some_and(|ending| ending == "sst"));
+    let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
     let largest = tables
         .max_by_key(|path| fs::metadata(path).unwrap().len())
         .unwrap();
     let mut bytes = fs::read(&largest).unwrap();
-    let place = bytes.len() * percent / 100;
-    bytes[place] ^= 0x04;
+    let offset = bytes.len() * percent / 100;
+    bytes[offset] ^= 0x04;
     fs::write(&largest, bytes).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_replica_is_not_erased_while_no_majority_is_intact_without_it() {
+async fn a_corrupt_replica_is_not_erased_while_the_quorum_needs_it() {
     let mut cluster = Nodes::start(3, 1).await;
     create_model(cluster.node(0), "before").await;
     // The corrupt replica must be kept even if it leads, because it cannot transfer leadership to the node that is down.
-    lead(cluster.node(1)).await;
+    transfer_leadership_to(cluster.node(1)).await;
     assert!(cluster.node_mut(2).stop().await);
     // One of three voters is down and another is corrupt, so the group needs the corrupt replica's vote.
     let peer = Endpoint::from_shared(format!("http://{}", cluster.node(1).peer())).unwrap();
     let status = cluster.status().await.unwrap();
     let id_of = |node: &Node| -> NodeId {
-        let known = status.nodes.iter().find(|known| known.peer_addr == node.peer());
-        known.unwrap().id.parse().unwrap()
+        let entry = status.nodes.iter().find(|entry| entry.peer_addr == node.peer());
+        entry.unwrap().id.parse().unwrap()
     };
-    let away = Identity {
+    let stopped = Identity {
         cluster: status.id.parse().unwrap(),
         node: id_of(cluster.node(2)),
         incarnation: 1,
     };
-    let stamp = Stamp::new(&away, id_of(cluster.node(1)));
+    let stamp = IdentityInterceptor::new(&stopped, id_of(cluster.node(1)));
     let request = CondemnRequest {
         group: G1.get(),
         reason: "a test says so".to_owned(),
@@ -240,8 +240,8 @@ async fn a_damaged_replica_is_not_erased_while_no_majority_is_intact_without_it(
         .unwrap();
     until("the node reports that it cannot be rebuilt", || {
         let log = cluster.node(1).log();
-        let told = log.contains("a damaged replica cannot be rebuilt yet") && log.contains("no majority");
-        std::future::ready(told.then_some(()))
+        let reported = log.contains("a damaged replica cannot be rebuilt yet") && log.contains("no majority");
+        std::future::ready(reported.then_some(()))
     })
     .await;
     create_model(cluster.node(0), "while-damaged").await;
@@ -254,7 +254,7 @@ async fn a_damaged_replica_is_not_erased_while_no_majority_is_intact_without_it(
     })
     .await;
     cluster.settled(3).await;
-    all_equal(cluster.node(0)).await;
+    wait_until_replicas_equal(cluster.node(0)).await;
 }
 
 async fn create_model(node: &Node, name: &str) {
@@ -272,11 +272,11 @@ async fn create_model(node: &Node, name: &str) {
 }
 
 /// Transfers the leadership of the data group to this node.
-async fn lead(node: &Node) {
-    let asked = AdminClient::new(node.channel())
+async fn transfer_leadership_to(node: &Node) {
+    let response = AdminClient::new(node.channel())
         .get_node(v1::GetNodeRequest {})
         .await;
-    let to = asked.unwrap().into_inner().node_id;
+    let to = response.unwrap().into_inner().node_id;
     until("the node leads", || {
         let arguments = ["group", "transfer-leader", "g1", "--to", &to];
         std::future::ready(covey(node, &arguments).status.success().then_some(()))

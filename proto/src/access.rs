@@ -7,7 +7,7 @@
 //! message, including duplicate fields; a request that names no object requires permission on all of them.
 
 mod fields;
-mod personal;
+mod pii;
 mod table;
 
 use std::collections::BTreeMap;
@@ -16,14 +16,14 @@ use std::sync::LazyLock;
 use covey_state::access::{Action, Object, ObjectKind};
 
 pub use fields::Malformed;
-pub use personal::{ANSWERS, Personal};
+pub use pii::{PII_HANDLING, PiiHandling};
 
 use fields::Messages;
 use table::{Row, rows};
 
 /// A permission that a call requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Right {
+pub struct RequiredPermission {
     /// The action.
     pub action: Action,
     /// The object kind.
@@ -35,7 +35,7 @@ pub struct Right {
     pub when: &'static str,
 }
 
-impl Right {
+impl RequiredPermission {
     /// Whether the permission applies only to the objects that the request names, if any.
     fn is_for_each(&self) -> bool {
         !self.name.is_empty() && self.when == self.name
@@ -44,27 +44,27 @@ impl Right {
 
 /// The access requirement of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Needs {
+pub enum AccessRequirement {
     /// No authentication: health probes and API descriptions.
-    Nothing,
+    Public,
     /// An authenticated caller.
-    Identity,
+    Authenticated,
     /// An authenticated caller with all of these permissions.
-    Rights(&'static [Right]),
+    Permissions(&'static [RequiredPermission]),
 }
 
 /// A call of the public API.
 #[derive(Debug, Clone)]
 pub struct Call {
     /// Its access requirement.
-    pub needs: Needs,
+    pub requirement: AccessRequirement,
     /// The field numbers of name and condition, for each permission.
     paths: Vec<[Vec<u32>; 2]>,
 }
 
 static CALLS: LazyLock<BTreeMap<&'static str, Call>> = LazyLock::new(|| {
-    let messages = Messages::described();
-    rows().map(|row| (row.call, Call::of(row, &messages))).collect()
+    let messages = Messages::load();
+    rows().map(|row| (row.call, Call::from_row(row, &messages))).collect()
 });
 
 /// The call with this name: the method of a gRPC call as `covey.v1.Serving/Predict`, or the route of an HTTP request as
@@ -83,27 +83,27 @@ pub fn calls() -> impl Iterator<Item = (&'static str, &'static Call)> {
 }
 
 impl Call {
-    fn of(row: &Row, messages: &Messages) -> Self {
-        let Needs::Rights(rights) = row.needs else {
+    fn from_row(row: &Row, messages: &Messages) -> Self {
+        let AccessRequirement::Permissions(permissions) = row.requirement else {
             return Self {
-                needs: row.needs,
+                requirement: row.requirement,
                 paths: Vec::new(),
             };
         };
         let numbers = |path| messages.numbers(row.call, path).unwrap_or_default();
         Self {
-            needs: row.needs,
-            paths: rights
+            requirement: row.requirement,
+            paths: permissions
                 .iter()
-                .map(|right| [right.name, right.when].map(numbers))
+                .map(|permission| [permission.name, permission.when].map(numbers))
                 .collect(),
         }
     }
 
     /// Whether it requires only predict permissions.
     pub fn only_predicts(&self) -> bool {
-        let mut rights = self.listed().iter();
-        !self.listed().is_empty() && rights.all(|right| right.action == Action::Predict)
+        let mut permissions = self.declared_permissions().iter();
+        !self.declared_permissions().is_empty() && permissions.all(|permission| permission.action == Action::Predict)
     }
 
     /// Whether its permissions depend on names in its messages.
@@ -115,46 +115,46 @@ impl Call {
     ///
     /// # Errors
     /// When the message is malformed, in which case the decoder also rejects it.
-    pub fn rights(&self, message: &[u8]) -> Result<Vec<(Action, Object)>, Malformed> {
-        let mut needed = Vec::new();
-        for (right, [name, when]) in self.listed().iter().zip(&self.paths) {
-            if !right.when.is_empty() && fields::at(message, when)?.is_empty() {
+    pub fn permissions(&self, message: &[u8]) -> Result<Vec<(Action, Object)>, Malformed> {
+        let mut required = Vec::new();
+        for (permission, [name, when]) in self.declared_permissions().iter().zip(&self.paths) {
+            if !permission.when.is_empty() && fields::values_at(message, when)?.is_empty() {
                 continue;
             }
             let mut names = match name.as_slice() {
                 [] => Vec::new(),
-                path => fields::at(message, path)?,
+                path => fields::values_at(message, path)?,
             };
             names.sort_unstable();
             names.dedup();
-            if right.is_for_each() {
+            if permission.is_for_each() {
                 names.retain(|name| !name.is_empty());
             } else if names.is_empty() {
                 names.push(&[]);
             }
             let objects = names
                 .into_iter()
-                .map(|name| object(right.kind, &String::from_utf8_lossy(name)));
-            needed.extend(objects.map(|object| (right.action, object)));
+                .map(|name| object(permission.kind, &String::from_utf8_lossy(name)));
+            required.extend(objects.map(|object| (permission.action, object)));
         }
-        Ok(needed)
+        Ok(required)
     }
 
     /// The permissions that an HTTP request needs, given the parameters of its route.
-    pub fn rights_of_route<'p>(&self, parameter: impl Fn(&str) -> Option<&'p str>) -> Vec<(Action, Object)> {
-        let needed = |right: &Right| {
-            let name = parameter(right.name).unwrap_or_default();
+    pub fn route_permissions<'p>(&self, parameter: impl Fn(&str) -> Option<&'p str>) -> Vec<(Action, Object)> {
+        let required = |permission: &RequiredPermission| {
+            let name = parameter(permission.name).unwrap_or_default();
             // KServe V1 appends the method to the name.
             let name = name.split_once(':').map_or(name, |(name, _)| name);
-            (right.action, object(right.kind, name))
+            (permission.action, object(permission.kind, name))
         };
-        self.listed().iter().map(needed).collect()
+        self.declared_permissions().iter().map(required).collect()
     }
 
-    const fn listed(&self) -> &'static [Right] {
-        match self.needs {
-            Needs::Rights(rights) => rights,
-            Needs::Nothing | Needs::Identity => &[],
+    const fn declared_permissions(&self) -> &'static [RequiredPermission] {
+        match self.requirement {
+            AccessRequirement::Permissions(permissions) => permissions,
+            AccessRequirement::Public | AccessRequirement::Authenticated => &[],
         }
     }
 }

@@ -29,12 +29,12 @@ pub enum Codec {
 
 impl Codec {
     /// Returns the codec for a content type.
-    pub fn named(content_type: &str) -> Option<Self> {
+    pub fn from_content_type(content_type: &str) -> Option<Self> {
         let (name, charset) = content_type.split_once(';').unwrap_or((content_type, ""));
         let charset = charset.trim().to_ascii_lowercase();
-        let is_readable = ["", "charset=utf-8", "charset=\"utf-8\""].contains(&charset.as_str());
+        let is_utf8 = ["", "charset=utf-8", "charset=\"utf-8\""].contains(&charset.as_str());
         match name.trim().to_ascii_lowercase().as_str() {
-            "application/json" if is_readable => Some(Self::Json),
+            "application/json" if is_utf8 => Some(Self::Json),
             "application/proto" => Some(Self::Proto),
             _ => None,
         }
@@ -50,14 +50,14 @@ impl Codec {
 }
 
 /// Parses a timeout header value of up to ten digits.
-pub fn timeout(millis: &str) -> Option<Duration> {
+pub fn parse_timeout(millis: &str) -> Option<Duration> {
     let is_number = (1..=10).contains(&millis.len()) && millis.bytes().all(|byte| byte.is_ascii_digit());
     let millis = millis.parse().ok().filter(|_| is_number)?;
     Some(Duration::from_millis(millis))
 }
 
 /// The name of a code and its HTTP status.
-pub const fn told_as(code: Code) -> (&'static str, u16) {
+pub const fn name_and_http_status(code: Code) -> (&'static str, u16) {
     match code {
         Code::Ok => ("ok", 200),
         Code::Cancelled => ("canceled", 499),
@@ -80,18 +80,18 @@ pub const fn told_as(code: Code) -> (&'static str, u16) {
 }
 
 /// Builds the error response body, which is JSON for both codecs.
-pub fn error(status: &Status) -> Json {
-    let (code, _) = told_as(status.code());
+pub fn error_body(status: &Status) -> Json {
+    let (code, _) = name_and_http_status(status.code());
     let mut error = json!({ "code": code, "message": status.message() });
-    let details: Vec<Json> = details::of(status)
+    let details: Vec<Json> = details::from_status(status)
         .iter()
         .map(|detail| {
             let name = detail.type_url.rsplit('/').next().unwrap_or_default();
-            let mut told = json!({ "type": name, "value": STANDARD_NO_PAD.encode(&detail.value) });
-            if let Some(known) = Detail::read(detail) {
-                told["debug"] = known.shown();
+            let mut entry = json!({ "type": name, "value": STANDARD_NO_PAD.encode(&detail.value) });
+            if let Some(known) = Detail::from_any(detail) {
+                entry["debug"] = known.to_json();
             }
-            told
+            entry
         })
         .collect();
     if !details.is_empty() {
@@ -106,7 +106,7 @@ mod tests {
     use crate::convert::InvalidField;
 
     #[test]
-    fn a_request_says_how_its_message_is_written() {
+    fn content_type_selects_the_codec() {
         for (content_type, codec) in [
             ("application/json", Some(Codec::Json)),
             ("Application/JSON; charset=UTF-8", Some(Codec::Json)),
@@ -116,24 +116,24 @@ mod tests {
             ("text/plain", None),
             ("", None),
         ] {
-            assert_eq!(Codec::named(content_type), codec, "{content_type}");
+            assert_eq!(Codec::from_content_type(content_type), codec, "{content_type}");
         }
     }
 
     #[test]
     fn a_timeout_is_up_to_ten_digits() {
-        assert_eq!(timeout("250"), Some(Duration::from_millis(250)));
-        for wrong in ["", "+5", "-1", "1.5", "12345678901", "5s"] {
-            assert_eq!(timeout(wrong), None, "{wrong}");
+        assert_eq!(parse_timeout("250"), Some(Duration::from_millis(250)));
+        for invalid in ["", "+5", "-1", "1.5", "12345678901", "5s"] {
+            assert_eq!(parse_timeout(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn a_refusal_names_the_wrong_field_for_people_and_for_programs() {
-        let fault = InvalidField::new("rows.columns[0].name", "it is empty");
-        let text = fault.to_string();
-        let details = Detail::Field(fault).within(Code::InvalidArgument, &text);
-        let error = error(&Status::with_details(Code::InvalidArgument, &text, details));
+    fn error_names_the_invalid_field_in_message_and_details() {
+        let invalid = InvalidField::new("rows.columns[0].name", "it is empty");
+        let text = invalid.to_string();
+        let details = Detail::Field(invalid).encode_status(Code::InvalidArgument, &text);
+        let error = error_body(&Status::with_details(Code::InvalidArgument, &text, details));
         assert_eq!(error["code"], "invalid_argument");
         assert_eq!(error["message"], "rows.columns[0].name is invalid: it is empty");
         let detail = &error["details"][0];
@@ -145,8 +145,8 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_without_details_has_none() {
-        let error = error(&Status::not_found("model `x` does not exist"));
+    fn error_without_details_omits_the_key() {
+        let error = error_body(&Status::not_found("model `x` does not exist"));
         assert_eq!(
             error,
             json!({ "code": "not_found", "message": "model `x` does not exist" })

@@ -22,7 +22,7 @@ pub mod tracking;
 mod training;
 mod value;
 
-pub use value::{as_given, data_type, digest};
+pub use value::{value_unchecked, data_type, digest};
 
 /// A wire value that has no equivalent in the domain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -61,12 +61,12 @@ pub fn required<T>(message: Option<T>, field: &str) -> Result<T, InvalidField> {
 }
 
 /// Converts every item of a repeated field; an error names the item's position.
-pub fn each<W, D>(items: Vec<W>, field: &str) -> Result<Vec<D>, InvalidField>
+pub fn try_convert_all<W, D>(items: Vec<W>, field: &str) -> Result<Vec<D>, InvalidField>
 where
     D: TryFrom<W, Error = InvalidField>,
 {
     let convert = |(position, item)| {
-        D::try_from(item).map_err(|fault: InvalidField| fault.within(&format!("{field}[{position}]")))
+        D::try_from(item).map_err(|error: InvalidField| error.within(&format!("{field}[{position}]")))
     };
     items.into_iter().enumerate().map(convert).collect()
 }
@@ -77,6 +77,6 @@ pub fn non_empty(text: String) -> Option<String> {
 }
 
 /// Converts every item to its wire type.
-fn all<D, W: From<D>>(items: Vec<D>) -> Vec<W> {
+fn convert_all<D, W: From<D>>(items: Vec<D>) -> Vec<W> {
     items.into_iter().map(W::from).collect()
 }

@@ -58,25 +58,25 @@ pub enum Detail {
 
 impl Detail {
     /// Encodes this detail in a `google.rpc.Status`, which repeats the code and message.
-    pub fn within(&self, code: Code, message: &str) -> Bytes {
+    pub fn encode_status(&self, code: Code, message: &str) -> Bytes {
         let status = RpcStatus {
             code: code as i32,
             message: message.to_owned(),
-            details: vec![self.written()],
+            details: vec![self.to_any()],
         };
         status.encode_to_vec().into()
     }
 
-    fn written(&self) -> Any {
+    fn to_any(&self) -> Any {
         let (type_url, value) = match self {
-            Self::RetryAfter(pause) => {
-                let retry_delay = prost_types::Duration::try_from(*pause).ok();
+            Self::RetryAfter(delay) => {
+                let retry_delay = prost_types::Duration::try_from(*delay).ok();
                 (RETRY_INFO, RetryInfo { retry_delay }.encode_to_vec())
             }
-            Self::Field(fault) => {
+            Self::Field(invalid) => {
                 let violation = FieldViolation {
-                    field: fault.field.clone(),
-                    description: fault.reason.clone(),
+                    field: invalid.field.clone(),
+                    description: invalid.reason.clone(),
                 };
                 let field_violations = vec![violation];
                 (BAD_REQUEST, BadRequest { field_violations }.encode_to_vec())
@@ -89,12 +89,12 @@ impl Detail {
     }
 
     /// Decodes a detail; `None` if its type is unknown.
-    pub fn read(detail: &Any) -> Option<Self> {
+    pub fn from_any(detail: &Any) -> Option<Self> {
         let value = detail.value.as_slice();
         match detail.type_url.as_str() {
             RETRY_INFO => {
-                let pause = RetryInfo::decode(value).ok()?.retry_delay?;
-                Duration::try_from(pause).ok().map(Self::RetryAfter)
+                let delay = RetryInfo::decode(value).ok()?.retry_delay?;
+                Duration::try_from(delay).ok().map(Self::RetryAfter)
             }
             BAD_REQUEST => {
                 let violation = BadRequest::decode(value).ok()?.field_violations.pop()?;
@@ -106,18 +106,18 @@ impl Detail {
     }
 
     /// The detail in the protobuf JSON mapping.
-    pub(crate) fn shown(&self) -> Json {
+    pub(crate) fn to_json(&self) -> Json {
         match self {
-            Self::RetryAfter(pause) => json!({ "retryDelay": format!("{}s", pause.as_secs_f64()) }),
-            Self::Field(fault) => {
-                json!({ "fieldViolations": [{ "field": fault.field, "description": fault.reason }] })
+            Self::RetryAfter(delay) => json!({ "retryDelay": format!("{}s", delay.as_secs_f64()) }),
+            Self::Field(invalid) => {
+                json!({ "fieldViolations": [{ "field": invalid.field, "description": invalid.reason }] })
             }
         }
     }
 }
 
 /// The details of a status.
-pub(crate) fn of(status: &Status) -> Vec<Any> {
+pub(crate) fn from_status(status: &Status) -> Vec<Any> {
     RpcStatus::decode(status.details()).unwrap_or_default().details
 }
 
@@ -126,21 +126,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn details_are_read_as_they_were_written() {
-        let pause = Detail::RetryAfter(Duration::from_millis(1_250));
+    fn details_round_trip() {
+        let delay = Detail::RetryAfter(Duration::from_millis(1_250));
         let field = Detail::Field(InvalidField::new("view", "it is empty"));
-        for detail in [pause, field] {
-            let details = detail.within(Code::ResourceExhausted, "busy");
+        for detail in [delay, field] {
+            let details = detail.encode_status(Code::ResourceExhausted, "busy");
             let status = Status::with_details(Code::ResourceExhausted, "busy", details);
-            let read: Vec<_> = of(&status).iter().filter_map(Detail::read).collect();
+            let read: Vec<_> = from_status(&status).iter().filter_map(Detail::from_any).collect();
             assert_eq!(read, [detail]);
         }
-        assert!(of(&Status::internal("no details")).is_empty());
+        assert!(from_status(&Status::internal("no details")).is_empty());
     }
 
     #[test]
-    fn a_pause_is_shown_in_seconds() {
-        let pause = Detail::RetryAfter(Duration::from_millis(1_250));
-        assert_eq!(pause.shown(), json!({ "retryDelay": "1.25s" }));
+    fn retry_delay_is_formatted_in_seconds() {
+        let delay = Detail::RetryAfter(Duration::from_millis(1_250));
+        assert_eq!(delay.to_json(), json!({ "retryDelay": "1.25s" }));
     }
 }

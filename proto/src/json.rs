@@ -5,7 +5,7 @@
 //! memory as the JSON. Invariants: no buffer grows before the caller has reserved the memory; unknown fields are rejected by
 //! name; a response is never partially written.
 
-mod paid_bytes;
+mod budgeted_buffer;
 mod read;
 mod scalar;
 #[cfg(test)]
@@ -25,10 +25,10 @@ pub(crate) static SCHEMA: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("the build script writes a valid descriptor set"));
 
 /// The caller's opaque error for a failed memory reservation.
-pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
+pub type ReserveError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Reserves the given number of additional bytes.
-type Pay<'p> = dyn FnMut(u64) -> Result<(), Refusal> + 'p;
+type ReserveFn<'p> = dyn FnMut(u64) -> Result<(), ReserveError> + 'p;
 
 /// A transcoding error.
 #[derive(Debug, thiserror::Error)]
@@ -38,15 +38,15 @@ pub enum Error {
     Invalid(#[from] InvalidField),
     /// The encoded message does not match its descriptor.
     #[error("the encoded message is not valid: {0}")]
-    Unreadable(String),
+    Malformed(String),
     /// The memory reservation failed.
     #[error("not enough memory for the message")]
-    Refused(#[source] Refusal),
+    OutOfMemory(#[source] ReserveError),
 }
 
 impl From<prost::DecodeError> for Error {
     fn from(error: prost::DecodeError) -> Self {
-        Self::Unreadable(error.to_string())
+        Self::Malformed(error.to_string())
     }
 }
 
@@ -56,7 +56,7 @@ pub struct Method(MethodDescriptor);
 
 impl Method {
     /// Looks up a method by name, such as `covey.v1.Serving/Predict`.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let (service, method) = name.split_once('/')?;
         if !SERVICES.contains(&service) {
             return None;
@@ -66,42 +66,42 @@ impl Method {
     }
 
     /// Whether the method is unary.
-    pub fn is_single(&self) -> bool {
+    pub fn is_unary(&self) -> bool {
         !self.0.is_client_streaming() && !self.0.is_server_streaming()
     }
 
-    /// Transcodes a JSON request to the wire format. Empty input is an empty message. Calls `pay` before allocating more memory.
+    /// Transcodes a JSON request to the wire format. Empty input is an empty message. Calls `reserve` before allocating more memory.
     ///
     /// # Errors
-    /// [`Error::Invalid`] with the path of the field, or [`Error::Refused`].
-    pub fn request(
+    /// [`Error::Invalid`] with the path of the field, or [`Error::OutOfMemory`].
+    pub fn request_from_json(
         &self,
         json: &[u8],
-        pay: impl FnMut(u64) -> Result<(), Refusal>,
+        reserve: impl FnMut(u64) -> Result<(), ReserveError>,
     ) -> Result<Vec<u8>, Error> {
-        to_message(&self.0.input(), json, pay)
+        to_message(&self.0.input(), json, reserve)
     }
 
     /// Transcodes an encoded response to JSON.
     ///
     /// # Errors
-    /// [`Error::Unreadable`], or [`Error::Refused`].
-    pub fn answer(
+    /// [`Error::Malformed`], or [`Error::OutOfMemory`].
+    pub fn response_to_json(
         &self,
         message: &[u8],
-        mut pay: impl FnMut(u64) -> Result<(), Refusal>,
+        mut reserve: impl FnMut(u64) -> Result<(), ReserveError>,
     ) -> Result<Vec<u8>, Error> {
-        write::json(&self.0.output(), message, &mut pay)
+        write::json(&self.0.output(), message, &mut reserve)
     }
 }
 
 fn to_message(
-    shape: &MessageDescriptor,
+    descriptor: &MessageDescriptor,
     json: &[u8],
-    mut pay: impl FnMut(u64) -> Result<(), Refusal>,
+    mut reserve: impl FnMut(u64) -> Result<(), ReserveError>,
 ) -> Result<Vec<u8>, Error> {
     match json.trim_ascii() {
         [] => Ok(Vec::new()),
-        json => read::message(shape, json, &mut pay),
+        json => read::message(descriptor, json, &mut reserve),
     }
 }

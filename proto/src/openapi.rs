@@ -12,7 +12,7 @@ use crate::json::SCHEMA;
 use crate::metadata::REQUEST_ID;
 
 /// The document's top-level description.
-const ABOUT: &str = "Each call is a POST with a JSON object, using the Connect protocol. Field names may also be written as in the \
+const DESCRIPTION: &str = "Each call is a POST with a JSON object, using the Connect protocol. Field names may also be written as in the \
     `.proto` files. Responses encode 64-bit integers as strings and omit fields with default values. Streaming calls are \
     available over gRPC only.";
 
@@ -26,12 +26,12 @@ impl Comments {
     fn read() -> Self {
         let mut comments = HashMap::new();
         for file in SCHEMA.file_descriptor_protos() {
-            let places = file.source_code_info.iter().flat_map(|info| &info.location);
-            for place in places.filter(|place| place.leading_comments.is_some()) {
-                let lines = place.leading_comments().lines().map(str::trim);
+            let locations = file.source_code_info.iter().flat_map(|info| &info.location);
+            for location in locations.filter(|location| location.leading_comments.is_some()) {
+                let lines = location.leading_comments().lines().map(str::trim);
                 let text = lines.collect::<Vec<_>>().join(" ");
                 comments.insert(
-                    (file.name().to_owned(), place.path.clone()),
+                    (file.name().to_owned(), location.path.clone()),
                     text.trim().to_owned(),
                 );
             }
@@ -40,8 +40,8 @@ impl Comments {
     }
 
     fn at(&self, file: &str, path: &[i32]) -> Option<&str> {
-        let place = (file.to_owned(), path.to_vec());
-        self.0.get(&place).map(String::as_str)
+        let location = (file.to_owned(), path.to_vec());
+        self.0.get(&location).map(String::as_str)
     }
 }
 
@@ -53,13 +53,13 @@ fn document() -> Json {
         .iter()
         .filter_map(|name| SCHEMA.get_service_by_name(name));
     for service in services {
-        let about = comments.at(service.parent_file().name(), service.path());
+        let description = comments.at(service.parent_file().name(), service.path());
         // Fall back to the file's comment.
-        let about = about.or_else(|| comments.at(service.parent_file().name(), &[2]));
-        tags.push(json!({ "name": service.full_name(), "description": about.unwrap_or_default() }));
-        let single =
+        let description = description.or_else(|| comments.at(service.parent_file().name(), &[2]));
+        tags.push(json!({ "name": service.full_name(), "description": description.unwrap_or_default() }));
+        let is_unary =
             |method: &MethodDescriptor| !method.is_client_streaming() && !method.is_server_streaming();
-        for method in service.methods().filter(single) {
+        for method in service.methods().filter(is_unary) {
             let path = format!("/{}/{}", service.full_name(), method.name());
             paths.insert(
                 path,
@@ -69,7 +69,7 @@ fn document() -> Json {
     }
     json!({
         "openapi": "3.1.0",
-        "info": { "title": "Covey", "version": env!("CARGO_PKG_VERSION"), "description": ABOUT },
+        "info": { "title": "Covey", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION },
         "servers": [{ "url": "/" }],
         "security": [{}, { "token": [] }],
         "tags": tags,
@@ -79,11 +79,11 @@ fn document() -> Json {
 }
 
 fn operation(method: &MethodDescriptor, comments: &Comments, schemas: &mut Schemas<'_>) -> Json {
-    let about = comments.at(method.parent_file().name(), method.path());
+    let description = comments.at(method.parent_file().name(), method.path());
     let content = |schema: Json| json!({ "application/json": { "schema": schema } });
     json!({
         "operationId": method.full_name(),
-        "description": about.unwrap_or_default(),
+        "description": description.unwrap_or_default(),
         "tags": [method.parent_service().full_name()],
         "parameters": [
             { "$ref": "#/components/parameters/timeout" },
@@ -98,7 +98,7 @@ fn operation(method: &MethodDescriptor, comments: &Comments, schemas: &mut Schem
 }
 
 fn components(schemas: Map<String, Json>) -> Json {
-    let header = |name: &str, about: &str, schema: Json| json!({ "name": name, "in": "header", "description": about, "schema": schema });
+    let header = |name: &str, description: &str, schema: Json| json!({ "name": name, "in": "header", "description": description, "schema": schema });
     json!({
         "schemas": schemas,
         "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
@@ -140,45 +140,45 @@ fn components(schemas: Map<String, Json>) -> Json {
 /// The messages and enums that the calls use.
 struct Schemas<'c> {
     comments: &'c Comments,
-    described: BTreeMap<String, Json>,
+    definitions: BTreeMap<String, Json>,
 }
 
 impl<'c> Schemas<'c> {
     const fn new(comments: &'c Comments) -> Self {
         Self {
             comments,
-            described: BTreeMap::new(),
+            definitions: BTreeMap::new(),
         }
     }
 
     fn finish(self) -> Map<String, Json> {
-        self.described.into_iter().collect()
+        self.definitions.into_iter().collect()
     }
 
     /// Defines a message and its dependencies, and returns a reference to it.
-    fn message(&mut self, shape: &MessageDescriptor) -> Json {
-        let name = shape.full_name();
-        if !self.described.contains_key(name) {
+    fn message(&mut self, descriptor: &MessageDescriptor) -> Json {
+        let name = descriptor.full_name();
+        if !self.definitions.contains_key(name) {
             // A message may contain itself.
-            self.described.insert(name.to_owned(), Json::Null);
-            let fields: Map<String, Json> = shape
+            self.definitions.insert(name.to_owned(), Json::Null);
+            let fields: Map<String, Json> = descriptor
                 .fields()
                 .map(|field| (field.json_name().to_owned(), self.field(&field)))
                 .collect();
             let mut schema = json!({ "type": "object", "properties": fields });
-            self.describe(&mut schema, shape.parent_file().name(), shape.path());
-            self.described.insert(name.to_owned(), schema);
+            self.describe(&mut schema, descriptor.parent_file().name(), descriptor.path());
+            self.definitions.insert(name.to_owned(), schema);
         }
         reference(name)
     }
 
     fn enumeration(&mut self, values: &EnumDescriptor) -> Json {
         let name = values.full_name();
-        if !self.described.contains_key(name) {
+        if !self.definitions.contains_key(name) {
             let names: Vec<String> = values.values().map(|value| value.name().to_owned()).collect();
             let mut schema = json!({ "type": "string", "enum": names });
             self.describe(&mut schema, values.parent_file().name(), values.path());
-            self.described.insert(name.to_owned(), schema);
+            self.definitions.insert(name.to_owned(), schema);
         }
         reference(name)
     }
@@ -193,22 +193,22 @@ impl<'c> Schemas<'c> {
             kind => self.value(&kind),
         };
         self.describe(&mut schema, field.parent_file().name(), field.path());
-        let choice = field.containing_oneof().filter(|choice| !choice.is_synthetic());
-        if let Some(choice) = choice {
-            let names: Vec<String> = choice
+        let oneof = field.containing_oneof().filter(|oneof| !oneof.is_synthetic());
+        if let Some(oneof) = oneof {
+            let names: Vec<String> = oneof
                 .fields()
                 .map(|field| format!("`{}`", field.json_name()))
                 .collect();
-            let about = schema["description"].as_str().unwrap_or_default();
-            let about = format!("{about} At most one of {}.", names.join(", "));
-            schema["description"] = about.trim().into();
+            let description = schema["description"].as_str().unwrap_or_default();
+            let description = format!("{description} At most one of {}.", names.join(", "));
+            schema["description"] = description.trim().into();
         }
         schema
     }
 
     fn value(&mut self, kind: &Kind) -> Json {
         match kind {
-            Kind::Message(shape) => self.message(shape),
+            Kind::Message(descriptor) => self.message(descriptor),
             Kind::Enum(values) => self.enumeration(values),
             Kind::Bool => json!({ "type": "boolean" }),
             Kind::String => json!({ "type": "string" }),
@@ -226,8 +226,8 @@ impl<'c> Schemas<'c> {
     }
 
     fn describe(&self, schema: &mut Json, file: &str, path: &[i32]) {
-        if let Some(about) = self.comments.at(file, path) {
-            schema["description"] = about.into();
+        if let Some(description) = self.comments.at(file, path) {
+            schema["description"] = description.into();
         }
     }
 }
@@ -244,19 +244,19 @@ mod tests {
     use crate::{CLIENT_STREAMS, SERVER_STREAMS};
 
     /// Visits every object in a document.
-    fn visit(json: &Json, seen: &mut impl FnMut(&Map<String, Json>)) {
+    fn visit(json: &Json, visitor: &mut impl FnMut(&Map<String, Json>)) {
         match json {
             Json::Object(object) => {
-                seen(object);
-                object.values().for_each(|value| visit(value, seen));
+                visitor(object);
+                object.values().for_each(|value| visit(value, visitor));
             }
-            Json::Array(items) => items.iter().for_each(|item| visit(item, seen)),
+            Json::Array(items) => items.iter().for_each(|item| visit(item, visitor)),
             _ => {}
         }
     }
 
     #[test]
-    fn every_call_with_one_message_is_described_and_no_other() {
+    fn exactly_the_public_unary_calls_are_documented() {
         let document = document();
         let described: BTreeSet<&str> = document["paths"]
             .as_object()
@@ -268,14 +268,14 @@ mod tests {
             for method in service.methods() {
                 let path = format!("/{}/{}", service.full_name(), method.name());
                 let streams = [CLIENT_STREAMS, SERVER_STREAMS].concat().contains(&path.as_str());
-                let is_there = SERVICES.contains(&service.full_name()) && !streams;
-                assert_eq!(described.contains(path.as_str()), is_there, "{path}");
+                let expected = SERVICES.contains(&service.full_name()) && !streams;
+                assert_eq!(described.contains(path.as_str()), expected, "{path}");
             }
         }
     }
 
     #[test]
-    fn every_reference_leads_somewhere() {
+    fn every_reference_resolves() {
         let document = document();
         let mut references = BTreeSet::new();
         visit(&document, &mut |object| {
@@ -285,22 +285,22 @@ mod tests {
         });
         assert!(references.len() > 100, "{references:?}");
         for reference in references {
-            let place = reference.strip_prefix('#').unwrap();
+            let location = reference.strip_prefix('#').unwrap();
             assert!(
-                document.pointer(place).is_some_and(|found| !found.is_null()),
+                document.pointer(location).is_some_and(|found| !found.is_null()),
                 "{reference}"
             );
         }
     }
 
     #[test]
-    fn comments_of_the_interface_are_its_descriptions() {
+    fn proto_comments_become_descriptions() {
         let document = document();
         let predict = &document["paths"]["/covey.v1.Serving/Predict"]["post"];
-        let about = predict["description"].as_str().unwrap();
+        let description = predict["description"].as_str().unwrap();
         assert!(
-            about.starts_with("Reads features and scores them in one call"),
-            "{about}"
+            description.starts_with("Reads features and scores them in one call"),
+            "{description}"
         );
         let schemas = &document["components"]["schemas"];
         let raw = &schemas["covey.v1.PredictRequest"]["properties"]["asOfMicros"];

@@ -12,8 +12,8 @@ use covey_state::Value;
 use prost::Message;
 
 fn file(name: &str) -> Bytes {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
-    std::fs::read(folder.join(name)).unwrap().into()
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
+    std::fs::read(directory.join(name)).unwrap().into()
 }
 
 fn over_grpc(name: &str) -> Result<InferRequest, InferError> {
@@ -37,7 +37,7 @@ fn columns() -> Vec<Vec<Value>> {
 }
 
 #[test]
-fn every_client_and_every_form_gives_the_same_columns() {
+fn every_client_and_encoding_gives_the_same_columns() {
     let requests = [
         over_grpc("triton-columns.grpc").unwrap(),
         over_grpc("kserve-lists.grpc").unwrap(),
@@ -57,7 +57,7 @@ fn every_client_and_every_form_gives_the_same_columns() {
 }
 
 #[test]
-fn tritons_parameters_and_outputs_are_understood() {
+fn triton_parameters_and_outputs_are_parsed() {
     let request = over_grpc("triton-columns.grpc").unwrap();
     let options = request.options;
     assert_eq!(
@@ -94,7 +94,7 @@ fn one_tensor_may_have_all_inputs_in_order() {
 }
 
 #[test]
-fn lists_and_arrays_in_one_request_are_refused_as_by_other_servers() {
+fn mixed_typed_and_raw_contents_are_rejected() {
     assert_eq!(
         over_grpc("kserve-both-forms.grpc").unwrap_err().to_string(),
         "contents field must not be specified when using raw_input_contents for 'origin' for model 'delays'"

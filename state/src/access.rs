@@ -27,7 +27,7 @@ pub use self::command::{AccessCommand, AccessSettings};
 pub use self::decision::{Method, Principal, Rules, Verdict};
 pub use self::limits::Limits;
 pub use self::secret::Secret;
-pub use self::token::{ApiToken, TokenEnd, TokenSpec};
+pub use self::token::{ApiToken, TokenEndReason, TokenSpec};
 
 macro_rules! named_enum {
     ($(#[$doc:meta])* $name:ident, $what:literal { $($(#[$each:meta])* $variant:ident = $number:tt $text:literal,)* }) => {
@@ -199,13 +199,13 @@ pub struct Grant {
 
 impl Grant {
     /// Whether it permits `action` on `object`.
-    pub fn gives(&self, action: Action, object: &Object) -> bool {
-        let does = self.actions.contains(&action) || action == Action::Describe;
-        let fits = |pattern: &String| match &object.name {
+    pub fn permits(&self, action: Action, object: &Object) -> bool {
+        let has_action = self.actions.contains(&action) || action == Action::Describe;
+        let matches_name = |pattern: &String| match &object.name {
             Some(name) => matches(pattern, name),
             None => pattern.chars().all(|c| c == '*'),
         };
-        does && self.kinds.contains(&object.kind) && self.names.iter().any(fits)
+        has_action && self.kinds.contains(&object.kind) && self.names.iter().any(matches_name)
     }
 }
 
@@ -217,12 +217,12 @@ fn matches(pattern: &str, name: &str) -> bool {
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
     let inner = name.strip_prefix(start).and_then(|inner| inner.strip_suffix(end));
     // Taking the earliest match leaves the most input for the remaining parts.
-    let left = inner.and_then(|inner| {
-        middle.split('*').try_fold(inner, |left, part| {
-            left.find(part).map(|at| &left[at + part.len()..])
+    let remaining = inner.and_then(|inner| {
+        middle.split('*').try_fold(inner, |remaining, part| {
+            remaining.find(part).map(|at| &remaining[at + part.len()..])
         })
     });
-    left.is_some()
+    remaining.is_some()
 }
 
 /// A named set of permissions.
@@ -299,8 +299,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_any_characters_wherever_it_is() {
-        for (pattern, fits, fits_not) in [
+    fn wildcard_matches_any_characters_at_any_position() {
+        for (pattern, matching, non_matching) in [
             ("fraud", vec!["fraud"], vec!["fraud-live", "", "frau"]),
             ("*", vec!["", "fraud"], vec![]),
             (
@@ -317,11 +317,11 @@ mod tests {
             ("a*a", vec!["aa", "aba"], vec!["a"]),
             ("a*b*b*a", vec!["abba", "axbybza"], vec!["aba"]),
         ] {
-            let wrong = |names: Vec<&'static str>, wanted: bool| {
-                names.into_iter().find(|name| matches(pattern, name) != wanted)
+            let mismatch = |names: Vec<&'static str>, expected: bool| {
+                names.into_iter().find(|name| matches(pattern, name) != expected)
             };
             assert_eq!(
-                (wrong(fits, true), wrong(fits_not, false)),
+                (mismatch(matching, true), mismatch(non_matching, false)),
                 (None, None),
                 "{pattern}"
             );
@@ -329,30 +329,30 @@ mod tests {
     }
 
     #[test]
-    fn a_right_to_some_objects_is_none_to_all_of_them() {
+    fn permission_on_some_objects_does_not_cover_all() {
         let grant = |pattern: &str| Grant {
             actions: [Action::Predict].into(),
             kinds: [ObjectKind::Deployment].into(),
             names: vec![pattern.to_owned()],
         };
         let all = Object::all(ObjectKind::Deployment);
-        assert!(grant("*").gives(Action::Predict, &all));
-        assert!(!grant("fraud-*").gives(Action::Predict, &all));
-        assert!(!grant("*").gives(Action::Predict, &Object::all(ObjectKind::Model)));
+        assert!(grant("*").permits(Action::Predict, &all));
+        assert!(!grant("fraud-*").permits(Action::Predict, &all));
+        assert!(!grant("*").permits(Action::Predict, &Object::all(ObjectKind::Model)));
     }
 
     #[test]
-    fn objects_are_read_as_they_are_printed_and_an_unknown_kind_is_answered_with_the_known_ones() {
+    fn objects_round_trip_and_unknown_kind_error_lists_valid_kinds() {
         for text in ["deployment/fraud", "deployment/*", "cluster", "audit"] {
             assert_eq!(
                 text.parse::<Object>().map(|object| object.to_string()),
                 Ok(text.to_owned())
             );
         }
-        let told = "deploy/fraud".parse::<Object>().unwrap_err();
+        let error = "deploy/fraud".parse::<Object>().unwrap_err();
         assert!(
-            told.starts_with("`deploy` is not a kind of object; one of cluster, access"),
-            "{told}"
+            error.starts_with("`deploy` is not a kind of object; one of cluster, access"),
+            "{error}"
         );
         assert!("model/".parse::<Object>().is_err());
     }

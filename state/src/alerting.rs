@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{Digest, Timestamp};
 
 /// Maximum number of concurrent alerts per rule.
-pub const RAISED_MAX: usize = 1_000;
+pub const ACTIVE_ALERTS_MAX: usize = 1_000;
 /// Maximum number of receivers per rule.
 pub const RECEIVERS_MAX: usize = 20;
 
@@ -19,7 +19,7 @@ pub const RECEIVERS_MAX: usize = 20;
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]
 #[cbor(index_only)]
-pub enum Watch {
+pub enum AlertSignal {
     /// A deployment's latest final drift report.
     #[n(0)]
     Drift,
@@ -61,7 +61,7 @@ pub enum Watch {
     Settings,
 }
 
-impl Watch {
+impl AlertSignal {
     /// All signals.
     pub const ALL: [Self; 13] = [
         Self::Drift,
@@ -127,7 +127,7 @@ pub struct AlertRule {
     pub name: String,
     /// The monitored signal.
     #[n(1)]
-    pub watch: Watch,
+    pub watch: AlertSignal,
     /// The deployment, view, method or node. A trailing `*` is a wildcard, and an empty string matches all.
     #[n(2)]
     pub of: String,
@@ -150,9 +150,9 @@ pub struct AlertRule {
 
 impl AlertRule {
     /// Whether the rule applies to `name`.
-    pub fn is_about(&self, name: &str) -> bool {
+    pub fn applies_to(&self, name: &str) -> bool {
         match self.of.strip_suffix('*') {
-            Some(beginning) => name.starts_with(beginning),
+            Some(prefix) => name.starts_with(prefix),
             None => self.of.is_empty() || self.of == name,
         }
     }
@@ -160,7 +160,7 @@ impl AlertRule {
 
 /// An alert that was raised.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-pub struct Raised {
+pub struct AlertInstance {
     /// When it was raised.
     #[n(0)]
     pub since: Timestamp,
@@ -174,7 +174,7 @@ pub struct Raised {
 
 /// A rule and the state of its alerts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
-pub struct AlertBook {
+pub struct AlertRuleState {
     /// The rule.
     #[n(0)]
     pub rule: AlertRule,
@@ -183,12 +183,12 @@ pub struct AlertBook {
     pub silent_until: Timestamp,
     /// Its alerts by subject. A resolved alert remains until its receivers are notified.
     #[n(2)]
-    pub raised: BTreeMap<String, Raised>,
+    pub raised: BTreeMap<String, AlertInstance>,
 }
 
-impl AlertBook {
+impl AlertRuleState {
     /// The alert's id. It is stable across nodes and repeat notifications, and changes if the alert fires again.
-    pub fn id_of(&self, subject: &str, raised: &Raised) -> String {
+    pub fn id_of(&self, subject: &str, raised: &AlertInstance) -> String {
         let parts = [&self.rule.name, subject, &raised.since.micros().to_string()];
         let mut id = Digest::of(parts.join("\n").as_bytes()).to_string();
         id.truncate(32);

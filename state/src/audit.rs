@@ -4,7 +4,7 @@
 //! record requires resealing all later ones, which an external copy of the last seal also detects.
 //!
 //! Each change to a definition gets its own record. High-volume events, such as rows, labels, reads and denials, are aggregated
-//! for [`COUNTED_MICROS`] into one record per principal, source, object and outcome.
+//! for [`AGGREGATION_WINDOW_MICROS`] into one record per principal, source, object and outcome.
 //!
 //! Invariants: records contain names, never feature values, rejection messages or secrets; records expire oldest first.
 
@@ -24,9 +24,9 @@ use crate::tracking::{RunChange, TrackingCommand};
 use crate::window::{DAY, MINUTE};
 
 /// Default audit log retention, in microseconds.
-pub const AUDIT_KEPT_MICROS: i64 = 400 * DAY;
+pub const AUDIT_RETENTION_MICROS: i64 = 400 * DAY;
 /// The period over which high-volume requests are aggregated into one record, in microseconds.
-pub const COUNTED_MICROS: i64 = 10 * MINUTE;
+pub const AGGREGATION_WINDOW_MICROS: i64 = 10 * MINUTE;
 
 /// Audit metadata from the node that received a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -50,7 +50,7 @@ pub struct Origin {
 
 impl Command {
     /// Whether the command is so frequent that the audit log aggregates it instead of recording each one.
-    pub const fn comes_in_masses(&self) -> bool {
+    pub const fn is_high_volume(&self) -> bool {
         matches!(
             self,
             Self::PushRows { .. }
@@ -142,7 +142,7 @@ impl AuditRecord {
     }
 
     /// The key by which requests are aggregated.
-    pub(crate) fn common(&self) -> Digest {
+    pub(crate) fn aggregation_key(&self) -> Digest {
         let parts = (
             &self.by,
             self.method,
@@ -198,16 +198,16 @@ impl AuditBook {
             next: 1,
             seal,
             day: Timestamp::MIN,
-            kept_micros: AUDIT_KEPT_MICROS,
+            kept_micros: AUDIT_RETENTION_MICROS,
         }
     }
 }
 
 /// The result of verifying an audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Checked {
+pub enum AuditIntegrity {
     /// No record is modified or missing.
-    Whole,
+    Intact,
     /// The first record that is modified or missing.
     Broken {
         /// Its number.
@@ -219,33 +219,33 @@ pub enum Checked {
 
 /// Verifies a group's audit log record by record, so that the log can be read in pages.
 #[derive(Debug)]
-pub struct Check {
-    book: AuditBook,
+pub struct AuditVerifier {
+    bounds: AuditBook,
     /// The expected number of the next record, and the previous seal.
     next: u64,
     seal: Digest,
     broken: Option<(u64, &'static str)>,
 }
 
-impl Check {
+impl AuditVerifier {
     /// Starts verifying the audit log with these bounds; `None` means an empty log.
-    pub fn of(book: Option<AuditBook>) -> Self {
-        let book = book.unwrap_or_else(AuditBook::new);
+    pub fn new(bounds: Option<AuditBook>) -> Self {
+        let bounds = bounds.unwrap_or_else(AuditBook::new);
         Self {
-            next: book.first,
-            seal: book.before,
+            next: bounds.first,
+            seal: bounds.before,
             broken: None,
-            book,
+            bounds,
         }
     }
 
     /// The bounds of the audit log.
-    pub const fn book(&self) -> &AuditBook {
-        &self.book
+    pub const fn bounds(&self) -> &AuditBook {
+        &self.bounds
     }
 
     /// Verifies the next record. Breaks at the first mismatch.
-    pub fn take(&mut self, number: u64, sealed: &SealedRecord) -> ControlFlow<()> {
+    pub fn verify_record(&mut self, number: u64, sealed: &SealedRecord) -> ControlFlow<()> {
         self.seal = sealed.record.seal(self.seal);
         if number != self.next {
             let number = self.next.min(number);
@@ -260,22 +260,22 @@ impl Check {
     }
 
     /// Returns the result after all records have been verified.
-    pub fn end(self) -> (AuditBook, Checked) {
+    pub fn finish(self) -> (AuditBook, AuditIntegrity) {
         let Self {
-            book,
+            bounds,
             next,
             seal,
             mut broken,
         } = self;
-        if broken.is_none() && (next, seal) != (book.next, book.seal) {
-            let last = book.next.saturating_sub(1);
+        if broken.is_none() && (next, seal) != (bounds.next, bounds.seal) {
+            let last = bounds.next.saturating_sub(1);
             broken = Some((next.min(last), "the trail should end with another one"));
         }
-        let checked = match broken {
-            Some((number, reason)) => Checked::Broken { number, reason },
-            None => Checked::Whole,
+        let integrity = match broken {
+            Some((number, reason)) => AuditIntegrity::Broken { number, reason },
+            None => AuditIntegrity::Intact,
         };
-        (book, checked)
+        (bounds, integrity)
     }
 }
 
@@ -283,15 +283,15 @@ impl Check {
 ///
 /// # Errors
 /// When the map cannot be read.
-pub fn verify(view: &dyn StateReader) -> Result<(AuditBook, Checked), Fault> {
-    let book = match view.get(&Key::AuditBook)? {
-        Some(Record::AuditBook(book)) => Some(book),
+pub fn verify(view: &dyn StateReader) -> Result<(AuditBook, AuditIntegrity), Fault> {
+    let bounds = match view.get(&Key::AuditBook)? {
+        Some(Record::AuditBook(bounds)) => Some(bounds),
         _ => None,
     };
-    let mut check = Check::of(book);
+    let mut verifier = AuditVerifier::new(bounds);
     view.glance(&Key::Audit(0), &mut |key, record| match (key, record) {
-        (Key::Audit(number), Record::Audit(sealed)) => check.take(*number, sealed),
+        (Key::Audit(number), Record::Audit(sealed)) => verifier.verify_record(*number, sealed),
         _ => ControlFlow::Break(()),
     })?;
-    Ok(check.end())
+    Ok(verifier.finish())
 }

@@ -99,7 +99,7 @@ pub struct Column {
     pub pii: bool,
 }
 
-#[allow(
+#[check_size(
     clippy::trivially_copy_pass_by_ref,
     reason = "the encoder passes a reference to each field"
 )]
@@ -269,31 +269,31 @@ impl ViewSelection {
     }
 
     /// Whether release 0.1 supports it.
-    pub fn is_early(&self) -> bool {
+    pub fn is_legacy(&self) -> bool {
         self.role.is_none() && self.keys.is_empty()
     }
 }
 
 impl InstalledView {
     /// The event time from which every row is still stored at `now`; `None` if rows are never deleted.
-    pub fn kept_since(&self, now: Timestamp) -> Option<Timestamp> {
+    pub fn retained_since(&self, now: Timestamp) -> Option<Timestamp> {
         let retention = self.definition.retention_micros;
         let since = retention.map(|retention| now.plus_micros(-retention));
         since.max(self.kept_since)
     }
 
     /// The earliest time as of which features can still be computed at `now`; `None` if there is no limit.
-    pub fn told_since(&self, now: Timestamp) -> Option<Timestamp> {
-        let reach = self.definition.reach_micros();
-        self.kept_since(now)
-            .map(|kept| kept.plus_micros(reach.unwrap_or(0)))
+    pub fn readable_since(&self, now: Timestamp) -> Option<Timestamp> {
+        let lookback = self.definition.lookback_micros();
+        self.retained_since(now)
+            .map(|retained| retained.plus_micros(lookback.unwrap_or(0)))
     }
 }
 
 impl FeatureView {
     /// The lookback of a feature read, in microseconds: the larger of the TTL and the longest window plus its hop. `None` if the
     /// current row never expires.
-    pub fn reach_micros(&self) -> Option<i64> {
+    pub fn lookback_micros(&self) -> Option<i64> {
         let windows = self.aggregates.iter();
         let windows = windows.map(|window| window.window_micros + window.hop().micros());
         self.ttl_micros.map(|ttl| windows.fold(ttl, i64::max))
@@ -320,19 +320,19 @@ impl FeatureView {
 
     /// The PII columns that a feature exposes: the column itself, or the aggregated column and the filter columns. A count does
     /// not expose the aggregated column.
-    pub fn personal_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
+    pub fn pii_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
         let mut windows = self.aggregates.iter();
         let window = windows.find(|window| window.name() == feature);
-        let is_told = move |name: &str| match window {
+        let is_exposed = move |name: &str| match window {
             None => name == feature,
             Some(window) => {
                 let mut conditions = window.conditions.iter();
                 conditions.any(|condition| condition.column == name)
-                    || window.function.tells_values() && window.column == name
+                    || window.function.exposes_values() && window.column == name
             }
         };
         let columns = self.columns.iter();
-        columns.filter(move |column| column.pii && is_told(&column.name))
+        columns.filter(move |column| column.pii && is_exposed(&column.name))
     }
 
     /// The names of all features it yields: its columns, then its aggregates.

@@ -41,7 +41,7 @@ pub struct GroupClock {
     pub is_fenced: bool,
 }
 
-#[allow(
+#[check_size(
     clippy::trivially_copy_pass_by_ref,
     reason = "the encoder passes fields by reference"
 )]
@@ -51,10 +51,10 @@ const fn is_zero(index: &u64) -> bool {
 
 impl GroupClock {
     /// The clock of a group that has applied no entry yet.
-    pub const START: Self = Self::early(Timestamp::MIN);
+    pub const START: Self = Self::legacy(Timestamp::MIN);
 
     /// The clock of a group at version 1, which stored only the time.
-    const fn early(now: Timestamp) -> Self {
+    const fn legacy(now: Timestamp) -> Self {
         Self {
             now,
             version: ClusterVersion::V1,
@@ -82,7 +82,7 @@ impl TryFrom<Record> for GroupClock {
 
     fn try_from(record: Record) -> Result<Self, WrongKind> {
         match record {
-            Record::Time(now) => Ok(Self::early(now)),
+            Record::Time(now) => Ok(Self::legacy(now)),
             Record::Clock(clock) => Ok(clock),
             _ => Err(WrongKind { expected: "Clock" }),
         }

@@ -10,7 +10,7 @@ use crate::monitor::{Alert, DriftReport, FlushSource, LoggedPrediction, Monitor,
 use crate::pipeline::{Pipeline, Stage};
 use crate::registry::{Artifact, VersionId, VersionSpec};
 use crate::topology::{NodeSpec, NodeState, Placement};
-use crate::{GroupId, NodeId, Timestamp, ViewId, dataset, deployment, job, namespace, row, served};
+use crate::{GroupId, NodeId, Timestamp, ViewId, dataset, deployment, job, namespace, row, prediction_log};
 
 /// A command to a group. Control commands go to group 0, the others to the group of the name or key they carry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
@@ -246,7 +246,7 @@ pub enum Command {
         /// Predictions to keep together with their features.
         #[n(5)]
         #[serde(skip)]
-        served: Option<served::ServedBatch>,
+        served: Option<prediction_log::ServedBatch>,
     },
     /// Data: stores a window's drift report and alert, if any.
     #[n(29)]

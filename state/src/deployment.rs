@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::ensemble::{Ensemble, Member};
 use crate::id::{NodeId, Timestamp};
 use crate::rollout::{Progress, Rollout};
-use crate::scaling::{Scaled, Scaling};
+use crate::scaling::{AutoscalingState, Scaling};
 
 /// Which version a deployment serves.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
@@ -40,7 +40,7 @@ pub struct Deployment {
     /// Whether predictions are logged so that late labels can be joined to them.
     #[n(5)]
     pub log_predictions: bool,
-    /// Prediction log retention, in microseconds; `None`: [`crate::served::RECORD_KEPT_MICROS`].
+    /// Prediction log retention, in microseconds; `None`: [`crate::effective_spec::PREDICTION_LOG_RETENTION_MICROS`].
     #[n(6)]
     #[serde(skip)]
     pub log_retention_micros: Option<i64>,
@@ -60,7 +60,7 @@ pub struct Deployment {
 
 impl Deployment {
     /// Its primary model.
-    pub fn own(&self) -> Member {
+    pub fn primary(&self) -> Member {
         Member {
             model: self.model.clone(),
             target: self.target.clone(),
@@ -69,7 +69,7 @@ impl Deployment {
 
     /// Whether its primary model or any ensemble member tracks this alias.
     pub fn follows(&self, model: &str, alias: &str) -> bool {
-        let is_it = |name: &str, target: &Target| {
+        let is_match = |name: &str, target: &Target| {
             name == model && matches!(target, Target::Alias(followed) if followed == alias)
         };
         let ensemble = self.ensemble.iter();
@@ -77,7 +77,7 @@ impl Deployment {
             let members = ensemble.members().into_iter().map(|(_, member)| member);
             members.chain(ensemble.fallback_member())
         });
-        is_it(&self.model, &self.target) || others.any(|member| is_it(&member.model, &member.target))
+        is_match(&self.model, &self.target) || others.any(|member| is_match(&member.model, &member.target))
     }
 }
 
@@ -103,7 +103,7 @@ pub struct DeploymentRecord {
     /// The replica count, if autoscaling has changed it.
     #[n(5)]
     #[serde(skip)]
-    pub scaled: Option<Scaled>,
+    pub scaled: Option<AutoscalingState>,
 }
 
 impl DeploymentRecord {
@@ -113,13 +113,13 @@ impl DeploymentRecord {
             return self.spec.replicas;
         };
         let scaled = self.scaled.as_ref().map(|scaled| scaled.replicas);
-        scaled.map_or(scaling.first(), |replicas| {
+        scaled.map_or(scaling.initial_replicas(), |replicas| {
             replicas.clamp(scaling.min, scaling.max)
         })
     }
 
     /// The spec that its replicas serve: the declaration, pinned to the rollout's stable version if there is one.
-    pub fn served(&self) -> Deployment {
+    pub fn effective_spec(&self) -> Deployment {
         let stable = self.progress.as_ref().map(|progress| progress.stable);
         let target = stable.filter(|stable| *stable > 0).map(Target::Version);
         Deployment {

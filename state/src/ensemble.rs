@@ -61,7 +61,7 @@ pub struct Case {
 
 impl Case {
     /// Whether it handles rows with this value. Numbers are compared across types.
-    pub fn answers(&self, value: &Value) -> bool {
+    pub fn matches(&self, value: &Value) -> bool {
         if self.value.data_type() == value.data_type() {
             return self.value == *value;
         }
@@ -71,7 +71,7 @@ impl Case {
 
 /// A model that is part of an average.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct Weighted {
+pub struct WeightedMember {
     /// The model.
     #[n(0)]
     pub member: Member,
@@ -82,7 +82,7 @@ pub struct Weighted {
 
 /// Which models score a row after the steps.
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
-pub enum Choice {
+pub enum EnsembleStrategy {
     /// The primary model scores every row.
     #[n(0)]
     #[default]
@@ -105,7 +105,7 @@ pub enum Choice {
         weight: f64,
         /// The other models.
         #[n(1)]
-        others: Vec<Weighted>,
+        others: Vec<WeightedMember>,
     },
 }
 
@@ -131,7 +131,7 @@ pub struct Ensemble {
     pub steps: Vec<Step>,
     /// The models that run after them.
     #[n(2)]
-    pub choice: Choice,
+    pub choice: EnsembleStrategy,
     /// Used when they cannot respond in time.
     #[n(3)]
     pub fallback: Option<Fallback>,
@@ -142,17 +142,17 @@ impl Ensemble {
     pub fn members(&self) -> Vec<(String, &Member)> {
         let steps = self.steps.iter().enumerate();
         let mut members: Vec<(String, &Member)> = steps
-            .map(|(place, step)| (format!("ensemble.steps[{place}]"), &step.member))
+            .map(|(index, step)| (format!("ensemble.steps[{index}]"), &step.member))
             .collect();
         match &self.choice {
-            Choice::Own => {}
-            Choice::Switch { cases, .. } => members.extend(
+            EnsembleStrategy::Own => {}
+            EnsembleStrategy::Switch { cases, .. } => members.extend(
                 (cases.iter().enumerate())
-                    .map(|(place, case)| (format!("ensemble.switch.cases[{place}]"), &case.member)),
+                    .map(|(index, case)| (format!("ensemble.switch.cases[{index}]"), &case.member)),
             ),
-            Choice::Average { others, .. } => members.extend(
+            EnsembleStrategy::Average { others, .. } => members.extend(
                 (others.iter().enumerate())
-                    .map(|(place, other)| (format!("ensemble.average.others[{place}]"), &other.member)),
+                    .map(|(index, other)| (format!("ensemble.average.others[{index}]"), &other.member)),
             ),
         }
         members

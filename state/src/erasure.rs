@@ -15,7 +15,7 @@ use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 
 /// Maximum number of records listed in one command.
-pub const TRACES_MAX: usize = 10_000;
+pub const ERASURE_BATCH_MAX: usize = 10_000;
 
 /// The data to erase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -45,7 +45,7 @@ pub enum Erasure {
     Predictions {
         /// Their location.
         #[n(0)]
-        place: ServedPlace,
+        place: PredictionLogPosition,
         /// The ids to erase; other predictions are preserved.
         #[n(1)]
         ids: BTreeSet<String>,
@@ -81,7 +81,7 @@ pub enum Erasure {
 
 /// The location of one day's predictions from one flush; see [`Key::Served`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
-pub struct ServedPlace {
+pub struct PredictionLogPosition {
     /// The deployment.
     #[n(0)]
     pub deployment: String,
@@ -96,7 +96,7 @@ pub struct ServedPlace {
     pub ordinal: u32,
 }
 
-impl ServedPlace {
+impl PredictionLogPosition {
     /// A location that sorts before every prediction.
     pub const fn first() -> Self {
         Self {

@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::read::Known;
+use crate::read::RowVisibility;
 use crate::row::RowVersion;
 
 /// Maximum retained versions per event; older ones are dropped.
@@ -52,20 +52,20 @@ impl Event {
     }
 
     /// The current version.
-    pub fn in_force(&self) -> Option<&EventVersion> {
+    pub fn current(&self) -> Option<&EventVersion> {
         self.0.last()
     }
 
     /// The version that was current as of a read.
-    pub(crate) fn in_force_as_of(&self, known: &Known) -> Option<&EventVersion> {
+    pub(crate) fn current_as_of(&self, visibility: &RowVisibility) -> Option<&EventVersion> {
         let mut newest_first = self.0.iter().rev();
-        newest_first.find(|version| known.has(version.row.created_time, version.row.log_index))
+        newest_first.find(|version| visibility.is_visible(version.row.created_time, version.row.log_index))
     }
 
     /// Adds a version. Returns the oldest version if it had to be dropped because of [`VERSIONS_MAX`].
-    pub fn tell(&mut self, version: EventVersion) -> Option<EventVersion> {
-        let place = self.0.partition_point(|known| known.rank() < version.rank());
-        self.0.insert(place, version);
+    pub fn insert(&mut self, version: EventVersion) -> Option<EventVersion> {
+        let index = self.0.partition_point(|existing| existing.rank() < version.rank());
+        self.0.insert(index, version);
         (self.0.len() > VERSIONS_MAX).then(|| self.0.remove(0))
     }
 }
@@ -73,7 +73,7 @@ impl Event {
 impl Replacement {
     /// The larger created time and the larger log index of the two.
     #[must_use]
-    pub fn or_later(self, other: Self) -> Self {
+    pub fn fieldwise_max(self, other: Self) -> Self {
         Self {
             created_time: self.created_time.max(other.created_time),
             log_index: self.log_index.max(other.log_index),

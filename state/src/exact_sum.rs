@@ -24,14 +24,14 @@ impl Clone for ExactSum {
 
 /// A sum is stored as the list of its parts.
 impl Serialize for ExactSum {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        self.parts.as_slice().serialize(to)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.parts.as_slice().serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for ExactSum {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let parts = SmallVec::from_vec(Vec::deserialize(from)?);
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let parts = SmallVec::from_vec(Vec::deserialize(deserializer)?);
         Ok(Self { parts })
     }
 }
@@ -39,20 +39,20 @@ impl<'de> Deserialize<'de> for ExactSum {
 impl ExactSum {
     /// Adds one finite number.
     pub fn add(&mut self, number: f64) {
-        let mut carried = number;
-        let mut kept = 0;
+        let mut carry = number;
+        let mut len = 0;
         let parts = self.parts.as_mut_slice();
         for position in 0..parts.len() {
-            let (high, low) = two_sum(carried, parts[position]);
+            let (high, low) = two_sum(carry, parts[position]);
             if low != 0.0 {
-                parts[kept] = low;
-                kept += 1;
+                parts[len] = low;
+                len += 1;
             }
-            carried = high;
+            carry = high;
         }
-        self.parts.truncate(kept);
-        if carried != 0.0 {
-            self.parts.push(carried);
+        self.parts.truncate(len);
+        if carry != 0.0 {
+            self.parts.push(carry);
         }
     }
 

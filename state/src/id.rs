@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_id_parses_its_own_printed_form() {
+    fn ids_round_trip_through_display() {
         assert_eq!("g7".parse(), Ok(GroupId::new(7)));
         assert_eq!(NodeId::new(3).to_string().parse(), Ok(NodeId::new(3)));
         assert_eq!(ViewId::new(9).to_string().parse(), Ok(ViewId::new(9)));
@@ -178,13 +178,13 @@ mod tests {
     }
 
     #[test]
-    fn an_id_of_another_kind_is_refused() {
+    fn id_of_another_kind_is_rejected() {
         assert!("n7".parse::<GroupId>().is_err());
         assert!("7".parse::<NodeId>().is_err());
     }
 
     #[test]
-    fn floor_goes_down_also_before_the_epoch() {
+    fn floor_rounds_down_before_the_epoch() {
         assert_eq!(
             Timestamp::from_micros(-1).floor_to(10),
             Timestamp::from_micros(-10)

@@ -45,7 +45,7 @@ impl fmt::Display for Violation {
 pub const ALL: &[Invariant] = &[
     Invariant {
         name: "ONE_RESPONSE_PER_REQUEST",
-        check: requests::one_answer_per_request,
+        check: requests::one_response_per_request,
     },
     Invariant {
         name: "CLOCK_IS_NOT_BEHIND",
@@ -61,7 +61,7 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         name: "PLACEMENTS_REFERENCE_EXISTING_NODES",
-        check: cluster::placements_hold_present_nodes,
+        check: cluster::placements_reference_existing_nodes,
     },
     Invariant {
         name: "EVERY_GROUP_IS_PLACED",
@@ -69,19 +69,19 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         name: "UNCREATED_GROUPS_HAVE_ONE_VOTER",
-        check: cluster::unmade_groups_have_one_voter,
+        check: cluster::uncreated_groups_have_one_voter,
     },
     Invariant {
         name: "NAMESPACES_PARTITION_THE_GROUPS",
-        check: cluster::namespaces_share_out_the_groups,
+        check: cluster::namespaces_partition_the_groups,
     },
     Invariant {
         name: "DEPLOYMENTS_RESPECT_REPLICA_COUNT",
-        check: cluster::deployments_fit_their_replicas,
+        check: cluster::deployments_respect_replica_count,
     },
     Invariant {
         name: "ROLLOUT_VERSIONS_ARE_DISTINCT",
-        check: cluster::a_rollout_has_two_versions,
+        check: cluster::rollout_versions_are_distinct,
     },
     Invariant {
         name: "VIEW_IDS_BELOW_NEXT",
@@ -89,7 +89,7 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         name: "VIEWS_MATCH_THEIR_ENTITY",
-        check: catalog::views_follow_their_entity,
+        check: catalog::views_match_their_entity,
     },
     Invariant {
         name: "SERVICES_LIST_FEATURES_THAT_EXIST",
@@ -97,7 +97,7 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         name: "MONITOR_TARGETS_EXIST",
-        check: catalog::monitors_watch_what_exists,
+        check: catalog::monitor_targets_exist,
     },
     Invariant {
         name: "SCHEMA_HEAD_IS_NEWEST",
@@ -145,15 +145,15 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         name: "DRIFT_COUNTS_MATCH_STORED_RECORDS",
-        check: drift::the_book_counts_what_is_kept,
+        check: drift::drift_counts_match_stored_records,
     },
     Invariant {
         name: "PREDICTIONS_ARE_INDEXED_BY_AGE",
-        check: drift::predictions_have_an_age,
+        check: drift::predictions_are_indexed_by_age,
     },
     Invariant {
         name: "PREDICTION_LOG_IS_COMPLETE_AND_EXPIRES",
-        check: drift::the_record_is_whole_and_goes,
+        check: drift::prediction_log_is_complete_and_expires,
     },
     Invariant {
         name: "OPEN_WORK_IS_INDEXED",
@@ -161,7 +161,7 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         name: "ASSIGNED_ROLES_EXIST",
-        check: access::given_roles_exist,
+        check: access::assigned_roles_exist,
     },
     Invariant {
         name: "SECRETS_ARE_UNIQUE",
@@ -169,19 +169,19 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         name: "AUDIT_LOG_IS_INTACT",
-        check: access::the_trail_is_whole,
+        check: access::audit_log_is_intact,
     },
     Invariant {
         name: "EXPERIMENTS_ARE_INDEXED_BY_NAME",
-        check: tracking::experiments_have_their_names,
+        check: tracking::experiments_are_indexed_by_name,
     },
     Invariant {
         name: "RUN_COUNTS_MATCH_PARTS",
-        check: tracking::runs_count_their_parts,
+        check: tracking::run_counts_match_parts,
     },
     Invariant {
         name: "RUN_INDEX_MATCHES_PARTS",
-        check: tracking::runs_are_found_by_their_parts,
+        check: tracking::run_index_matches_parts,
     },
     Invariant {
         name: "METRICS_SHOW_THEIR_NEWEST_POINT",
@@ -203,6 +203,6 @@ pub fn violations(view: &MemoryState) -> Vec<Violation> {
 }
 
 /// Fails with a description where a predicate does not hold.
-fn hold(holds: bool, description: impl FnOnce() -> String) -> Result<(), String> {
+fn ensure(holds: bool, description: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(description()) }
 }

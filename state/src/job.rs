@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
-use crate::program::Program;
+use crate::custom_job::Program;
 use crate::registry::Artifact;
 
 /// The as-of time for a row's features.
@@ -51,7 +51,7 @@ pub struct BatchPrediction {
 
 impl BatchPrediction {
     /// The number of chunks.
-    pub const fn pieces(&self) -> u64 {
+    pub const fn chunk_count(&self) -> u64 {
         match self.piece_rows {
             0 => 0,
             rows => self.rows.div_ceil(rows),

@@ -7,13 +7,13 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use crate::due::Due;
+use crate::expiry::Expiry;
 use crate::entity::EntityKey;
 use crate::id::{Digest, GroupId, NodeId, Timestamp, ViewId};
 use crate::registry::VersionId;
 use crate::request::RequestId;
 use crate::row::RowVersion;
-use crate::tracking::{Indexed, MetricValue, PointPlace, RunKind, RunPart};
+use crate::tracking::{IndexValue, MetricValue, PointKey, RunKind, RunPart};
 use crate::window::Hop;
 
 /// The column family of a key: rows, history and tiles are stored separately from small records.
@@ -114,7 +114,7 @@ pub enum Key {
     /// A cached response: start of its time bucket, request.
     Answer(Timestamp, RequestId),
     /// A scheduled deletion: due time, target.
-    Due(Timestamp, Due),
+    Due(Timestamp, Expiry),
     /// Data: a row of an entity in a view that a later version of its event has replaced, newest first.
     Replaced(EntityKey, ViewId, Reverse<RowVersion>),
     /// Data: the versions of one event of an entity in a view, by the values of the view's event key.
@@ -150,9 +150,9 @@ pub enum Key {
     /// Data: a file of a run, by its path.
     RunFile(String, String),
     /// Data: a point of a metric: run, metric, time, step, value.
-    RunPoint(String, String, PointPlace),
+    RunPoint(String, String, PointKey),
     /// Data: the run search index: kind, experiment, value, run.
-    RunIndex(RunKind, u64, Indexed, String),
+    RunIndex(RunKind, u64, IndexValue, String),
     /// Data: a model version's notes; the model's own notes use version 0.
     Notes(String, u64),
     /// Control: an alert rule, with its alerts.

@@ -20,7 +20,7 @@ use crate::rejection::Rejection;
 use crate::state_reader::{Fault, StateReader};
 
 /// Maximum number of entities cleared per command.
-pub const CLEARED_MAX: usize = 256;
+pub const CLEAR_BATCH_MAX: usize = 256;
 /// Maximum number of retired ids per view awaiting cleanup.
 pub const RETIRED_MAX: usize = 16;
 
@@ -69,14 +69,14 @@ pub enum LoadCommand {
 
 /// The state of a retired id's rows in a data group. The discriminants are persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Retired {
+pub enum RetiredState {
     /// All rows remain, but no more are accepted.
     Closed = 0,
     /// Some or all are gone.
     Cleared = 1,
 }
 
-impl Retired {
+impl RetiredState {
     /// The state of an id in a group; `None` if it is in use.
     pub fn of(group: &dyn StateReader, id: ViewId) -> Result<Option<Self>, Fault> {
         let number = group.get(&Key::Retired(id))?.map(u64::try_from).transpose()?;
@@ -90,8 +90,8 @@ impl Retired {
     }
 }
 
-impl From<Retired> for Record {
-    fn from(retired: Retired) -> Self {
+impl From<RetiredState> for Record {
+    fn from(retired: RetiredState) -> Self {
         Self::Number(retired as u64)
     }
 }
@@ -125,7 +125,7 @@ impl InstalledView {
     ///
     /// # Errors
     /// If `load` is not the open load.
-    pub fn loading(&self, load: ViewId) -> Result<Self, Rejection> {
+    pub fn staging_view(&self, load: ViewId) -> Result<Self, Rejection> {
         if self.loads.open.is_none_or(|(id, _)| id != load) {
             return Err(Rejection::WrongState {
                 kind: "load".to_owned(),

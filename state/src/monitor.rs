@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
 use crate::registry::VersionId;
-use crate::served::{EarlyLabels, ServedPrediction};
+use crate::prediction_log::{EarlyLabels, ServedPrediction};
 
 /// A drift monitor's declaration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
@@ -73,7 +73,7 @@ pub struct WindowCounts {
 }
 
 /// Maximum distinct categories counted per feature and window.
-pub const NAMED_MAX: usize = 1_000;
+pub const TRACKED_CATEGORIES_MAX: usize = 1_000;
 
 impl WindowCounts {
     /// Adds every counter of `delta`.
@@ -83,8 +83,8 @@ impl WindowCounts {
             self.features
                 .resize(delta.features.len(), FeatureCounts::default());
         }
-        for (mine, theirs) in self.features.iter_mut().zip(&delta.features) {
-            mine.merge(theirs);
+        for (total, added) in self.features.iter_mut().zip(&delta.features) {
+            total.merge(added);
         }
     }
 }
@@ -94,13 +94,13 @@ impl FeatureCounts {
         if self.bins.len() < delta.bins.len() {
             self.bins.resize(delta.bins.len(), 0);
         }
-        for (mine, theirs) in self.bins.iter_mut().zip(&delta.bins) {
-            *mine = mine.saturating_add(*theirs);
+        for (total, added) in self.bins.iter_mut().zip(&delta.bins) {
+            *total = total.saturating_add(*added);
         }
         for (name, count) in &delta.named {
-            if let Some(known) = self.named.get_mut(name) {
-                *known = known.saturating_add(*count);
-            } else if self.named.len() < NAMED_MAX {
+            if let Some(existing) = self.named.get_mut(name) {
+                *existing = existing.saturating_add(*count);
+            } else if self.named.len() < TRACKED_CATEGORIES_MAX {
                 self.named.insert(name.clone(), *count);
             } else {
                 self.other = self.other.saturating_add(*count);
@@ -302,7 +302,7 @@ pub struct LoggedPrediction {
 
 /// The record stored under a prediction id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
-pub enum KeptPrediction {
+pub enum PredictionRecord {
     /// Awaiting its label.
     #[n(0)]
     Waiting(#[n(0)] LoggedPrediction),

@@ -18,7 +18,7 @@ pub const ZONE_VOTERS: usize = 3;
 /// The voters needed to survive a region outage, at most two per region.
 pub const REGION_VOTERS: usize = 5;
 /// Maximum voters per region for a group that must survive a region outage.
-pub const REGION_SHARE_MAX: usize = 2;
+pub const VOTERS_PER_REGION_MAX: usize = 2;
 
 /// A namespace's survival goal and home region.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]

@@ -12,19 +12,19 @@ const POSITIONAL: u8 = 1;
 /// Writes a value as one byte string.
 pub(crate) fn encode<C, T: Serialize, W: Write>(
     value: &T,
-    to: &mut Encoder<W>,
+    encoder: &mut Encoder<W>,
     _: &mut C,
 ) -> Result<(), encode::Error<W::Error>> {
     let bytes = postcard::to_extend(value, vec![POSITIONAL]).map_err(encode::Error::message)?;
-    to.bytes(&bytes)?.ok()
+    encoder.bytes(&bytes)?.ok()
 }
 
 /// Decodes the output of [`encode`].
 pub(crate) fn decode<'b, C, T: DeserializeOwned>(
-    from: &mut Decoder<'b>,
+    decoder: &mut Decoder<'b>,
     _: &mut C,
 ) -> Result<T, decode::Error> {
-    match from.bytes()?.split_first() {
+    match decoder.bytes()?.split_first() {
         Some((&POSITIONAL, body)) => postcard::from_bytes(body).map_err(decode::Error::message),
         Some((format, _)) => Err(decode::Error::message(format!(
             "its packed values have format {format}, this binary understands {POSITIONAL}"
@@ -46,22 +46,22 @@ pub(crate) mod row {
     /// Writes a row as one byte string.
     pub(crate) fn encode<C, W: Write>(
         row: &Row,
-        to: &mut Encoder<W>,
+        encoder: &mut Encoder<W>,
         context: &mut C,
     ) -> Result<(), encode::Error<W::Error>> {
         if row.producer.is_none() {
-            return super::encode(row, to, context);
+            return super::encode(row, encoder, context);
         }
         let bytes = postcard::to_extend(&(row, row.producer), vec![WITH_PRODUCER]);
-        to.bytes(&bytes.map_err(encode::Error::message)?)?.ok()
+        encoder.bytes(&bytes.map_err(encode::Error::message)?)?.ok()
     }
 
     /// Reads a row in either format.
-    pub(crate) fn decode<C>(from: &mut Decoder<'_>, context: &mut C) -> Result<Row, decode::Error> {
-        let Some((&WITH_PRODUCER, body)) = from.probe().bytes()?.split_first() else {
-            return super::decode(from, context);
+    pub(crate) fn decode<C>(decoder: &mut Decoder<'_>, context: &mut C) -> Result<Row, decode::Error> {
+        let Some((&WITH_PRODUCER, body)) = decoder.probe().bytes()?.split_first() else {
+            return super::decode(decoder, context);
         };
-        from.skip()?;
+        decoder.skip()?;
         let (row, producer): (Row, _) = postcard::from_bytes(body).map_err(decode::Error::message)?;
         Ok(Row { producer, ..row })
     }

@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
-use crate::program::Program;
+use crate::custom_job::Program;
 use crate::schedule::Schedule;
 
 /// The metrics a gate can compare, each with whether lower is better.

@@ -30,7 +30,7 @@ mod learners;
 mod moves;
 mod spread;
 mod voters;
-mod weigh;
+mod cost;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,9 +38,9 @@ use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
 use crate::topology::{Node, Pins, Placement, Weight};
 
-pub use self::moves::{Move, Why, moves};
+pub use self::moves::{Move, MoveReason, moves};
 pub use self::spread::{Score, feasible, score};
-pub use self::weigh::is_close;
+pub use self::cost::is_close;
 
 use self::fleet::Fleet;
 
@@ -50,7 +50,7 @@ pub struct Problem {
     /// All nodes; removed ones are ignored.
     pub nodes: Vec<Node>,
     /// Temporarily unresponsive nodes. They keep their replicas but lead no groups.
-    pub silent: BTreeSet<NodeId>,
+    pub unresponsive: BTreeSet<NodeId>,
     /// Nodes unresponsive for so long that their replicas are rebuilt elsewhere.
     pub dead: BTreeSet<NodeId>,
     /// All groups, including the control group.
@@ -75,40 +75,40 @@ struct Group<'a> {
     /// The weight that the plan is based on: the previous one if it is close to the current one.
     weight: Weight,
     /// The cost of a replica.
-    replica: u64,
+    replica_cost: u64,
     /// The cost of leading it.
-    lead: u64,
+    leader_cost: u64,
     before: Placement,
 }
 
 impl Group<'_> {
     /// Whether the group exists, or has never been placed, so that no node has been appointed to create it.
-    fn is_made(&self) -> bool {
-        self.before.is_made() || self.before.voters.is_empty()
+    fn is_created(&self) -> bool {
+        self.before.is_created() || self.before.voters.is_empty()
     }
 }
 
 /// Plans the members of every group, with as few differences from `previous` as the goals allow.
 pub fn place(problem: &Problem, previous: &BTreeMap<GroupId, Placement>) -> BTreeMap<GroupId, Placement> {
-    let mut known = previous.clone();
+    let mut current = previous.clone();
     loop {
-        let planned = plan(problem, &known);
+        let planned = plan(problem, &current);
         let pins = |placements: &BTreeMap<GroupId, Placement>| -> Vec<Pins> {
-            let of = |group| placements.get(group).map_or(Pins::default(), |known| known.pins);
-            planned.keys().map(of).collect()
+            let pins_of = |group| placements.get(group).map_or(Pins::default(), |current| current.pins);
+            planned.keys().map(pins_of).collect()
         };
         // A dropped pin may have blocked moves, so replan until no pin is dropped.
-        if pins(&known) == pins(&planned) {
-            return numbered(planned, previous);
+        if pins(&current) == pins(&planned) {
+            return with_revisions(planned, previous);
         }
-        known = planned;
+        current = planned;
     }
 }
 
 /// One pass of the planner; it leaves the revisions as they are.
 fn plan(problem: &Problem, previous: &BTreeMap<GroupId, Placement>) -> BTreeMap<GroupId, Placement> {
     let fleet = Fleet::new(problem);
-    let groups = weigh::groups(problem, previous);
+    let groups = cost::groups(problem, previous);
     let voters = voters::assign(&fleet, &groups, problem.replication_factor as usize);
     let learners = learners::assign(&fleet, &groups, &voters);
     let leaders = leaders::assign(&fleet, &groups, &voters);
@@ -116,33 +116,33 @@ fn plan(problem: &Problem, previous: &BTreeMap<GroupId, Placement>) -> BTreeMap<
     groups
         .into_iter()
         .zip(members)
-        .map(|(group, ((voters, learners), led))| {
+        .map(|(group, ((voters, learners), choice))| {
             let (id, weight, before) = (group.id, group.weight, group.before);
-            let maker = match before.voters.is_empty() {
+            let creator = match before.voters.is_empty() {
                 true => voters.first().copied(),
                 false => before.maker,
             };
             let pins = Pins {
                 replicas: before.pins.replicas && voters == before.voters,
-                leader: led.is_pinned,
+                leader: choice.is_pinned,
             };
-            let wanted = Placement {
+            let desired = Placement {
                 revision: before.revision,
                 voters,
                 learners,
-                preferred_leader: led.by,
+                preferred_leader: choice.node,
                 weight,
                 pins,
-                maker,
-                absent_leader: led.absent,
+                maker: creator,
+                absent_leader: choice.absent,
             };
-            (id, wanted)
+            (id, desired)
         })
         .collect()
 }
 
 /// The placements, with a higher revision where the content has changed.
-fn numbered(
+fn with_revisions(
     mut planned: BTreeMap<GroupId, Placement>,
     previous: &BTreeMap<GroupId, Placement>,
 ) -> BTreeMap<GroupId, Placement> {

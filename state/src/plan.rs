@@ -14,7 +14,7 @@ mod drift;
 mod erase;
 mod fence;
 mod field;
-mod forget;
+mod expire;
 mod job;
 mod load;
 mod namespace;
@@ -32,9 +32,9 @@ mod tracking;
 
 use serde::{Deserialize, Serialize};
 
-use self::draft::{Decided, Draft, Stop};
-use self::rows::Incoming;
-use crate::answer::Answer;
+use self::draft::{PlanResult, Draft, PlanError};
+use self::rows::PushInput;
+use crate::output::CommandOutput;
 use crate::catalog::Removable;
 use crate::change::Change;
 use crate::clock::GroupClock;
@@ -45,18 +45,18 @@ use crate::request::Request;
 use crate::state_reader::{Fault, StateReader};
 
 pub use self::access::{
-    GRANTS_MAX, PATTERNS_MAX, ROLES_MAX, SUBJECTS_MAX, TOKEN_LIFE_MICROS_MAX, TOKENS_MAX,
+    GRANTS_MAX, PATTERNS_MAX, ROLES_MAX, SUBJECTS_MAX, TOKEN_LIFETIME_MICROS_MAX, TOKENS_MAX,
 };
 pub use self::audit::OBSERVATIONS_MAX;
 pub use self::catalog::{AGGREGATES_MAX, COLUMNS_MAX, JOIN_KEYS_MAX, ONE_OF_MAX};
 pub use self::deployment::{QUEUE_LIMIT_MAX, REPLICAS_MAX, check as check_deployment};
 pub use self::drift::{
-    EARLY_LABELS_MAX, LABELS_MAX, OUTCOMES_KEPT_MAX, PREDICTIONS_KEPT_MAX, PREDICTIONS_MAX, SERVED_DAYS_MAX,
-    WINDOWS_KEPT_MAX, WINDOWS_MAX,
+    EARLY_LABELS_MAX, LABELS_MAX, RETAINED_OUTCOMES_MAX, RETAINED_PREDICTIONS_MAX, PREDICTIONS_MAX, FLUSH_DAYS_MAX,
+    RETAINED_WINDOWS_MAX, WINDOWS_MAX,
 };
 pub(crate) use self::field::is_label;
 pub use self::field::{NAME_LENGTH_MAX, TEXT_BYTES_MAX, check_name};
-pub use self::job::{CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, PIECES_MAX, STEPS_MAX};
+pub use self::job::{CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, BATCH_CHUNKS_MAX, STEPS_MAX};
 pub use self::rows::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX};
 pub use self::topology::REPLICATION_FACTOR_MAX;
 
@@ -73,7 +73,7 @@ pub struct Position {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decision {
     /// The response to the caller.
-    pub outcome: Result<Answer, Rejection>,
+    pub outcome: Result<CommandOutput, Rejection>,
     /// The changes to apply; empty for a duplicate request.
     pub changes: Vec<Change>,
 }
@@ -82,15 +82,15 @@ pub struct Decision {
 pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Result<Decision, Fault> {
     let before = match requests::admit(view, request)? {
         requests::Admission::New(clock) => clock,
-        requests::Admission::Settled(outcome) => {
+        requests::Admission::Resolved(outcome) => {
             return Ok(Decision {
                 outcome,
                 changes: Vec::new(),
             });
         }
     };
-    if before.is_fenced && !fence::lets_through(&request.command) {
-        return Ok(fence::refusal());
+    if before.is_fenced && !fence::allows(&request.command) {
+        return Ok(fence::reject());
     }
     let clock = GroupClock {
         now: before.now.max(request.at),
@@ -98,21 +98,21 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
         ..before
     };
     let mut draft = Draft::new(view, position, clock, &request.by);
-    draft.is_of_client = request.origin.is_some();
-    let decided = audit::check(request).map_err(Stop::Rejected);
-    let outcome = match decided.and_then(|()| decide(&mut draft, request)) {
-        Ok(answer) => {
-            stored_rows::count(&mut draft, request, &answer)?;
-            Ok(answer)
+    draft.is_from_client = request.origin.is_some();
+    let validated = audit::check(request).map_err(PlanError::Rejected);
+    let outcome = match validated.and_then(|()| decide(&mut draft, request)) {
+        Ok(output) => {
+            stored_rows::count(&mut draft, request, &output)?;
+            Ok(output)
         }
-        Err(Stop::Rejected(rejection)) => {
+        Err(PlanError::Rejected(rejection)) => {
             draft.discard();
             draft.version = before.version;
             Err(rejection)
         }
-        Err(Stop::Fault(fault)) => return Err(fault),
+        Err(PlanError::Fault(fault)) => return Err(fault),
     };
-    let clock = requests::remember(&mut draft, before, request, &outcome)?;
+    let clock = requests::record_outcome(&mut draft, before, request, &outcome)?;
     Ok(Decision {
         outcome,
         changes: draft.into_changes(clock),
@@ -121,10 +121,10 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
 
 /// Dispatches each command to its handler. Formatted manually as a table.
 #[rustfmt::skip]
-fn decide(draft: &mut Draft<'_>, request: &Request) -> Decided {
+fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
     match &request.command {
         Command::InitCluster { id, name, groups, replication_factor: factor, first } => {
-            topology::init(draft, topology::founded(draft, *id, name, (*groups, *factor)), first)
+            topology::init(draft, topology::new_cluster(draft, *id, name, (*groups, *factor)), first)
         }
         Command::RegisterNode(spec) => topology::register(draft, spec),
         Command::UpdateNode(id, spec) => topology::update(draft, *id, spec),
@@ -134,22 +134,22 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> Decided {
         Command::RaiseVersion => topology::raise_version(draft),
         Command::SetReplicationFactor(factor) => topology::set_factor(draft, *factor),
         Command::Fence(is_fenced) => fence::set(draft, *is_fenced),
-        Command::FoundGroup { group, node } => placement::found(draft, *group, *node),
+        Command::FoundGroup { group, node } => placement::mark_created(draft, *group, *node),
         Command::Access(command) => access::decide(draft, command),
         Command::Alert(command) => alerting::decide(draft, command),
         Command::Source(command) => source::decide(draft, command),
         Command::Load(command) => load::decide(draft, command),
-        Command::Observe(_) => Ok(Answer::Done),
+        Command::Observe(_) => Ok(CommandOutput::Done),
         Command::Erase(erasure) => erase::erase(draft, erasure),
         Command::Track(command) => tracking::decide(draft, command),
-        Command::Note(change) => notes::note(draft, change),
+        Command::Note(change) => notes::update(draft, change),
         Command::PutEntity(entity) => catalog::put_entity(draft, entity),
         Command::PutView(view) => catalog::put_view(draft, view),
         Command::ActivateView { name, schema_version } => catalog::activate_view(draft, name, *schema_version),
         Command::PutService(service) => catalog::put_service(draft, service),
         Command::PutDeployment(deployment) => deployment::put(draft, deployment),
         Command::PlaceDeployment { name, expected, placement } => deployment::place(draft, name, *expected, placement),
-        Command::Rollout(name, change) => deployment::roll(draft, name, change),
+        Command::Rollout(name, change) => deployment::update_rollout(draft, name, change),
         Command::Scale(name, change) => deployment::scale(draft, name, change),
         Command::PutMonitor(monitor) => drift::put_monitor(draft, monitor),
         Command::PutPipeline(pipeline) => pipeline::put(draft, pipeline),
@@ -159,7 +159,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> Decided {
         Command::Remove(Removable::Pipeline, name) => pipeline::remove(draft, name),
         Command::InstallSchema(schema) => catalog::install_schema(draft, schema),
         Command::PushRows { view, schema_version, rows, faults, copies, deleted } => {
-            rows::push(draft, (*view, *schema_version), &Incoming { request: &request.id, rows, faults, copies, deleted })
+            rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted })
         }
         Command::CreateModel { name, description } => registry::create_model(draft, name, description),
         Command::CreateVersion { model, spec } => registry::create_version(draft, model, spec),

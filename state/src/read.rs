@@ -7,11 +7,11 @@
 
 mod cover;
 mod history;
-mod known;
-mod moment;
+mod visibility;
+mod read_time;
 mod sums;
 mod sweep;
-mod walk;
+mod row_scan;
 mod window_plan;
 mod windows;
 
@@ -30,16 +30,16 @@ pub use self::cover::Cover;
 pub(crate) use self::history::event_of;
 pub use self::history::rows;
 use self::history::{History, typed};
-pub(crate) use self::known::Known;
-use self::known::Steady;
-pub use self::moment::{AsOf, Cutoff, Moment};
+pub(crate) use self::visibility::RowVisibility;
+use self::visibility::ValidityRange;
+pub use self::read_time::{AsOf, Cutoff, ReadTime};
 pub use self::sums::WindowSums;
-pub use self::sweep::{Sweep, VisitSwept};
+pub use self::sweep::{Sweep, SweepVisitor};
 pub use self::window_plan::WindowPlan;
 pub use self::windows::{Windows, aggregates};
 
 /// The entity and the view whose rows are read.
-pub type Of<'a> = (&'a EntityKey, &'a InstalledView);
+pub type RowScope<'a> = (&'a EntityKey, &'a InstalledView);
 
 /// Whether a row is still current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -66,10 +66,10 @@ pub fn latest_row(
     as_of: AsOf,
 ) -> Result<Option<Row>, Fault> {
     // For a historical read, the newest stored row is rarely the result.
-    let is_recent = match as_of.moment {
-        Moment::Now(_) => true,
-        Moment::Before(_) => as_of.through.is_none(),
-        Moment::AsOf(_) => false,
+    let is_recent = match as_of.read_time {
+        ReadTime::Now(_) => true,
+        ReadTime::Before(_) => as_of.through.is_none(),
+        ReadTime::AsOf(_) => false,
     };
     if is_recent {
         let newest = view.get(&Key::Latest(entity.clone(), installed.id))?;
@@ -84,26 +84,26 @@ pub fn latest_row(
 /// Whether the entity's newest row, or its absence, is the result at `as_of`. If not, history must be read.
 pub fn is_current(
     view: &dyn StateReader,
-    of: Of<'_>,
+    scope: RowScope<'_>,
     newest: Option<&Row>,
     as_of: AsOf,
 ) -> Result<bool, Fault> {
-    if newest.is_some_and(|row| !as_of.moment.sees(row) || !as_of.holds(row)) {
+    if newest.is_some_and(|row| !as_of.read_time.sees(row) || !as_of.includes(row)) {
         return Ok(false);
     }
     // Another row may have been current then, and may have been replaced since.
-    History::new(view, of, (as_of.through, Columns::All)).knew_all_replacements(&Known::new(as_of))
+    History::new(view, scope, (as_of.through, Columns::All)).sees_all_replacements(&RowVisibility::new(as_of))
 }
 
 /// The row that is current at `as_of`, from history.
-fn earlier_row(view: &dyn StateReader, of: Of<'_>, as_of: AsOf) -> Result<Option<Row>, Fault> {
-    let newest = match as_of.moment {
-        Moment::Now(_) => Timestamp::MAX,
-        Moment::AsOf(_) | Moment::Before(_) => as_of.moment.newest(),
+fn earlier_row(view: &dyn StateReader, scope: RowScope<'_>, as_of: AsOf) -> Result<Option<Row>, Fault> {
+    let newest = match as_of.read_time {
+        ReadTime::Now(_) => Timestamp::MAX,
+        ReadTime::AsOf(_) | ReadTime::Before(_) => as_of.read_time.newest(),
     };
     let mut found = None;
-    let history = History::new(view, of, (as_of.through, Columns::All));
-    history.visit(newest, as_of.moment, &mut |row| {
+    let history = History::new(view, scope, (as_of.through, Columns::All));
+    history.visit(newest, as_of.read_time, &mut |row| {
         found = Some(row.clone());
         ControlFlow::Break(())
     })?;
@@ -111,32 +111,32 @@ fn earlier_row(view: &dyn StateReader, of: Of<'_>, as_of: AsOf) -> Result<Option
 }
 
 /// Computes the tile of one hop from history, over the rows that were known.
-pub(crate) fn rebuilt_tile(
+pub(crate) fn rebuild_tile(
     view: &dyn StateReader,
-    of: Of<'_>,
-    place: (Hop, Timestamp),
+    scope: RowScope<'_>,
+    tile_key: (Hop, Timestamp),
     layout: &Layout<'_>,
     as_of: AsOf,
 ) -> Result<Tile, Fault> {
-    let history = History::new(view, of, (as_of.through, Columns::All));
-    recounted_tile(&history, as_of.moment, place, layout).map(|(_, tile)| tile)
+    let history = History::new(view, scope, (as_of.through, Columns::All));
+    recompute_tile(&history, as_of.read_time, tile_key, layout).map(|(_, tile)| tile)
 }
 
-/// Like [`rebuilt_tile`], but also returns the range of read times for which the tile is valid.
-fn recounted_tile(
+/// Like [`rebuild_tile`], but also returns the range of read times for which the tile is valid.
+fn recompute_tile(
     history: &History<'_>,
-    moment: Moment,
+    read_time: ReadTime,
     (hop, start): (Hop, Timestamp),
     layout: &Layout<'_>,
-) -> Result<(Steady, Tile), Fault> {
+) -> Result<(ValidityRange, Tile), Fault> {
     let mut tile = Tile::empty(layout);
     let last = start.plus_micros(hop.micros() - 1);
-    let steady = history.visit(last, moment, &mut |row| {
+    let validity = history.visit(last, read_time, &mut |row| {
         if row.event_time < start {
             return ControlFlow::Break(());
         }
         tile.observe(row, layout);
         ControlFlow::Continue(())
     })?;
-    Ok((steady, tile))
+    Ok((validity, tile))
 }

@@ -6,8 +6,8 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessSettings, ApiToken, Role, RoleBinding};
-use crate::alerting::AlertBook;
-use crate::answer::Answer;
+use crate::alerting::AlertRuleState;
+use crate::output::CommandOutput;
 use crate::audit::{AuditBook, AuditRecord, SealedRecord};
 use crate::catalog::{Entity, FeatureService, InstalledView};
 use crate::clock::GroupClock;
@@ -17,17 +17,17 @@ use crate::event::{Event, Replacement};
 use crate::id::Timestamp;
 use crate::job::Job;
 use crate::monitor::{
-    Alert, DriftBook, DriftReport, DriftWindow, FlushMark, KeptPrediction, Monitor, Outcome,
+    Alert, DriftBook, DriftReport, DriftWindow, FlushMark, PredictionRecord, Monitor, Outcome,
 };
 use crate::namespace::Namespace;
 use crate::notes::Notes;
 use crate::pipeline::{Pipeline, PipelineRun};
 use crate::registry::{AliasMove, Model, ModelVersion};
 use crate::rejection::Rejection;
-use crate::request::{Producer, Remembered};
+use crate::request::{Producer, LegacyResponse};
 use crate::row::{IncomingRow, Row};
-use crate::served::{EarlyLabel, ServedRows};
-use crate::source::{Mark, SourceBook};
+use crate::prediction_log::{EarlyLabel, ServedRows};
+use crate::source::{Mark, SourceRecord};
 use crate::tile::Tile;
 use crate::topology::{Cluster, Node, Placement};
 use crate::tracking::{DatasetInput, Experiment, Point, Run, RunFile};
@@ -46,12 +46,12 @@ pub struct DeadLetter {
     pub at: Timestamp,
 }
 
-/// A cached response; see [`crate::Key::Answer`].
+/// A cached response; see [`crate::Key::CommandOutput`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Answered {
     /// The response or rejection.
     #[n(0)]
-    pub outcome: Result<Answer, Rejection>,
+    pub outcome: Result<CommandOutput, Rejection>,
 }
 
 /// A value of a group's replicated map. Variants larger than a tile are boxed, because a push moves thousands of records.
@@ -68,7 +68,7 @@ pub enum Record {
     Time(#[n(0)] Timestamp),
     /// See [`crate::Key::Request`].
     #[n(3)]
-    Request(#[n(0)] Remembered),
+    Request(#[n(0)] LegacyResponse),
     /// See [`crate::Key::Cluster`].
     #[n(4)]
     Cluster(#[n(0)] Cluster),
@@ -128,7 +128,7 @@ pub enum Record {
     Alert(#[n(0)] Alert),
     /// See [`crate::Key::Prediction`].
     #[n(23)]
-    Prediction(#[n(0)] KeptPrediction),
+    Prediction(#[n(0)] PredictionRecord),
     /// See [`crate::Key::Outcome`].
     #[n(24)]
     Outcome(#[n(0)] Outcome),
@@ -153,7 +153,7 @@ pub enum Record {
     /// See [`crate::Key::Clock`].
     #[n(31)]
     Clock(#[n(0)] GroupClock),
-    /// See [`crate::Key::Answer`].
+    /// See [`crate::Key::CommandOutput`].
     #[n(32)]
     Answered(#[n(0)] Answered),
     /// See [`crate::Key::ProducerFloor`].
@@ -218,10 +218,10 @@ pub enum Record {
     Notes(#[n(0)] Notes),
     /// See [`crate::Key::AlertRule`].
     #[n(53)]
-    AlertRule(#[n(0)] AlertBook),
+    AlertRule(#[n(0)] AlertRuleState),
     /// See [`crate::Key::Source`].
     #[n(54)]
-    Source(#[n(0)] Box<SourceBook>),
+    Source(#[n(0)] Box<SourceRecord>),
     /// See [`crate::Key::SourceMark`].
     #[n(55)]
     SourceMark(#[n(0)] Mark),
@@ -266,7 +266,7 @@ macro_rules! kinds {
 kinds! {
     Number(u64);
     Time(Timestamp);
-    Request(Remembered);
+    Request(LegacyResponse);
     Cluster(Cluster);
     Node(Node);
     Placement(Placement);
@@ -280,7 +280,7 @@ kinds! {
     DriftWindow(DriftWindow);
     DriftReport(DriftReport);
     Alert(Alert);
-    Prediction(KeptPrediction);
+    Prediction(PredictionRecord);
     DriftBook(DriftBook);
     DriftFlush(FlushMark);
     Outcome(Outcome);
@@ -304,7 +304,7 @@ kinds! {
     DatasetInput(DatasetInput);
     RunFile(RunFile);
     Notes(Notes);
-    AlertRule(AlertBook);
+    AlertRule(AlertRuleState);
     SourceMark(Mark);
 }
 
@@ -321,7 +321,7 @@ kinds! {
     Audit(SealedRecord);
     AuditCount(AuditRecord);
     Run(Run);
-    Source(SourceBook);
+    Source(SourceRecord);
 }
 
 const _: () = assert!(size_of::<Record>() <= size_of::<Tile>() + size_of::<u64>());

@@ -8,7 +8,7 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::audit::Origin;
 use crate::command::Command;
 use crate::id::Timestamp;
@@ -19,7 +19,7 @@ use crate::window::DAY;
 /// How long responses are cached, in microseconds of the group's clock.
 pub const RETENTION_MICROS: i64 = DAY;
 /// Maximum number of cached responses deleted per request, at cluster version 1.
-pub const FORGET_PER_REQUEST: usize = 2;
+pub const EVICTIONS_PER_REQUEST: usize = 2;
 
 /// A request's idempotency key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
@@ -68,13 +68,13 @@ pub struct Request {
 
 /// A cached response at cluster version 1.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
-pub struct Remembered {
+pub struct LegacyResponse {
     /// The group's clock when it was decided.
     #[n(0)]
     pub at: Timestamp,
     /// The response.
     #[n(1)]
-    pub outcome: Result<Answer, Rejection>,
+    pub outcome: Result<CommandOutput, Rejection>,
 }
 
 /// The record of a producer that numbers its requests.
@@ -112,7 +112,7 @@ pub enum DecodeError {
     Empty,
     /// The entry is corrupt.
     #[error("log entry cannot be decoded")]
-    Damaged(#[source] Box<dyn std::error::Error + Send + Sync>),
+    Corrupt(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl DecodeError {
@@ -120,19 +120,19 @@ impl DecodeError {
     pub const fn is_newer(&self) -> bool {
         match self {
             Self::Format(_) | Self::Newer(_) => true,
-            Self::Empty | Self::Damaged(_) => false,
+            Self::Empty | Self::Corrupt(_) => false,
         }
     }
 
     fn positional(error: postcard::Error) -> Self {
-        Self::Damaged(Box::new(error))
+        Self::Corrupt(Box::new(error))
     }
 
     fn numbered(error: minicbor::decode::Error) -> Self {
         if error.is_unknown_variant() {
             Self::Newer(error)
         } else {
-            Self::Damaged(Box::new(error))
+            Self::Corrupt(Box::new(error))
         }
     }
 }
@@ -140,7 +140,7 @@ impl DecodeError {
 impl Request {
     /// Rejects a command that the cluster version does not support yet.
     pub fn check_version(&self) -> Result<(), Rejection> {
-        let needed = self.command.since();
+        let needed = self.command.required_version();
         if needed <= self.version {
             return Ok(());
         }
@@ -197,8 +197,8 @@ pub(crate) const fn is_zero(number: &u64) -> bool {
 }
 
 /// Whether a flag can be omitted from an entry or record.
-pub(crate) const fn is_false(switch: &bool) -> bool {
-    !*switch
+pub(crate) const fn is_false(flag: &bool) -> bool {
+    !*flag
 }
 
 /// Splits an entry into its supported format byte and its body.

@@ -8,7 +8,7 @@
 //! - a rolled-back version is not retried until the target changes or a user requests it;
 //! - every transition is recorded in the history, with its evidence.
 
-mod judge;
+mod evaluation;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -16,16 +16,16 @@ use serde::{Deserialize, Serialize};
 use crate::id::Timestamp;
 use crate::value::Value;
 
-pub use judge::{LOADING_LIMIT_MICROS, Verdict, judge};
+pub use evaluation::{LOADING_TIMEOUT_MICROS, Verdict, evaluate};
 
 /// Shares, differences and losses are integer millionths, so that all nodes reach the same decision.
-pub const WHOLE: u32 = 1_000_000;
+pub const PPM_SCALE: u32 = 1_000_000;
 /// Maximum number of steps per rollout.
 pub const STEPS_MAX: usize = 20;
 /// Maximum number of columns used to route a row to a version.
-pub const BY_MAX: usize = 16;
+pub const ROUTING_COLUMNS_MAX: usize = 16;
 /// Transitions retained per deployment; the oldest are dropped first.
-pub const MOVES_KEPT_MAX: usize = 50;
+pub const TRANSITION_HISTORY_MAX: usize = 50;
 
 /// A step, as declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -41,7 +41,7 @@ pub struct Step {
 impl Step {
     /// Whether both versions serve traffic in this step.
     pub const fn is_split(&self) -> bool {
-        0 < self.share && self.share < WHOLE
+        0 < self.share && self.share < PPM_SCALE
     }
 }
 
@@ -127,7 +127,7 @@ pub struct Quality {
 
 /// A rollout in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Current {
+pub struct ActiveRollout {
     /// The new version.
     #[n(0)]
     pub version: u64,
@@ -145,7 +145,7 @@ pub struct Current {
     pub is_paused: bool,
 }
 
-impl Current {
+impl ActiveRollout {
     /// Its step; `None` while nodes load the version.
     pub fn step(&self) -> Option<&Step> {
         self.plan.steps.get(self.step? as usize)
@@ -163,22 +163,22 @@ pub struct Progress {
     pub number: u64,
     /// The rollout in progress.
     #[n(2)]
-    pub current: Option<Current>,
+    pub current: Option<ActiveRollout>,
     /// The target version, if it was rolled back.
     #[n(3)]
-    pub refused: Option<u64>,
+    pub rolled_back: Option<u64>,
     /// Recent transitions, oldest first.
     #[n(4)]
-    pub history: Vec<Move>,
+    pub history: Vec<RolloutTransition>,
 }
 
 impl Progress {
     /// Whether targeting this version starts no rollout: it is stable, the candidate, or rolled back since the target last
     /// changed.
     pub fn is_settled_on(&self, version: u64) -> bool {
-        match (&self.current, self.refused) {
+        match (&self.current, self.rolled_back) {
             (Some(current), _) => current.version == version,
-            (None, Some(refused)) => refused == version,
+            (None, Some(rolled_back)) => rolled_back == version,
             (None, None) => self.stable == version,
         }
     }
@@ -206,7 +206,7 @@ pub enum Stage {
 
 /// A rollout transition.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Move {
+pub struct RolloutTransition {
     /// When, by the clock of the control group.
     #[n(0)]
     pub at: Timestamp,
@@ -261,7 +261,7 @@ pub enum RolloutChange {
     Steer {
         /// The action.
         #[n(0)]
-        order: Order,
+        order: ManualAction,
         /// Human-readable reason.
         #[n(1)]
         reason: String,
@@ -273,7 +273,7 @@ pub enum RolloutChange {
 
 /// A manual rollout action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-pub enum Order {
+pub enum ManualAction {
     /// Stay at the current step, regardless of evidence.
     #[n(0)]
     Pause,
@@ -296,7 +296,7 @@ pub enum Order {
 
 /// Whether a row is routed to the candidate at this share. All nodes agree, and a routed row stays routed as the share grows.
 /// `salt` differs per rollout, so that the same entities do not go first each time.
-pub fn is_chosen<'a>(salt: &str, values: impl IntoIterator<Item = &'a Value>, share: u32) -> bool {
+pub fn routes_to_candidate<'a>(salt: &str, values: impl IntoIterator<Item = &'a Value>, share: u32) -> bool {
     let mut hash = crc32c::crc32c(salt.as_bytes());
     for value in values {
         // A key hashes the same whether it is sent as a number or a string.
@@ -306,12 +306,12 @@ pub fn is_chosen<'a>(salt: &str, values: impl IntoIterator<Item = &'a Value>, sh
         };
         hash = crc32c::crc32c_append(hash, &[0xff]);
     }
-    let place = (u64::from(mixed(hash)) * u64::from(WHOLE)) >> 32;
-    place < u64::from(share)
+    let bucket = (u64::from(mix(hash)) * u64::from(PPM_SCALE)) >> 32;
+    bucket < u64::from(share)
 }
 
 /// The finalizer of MurmurHash3: without it, similar keys would land in nearby buckets.
-const fn mixed(mut hash: u32) -> u32 {
+const fn mix(mut hash: u32) -> u32 {
     hash ^= hash >> 16;
     hash = hash.wrapping_mul(0x85eb_ca6b);
     hash ^= hash >> 13;
@@ -324,18 +324,18 @@ mod tests {
     use super::*;
 
     fn chosen(salt: &str, share: u32) -> Vec<i64> {
-        let of = |number: &i64| is_chosen(salt, [&Value::Int64(*number)], share);
-        (0..10_000).filter(of).collect()
+        let is_routed = |number: &i64| routes_to_candidate(salt, [&Value::Int64(*number)], share);
+        (0..10_000).filter(is_routed).collect()
     }
 
     #[test]
-    fn a_share_of_the_entities_is_chosen_and_stays_when_it_grows() {
+    fn routed_entities_match_the_share_and_stay_routed_as_it_grows() {
         let (few, more) = (chosen("live/1", 50_000), chosen("live/1", 250_000));
         assert!((400..600).contains(&few.len()), "{} of 10,000", few.len());
         assert!((2_300..2_700).contains(&more.len()), "{} of 10,000", more.len());
         assert!(few.iter().all(|number| more.contains(number)));
         assert_eq!(
-            (chosen("live/1", 0).len(), chosen("live/1", WHOLE).len()),
+            (chosen("live/1", 0).len(), chosen("live/1", PPM_SCALE).len()),
             (0, 10_000)
         );
     }
@@ -348,11 +348,11 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_the_same_as_a_number_and_as_a_text() {
+    fn numeric_and_string_keys_route_identically() {
         for number in 0..100 {
             let (number, text) = (Value::Int64(number), Value::String(number.to_string()));
-            let of = |value| is_chosen("live/1", [value], 500_000);
-            assert_eq!(of(&number), of(&text));
+            let is_routed = |value| routes_to_candidate("live/1", [value], 500_000);
+            assert_eq!(is_routed(&number), is_routed(&text));
         }
     }
 }

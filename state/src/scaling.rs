@@ -10,13 +10,13 @@ use crate::id::Timestamp;
 use crate::window::MINUTE;
 
 /// Default scale-down stabilization window, in microseconds.
-pub const CALM_MICROS_DEFAULT: i64 = MINUTE;
+pub const STABILIZATION_MICROS_DEFAULT: i64 = MINUTE;
 /// Scaling events retained per deployment; the oldest are dropped first.
-pub const CHANGES_KEPT_MAX: usize = 50;
+pub const SCALING_HISTORY_MAX: usize = 50;
 
 /// The per-replica metric target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-pub enum Aim {
+pub enum ScalingMetric {
     /// Mean queue time, in microseconds.
     #[n(0)]
     Queue(#[n(0)] u64),
@@ -42,7 +42,7 @@ pub struct Scaling {
     pub max: u32,
     /// The per-replica metric target.
     #[n(2)]
-    pub aim: Aim,
+    pub aim: ScalingMetric,
     /// Scale-down stabilization window, in microseconds.
     #[n(3)]
     pub calm_micros: i64,
@@ -52,7 +52,7 @@ pub struct Scaling {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Load {
     /// Completed requests.
-    pub answered: u64,
+    pub completed: u64,
     /// Their total queue time, in microseconds.
     pub queue_micros: u64,
     /// Their total latency, in microseconds.
@@ -60,9 +60,9 @@ pub struct Load {
     /// Average number of queued and in-progress requests.
     pub in_flight: u64,
     /// CPU usage, in millicores.
-    pub processors: u64,
+    pub cpu_millicores: u64,
     /// Whether requests went unserved because there is no replica.
-    pub is_missed: bool,
+    pub has_unserved_requests: bool,
 }
 
 /// A load-driven change to the replica count.
@@ -81,18 +81,18 @@ pub struct ScalingChange {
 
 /// The autoscaling state of a deployment with [`Scaling`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct Scaled {
+pub struct AutoscalingState {
     /// The current replica count.
     #[n(0)]
     pub replicas: u32,
     /// Recent scaling events, oldest first.
     #[n(1)]
-    pub history: Vec<ScaledAt>,
+    pub history: Vec<ScalingRecord>,
 }
 
 /// A past change to the replica count.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct ScaledAt {
+pub struct ScalingRecord {
     /// When, by the clock of the control group.
     #[n(0)]
     pub at: Timestamp,
@@ -106,59 +106,59 @@ pub struct ScaledAt {
 
 impl Scaling {
     /// The initial replica count.
-    pub fn first(&self) -> u32 {
+    pub fn initial_replicas(&self) -> u32 {
         self.min.max(1)
     }
 
     /// The replica count that this load needs, given the current count, with the reason.
-    pub fn needed(&self, replicas: u32, load: &Load) -> (u32, String) {
-        if load.answered == 0 && load.in_flight == 0 {
-            return match load.is_missed {
-                true => (self.within(replicas.max(1)), "somebody asks".to_owned()),
-                false => (self.within(replicas / 2), "nobody asks".to_owned()),
+    pub fn recommend(&self, replicas: u32, load: &Load) -> (u32, String) {
+        if load.completed == 0 && load.in_flight == 0 {
+            return match load.has_unserved_requests {
+                true => (self.clamp_replicas(replicas.max(1)), "somebody asks".to_owned()),
+                false => (self.clamp_replicas(replicas / 2), "nobody asks".to_owned()),
             };
         }
-        let mean = |sum: u64| sum / load.answered.max(1);
-        let (found, wanted, what) = match self.aim {
-            Aim::Queue(wanted) => (mean(load.queue_micros), wanted, "us in the queue"),
-            Aim::Latency(wanted) => (mean(load.latency_micros), wanted, "us for an answer"),
-            Aim::Processor(wanted) => {
-                let each = load.processors / u64::from(replicas.max(1));
-                (each, wanted, "thousandths of a processor at each replica")
+        let mean = |sum: u64| sum / load.completed.max(1);
+        let (observed, target, unit) = match self.aim {
+            ScalingMetric::Queue(target) => (mean(load.queue_micros), target, "us in the queue"),
+            ScalingMetric::Latency(target) => (mean(load.latency_micros), target, "us for an answer"),
+            ScalingMetric::Processor(target) => {
+                let per_replica = load.cpu_millicores / u64::from(replicas.max(1));
+                (per_replica, target, "thousandths of a processor at each replica")
             }
-            Aim::InFlight(wanted) => {
-                let each = load.in_flight.saturating_mul(1_000) / u64::from(replicas.max(1));
-                (each, wanted, "thousandths of a request in flight at each replica")
+            ScalingMetric::InFlight(target) => {
+                let per_replica = load.in_flight.saturating_mul(1_000) / u64::from(replicas.max(1));
+                (per_replica, target, "thousandths of a request in flight at each replica")
             }
         };
-        let reason = format!("{found} {what}, wanted are {wanted}");
-        let now = u64::from(replicas.max(1));
-        let fitting = now.saturating_mul(found).div_ceil(wanted.max(1));
+        let reason = format!("{observed} {unit}, wanted are {target}");
+        let current = u64::from(replicas.max(1));
+        let desired = current.saturating_mul(observed).div_ceil(target.max(1));
         // Queues grow faster than load, so one sample can at most double or halve the count.
-        let fitting = fitting.clamp(now.div_ceil(2), now * 2);
-        let is_near = found.saturating_mul(10) <= wanted.saturating_mul(11) && fitting >= now;
-        let fitting = if is_near { now } else { fitting };
-        (self.within(u32::try_from(fitting).unwrap_or(u32::MAX)), reason)
+        let desired = desired.clamp(current.div_ceil(2), current * 2);
+        let is_within_tolerance = observed.saturating_mul(10) <= target.saturating_mul(11) && desired >= current;
+        let desired = if is_within_tolerance { current } else { desired };
+        (self.clamp_replicas(u32::try_from(desired).unwrap_or(u32::MAX)), reason)
     }
 
-    /// Returns the new replica count. `needed` holds timestamped recommendations, oldest first; the last is current.
-    pub fn decide(&self, replicas: u32, needed: &[(Timestamp, u32)]) -> u32 {
-        let Some((now, last)) = needed.last().copied() else {
-            return self.within(replicas);
+    /// Returns the new replica count. `recommendations` holds timestamped recommendations, oldest first; the last is current.
+    pub fn decide(&self, replicas: u32, recommendations: &[(Timestamp, u32)]) -> u32 {
+        let Some((now, last)) = recommendations.last().copied() else {
+            return self.clamp_replicas(replicas);
         };
         if last >= replicas {
-            return self.within(last);
+            return self.clamp_replicas(last);
         }
-        let begins = now.plus_micros(-self.calm_micros);
-        let is_known = needed.first().is_some_and(|(first, _)| *first <= begins);
-        let recent = needed.iter().filter(|(at, _)| *at >= begins);
-        match recent.map(|(_, needed)| *needed).max() {
-            Some(most) if is_known => self.within(most.min(replicas)),
-            _ => self.within(replicas),
+        let window_start = now.plus_micros(-self.calm_micros);
+        let has_full_window = recommendations.first().is_some_and(|(first, _)| *first <= window_start);
+        let recent = recommendations.iter().filter(|(at, _)| *at >= window_start);
+        match recent.map(|(_, recommendations)| *recommendations).max() {
+            Some(highest) if has_full_window => self.clamp_replicas(highest.min(replicas)),
+            _ => self.clamp_replicas(replicas),
         }
     }
 
-    fn within(&self, replicas: u32) -> u32 {
+    fn clamp_replicas(&self, replicas: u32) -> u32 {
         replicas.clamp(self.min, self.max.max(self.min))
     }
 }
@@ -171,14 +171,14 @@ mod tests {
     const SCALING: Scaling = Scaling {
         min: 0,
         max: 20,
-        aim: Aim::Queue(5_000),
+        aim: ScalingMetric::Queue(5_000),
         calm_micros: 60 * SECOND,
     };
 
     /// 100 requests, each queued for `micros`.
-    fn waited(micros: u64) -> Load {
+    fn queued_load(micros: u64) -> Load {
         Load {
-            answered: 100,
+            completed: 100,
             queue_micros: 100 * micros,
             in_flight: 1,
             ..Load::default()
@@ -186,72 +186,72 @@ mod tests {
     }
 
     fn needed(replicas: u32, load: &Load) -> u32 {
-        SCALING.needed(replicas, load).0
+        SCALING.recommend(replicas, load).0
     }
 
     #[test]
-    fn a_missed_target_needs_more_and_one_that_is_nearly_met_changes_nothing() {
-        assert_eq!(needed(4, &waited(7_500)), 6);
-        assert_eq!(needed(4, &waited(5_400)), 4);
-        assert_eq!(needed(4, &waited(900_000)), 8, "twice as many at a time");
-        assert_eq!(needed(16, &waited(900_000)), 20, "never more than declared");
-        assert_eq!(needed(4, &waited(100)), 2, "half as many at a time");
-        let (_, reason) = SCALING.needed(4, &waited(7_500));
+    fn missed_target_scales_up_unless_within_tolerance() {
+        assert_eq!(needed(4, &queued_load(7_500)), 6);
+        assert_eq!(needed(4, &queued_load(5_400)), 4);
+        assert_eq!(needed(4, &queued_load(900_000)), 8, "twice as many at a time");
+        assert_eq!(needed(16, &queued_load(900_000)), 20, "never more than declared");
+        assert_eq!(needed(4, &queued_load(100)), 2, "half as many at a time");
+        let (_, reason) = SCALING.recommend(4, &queued_load(7_500));
         assert_eq!(reason, "7500 us in the queue, wanted are 5000");
     }
 
     #[test]
-    fn requests_in_flight_are_shared_out() {
+    fn in_flight_requests_are_divided_among_replicas() {
         let scaling = Scaling {
-            aim: Aim::InFlight(2_000),
+            aim: ScalingMetric::InFlight(2_000),
             ..SCALING
         };
         let load = Load {
             in_flight: 12,
             ..Load::default()
         };
-        assert_eq!(scaling.needed(4, &load).0, 6);
-        assert_eq!(scaling.needed(6, &load).0, 6);
+        assert_eq!(scaling.recommend(4, &load).0, 6);
+        assert_eq!(scaling.recommend(6, &load).0, 6);
     }
 
     #[test]
-    fn busy_processors_are_shared_out() {
+    fn cpu_usage_is_divided_among_replicas() {
         let scaling = Scaling {
-            aim: Aim::Processor(500),
+            aim: ScalingMetric::Processor(500),
             ..SCALING
         };
         let load = Load {
-            processors: 3_000,
-            ..waited(0)
+            cpu_millicores: 3_000,
+            ..queued_load(0)
         };
-        assert_eq!([4, 6, 12].map(|now| scaling.needed(now, &load).0), [6, 6, 6]);
+        assert_eq!([4, 6, 12].map(|now| scaling.recommend(now, &load).0), [6, 6, 6]);
     }
 
     #[test]
-    fn without_requests_nothing_is_needed_and_the_first_one_brings_a_replica_back() {
+    fn idle_deployment_scales_to_zero_and_back_on_first_request() {
         assert_eq!(needed(1, &Load::default()), 0);
         let missed = Load {
-            is_missed: true,
+            has_unserved_requests: true,
             ..Load::default()
         };
         assert_eq!(needed(0, &missed), 1);
         let never_none = Scaling { min: 2, ..SCALING };
-        assert_eq!(never_none.needed(2, &Load::default()).0, 2);
+        assert_eq!(never_none.recommend(2, &Load::default()).0, 2);
     }
 
     #[test]
-    fn there_are_more_at_once_and_fewer_only_after_a_calm() {
-        let looks = |needed: &[(i64, u32)]| {
+    fn scales_up_immediately_and_down_after_stabilization() {
+        let samples = |needed: &[(i64, u32)]| {
             let at = |(second, needed): &(i64, u32)| (Timestamp::from_micros(second * SECOND), *needed);
             needed.iter().map(at).collect::<Vec<_>>()
         };
-        assert_eq!(SCALING.decide(4, &looks(&[(0, 8)])), 8);
+        assert_eq!(SCALING.decide(4, &samples(&[(0, 8)])), 8);
         assert_eq!(
-            SCALING.decide(4, &looks(&[(0, 2), (30, 2)])),
+            SCALING.decide(4, &samples(&[(0, 2), (30, 2)])),
             4,
             "the stabilization window is not full yet"
         );
-        assert_eq!(SCALING.decide(4, &looks(&[(0, 2), (30, 3), (60, 2)])), 3);
-        assert_eq!(SCALING.decide(4, &looks(&[(0, 4), (30, 2), (61, 2)])), 2);
+        assert_eq!(SCALING.decide(4, &samples(&[(0, 2), (30, 3), (60, 2)])), 3);
+        assert_eq!(SCALING.decide(4, &samples(&[(0, 4), (30, 2), (61, 2)])), 2);
     }
 }

@@ -15,7 +15,7 @@ const MONTHS: [&str; 12] = [
 ];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 /// The maximum number of days in each month.
-const LENGTHS: [u32; 12] = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+const MONTH_LENGTHS: [u32; 12] = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
 /// A recurring schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -57,32 +57,32 @@ impl Cron {
             ));
         };
         // Sunday is 0 and 7.
-        let weekdays_read = set("day of the week", weekdays, 0..=7, &WEEKDAYS, 0)?;
+        let weekday_bits = parse_field("day of the week", weekdays, 0..=7, &WEEKDAYS, 0)?;
         let cron = Self {
-            minutes: set("minute", minutes, 0..=59, &[], 0)?,
-            hours: set("hour", hours, 0..=23, &[], 0)?,
-            days: set("day of the month", days, 1..=31, &[], 0)?,
-            months: set("month", months, 1..=12, &MONTHS, 1)?,
-            weekdays: weekdays_read | weekdays_read >> 7 & 1,
+            minutes: parse_field("minute", minutes, 0..=59, &[], 0)?,
+            hours: parse_field("hour", hours, 0..=23, &[], 0)?,
+            days: parse_field("day of the month", days, 1..=31, &[], 0)?,
+            months: parse_field("month", months, 1..=12, &MONTHS, 1)?,
+            weekdays: weekday_bits | weekday_bits >> 7 & 1,
             either: !days.starts_with('*') && !weekdays.starts_with('*'),
         };
-        let is_there =
-            |month: u32| has(cron.months, month) && has_any(cron.days, LENGTHS[month as usize - 1]);
-        match cron.either || (1..=12).any(is_there) {
+        let has_matching_day =
+            |month: u32| has(cron.months, month) && has_any(cron.days, MONTH_LENGTHS[month as usize - 1]);
+        match cron.either || (1..=12).any(has_matching_day) {
             true => Ok(cron),
             false => Err(format!("`{text}` names a day that no month has")),
         }
     }
 
     /// Whether it matches a day. `weekday` 0 is Sunday.
-    pub const fn is_day(&self, month: u32, day: u32, weekday: u32) -> bool {
+    pub const fn matches_day(&self, month: u32, day: u32, weekday: u32) -> bool {
         let (is_day, is_weekday) = (has(self.days, day), has(self.weekdays, weekday));
-        let is_one = if self.either {
+        let day_matches = if self.either {
             is_day || is_weekday
         } else {
             is_day && is_weekday
         };
-        has(self.months, month) && is_one
+        has(self.months, month) && day_matches
     }
 
     /// The matching times of day as (hour, minute), latest first.
@@ -106,24 +106,24 @@ const fn has_any(set: u64, last: u32) -> bool {
 }
 
 /// Parses one field into a bit set. `names` map to numbers starting at `first`.
-fn set(
+fn parse_field(
     field: &str,
     text: &str,
     range: RangeInclusive<u32>,
     names: &[&str],
     first: u32,
 ) -> Result<u64, String> {
-    let (least, most) = (*range.start(), *range.end());
-    let wrong = |part: &str| format!("`{part}` is no {field} from {least} to {most}");
+    let (min, max) = (*range.start(), *range.end());
+    let invalid = |part: &str| format!("`{part}` is no {field} from {min} to {max}");
     let number = |part: &str| {
         let named = names.iter().position(|name| part.eq_ignore_ascii_case(name));
         let named = named
-            .and_then(|place| u32::try_from(place).ok())
-            .map(|place| place + first);
+            .and_then(|index| u32::try_from(index).ok())
+            .map(|index| index + first);
         let number = named
             .or_else(|| part.parse().ok())
             .filter(|number| range.contains(number));
-        number.ok_or_else(|| wrong(part))
+        number.ok_or_else(|| invalid(part))
     };
     let mut all = 0;
     for part in text.split(',') {
@@ -133,18 +133,18 @@ fn set(
                 step.parse()
                     .ok()
                     .filter(|step| *step > 0)
-                    .ok_or_else(|| wrong(part))?,
+                    .ok_or_else(|| invalid(part))?,
             ),
             None => (part, 1),
         };
         let (from, to) = match span.split_once('-') {
-            _ if span == "*" => (least, most),
+            _ if span == "*" => (min, max),
             Some((from, to)) => (number(from)?, number(to)?),
-            None if part.contains('/') => (number(span)?, most),
+            None if part.contains('/') => (number(span)?, max),
             None => (number(span)?, number(span)?),
         };
         if from > to {
-            return Err(wrong(part));
+            return Err(invalid(part));
         }
         all |= (from..=to).step_by(step).fold(0, |set, number| set | 1 << number);
     }
@@ -159,7 +159,7 @@ mod tests {
         let cron = Cron::parse(text).unwrap();
         // A month that begins on a Sunday.
         (1..=31)
-            .filter(|day| cron.is_day(10, *day, (day - 1) % 7))
+            .filter(|day| cron.matches_day(10, *day, (day - 1) % 7))
             .collect()
     }
 
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn days_are_those_of_both_kinds_if_both_are_restricted() {
+    fn either_day_field_matches_when_both_are_restricted() {
         assert_eq!(days("0 0 * * mon"), [2, 9, 16, 23, 30]);
         assert_eq!(days("0 0 */10 OCT *"), [1, 11, 21, 31]);
         assert_eq!(days("0 0 1,15 * 7"), [1, 8, 15, 22, 29]);
@@ -179,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_is_refused_by_its_field() {
-        for (text, told) in [
+    fn invalid_expression_error_names_the_field() {
+        for (text, expected) in [
             ("0 3 * *", "has 4 fields"),
             ("60 3 * * *", "`60` is no minute from 0 to 59"),
             ("0 3 * * Montag", "`Montag` is no day of the week"),
@@ -188,8 +188,8 @@ mod tests {
             ("*/0 3 * * *", "`*/0` is no minute"),
             ("0 3 31 feb,jun *", "a day that no month has"),
         ] {
-            let refused = Cron::parse(text).unwrap_err();
-            assert!(refused.contains(told), "no `{told}` in `{refused}`");
+            let error = Cron::parse(text).unwrap_err();
+            assert!(error.contains(expected), "no `{expected}` in `{error}`");
         }
     }
 }

@@ -35,7 +35,7 @@ pub struct Source {
 
 /// A source and its ingestion status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-pub struct SourceBook {
+pub struct SourceRecord {
     /// The declaration.
     #[n(0)]
     pub source: Source,
@@ -71,12 +71,12 @@ pub struct Mark {
     pub cluster: u128,
     /// The position.
     #[n(1)]
-    pub reached: Reached,
+    pub reached: IngestPosition,
 }
 
 /// The ingested part of a file or partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
-pub enum Reached {
+pub enum IngestPosition {
     /// All rows of the file with this version.
     #[n(0)]
     File(#[n(0)] String),
@@ -114,10 +114,10 @@ pub struct SourceReport {
     /// Additional rows rejected.
     #[n(2)]
     pub refused: u64,
-    /// See [`SourceBook::trouble`].
+    /// See [`SourceRecord::trouble`].
     #[n(3)]
     pub trouble: String,
-    /// See [`SourceBook::unreadable`]; empty leaves it unchanged.
+    /// See [`SourceRecord::unreadable`]; empty leaves it unchanged.
     #[n(4)]
     pub unreadable: String,
 }

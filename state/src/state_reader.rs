@@ -19,8 +19,8 @@ use crate::window::Hop;
 pub struct Fault(#[source] pub Box<dyn std::error::Error + Send + Sync>);
 
 impl From<WrongKind> for Fault {
-    fn from(wrong: WrongKind) -> Self {
-        Self(Box::new(wrong))
+    fn from(error: WrongKind) -> Self {
+        Self(Box::new(error))
     }
 }
 
@@ -59,9 +59,9 @@ pub trait StateReader {
         _columns: Columns<'_>,
         visit: VisitNewest<'_>,
     ) -> Result<(), Fault> {
-        for (place, entity) in entities.iter().enumerate() {
+        for (index, entity) in entities.iter().enumerate() {
             let found = self.get(&Key::Latest((*entity).clone(), view))?;
-            visit(place, found.map(Row::try_from).transpose()?.as_ref())?;
+            visit(index, found.map(Row::try_from).transpose()?.as_ref())?;
         }
         Ok(())
     }
@@ -74,19 +74,19 @@ pub trait StateReader {
         _columns: Columns<'_>,
         visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        let mut wrong = None;
+        let mut error = None;
         let from = Key::history_from(entity.clone(), view, newest);
         self.glance(&from, &mut |key, record| match (key, record) {
-            (Key::History(of, in_view, _), Record::Row(row)) if of == entity && *in_view == view => {
+            (Key::History(key_entity, key_view, _), Record::Row(row)) if key_entity == entity && *key_view == view => {
                 visit(row)
             }
-            (Key::History(of, in_view, _), other) if of == entity && *in_view == view => {
-                wrong = Row::try_from(other.clone()).err();
+            (Key::History(key_entity, key_view, _), other) if key_entity == entity && *key_view == view => {
+                error = Row::try_from(other.clone()).err();
                 ControlFlow::Break(())
             }
             _ => ControlFlow::Break(()),
         })?;
-        wrong.map_or(Ok(()), |wrong| Err(wrong.into()))
+        error.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Visits an entity's tiles in a view that start within a time range, oldest first. Stops at the visitor's first error.
@@ -100,15 +100,15 @@ pub trait StateReader {
         let from = Key::Tile(entity.clone(), view, hop, begin.start);
         self.glance(&from, &mut |key, record| {
             let start = match key {
-                Key::Tile(of, in_view, width, start)
-                    if of == entity && *in_view == view && *width == hop && *start < begin.end =>
+                Key::Tile(key_entity, key_view, width, start)
+                    if key_entity == entity && *key_view == view && *width == hop && *start < begin.end =>
                 {
                     *start
                 }
                 _ => return ControlFlow::Break(()),
             };
             outcome = match record {
-                Record::Tile(tile) => visit(start, StoredTile::Whole(tile)),
+                Record::Tile(tile) => visit(start, StoredTile::Decoded(tile)),
                 other => Tile::try_from(other.clone()).map(drop).map_err(Fault::from),
             };
             match outcome {
@@ -120,12 +120,12 @@ pub trait StateReader {
     }
 
     /// An entity's cached window sums, if they are valid for this view of the map.
-    fn window_sums(&self, _of: (&EntityKey, ViewId)) -> Result<Option<WindowSums>, Fault> {
+    fn window_sums(&self, _scope: (&EntityKey, ViewId)) -> Result<Option<WindowSums>, Fault> {
         Ok(None)
     }
 
     /// Offers sums computed from this view of the map for caching.
-    fn keep_window_sums(&self, _of: (&EntityKey, ViewId), _sums: WindowSums) {}
+    fn keep_window_sums(&self, _scope: (&EntityKey, ViewId), _sums: WindowSums) {}
 }
 
 /// An in-memory map: the reference model for property tests.

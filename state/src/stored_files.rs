@@ -14,8 +14,8 @@ impl Record {
     pub fn files(&self) -> Vec<&Artifact> {
         match self {
             Self::ModelVersion(version) => version.spec.artifacts.iter().collect(),
-            Self::Dataset(manifest) => of_dataset(manifest),
-            Self::Job(job) => of_job(job),
+            Self::Dataset(manifest) => dataset_files(manifest),
+            Self::Job(job) => job_files(job),
             Self::RunFile(file) => vec![&file.content],
             Self::Marker
             | Self::Number(_)
@@ -78,7 +78,7 @@ impl Command {
     pub fn files(&self) -> Vec<&Artifact> {
         match self {
             Self::CreateVersion { spec, .. } => spec.artifacts.iter().collect(),
-            Self::PutDataset(manifest) => of_dataset(manifest),
+            Self::PutDataset(manifest) => dataset_files(manifest),
             Self::SubmitJob { spec, .. } => spec.batch.iter().flat_map(|batch| &batch.file).collect(),
             Self::FinishJob { output, .. } => output.iter().collect(),
             Self::Track(TrackingCommand::ChangeRun(_, RunChange::PutFile(_, file))) => vec![file],
@@ -88,7 +88,7 @@ impl Command {
     }
 }
 
-fn of_dataset(manifest: &DatasetManifest) -> Vec<&Artifact> {
+fn dataset_files(manifest: &DatasetManifest) -> Vec<&Artifact> {
     let spine = match &manifest.spec.spine {
         Spine::File { artifact, .. } => Some(artifact),
         Spine::View { .. } | Spine::Served { .. } => None,
@@ -96,7 +96,7 @@ fn of_dataset(manifest: &DatasetManifest) -> Vec<&Artifact> {
     std::iter::once(&manifest.artifact).chain(spine).collect()
 }
 
-fn of_job(job: &Job) -> Vec<&Artifact> {
-    let asked = job.spec.batch.iter().flat_map(|batch| &batch.file);
-    asked.chain(&job.output).collect()
+fn job_files(job: &Job) -> Vec<&Artifact> {
+    let input = job.spec.batch.iter().flat_map(|batch| &batch.file);
+    input.chain(&job.output).collect()
 }

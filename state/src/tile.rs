@@ -6,7 +6,7 @@
 mod distinct;
 mod frequent;
 mod layout;
-mod ranked;
+mod quantiles;
 mod recent;
 mod squares;
 mod stored;
@@ -22,10 +22,10 @@ use crate::value::Value;
 pub use self::distinct::{DISTINCT_EXACT_MAX, Distinct};
 pub use self::frequent::{FREQUENT_MAX, Frequent};
 pub use self::layout::{Layout, Source};
-pub use self::ranked::{RANKED_EXACT_MAX, Ranked};
+pub use self::quantiles::{QUANTILE_EXACT_MAX, QuantileSketch};
 pub use self::recent::Recent;
 pub use self::squares::{SQUARED_MAGNITUDE_MAX, Squares};
-pub use self::stored::{Cut, PackedTile, StoredTile};
+pub use self::stored::{MalformedTile, PackedTile, StoredTile};
 
 /// The partial aggregates of one column over the rows of one hop. Nulls are ignored.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -68,7 +68,7 @@ pub struct Details {
     /// For distinct counts.
     pub distinct: Vec<Distinct>,
     /// For quantiles.
-    pub ranked: Vec<Ranked>,
+    pub ranked: Vec<QuantileSketch>,
     /// State for list-valued functions. Tiles with it use a separate storage format.
     #[serde(skip)]
     pub lists: Lists,
@@ -99,7 +99,7 @@ impl Details {
 
 impl ColumnTile {
     /// The mean, if there is a value.
-    #[allow(clippy::cast_precision_loss)]
+    #[check_size(clippy::cast_precision_loss)]
     fn mean(&self) -> Option<f64> {
         (self.count > 0).then(|| self.sum.value() / self.count as f64)
     }
@@ -109,11 +109,11 @@ impl ColumnTile {
         self.sum.add(number);
         self.min = Some(self.min.map_or(number, |least| least.min(number)));
         self.max = Some(self.max.map_or(number, |most| most.max(number)));
-        self.see_last(Some((version, number)));
+        self.update_last(Some((version, number)));
     }
 
     /// Replaces the last value if `last` is newer.
-    fn see_last(&mut self, last: Option<(RowVersion, f64)>) {
+    fn update_last(&mut self, last: Option<(RowVersion, f64)>) {
         if last.is_some_and(|(version, _)| self.last.is_none_or(|(newest, _)| newest < version)) {
             self.last = last;
         }
@@ -122,9 +122,9 @@ impl ColumnTile {
     fn merge(&mut self, other: &Self) {
         self.count += other.count;
         self.sum.merge(&other.sum);
-        self.min = least(self.min, other.min);
-        self.max = most(self.max, other.max);
-        self.see_last(other.last);
+        self.min = optional_min(self.min, other.min);
+        self.max = optional_max(self.max, other.max);
+        self.update_last(other.last);
     }
 }
 
@@ -139,7 +139,7 @@ impl Tile {
             details: Details {
                 squares: vec![Squares::default(); layout.squares.len()],
                 distinct: vec![Distinct::default(); layout.distinct.len()],
-                ranked: vec![Ranked::default(); layout.ranked.len()],
+                ranked: vec![QuantileSketch::default(); layout.ranked.len()],
                 lists: Lists {
                     frequent: vec![Frequent::default(); layout.frequent.len()],
                     recent: vec![Recent::default(); layout.recent.len()],
@@ -159,7 +159,7 @@ impl Tile {
         let sketches = distinct
             .iter()
             .map(Distinct::bytes)
-            .chain(ranked.iter().map(Ranked::bytes));
+            .chain(ranked.iter().map(QuantileSketch::bytes));
         let lists = lists
             .frequent
             .iter()
@@ -172,7 +172,7 @@ impl Tile {
     /// Adds `row`.
     pub fn observe(&mut self, row: &Row, layout: &Layout<'_>) {
         self.count_rows((row.log_index, Some(row.created_time)), 1);
-        count(&mut self.columns, (&layout.columns, row), |column, value| {
+        observe_parts(&mut self.columns, (&layout.columns, row), |column, value| {
             if let Some(number) = value.as_number() {
                 column.observe(row.version(), number);
             }
@@ -184,25 +184,25 @@ impl Tile {
 
     fn observe_details(&mut self, row: &Row, layout: &Layout<'_>) {
         let details = &mut self.details;
-        count(&mut details.squares, (&layout.squares, row), |squares, value| {
+        observe_parts(&mut details.squares, (&layout.squares, row), |squares, value| {
             value
                 .as_number()
                 .into_iter()
                 .for_each(|number| squares.add(number));
         });
-        count(&mut details.distinct, (&layout.distinct, row), Distinct::add);
-        count(&mut details.ranked, (&layout.ranked, row), |ranked, value| {
+        observe_parts(&mut details.distinct, (&layout.distinct, row), Distinct::add);
+        observe_parts(&mut details.ranked, (&layout.ranked, row), |ranked, value| {
             value
                 .as_number()
                 .into_iter()
                 .for_each(|number| ranked.add(number));
         });
         let lists = &mut details.lists;
-        count(&mut lists.frequent, (&layout.frequent, row), Frequent::add);
-        lengthen(&mut lists.recent, layout.recent.len());
+        observe_parts(&mut lists.frequent, (&layout.frequent, row), Frequent::add);
+        pad_to(&mut lists.recent, layout.recent.len());
         for (recent, source) in lists.recent.iter_mut().zip(&layout.recent) {
             if let Some(value) = source.value(row) {
-                recent.add(row.version(), value, source.newest);
+                recent.add(row.version(), value, source.last_n);
             }
         }
     }
@@ -221,7 +221,7 @@ impl Tile {
     }
 
     /// Copies `other` into this tile, reusing its allocations.
-    pub(crate) fn set_to(&mut self, other: &Self) {
+    pub(crate) fn copy_from(&mut self, other: &Self) {
         (self.through, self.known, self.rows) = (other.through, other.known, other.rows);
         self.columns.clone_from(&other.columns);
         if !(self.details.is_empty() && other.details.is_empty()) {
@@ -242,20 +242,20 @@ impl Tile {
             &other.details.distinct,
             Distinct::merge,
         );
-        merge(&mut self.details.ranked, &other.details.ranked, Ranked::merge);
-        let (mine, theirs) = (&mut self.details.lists, &other.details.lists);
-        merge(&mut mine.frequent, &theirs.frequent, Frequent::merge);
-        merge(&mut mine.recent, &theirs.recent, Recent::merge);
+        merge(&mut self.details.ranked, &other.details.ranked, QuantileSketch::merge);
+        let (target, source) = (&mut self.details.lists, &other.details.lists);
+        merge(&mut target.frequent, &source.frequent, Frequent::merge);
+        merge(&mut target.recent, &source.recent, Recent::merge);
     }
 }
 
 /// Adds a row to each part of one kind for which it has a matching value.
-fn count<T: Default>(
+fn observe_parts<T: Default>(
     parts: &mut Vec<T>,
     (sources, row): (&[Source<'_>], &Row),
     add: impl Fn(&mut T, &Value),
 ) {
-    lengthen(parts, sources.len());
+    pad_to(parts, sources.len());
     for (part, source) in parts.iter_mut().zip(sources) {
         if let Some(value) = source.value(row) {
             add(part, value);
@@ -263,28 +263,28 @@ fn count<T: Default>(
     }
 }
 
-fn merge<T: Default>(mine: &mut Vec<T>, theirs: &[T], add: impl Fn(&mut T, &T)) {
-    lengthen(mine, theirs.len());
-    for (mine, theirs) in mine.iter_mut().zip(theirs) {
-        add(mine, theirs);
+fn merge<T: Default>(target: &mut Vec<T>, source: &[T], add: impl Fn(&mut T, &T)) {
+    pad_to(target, source.len());
+    for (target, source) in target.iter_mut().zip(source) {
+        add(target, source);
     }
 }
 
 /// Pads `parts` with empty parts up to `length`.
-fn lengthen<T: Default>(parts: &mut Vec<T>, length: usize) {
+fn pad_to<T: Default>(parts: &mut Vec<T>, length: usize) {
     if parts.len() < length {
         parts.resize_with(length, T::default);
     }
 }
 
-fn least(a: Option<f64>, b: Option<f64>) -> Option<f64> {
+fn optional_min(a: Option<f64>, b: Option<f64>) -> Option<f64> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),
         (one, None) | (None, one) => one,
     }
 }
 
-fn most(a: Option<f64>, b: Option<f64>) -> Option<f64> {
+fn optional_max(a: Option<f64>, b: Option<f64>) -> Option<f64> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.max(b)),
         (one, None) | (None, one) => one,

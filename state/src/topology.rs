@@ -111,7 +111,7 @@ pub struct Node {
 
 impl Node {
     /// Whether it accepts group replicas and work on their data.
-    pub fn takes_data(&self) -> bool {
+    pub fn accepts_data(&self) -> bool {
         self.state == NodeState::Active && !self.serves_only
     }
 }
@@ -204,12 +204,12 @@ impl Placement {
     }
 
     /// Whether the group has been created.
-    pub fn is_made(&self) -> bool {
+    pub fn is_created(&self) -> bool {
         self.maker.is_some()
     }
 
     /// Whether a node is a member.
-    pub fn holds(&self, node: NodeId) -> bool {
+    pub fn contains(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
     }
 }

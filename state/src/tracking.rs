@@ -21,15 +21,15 @@ mod search;
 pub use self::command::{Batch, ExperimentChange, Links, RunChange, RunSpec, RunUpdate, TrackingCommand};
 pub use self::experiment::Experiment;
 pub use self::find::find;
-pub use self::index::{Indexed, TextField};
+pub use self::index::{IndexValue, TextField};
 pub use self::number::MetricValue;
-pub use self::page::{Gathering, Place, Rank};
-pub use self::read::{FileEntry, RunContent, content, files, history, inhabited};
+pub use self::page::{PageMerger, RunSortKey, Rank};
+pub use self::read::{FileEntry, RunContent, content, files, history, experiments_with_runs};
 pub use self::run::{
-    DatasetInput, DatasetRef, Point, PointPlace, Run, RunCounts, RunFile, RunKind, RunPart, RunStatus,
+    DatasetInput, DatasetRef, Point, PointKey, Run, RunCounts, RunFile, RunKind, RunPart, RunStatus,
 };
 pub use self::search::{
-    Attribute, Column, Comparison, Condition, DatasetField, Lifecycle, Order, Search, Test,
+    Attribute, Column, Comparison, Condition, DatasetField, Lifecycle, Order, Search, ValuePredicate,
 };
 
 use crate::window::DAY;
@@ -61,4 +61,4 @@ pub const FILES_MAX: u64 = 10_000;
 /// Maximum length of a file path, in bytes.
 pub const PATH_BYTES_MAX: usize = 1_000;
 /// How long a deleted experiment or run can be restored, in microseconds.
-pub const DELETED_KEPT_MICROS: i64 = 30 * DAY;
+pub const SOFT_DELETE_RETENTION_MICROS: i64 = 30 * DAY;

@@ -3,10 +3,10 @@
 //! What can be done with a type, how its values are stored and how a model reads them is decided here. Each other form of a value
 //! has one file: messages in `proto/src/convert/value.rs`, texts and JSON in `data/files/src/cell.rs`, Arrow in `data/files/src/array.rs`.
 
-mod fitting;
+mod coercion;
 pub mod list;
 pub mod vector;
-mod written;
+mod encoding;
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ const LIST: u8 = 11;
 
 /// The type of a column. It is written like `int64`, `vector(384)` or `list(string)`.
 ///
-/// Stored rows refer to a type by its position in this list, so append new types, here and in [`DataType::number`].
+/// Stored rows refer to a type by its position in this list, so append new types, here and in [`DataType::tag`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataType {
@@ -58,7 +58,7 @@ pub enum DataType {
 
 impl DataType {
     /// The scalar types, in tag order.
-    pub const SINGLE: [Self; 9] = [
+    pub const SCALARS: [Self; 9] = [
         Self::Bool,
         Self::Int64,
         Self::Float64,
@@ -72,7 +72,7 @@ impl DataType {
 
     /// Its tag in stored rows, from 1 to 15. Type parameters are stored with each value.
     #[inline]
-    pub const fn number(self) -> u8 {
+    pub const fn tag(self) -> u8 {
         match self {
             Self::Bool => 1,
             Self::Int64 => 2,
@@ -90,14 +90,14 @@ impl DataType {
 
     /// The scalar type with this tag, if any.
     #[inline]
-    pub fn numbered(number: u8) -> Option<Self> {
-        let place = usize::from(number).checked_sub(1)?;
-        Self::SINGLE.get(place).copied()
+    pub fn from_tag(tag: u8) -> Option<Self> {
+        let index = usize::from(tag).checked_sub(1)?;
+        Self::SCALARS.get(index).copied()
     }
 
     /// Whether release 0.1 supports it.
-    pub const fn is_early(self) -> bool {
-        self.number() <= Self::Timestamp.number()
+    pub const fn is_legacy(self) -> bool {
+        self.tag() <= Self::Timestamp.tag()
     }
 
     /// Whether its values can identify entities and events: their order and equality are exact.
@@ -181,7 +181,7 @@ pub enum Value {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Content<'a> {
     /// Null.
-    Nothing,
+    Null,
     /// 64 bits.
     Bits(u64),
     /// A string.
@@ -194,7 +194,7 @@ impl Value {
     /// Builds a value of this type from its bits; `None` for variable-length types.
     #[inline]
     pub const fn from_bits(data_type: DataType, bits: u64) -> Option<Self> {
-        #[allow(
+        #[check_size(
             clippy::cast_possible_truncation,
             reason = "the upper half is empty, see `content`"
         )]
@@ -212,8 +212,8 @@ impl Value {
     }
 
     /// Builds a variable-length value from its type tag and bytes, if they are valid.
-    pub fn from_bytes(number: u8, bytes: &[u8]) -> Option<Self> {
-        match number {
+    pub fn from_bytes(tag: u8, bytes: &[u8]) -> Option<Self> {
+        match tag {
             STRING => std::str::from_utf8(bytes)
                 .ok()
                 .map(|text| Self::String(text.to_owned())),
@@ -228,7 +228,7 @@ impl Value {
     #[inline]
     pub fn content(&self) -> Content<'_> {
         match self {
-            Self::Null => Content::Nothing,
+            Self::Null => Content::Null,
             Self::Bool(flag) => Content::Bits(u64::from(*flag)),
             Self::Int64(number) => Content::Bits(number.cast_unsigned()),
             Self::Float64(number) => Content::Bits(number.to_bits()),
@@ -246,7 +246,7 @@ impl Value {
     #[inline]
     pub fn content_bytes(&self) -> usize {
         match self.content() {
-            Content::Nothing | Content::Bits(_) => 0,
+            Content::Null | Content::Bits(_) => 0,
             Content::Text(text) => text.len(),
             Content::Bytes(bytes) => bytes.len(),
         }
@@ -291,7 +291,7 @@ impl Value {
         match self {
             Self::Bool(flag) => Some(if *flag { 1.0 } else { 0.0 }),
             // Integers beyond 2^53 round to the nearest float, as is conventional.
-            #[allow(clippy::cast_precision_loss)]
+            #[check_size(clippy::cast_precision_loss)]
             Self::Int64(number) => Some(*number as f64),
             Self::Float64(number) => Some(*number),
             Self::Int32(number) => Some((*number).into()),
@@ -334,15 +334,15 @@ impl fmt::Display for Value {
             Self::Bytes(bytes) => write!(f, "{} bytes", bytes.len()),
             Self::Date(days) => write!(f, "{days} days"),
             Self::Vector(vector) => f.debug_list().entries(vector.numbers()).finish(),
-            Self::List(list) => f.debug_list().entries(list.values().map(Shown)).finish(),
+            Self::List(list) => f.debug_list().entries(list.values().map(DisplayElement)).finish(),
         }
     }
 }
 
 /// Formats a list element with `Display`.
-struct Shown(Value);
+struct DisplayElement(Value);
 
-impl fmt::Debug for Shown {
+impl fmt::Debug for DisplayElement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.0, f)
     }

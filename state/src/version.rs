@@ -43,8 +43,8 @@ impl ClusterVersion {
     pub fn of_binary(binary: &str) -> Self {
         let mut numbers = binary.split('.').map(|part| part.parse().unwrap_or(0));
         let release = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-        let understood = Self::SINCE.iter().find(|(_, since)| *since <= release);
-        understood.map_or(Self::V1, |(version, _)| *version)
+        let supported = Self::SINCE.iter().find(|(_, since)| *since <= release);
+        supported.map_or(Self::V1, |(version, _)| *version)
     }
 
     /// The version with this number.
@@ -65,8 +65,8 @@ impl ClusterVersion {
 
 impl Command {
     /// The cluster version that the command needs, given the fields that it uses.
-    pub(crate) fn since(&self) -> ClusterVersion {
-        let is_new = match self {
+    pub(crate) fn required_version(&self) -> ClusterVersion {
+        let needs_v2 = match self {
             Self::RaiseVersion | Self::Access(_) | Self::Observe(_) | Self::Erase(_) | Self::Source(_) => {
                 true
             }
@@ -74,11 +74,11 @@ impl Command {
             Self::SetReplicationFactor(_) | Self::Load(_) | Self::Fence(_) | Self::Protect(_) => true,
             Self::RegisterNode(spec) => spec.serves_only,
             Self::PutEntity(entity) => !entity.annotations.is_empty(),
-            Self::PutView(view) => is_new_view(view),
-            Self::InstallSchema(installed) => is_new_view(&installed.definition),
+            Self::PutView(view) => view_needs_v2(view),
+            Self::InstallSchema(installed) => view_needs_v2(&installed.definition),
             Self::PutService(service) => {
-                let is_early = service.annotations.is_empty() && service.transformations.is_empty();
-                !is_early || !service.views.iter().all(ViewSelection::is_early)
+                let is_legacy = service.annotations.is_empty() && service.transformations.is_empty();
+                !is_legacy || !service.views.iter().all(ViewSelection::is_legacy)
             }
             Self::PushRows {
                 faults,
@@ -100,11 +100,11 @@ impl Command {
                 !spec.is_training() || spec.search.is_some() || !spec.text_parameters.is_empty()
             }
             Self::PutPipeline(pipeline) | Self::StartPipeline { pipeline, .. } => {
-                let is_early = ["auc", "log_loss"].contains(&pipeline.gate_metric.as_str());
+                let is_legacy = ["auc", "log_loss"].contains(&pipeline.gate_metric.as_str());
                 !pipeline.text_parameters.is_empty()
                     || pipeline.schedule.is_some()
                     || pipeline.run.is_some()
-                    || !is_early
+                    || !is_legacy
             }
             Self::AdvanceJob { kept, .. } => *kept > 0,
             Self::FinishJob { output, .. } => !output.is_empty(),
@@ -112,7 +112,7 @@ impl Command {
             Self::ReportDrift { report, .. } => report.preliminary.is_some(),
             _ => false,
         };
-        if is_new {
+        if needs_v2 {
             ClusterVersion::V2
         } else {
             ClusterVersion::V1
@@ -120,15 +120,15 @@ impl Command {
     }
 }
 
-fn is_new_view(view: &FeatureView) -> bool {
+fn view_needs_v2(view: &FeatureView) -> bool {
     view.retention_micros.is_some()
         || !view.annotations.is_empty()
         || !view.event_key.is_empty()
         || view
             .columns
             .iter()
-            .any(|column| column.pii || !column.data_type.is_early())
-        || !view.aggregates.iter().all(Aggregate::is_early)
+            .any(|column| column.pii || !column.data_type.is_legacy())
+        || !view.aggregates.iter().all(Aggregate::is_legacy)
 }
 
 impl fmt::Display for ClusterVersion {
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_binary_understands_the_newest_version_that_came_before_or_with_it() {
+    fn binary_supports_the_newest_version_up_to_its_release() {
         for (binary, version) in [
             ("0.1.0", ClusterVersion::V1),
             ("0.1.9", ClusterVersion::V1),

@@ -30,7 +30,7 @@ pub const WINDOW_MICROS_MIN: i64 = MINUTE;
 /// The longest window that can be declared.
 pub const WINDOW_MICROS_MAX: i64 = 90 * DAY;
 /// Maximum length of a list-valued aggregate.
-pub const LISTED_MAX: u16 = 100;
+pub const LIST_LENGTH_MAX: u16 = 100;
 /// The finest step of a window.
 pub const STEP_MICROS_MIN: i64 = SECOND;
 
@@ -118,7 +118,7 @@ impl Function {
     }
 
     /// Whether it accepts columns of this type.
-    pub const fn takes(self, data_type: DataType) -> bool {
+    pub const fn accepts(self, data_type: DataType) -> bool {
         match self {
             Self::DistinctCount => true,
             Self::TopK | Self::LastN => Element::new(data_type).is_some(),
@@ -132,12 +132,12 @@ impl Function {
     }
 
     /// Whether its result exposes values, rather than only their count.
-    pub const fn tells_values(self) -> bool {
+    pub const fn exposes_values(self) -> bool {
         !matches!(self, Self::Count | Self::DistinctCount)
     }
 
     /// Whether release 0.1 supports it.
-    const fn is_early(self) -> bool {
+    const fn is_legacy(self) -> bool {
         match self {
             Self::Count | Self::Sum | Self::Mean | Self::Min | Self::Max | Self::Last => true,
             Self::Variance | Self::Stddev | Self::DistinctCount | Self::Quantile => false,
@@ -202,7 +202,7 @@ pub struct Aggregate {
     pub count: u16,
 }
 
-#[allow(
+#[check_size(
     clippy::trivially_copy_pass_by_ref,
     reason = "the encoder passes a reference to each field"
 )]
@@ -231,19 +231,19 @@ impl Aggregate {
             return title.clone();
         }
         let function = match (self.function, self.quantile_permille) {
-            (Function::Quantile, share) if share % 10 == 0 => format!("p{}", share / 10),
-            (Function::Quantile, share) => format!("p{}_{}", share / 10, share % 10),
+            (Function::Quantile, permille) if permille % 10 == 0 => format!("p{}", permille / 10),
+            (Function::Quantile, permille) => format!("p{}_{}", permille / 10, permille % 10),
             (Function::TopK, _) => format!("top{}", self.count),
             (Function::LastN, _) => format!("last{}", self.count),
             (function, _) => function.to_string(),
         };
-        format!("{}_{function}_{}", self.column, window_text(self.window_micros))
+        format!("{}_{function}_{}", self.column, format_time_span(self.window_micros))
     }
 
     /// Whether release 0.1 supports it.
-    pub fn is_early(&self) -> bool {
+    pub fn is_legacy(&self) -> bool {
         let is_plain = self.conditions.is_empty() && self.step_micros.is_none() && self.title.is_none();
-        self.function.is_early() && is_plain
+        self.function.is_legacy() && is_plain
     }
 
     /// The hop size of its tiles.
@@ -285,7 +285,7 @@ pub struct Span {
 }
 
 /// Formats a duration in the largest unit that divides it, for instance `90m` or `7d`.
-pub fn window_text(micros: i64) -> String {
+pub fn format_time_span(micros: i64) -> String {
     for (unit, suffix) in [(DAY, "d"), (HOUR, "h"), (MINUTE, "m"), (SECOND, "s")] {
         if micros % unit == 0 {
             return format!("{}{suffix}", micros / unit);

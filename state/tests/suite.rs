@@ -1,6 +1,6 @@
 //! Black-box tests of the state machine: requests in, responses and a map out.
 //!
-//! `laws`, `windows`, `drift` and `placement` test properties over all inputs, `refusals` the response to each invalid input, and
+//! `laws`, `windows`, `drift` and `placement` test properties over all inputs, `rejections` the response to each invalid input, and
 //! `access` and `audit` authorization and auditing. `golden` records whole scenarios as readable traces. `formats` holds bytes
 //! from earlier releases, which must stay readable.
 
@@ -14,21 +14,21 @@ mod events;
 mod formats;
 mod generated;
 mod golden;
-mod kept;
+mod retention;
 mod laws;
 mod loads;
 mod mirrors;
-mod missing;
+mod deduplication;
 mod placement;
-mod programs;
+mod custom_jobs;
 mod protection;
-mod refusals;
-mod rehearsal;
+mod rejections;
+mod dry_run;
 mod replication;
 mod rollouts;
 mod samples;
-mod second_life;
-mod served;
+mod restore;
+mod prediction_log;
 mod serving_nodes;
 mod sources;
 mod stored_rows;

@@ -3,7 +3,7 @@
 //! Run with `cargo run --release -p covey-storage --example reads`. Each read fetches 50 columns of one view or three windows of
 //! another, for 1 or 100 entities. It compares the node's read path, with cached rows and sums, with the generic path that
 //! decodes whole records.
-#![allow(
+#![check_size(
     clippy::unwrap_used,
     clippy::print_stdout,
     reason = "a benchmark prints its results and exits on the first error"
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use covey_state::catalog::{Column, FeatureView, InstalledView, JoinKey, Phase};
 use covey_state::entity::EntityKey;
-use covey_state::read::{Moment, WindowPlan, Windows};
+use covey_state::read::{ReadTime, WindowPlan, Windows};
 use covey_state::row::{Columns, IncomingRow};
 use covey_state::slot::Span;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
@@ -31,26 +31,26 @@ use covey_storage::{StateDb, StateDbConfig};
 /// Entities per view.
 const ENTITIES: i64 = 200;
 /// The time between two rows of an entity.
-const EVERY: i64 = 20 * MINUTE;
+const ROW_INTERVAL: i64 = 20 * MINUTE;
 /// The columns of the first view.
 const COLUMNS: usize = 50;
 /// Timestamp of all reads.
 const NOW: i64 = 1_000 * DAY + 7 * HOUR + 13 * MINUTE;
 /// How long each read is measured.
-const WATCH: Duration = Duration::from_millis(700);
+const MEASUREMENT_TIME: Duration = Duration::from_millis(700);
 
 fn main() {
-    let folder = tempfile::tempdir().unwrap();
-    let state = StateDb::open(folder.path(), StateDbConfig::default()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let state = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
     let mut writer = Writer {
         group: state.group(GroupId::new(1)),
         index: 0,
     };
     let (wide, busy) = (wide(), busy());
-    writer.ask(Command::InstallSchema(wide.clone()));
-    writer.ask(Command::InstallSchema(busy.clone()));
+    writer.execute(Command::InstallSchema(wide.clone()));
+    writer.execute(Command::InstallSchema(busy.clone()));
     writer.push(&wide, (0..ENTITIES).map(|entity| (entity, NOW - HOUR)));
-    for at in (NOW - 8 * DAY..NOW).step_by(EVERY.unsigned_abs() as usize) {
+    for at in (NOW - 8 * DAY..NOW).step_by(ROW_INTERVAL.unsigned_abs() as usize) {
         writer.push(&busy, (0..ENTITIES).map(|entity| (entity, at + entity)));
     }
     println!("read latency in µs, p50 and p99");
@@ -76,22 +76,22 @@ type Read = fn(&dyn StateReader, &InstalledView, &[EntityKey]);
 /// All columns of the newest rows.
 fn columns(group: &dyn StateReader, view: &InstalledView, keys: &[EntityKey]) {
     let keys: Vec<&EntityKey> = keys.iter().collect();
-    let mut found: Vec<Vec<Value>> = vec![vec![Value::Null; keys.len()]; COLUMNS];
-    let read = group.newest_rows((&keys, view.id), Columns::All, &mut |place, row| {
-        for (column, value) in found.iter_mut().zip(&row.unwrap().values) {
-            column[place] = value.clone();
+    let mut output: Vec<Vec<Value>> = vec![vec![Value::Null; keys.len()]; COLUMNS];
+    let read = group.newest_rows((&keys, view.id), Columns::All, &mut |index, row| {
+        for (column, value) in output.iter_mut().zip(&row.unwrap().values) {
+            column[index] = value.clone();
         }
         Ok(())
     });
     read.unwrap();
-    black_box(found);
+    black_box(output);
 }
 
 /// All windows as of now.
 fn windows(group: &dyn StateReader, view: &InstalledView, keys: &[EntityKey]) {
     let wanted: Vec<usize> = (0..view.definition.aggregates.len()).collect();
     let plan = WindowPlan::new(group, view, &wanted, &[]).unwrap();
-    let cover = plan.cover(Moment::Before(Timestamp::from_micros(NOW)));
+    let cover = plan.cover(ReadTime::Before(Timestamp::from_micros(NOW)));
     for key in keys {
         let values = Windows::new(group, key, &plan, None).at(&cover).unwrap();
         assert!(!black_box(values)[0].is_null());
@@ -104,9 +104,9 @@ fn measure(
     entities: i64,
     read: &mut dyn FnMut(&Session<'_>, &[EntityKey]),
 ) -> (f64, f64) {
-    let (begun, mut times) = (Instant::now(), Vec::new());
+    let (run_start, mut times) = (Instant::now(), Vec::new());
     let mut next = 0;
-    while begun.elapsed() < WATCH {
+    while run_start.elapsed() < MEASUREMENT_TIME {
         let keys = (next..next + entities).map(|entity| EntityKey::integer(entity * 7 % ENTITIES));
         let keys: Vec<EntityKey> = keys.collect();
         next += entities;
@@ -148,7 +148,7 @@ impl Writer {
                 .map(|column| Value::Float64((entity * 7 + at % 1_009) as f64 / 10.0 + column as f64))
                 .collect(),
         };
-        self.ask(Command::PushRows {
+        self.execute(Command::PushRows {
             view: view.id,
             schema_version: 1,
             rows: rows.map(row).collect(),
@@ -158,7 +158,7 @@ impl Writer {
         });
     }
 
-    fn ask(&mut self, command: Command) {
+    fn execute(&mut self, command: Command) {
         self.index += 1;
         let position = Position {
             group: self.group.id(),

@@ -37,19 +37,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sealed_value_opens_under_its_own_key_only() {
+    fn checksum_covers_the_key() {
         let sealed = seal(b"key", b"value".to_vec());
         assert_eq!(unseal(b"key", &sealed), Ok(b"value".as_slice()));
         assert!(unseal(b"kez", &sealed).is_err());
     }
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
+    fn every_bit_flip_is_detected() {
         let sealed = seal(b"key", b"value".to_vec());
         for bit in 0..sealed.len() * 8 {
-            let mut damaged = sealed.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(unseal(b"key", &damaged).is_err(), "bit {bit}");
+            let mut corrupt = sealed.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(unseal(b"key", &corrupt).is_err(), "bit {bit}");
         }
     }
 }

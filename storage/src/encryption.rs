@@ -32,35 +32,35 @@ pub(crate) use stream::HEADER_BYTES;
 
 /// Whether files are encrypted with a keyring or written in plaintext (the default). Clones share the keys.
 #[derive(Clone, Default)]
-pub struct Encryption(Option<On>);
+pub struct Encryption(Option<EncryptionContext>);
 
 #[derive(Clone)]
-struct On {
+struct EncryptionContext {
     keyring: Keyring,
     env: Env,
 }
 
 impl fmt::Debug for Encryption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_on() { "on" } else { "off" })
+        f.write_str(if self.is_enabled() { "on" } else { "off" })
     }
 }
 
 impl Encryption {
     /// Enables encryption with `keyring`.
     pub fn with(keyring: Keyring) -> Result<Self, Error> {
-        let env = env::encrypted(&keyring).ok_or(Error::ForeignRocksDb)?;
-        Ok(Self(Some(On { keyring, env })))
+        let env = env::encrypted(&keyring).ok_or(Error::UnsupportedRocksDb)?;
+        Ok(Self(Some(EncryptionContext { keyring, env })))
     }
 
     /// Whether files are encrypted.
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
     /// The keys, if files are encrypted.
     pub fn keyring(&self) -> Option<&Keyring> {
-        self.0.as_ref().map(|on| &on.keyring)
+        self.0.as_ref().map(|context| &context.keyring)
     }
 
     /// Creates a file, which must not exist yet.
@@ -82,26 +82,26 @@ impl Encryption {
     }
 
     /// Rewrites all tables of a database if any table or WAL uses an old data key. Calls `compact` for each key range delimited
-    /// by `cuts`, including both open ends, and stops early if `goes_on` returns false.
-    pub(crate) fn renew_tables(
+    /// by `boundaries`, including both open ends, and stops early if `should_continue` returns false.
+    pub(crate) fn reencrypt_tables(
         &self,
         database: &Path,
-        cuts: &[Vec<u8>],
+        boundaries: &[Vec<u8>],
         compact: impl Fn(Option<&Vec<u8>>, Option<&Vec<u8>>),
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<(), Error> {
-        if !self.has_older_file(database)? {
+        if !self.has_file_with_old_key(database)? {
             return Ok(());
         }
-        let starts = std::iter::once(None).chain(cuts.iter().map(Some));
-        let ends = cuts.iter().map(Some).chain([None]);
-        for (start, end) in starts.zip(ends).take_while(|_| goes_on()) {
+        let starts = std::iter::once(None).chain(boundaries.iter().map(Some));
+        let ends = boundaries.iter().map(Some).chain([None]);
+        for (start, end) in starts.zip(ends).take_while(|_| should_continue()) {
             compact(start, end);
         }
         Ok(())
     }
 
-    fn has_older_file(&self, directory: &Path) -> Result<bool, Error> {
+    fn has_file_with_old_key(&self, directory: &Path) -> Result<bool, Error> {
         let Some(keyring) = self.keyring() else {
             return Ok(false);
         };
@@ -110,11 +110,11 @@ impl Encryption {
             // Other files are rewritten on open or hold no user data. A WAL is deleted once it is flushed to tables.
             if !path
                 .extension()
-                .is_some_and(|ending| ending == "sst" || ending == "log")
+                .is_some_and(|extension| extension == "sst" || extension == "log")
             {
                 continue;
             }
-            match keyring.is_older(&path) {
+            match keyring.uses_old_key(&path) {
                 Ok(true) => return Ok(true),
                 Ok(false) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -126,8 +126,8 @@ impl Encryption {
 
     /// Configures a database to use this encryption.
     pub(crate) fn apply_to(&self, options: &mut Options) {
-        let Some(on) = &self.0 else { return };
-        options.set_env(&on.env);
+        let Some(context) = &self.0 else { return };
+        options.set_env(&context.env);
         // A recycled WAL would encrypt two plaintexts with the same key.
         options.set_recycle_log_file_num(0);
         // RocksDB's info log is not encrypted, and range compactions write keys to it.

@@ -33,23 +33,23 @@ pub enum Error {
         source: Arc<io::Error>,
     },
     /// Stored data is corrupt. It is never served.
-    #[error("{place} is corrupt: {reason}")]
+    #[error("{location} is corrupt: {reason}")]
     Corrupt {
         /// Location of the corruption.
-        place: Place,
+        location: DataLocation,
         /// How the corruption was detected.
         reason: String,
     },
     /// Stored data is intact but requires a newer binary. It is left untouched.
-    #[error("{place} was written by a newer release; run that release on this node: {reason}")]
+    #[error("{location} was written by a newer release; run that release on this node: {reason}")]
     Newer {
         /// Location of the data.
-        place: Place,
+        location: DataLocation,
         /// How this was detected.
         reason: String,
     },
     /// The data keys are wrapped by a key that was not given. Nothing was changed.
-    #[error("`{path}` needs the key {needed}, {}", Given(given))]
+    #[error("`{path}` needs the key {needed}, {}", SuppliedKeys(given))]
     Locked {
         /// The keyring.
         path: PathBuf,
@@ -60,7 +60,7 @@ pub enum Error {
     },
     /// Files cannot be encrypted with the linked RocksDB.
     #[error("cannot encrypt: this binary is linked against an unsupported RocksDB version")]
-    ForeignRocksDb,
+    UnsupportedRocksDb,
     /// Key generation failed.
     #[error("cannot get random bytes from the operating system")]
     NoRandomness,
@@ -138,9 +138,9 @@ pub enum Error {
 }
 
 /// Lists the keys that were given.
-struct Given<'a>(&'a [KeyId]);
+struct SuppliedKeys<'a>(&'a [KeyId]);
 
-impl fmt::Display for Given<'_> {
+impl fmt::Display for SuppliedKeys<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [first, others @ ..] = self.0 else {
             return f.write_str("and no key was given");
@@ -153,7 +153,7 @@ impl fmt::Display for Given<'_> {
 
 /// The location of corrupt or unreadable data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum DataLocation {
     /// An entire database.
     Database {
         /// The directory.
@@ -215,7 +215,7 @@ pub enum Place {
     },
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for DataLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Database { path } => write!(f, "database `{}`", path.display()),
@@ -253,11 +253,11 @@ impl Error {
         }
     }
 
-    /// Classifies a RocksDB error from reading `place` as corruption or a generic failure.
-    pub(crate) fn reading(place: impl FnOnce() -> Place, source: rocksdb::Error) -> Self {
+    /// Classifies a RocksDB error from reading `location` as corruption or a generic failure.
+    pub(crate) fn from_read(location: impl FnOnce() -> DataLocation, source: rocksdb::Error) -> Self {
         match source.kind() {
             rocksdb::ErrorKind::Corruption => Self::Corrupt {
-                place: place(),
+                location: location(),
                 reason: source.into_string(),
             },
             _ => Self::Database {
@@ -276,7 +276,7 @@ impl Error {
             | Self::File { .. }
             | Self::Newer { .. }
             | Self::Locked { .. }
-            | Self::ForeignRocksDb
+            | Self::UnsupportedRocksDb
             | Self::NoRandomness
             | Self::Busy { .. }
             | Self::Gap { .. }

@@ -13,22 +13,22 @@ use crate::error::Error;
 const COPY_BUFFER_BYTES: usize = 256 << 10;
 
 /// RocksDB syncs tables in increments of this size. Syncing a whole table at once would delay log syncs.
-const STEADY_BYTES: u64 = 1 << 20;
+const BYTES_PER_SYNC: u64 = 1 << 20;
 
 /// Configures a database to sync tables incrementally as it writes them.
-pub(crate) fn write_steadily(options: &mut rocksdb::Options) {
-    options.set_bytes_per_sync(STEADY_BYTES);
+pub(crate) fn enable_incremental_sync(options: &mut rocksdb::Options) {
+    options.set_bytes_per_sync(BYTES_PER_SYNC);
 }
 
 /// Compresses tables from the first compaction onward. Data in the newest tables is soon deleted or rewritten.
-pub(crate) fn compress_settled(options: &mut rocksdb::Options) {
+pub(crate) fn compress_after_level0(options: &mut rocksdb::Options) {
     use rocksdb::DBCompressionType::{Lz4, None};
     // The last entry applies to all deeper levels and to files built for ingestion.
     options.set_compression_per_level(&[None, Lz4]);
 }
 
 /// Compaction options that physically remove all deleted data in a range.
-pub(crate) fn rewriting() -> rocksdb::CompactOptions {
+pub(crate) fn full_compaction_options() -> rocksdb::CompactOptions {
     let mut options = rocksdb::CompactOptions::default();
     // Let other compactions run so that other groups' writes do not stall.
     options.set_exclusive_manual_compaction(false);
@@ -42,8 +42,8 @@ pub(crate) fn create_dir(path: &Path) -> Result<(), Error> {
     let missing: Vec<&Path> = path.ancestors().take_while(|dir| !dir.exists()).collect();
     fs::create_dir_all(path).map_err(Error::file("create directory", path))?;
     for parent in missing.into_iter().filter_map(Path::parent) {
-        let here = parent.as_os_str().is_empty();
-        sync_dir(if here { Path::new(".") } else { parent })?;
+        let is_cwd = parent.as_os_str().is_empty();
+        sync_dir(if is_cwd { Path::new(".") } else { parent })?;
     }
     Ok(())
 }
@@ -67,20 +67,20 @@ pub(crate) fn remove_dir(path: &Path) -> Result<(), Error> {
 
 /// Replaces a file atomically: a crash leaves either the old or the new contents.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
-    let unfinished = path.with_extension("unfinished");
-    let written = File::create(&unfinished).and_then(|mut file| {
+    let temp_path = path.with_extension("unfinished");
+    let written = File::create(&temp_path).and_then(|mut file| {
         file.write_all(bytes)?;
         file.sync_all()
     });
-    written.map_err(Error::file("write", &unfinished))?;
-    fs::rename(&unfinished, path).map_err(Error::file("rename to", path))?;
+    written.map_err(Error::file("write", &temp_path))?;
+    fs::rename(&temp_path, path).map_err(Error::file("rename to", path))?;
     path.parent().map_or(Ok(()), sync_dir)
 }
 
 /// The length and digest of a file's contents.
 pub(crate) fn digest_file(path: &Path, encryption: &Encryption) -> Result<(u64, Digest), Error> {
     let source = encryption.open(path, 0).map_err(Error::file("open", path))?;
-    pump(source, std::io::sink()).map_err(Error::file("read", path))
+    copy_and_hash(source, std::io::sink()).map_err(Error::file("read", path))
 }
 
 /// Hard-links a file, falling back to a durable copy if hard links are not supported.
@@ -101,7 +101,7 @@ pub(crate) fn link_synced(from: &Path, to: &Path, encryption: &Encryption) -> Re
     digest_file(to, encryption)
 }
 
-fn pump(mut source: impl Read, mut target: impl Write) -> std::io::Result<(u64, Digest)> {
+fn copy_and_hash(mut source: impl Read, mut target: impl Write) -> std::io::Result<(u64, Digest)> {
     let mut hasher = sha2::Sha256::new();
     let mut buffer = vec![0; COPY_BUFFER_BYTES];
     let mut length = 0;

@@ -17,7 +17,7 @@ const BLOCK_CACHE: &str = "rocksdb.block-cache-usage";
 const MEMTABLES: &str = "rocksdb.size-all-mem-tables";
 
 /// The memory of a database with one table.
-pub(crate) fn of_database(db: &DB) -> StoreMemory {
+pub(crate) fn database_memory(db: &DB) -> StoreMemory {
     let value = |name: &str| db.property_int_value(name).ok().flatten().unwrap_or(0);
     StoreMemory {
         block_cache: value(BLOCK_CACHE),
@@ -27,17 +27,17 @@ pub(crate) fn of_database(db: &DB) -> StoreMemory {
 }
 
 /// The memory of tables that share one cache.
-pub(crate) fn of_tables<'a>(db: &DB, tables: impl Iterator<Item = &'a ColumnFamily>) -> StoreMemory {
-    let mut found = StoreMemory::default();
+pub(crate) fn tables_memory<'a>(db: &DB, tables: impl Iterator<Item = &'a ColumnFamily>) -> StoreMemory {
+    let mut usage = StoreMemory::default();
     for table in tables {
         let value = |name: &str| db.property_int_value_cf(table, name).ok().flatten().unwrap_or(0);
-        found.block_cache = found.block_cache.max(value(BLOCK_CACHE));
-        found.memtables += value(MEMTABLES);
+        usage.block_cache = usage.block_cache.max(value(BLOCK_CACHE));
+        usage.memtables += value(MEMTABLES);
     }
-    found
+    usage
 }
 
 /// The open file limit for RocksDB, at least 32. Below the number of files a compaction reads, RocksDB would keep reopening them.
-pub(crate) fn open_files(wanted: u32) -> i32 {
-    i32::try_from(wanted.max(32)).unwrap_or(i32::MAX)
+pub(crate) fn open_files(limit: u32) -> i32 {
+    i32::try_from(limit.max(32)).unwrap_or(i32::MAX)
 }

@@ -64,7 +64,7 @@ mod tag {
     pub(super) const OPEN_JOB: u8 = 36;
     pub(super) const OPEN_RUN: u8 = 37;
     pub(super) const PLAIN: u8 = 38;
-    pub(super) const ANSWER: u8 = 39;
+    pub(super) const RESPONSE: u8 = 39;
     pub(super) const DUE: u8 = 40;
     pub(super) const REPLACED: u8 = 50;
     pub(super) const EVENT: u8 = 51;
@@ -100,8 +100,8 @@ mod tag {
     pub(super) const PART_INT64: u8 = 1;
     pub(super) const PART_STRING: u8 = 2;
 
-    pub(super) const DUE_ANSWERS: u8 = 0;
-    pub(super) const DUE_EARLY_ANSWERS: u8 = 1;
+    pub(super) const DUE_RESPONSES: u8 = 0;
+    pub(super) const DUE_EARLY_RESPONSES: u8 = 1;
     pub(super) const DUE_PRODUCER: u8 = 2;
     pub(super) const DUE_DEAD_LETTERS: u8 = 3;
     pub(super) const DUE_JOB: u8 = 4;
@@ -144,13 +144,13 @@ mod tag {
 mod tests {
     use std::cmp::Reverse;
 
-    use covey_state::tracking::{Indexed, MetricValue, RunKind, RunPart, TextField};
+    use covey_state::tracking::{IndexValue, MetricValue, RunKind, RunPart, TextField};
     use covey_state::{Key, Timestamp};
 
     use super::{decode, encode};
 
     #[test]
-    fn keys_of_runs_sort_as_their_bytes_do_and_come_back() {
+    fn run_keys_preserve_order_and_round_trip() {
         let (at, text) = (Timestamp::from_micros, str::to_owned);
         let run = |part| Key::Run(text("r1"), part);
         let index = |indexed| Key::RunIndex(RunKind::Run, 3, indexed, text("r1"));
@@ -175,13 +175,13 @@ mod tests {
             point("auc", at(5), -9, 0.5),
             point("auc", at(5), 9, -0.5),
             point("auc", at(5), 9, f64::NAN),
-            index(Indexed::Started(Reverse(at(9)))),
-            index(Indexed::Started(Reverse(at(-9)))),
-            index(Indexed::Metric(text("auc"), MetricValue::new(-1.0))),
-            index(Indexed::Metric(text("auc"), MetricValue::new(0.0))),
-            index(Indexed::Text(TextField::Param, text("lr"), text("1"))),
-            index(Indexed::Text(TextField::Attribute, text("name"), text("1"))),
-            Key::RunIndex(RunKind::Model, 0, Indexed::Started(Reverse(at(1))), text("m-1")),
+            index(IndexValue::Started(Reverse(at(9)))),
+            index(IndexValue::Started(Reverse(at(-9)))),
+            index(IndexValue::Metric(text("auc"), MetricValue::new(-1.0))),
+            index(IndexValue::Metric(text("auc"), MetricValue::new(0.0))),
+            index(IndexValue::Text(TextField::Param, text("lr"), text("1"))),
+            index(IndexValue::Text(TextField::Attribute, text("name"), text("1"))),
+            Key::RunIndex(RunKind::Model, 0, IndexValue::Started(Reverse(at(1))), text("m-1")),
             Key::Notes(text("fraud"), 2),
             Key::AlertRule(text("slow")),
             Key::Derived(text("ratio"), text("cards__amount")),

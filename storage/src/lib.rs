@@ -36,10 +36,10 @@ pub mod statedb;
 
 pub use artifacts::ArtifactStore;
 pub use encryption::{Encryption, InvalidKey, KeyId, Keyring, NewFile, OpenFile, OperatorKey, unlock};
-pub use error::{Error, Place};
+pub use error::{Error, DataLocation};
 pub use footprint::StoreMemory;
-pub use raftdb::{Backlog, Committer, Done, GroupLog, LogBounds, LogEntry, RaftDb, RaftDbConfig, Written};
+pub use raftdb::{Backlog, Committer, WriteCallback, GroupLog, LogBounds, LogEntry, RaftDb, RaftDbConfig, UnsyncedBatch};
 pub use statedb::{
-    Export, GroupBatch, GroupState, GroupView, HotReader, Position, RangeSum, Session, SnapshotFile,
-    SnapshotManifest, Split, StateDb, StateDbConfig, StateSnapshot, Sums, Weights,
+    Export, GroupBatch, GroupState, GroupView, HotReader, Position, RangeChecksum, Session, SnapshotFile,
+    SnapshotManifest, Split, StateDb, StateDbConfig, StateSnapshot, RangeChecksums, StateUsage,
 };

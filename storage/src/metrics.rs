@@ -28,7 +28,7 @@ pub struct RaftDbMetrics {
     /// Fsyncs.
     pub syncs: IntCounter,
     /// Jobs rejected because the queue was full.
-    pub refused: IntCounter,
+    pub rejected: IntCounter,
 }
 
 impl RaftDbMetrics {
@@ -68,7 +68,7 @@ impl RaftDbMetrics {
             jobs: counter("covey_raftdb_jobs_total", "Raft log writes persisted."),
             entries: counter("covey_raftdb_entries_total", "Raft log entries persisted."),
             syncs: counter("covey_raftdb_syncs_total", "Raft log fsync calls."),
-            refused: counter(
+            rejected: counter(
                 "covey_raftdb_refused_total",
                 "Raft log writes rejected because the queue was full.",
             ),
@@ -85,7 +85,7 @@ impl RaftDbMetrics {
             &self.write_seconds,
             &self.sync_seconds,
         ];
-        let counters = [&self.jobs, &self.entries, &self.syncs, &self.refused];
+        let counters = [&self.jobs, &self.entries, &self.syncs, &self.rejected];
         histograms
             .into_iter()
             .map(|histogram| registry.register(Box::new(histogram.clone())))

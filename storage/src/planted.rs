@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_back_and_nothing_is_planted_by_itself() {
+    fn names_round_trip_and_no_bug_is_enabled_by_default() {
         for bug in Bug::ALL {
             assert_eq!(bug.to_string().parse(), Ok(bug));
             assert!(!is_planted(bug));

@@ -27,20 +27,20 @@ use covey_state::GroupId;
 use rocksdb::{BlockBasedOptions, Cache, DB, DBRecoveryMode, Options};
 
 use crate::encryption::Encryption;
-use crate::error::{Error, Place};
+use crate::error::{Error, DataLocation};
 use crate::files;
 use crate::footprint::{self, StoreMemory};
 use crate::metrics::RaftDbMetrics;
 use crate::rewrite::Rewrite;
-use crate::wal::{self, Unwritten};
+use crate::wal::{self, ZeroedRegion};
 use group::GroupCell;
 use queue::Queue;
 
-pub use committer::{Committer, Written};
+pub use committer::{Committer, UnsyncedBatch};
 pub use group::GroupLog;
 
 /// Called once, on the committer thread, when a job is durable or has failed. It must not block.
-pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
 /// One entry of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,11 +134,11 @@ struct Shared {
 
 impl Shared {
     fn open(path: &Path, config: RaftDbConfig) -> Result<Arc<Self>, Error> {
-        Rewrite::of(path).finish(|rewrite| rewrite::make(rewrite, &config))?;
+        Rewrite::new(path).finish(|rewrite| rewrite::build(rewrite, &config))?;
         files::create_dir(path)?;
-        wal::check(path, &config.encryption, Unwritten::Whole)?;
+        wal::check(path, &config.encryption, ZeroedRegion::Whole)?;
         let db = DB::open(&open_options(&config), path)
-            .map_err(|source| Error::reading(|| wal::damaged_place(path, &config.encryption), source))?;
+            .map_err(|source| Error::from_read(|| wal::locate_corruption(path, &config.encryption), source))?;
         let groups = recovery::recover(&db, path)?;
         let queue = Queue::new(config.queue_bytes_max, config.batch_bytes_max);
         Ok(Arc::new(Self {
@@ -157,9 +157,9 @@ impl Shared {
         if source.kind() != rocksdb::ErrorKind::Corruption {
             return Error::Database { action, source };
         }
-        Rewrite::of(self.db.path()).stopped(source.as_ref());
+        Rewrite::new(self.db.path()).report_corruption(source.as_ref());
         Error::Corrupt {
-            place: Place::Database {
+            location: DataLocation::Database {
                 path: self.db.path().to_owned(),
             },
             reason: source.into_string(),
@@ -186,10 +186,10 @@ impl RaftDb {
     /// on a corrupt log returns the corruption error, and other groups are unaffected.
     pub fn open(path: &Path, config: RaftDbConfig) -> Result<Self, Error> {
         let shared = Shared::open(path, config)?;
-        let theirs = Arc::clone(&shared);
+        let thread_shared = Arc::clone(&shared);
         let committer = thread::Builder::new()
             .name("log-committer".to_owned())
-            .spawn(move || committer::run(&theirs))
+            .spawn(move || committer::run(&thread_shared))
             .map_err(Error::file("start the committer of", path))?;
         Ok(Self(Arc::new(Handle {
             shared,
@@ -199,7 +199,7 @@ impl RaftDb {
 
     /// Like [`RaftDb::open`], but without a committer thread: the caller decides through the [`Committer`] when a batch is
     /// written and when it is synced.
-    pub fn open_by_hand(path: &Path, config: RaftDbConfig) -> Result<(Self, Committer), Error> {
+    pub fn open_manual(path: &Path, config: RaftDbConfig) -> Result<(Self, Committer), Error> {
         let shared = Shared::open(path, config)?;
         let committer = Committer::new(Arc::clone(&shared));
         let handle = Handle {
@@ -211,7 +211,7 @@ impl RaftDb {
 
     /// Removes the database at `path`, which must be closed, and any leftovers from a rewrite.
     pub fn remove(path: &Path) -> Result<(), Error> {
-        Rewrite::of(path).remove_all()
+        Rewrite::new(path).remove_all()
     }
 
     /// The log of a group, empty if the group was never written.
@@ -219,7 +219,7 @@ impl RaftDb {
         let mut groups = lock(&self.0.shared.groups);
         let cell = groups
             .entry(group)
-            .or_insert_with(|| Arc::new(GroupCell::blank(group)));
+            .or_insert_with(|| Arc::new(GroupCell::empty(group)));
         GroupLog::new(Arc::clone(&self.0), Arc::clone(cell))
     }
 
@@ -228,7 +228,7 @@ impl RaftDb {
         let groups = lock(&self.0.shared.groups);
         Ok(groups
             .values()
-            .filter(|cell| !cell.is_blank())
+            .filter(|cell| !cell.is_empty())
             .map(|cell| cell.group)
             .collect())
     }
@@ -245,26 +245,26 @@ impl RaftDb {
     }
 
     /// Deletes a group: log, vote and markers. It may be written to again immediately.
-    pub fn drop_group(&self, group: GroupId, done: Done) {
-        self.group(group).forget(done);
+    pub fn drop_group(&self, group: GroupId, done: WriteCallback) {
+        self.group(group).clear(done);
     }
 
     /// Schedules a database rewrite for the next start. Call this after deleting a corrupt group, whose corrupt block is hidden
     /// but still on disk.
     pub fn rewrite_at_next_start(&self) -> Result<(), Error> {
-        Rewrite::of(self.0.shared.db.path()).request()
+        Rewrite::new(self.0.shared.db.path()).request()
     }
 
-    /// Rewrites all files encrypted with an old data key, until `goes_on` returns false.
-    pub fn renew_keys(&self, goes_on: &dyn Fn() -> bool) -> Result<(), Error> {
+    /// Rewrites all files encrypted with an old data key, until `should_continue` returns false.
+    pub fn reencrypt(&self, should_continue: &dyn Fn() -> bool) -> Result<(), Error> {
         let shared = &self.0.shared;
         let groups = self.groups()?.into_iter();
-        let cuts: Vec<Vec<u8>> = groups.map(|group| layout::group_start(group).to_vec()).collect();
+        let boundaries: Vec<Vec<u8>> = groups.map(|group| layout::group_start(group).to_vec()).collect();
         let compact = |start: Option<&Vec<u8>>, end: Option<&Vec<u8>>| {
-            shared.db.compact_range_opt(start, end, &files::rewriting());
+            shared.db.compact_range_opt(start, end, &files::full_compaction_options());
         };
         let encryption = &shared.config.encryption;
-        encryption.renew_tables(shared.db.path(), &cuts, compact, goes_on)
+        encryption.reencrypt_tables(shared.db.path(), &boundaries, compact, should_continue)
     }
 
     /// The write or sync failure that stopped the database, if any. The disk contents are unknown until the next start. If the
@@ -276,7 +276,7 @@ impl RaftDb {
 
     /// Current memory usage, excluding queued and cached entries.
     pub fn memory(&self) -> StoreMemory {
-        footprint::of_database(&self.0.shared.db)
+        footprint::database_memory(&self.0.shared.db)
     }
 
     /// Committer metrics.
@@ -322,12 +322,12 @@ fn open_options(config: &RaftDbConfig) -> Options {
     options.set_write_buffer_size(config.memtable_bytes);
     options.set_max_write_buffer_number(4);
     options.set_max_total_wal_size(4 * config.memtable_bytes as u64);
-    files::compress_settled(&mut options);
+    files::compress_after_level0(&mut options);
     options.set_max_background_jobs(2);
     // Each table spans from a log's markers to its newest entries, so a compaction rewrites the whole log. Doubling the trigger
     // halves write amplification, and a range read still touches only one or two tables.
     options.set_level_zero_file_num_compaction_trigger(8);
-    files::write_steadily(&mut options);
+    files::enable_incremental_sync(&mut options);
     options.set_keep_log_file_num(4);
     config.encryption.apply_to(&mut options);
     options

@@ -28,23 +28,23 @@ const FORMAT_TILE: u8 = 5;
 /// A tile followed by its details, in postcard.
 const FORMAT_DETAILED_TILE: u8 = 6;
 /// A tile and its details followed by the state of list aggregates, in postcard.
-const FORMAT_LISTED_TILE: u8 = 7;
+const FORMAT_LIST_TILE: u8 = 7;
 
 /// Initial buffer capacity, enough for a single-column tile.
-const TILE_BYTES_USUAL: usize = 128;
+const TILE_CAPACITY: usize = 128;
 
 /// Why a stored value cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Unreadable {
+pub(crate) enum RecordDecodeError {
     /// The value is corrupt.
-    Damaged(String),
+    Corrupt(String),
     /// The value was written by a newer binary.
     Newer(String),
 }
 
-impl From<String> for Unreadable {
+impl From<String> for RecordDecodeError {
     fn from(reason: String) -> Self {
-        Self::Damaged(reason)
+        Self::Corrupt(reason)
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn encode(key: &[u8], record: &Record, version: ClusterVersion) -> Ve
                 known: Some(known), ..
             },
         ) => pack_tile(tile, *known),
-        small if version >= ClusterVersion::V2 && grows(small) => {
+        small if version >= ClusterVersion::V2 && is_extensible(small) => {
             let mut payload = vec![FORMAT_NUMBERED];
             minicbor::encode(small, &mut payload).expect("writing to a Vec cannot fail");
             payload
@@ -72,15 +72,15 @@ pub(crate) fn encode(key: &[u8], record: &Record, version: ClusterVersion) -> Ve
 fn pack_tile(tile: &Tile, known: Timestamp) -> Vec<u8> {
     let details = &tile.details;
     let format = match (details.lists.is_empty(), details.is_empty()) {
-        (false, _) => FORMAT_LISTED_TILE,
+        (false, _) => FORMAT_LIST_TILE,
         (true, false) => FORMAT_DETAILED_TILE,
         (true, true) => FORMAT_TILE,
     };
-    let mut payload = Vec::with_capacity(TILE_BYTES_USUAL);
+    let mut payload = Vec::with_capacity(TILE_CAPACITY);
     payload.push(format);
     payload.extend_from_slice(&known.micros().to_le_bytes());
     let packed = match format {
-        FORMAT_LISTED_TILE => postcard::to_extend(&(tile, details, &details.lists), payload),
+        FORMAT_LIST_TILE => postcard::to_extend(&(tile, details, &details.lists), payload),
         FORMAT_DETAILED_TILE => postcard::to_extend(&(tile, details), payload),
         _ => postcard::to_extend(tile, payload),
     };
@@ -90,7 +90,7 @@ fn pack_tile(tile: &Tile, known: Timestamp) -> Vec<u8> {
 fn unpack_tile(body: &[u8], format: u8) -> Result<Tile, String> {
     let (known, rest) = body.split_first_chunk().ok_or("its tile is truncated")?;
     let unpacked = match format {
-        FORMAT_LISTED_TILE => {
+        FORMAT_LIST_TILE => {
             postcard::from_bytes(rest).map(|(tile, details, lists)| (tile, Details { lists, ..details }))
         }
         FORMAT_DETAILED_TILE => postcard::from_bytes(rest),
@@ -106,7 +106,7 @@ fn unpack_tile(body: &[u8], format: u8) -> Result<Tile, String> {
 }
 
 /// Whether this kind of record can gain fields.
-const fn grows(record: &Record) -> bool {
+const fn is_extensible(record: &Record) -> bool {
     !matches!(
         record,
         Record::Marker
@@ -120,7 +120,7 @@ const fn grows(record: &Record) -> bool {
 }
 
 /// Decodes the value stored under `key`.
-pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, Unreadable> {
+pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeError> {
     let payload = checksum::unseal(key, value)?;
     match payload.split_first() {
         Some((&FORMAT_POSITIONAL, body)) => postcard::from_bytes(body)
@@ -130,19 +130,19 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, Unreadable> {
             Ok(Record::Row(row))
         }
         Some((&FORMAT_PLAIN, body)) => Ok(Record::Plain(body.to_vec())),
-        Some((&format @ (FORMAT_TILE | FORMAT_DETAILED_TILE | FORMAT_LISTED_TILE), body)) => {
+        Some((&format @ (FORMAT_TILE | FORMAT_DETAILED_TILE | FORMAT_LIST_TILE), body)) => {
             Ok(Record::Tile(unpack_tile(body, format)?))
         }
         Some((&FORMAT_NUMBERED, body)) => minicbor::decode(body).map_err(|error| {
             let reason = format!("its record cannot be decoded: {error}");
             match error.is_unknown_variant() {
-                true => Unreadable::Newer(reason),
-                false => Unreadable::Damaged(reason),
+                true => RecordDecodeError::Newer(reason),
+                false => RecordDecodeError::Corrupt(reason),
             }
         }),
         // The checksum matched, so this is not corruption.
-        Some((format, _)) => Err(Unreadable::Newer(format!(
-            "its format is {format}, this binary supports {FORMAT_POSITIONAL} to {FORMAT_LISTED_TILE}"
+        Some((format, _)) => Err(RecordDecodeError::Newer(format!(
+            "its format is {format}, this binary supports {FORMAT_POSITIONAL} to {FORMAT_LIST_TILE}"
         ))),
         None => Err("it is empty".to_owned().into()),
     }
@@ -160,11 +160,11 @@ mod tests {
     use super::*;
 
     /// Variable-length values.
-    fn long() -> impl Strategy<Value = Value> {
-        let texts = Element::new(DataType::String).unwrap();
-        let list = move |texts_of: Vec<String>| {
-            let values: Vec<Value> = texts_of.into_iter().map(Value::String).collect();
-            List::new(texts, &values).map_or(Value::Null, Value::List)
+    fn variable_length_value() -> impl Strategy<Value = Value> {
+        let element = Element::new(DataType::String).unwrap();
+        let list = move |strings: Vec<String>| {
+            let values: Vec<Value> = strings.into_iter().map(Value::String).collect();
+            List::new(element, &values).map_or(Value::Null, Value::List)
         };
         prop_oneof![
             prop::collection::vec(any::<u8>(), 0..40).prop_map(|bytes| Value::Bytes(bytes.into())),
@@ -187,7 +187,7 @@ mod tests {
             any::<i32>().prop_map(Value::Int32),
             any::<i32>().prop_map(Value::Date),
             (-1.0..1.0_f32).prop_map(Value::Float32),
-            long(),
+            variable_length_value(),
         ]
     }
 
@@ -207,13 +207,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn plain_bytes_come_back_as_they_are(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+        fn plain_bytes_round_trip(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             let record = Record::Plain(bytes);
             prop_assert_eq!(decode(b"key", &encode(b"key", &record, ClusterVersion::CURRENT)), Ok(record));
         }
 
         #[test]
-        fn a_row_comes_back_bit_for_bit(row in row()) {
+        fn row_round_trips_exactly(row in row()) {
             let bytes = encode(b"key", &Record::Row(row.clone()), ClusterVersion::CURRENT);
             prop_assert_eq!(decode(b"key", &bytes), Ok(Record::Row(row.clone())));
             let payload = checksum::unseal(b"key", &bytes).unwrap();
@@ -225,7 +225,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_rows_are_refused_without_panic(row in row(), at in any::<prop::sample::Index>(), bit in 0..8u32) {
+        fn corrupt_rows_do_not_panic(row in row(), at in any::<prop::sample::Index>(), bit in 0..8u32) {
             let mut bytes = packed_row::pack(&[], &row);
             let at = at.index(bytes.len());
             bytes[at] ^= 1u8 << bit;
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_every_type_have_the_bytes_that_they_always_had() {
+    fn value_encoding_is_stable() {
         let row = Row {
             schema_version: 1,
             event_time: Timestamp::default(),
@@ -266,7 +266,7 @@ mod tests {
             rows: 3,
             ..Tile::default()
         };
-        for format in [FORMAT_TILE, FORMAT_DETAILED_TILE, FORMAT_LISTED_TILE] {
+        for format in [FORMAT_TILE, FORMAT_DETAILED_TILE, FORMAT_LIST_TILE] {
             let record = Record::Tile(tile.clone());
             let bytes = encode(b"key", &record, ClusterVersion::CURRENT);
             assert_eq!(checksum::unseal(b"key", &bytes).unwrap()[0], format);
@@ -279,11 +279,11 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_an_unknown_format_is_newer_and_not_damaged() {
+    fn unknown_format_is_reported_as_newer_not_corrupt() {
         let value = checksum::seal(b"key", vec![9, 1, 2, 3]);
         assert_eq!(
             decode(b"key", &value),
-            Err(Unreadable::Newer(
+            Err(RecordDecodeError::Newer(
                 "its format is 9, this binary supports 1 to 7".to_owned()
             ))
         );

@@ -35,20 +35,20 @@ pub(crate) struct Rewrite {
 
 impl Rewrite {
     /// The rewrite of the database in a directory.
-    pub(crate) fn of(current: &Path) -> Self {
-        let beside = |ending: &str| {
+    pub(crate) fn new(current: &Path) -> Self {
+        let sibling = |suffix: &str| {
             let mut name = OsString::from(current);
-            name.push(ending);
+            name.push(suffix);
             PathBuf::from(name)
         };
         let parent = current.parent().filter(|parent| !parent.as_os_str().is_empty());
         Self {
             directory: parent.unwrap_or(Path::new(".")).to_owned(),
-            request: beside(".rewrite"),
-            old: beside(".old"),
+            request: sibling(".rewrite"),
+            old: sibling(".old"),
             current: current.to_owned(),
-            new: beside(".new"),
-            work: beside(".rewriting"),
+            new: sibling(".new"),
+            work: sibling(".rewriting"),
         }
     }
 
@@ -65,7 +65,7 @@ impl Rewrite {
     }
 
     /// Logs that a corrupt block stopped the database, and requests a rewrite.
-    pub(crate) fn stopped(&self, damage: &str) {
+    pub(crate) fn report_corruption(&self, damage: &str) {
         let path = self.current.display();
         tracing::error!(%path, damage, "a corrupt block stopped the database; it will be rewritten at the next start");
         if let Err(error) = self.request() {
@@ -73,21 +73,21 @@ impl Rewrite {
         }
     }
 
-    /// Finishes an interrupted rewrite and runs a requested one. `make` must build the new database durably.
-    pub(crate) fn finish(&self, make: impl FnOnce(&Self) -> Result<(), Error>) -> Result<(), Error> {
+    /// Finishes an interrupted rewrite and runs a requested one. `build` must build the new database durably.
+    pub(crate) fn finish(&self, build: impl FnOnce(&Self) -> Result<(), Error>) -> Result<(), Error> {
         if !self.current.exists() && self.new.exists() {
             rename(&self.new, &self.current)?;
             files::sync_dir(&self.directory)?;
         }
-        for rest in [&self.new, &self.old, &self.work] {
-            files::remove_dir(rest)?;
+        for leftover in [&self.new, &self.old, &self.work] {
+            files::remove_dir(leftover)?;
         }
         if !self.request.exists() {
             return Ok(());
         }
         if self.current.exists() {
             tracing::warn!(path = %self.current.display(), "rewriting the database because corruption was detected");
-            make(self)?;
+            build(self)?;
             files::remove_dir(&self.work)?;
             fault!("rewrite::made");
             rename(&self.current, &self.old)?;

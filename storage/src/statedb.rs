@@ -9,7 +9,7 @@
 mod batch;
 mod export;
 mod group;
-mod hot;
+mod hot_cache;
 mod hot_reader;
 mod install;
 mod layout;
@@ -17,14 +17,14 @@ mod options;
 mod owned_snapshot;
 mod retention;
 mod rewrite;
-mod scour;
+mod compaction;
 mod session;
 mod snapshot;
-mod starts;
-mod sums;
-mod turns;
+mod scan_hints;
+mod range_checksums;
+mod group_locks;
 mod view;
-mod weights;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -35,18 +35,18 @@ use covey_state::GroupId;
 use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, Range};
 
 use crate::encryption::Encryption;
-use crate::error::{Error, Place};
+use crate::error::{Error, DataLocation};
 use crate::files;
 use crate::footprint::{self, StoreMemory};
 use crate::rewrite::Rewrite;
-use crate::wal::{self, Unwritten};
-use hot::{Hot, Seen};
+use crate::wal::{self, ZeroedRegion};
+use hot_cache::{HotCache, HotCacheView};
 use layout::{Marker, TABLES, table_name};
 use options::{database_options, table_options};
 use owned_snapshot::OwnedSnapshot;
-use retention::Expired;
-use starts::Starts;
-use turns::Turns;
+use retention::RetentionFilter;
+use scan_hints::ScanHints;
+use group_locks::GroupLocks;
 
 pub use batch::GroupBatch;
 pub use export::{Export, SnapshotFile, SnapshotManifest};
@@ -54,9 +54,9 @@ pub use group::GroupState;
 pub use hot_reader::HotReader;
 pub use session::Session;
 pub use snapshot::StateSnapshot;
-pub use sums::{Position, RangeSum, Split, Sums};
+pub use range_checksums::{Position, RangeChecksum, Split, RangeChecksums};
 pub use view::GroupView;
-pub use weights::Weights;
+pub use usage::StateUsage;
 
 /// The limits of a state database.
 #[derive(Debug, Clone)]
@@ -98,14 +98,14 @@ struct Shared {
     /// Staging directory for snapshot installs.
     staging: PathBuf,
     gate: RwLock<Gate>,
-    turns: Turns,
+    group_locks: GroupLocks,
     /// Counts the syncs.
     syncs: AtomicU64,
     /// The rows that compactions drop.
-    expired: Arc<Expired>,
-    hot: Arc<Hot>,
+    expired: Arc<RetentionFilter>,
+    hot: Arc<HotCache>,
     /// Scan hints for each group's writer.
-    starts: Mutex<BTreeMap<GroupId, Arc<Mutex<Starts>>>>,
+    scan_hints: Mutex<BTreeMap<GroupId, Arc<Mutex<ScanHints>>>>,
     /// Whether a write has failed. The disk contents are then unknown until the database is reopened.
     stopped: AtomicBool,
 }
@@ -114,7 +114,7 @@ impl StateDb {
     /// Opens or creates the database at `path` and finishes installs interrupted by a crash.
     pub fn open(path: &Path, config: StateDbConfig) -> Result<Self, Error> {
         let (database, staging) = (path.join("db"), path.join("installing"));
-        Rewrite::of(&database).finish(|rewrite| rewrite::make(rewrite, &config, &staging))?;
+        Rewrite::new(&database).finish(|rewrite| rewrite::build(rewrite, &config, &staging))?;
         files::create_dir(&staging)?;
         let expired = Arc::default();
         let db = open_database(&database, &config, &expired)?;
@@ -134,7 +134,7 @@ impl StateDb {
     /// One consistent view over all groups.
     pub fn snapshot(&self) -> StateSnapshot {
         let gate = self.0.read_gate();
-        StateSnapshot::new(self.0.now(), gate.unfinished.clone())
+        StateSnapshot::new(self.0.snapshot(), gate.unfinished.clone())
     }
 
     /// The groups that have applied anything, in ascending order.
@@ -155,8 +155,8 @@ impl StateDb {
     }
 
     /// Stops the database because reads keep hitting a corrupt block. The next start rewrites it.
-    pub fn stop_for_rewrite(&self, damage: &str) {
-        self.0.rewrite().stopped(damage);
+    pub fn stop_for_rewrite(&self, reason: &str) {
+        self.0.rewrite().report_corruption(reason);
         self.0.stopped.store(true, Ordering::Relaxed);
     }
 
@@ -170,15 +170,15 @@ impl StateDb {
         let tables = TABLES.iter().map(|table| family(&self.0.db, *table));
         StoreMemory {
             hot: self.0.hot.bytes(),
-            ..footprint::of_tables(&self.0.db, tables)
+            ..footprint::tables_memory(&self.0.db, tables)
         }
     }
 
     /// Lets compactions drop expired rows. Call this periodically, since expiry follows each group's clock.
-    pub fn let_expire(&self) -> Result<(), Error> {
+    pub fn refresh_retention(&self) -> Result<(), Error> {
         for group in self.groups()? {
-            let kept = self.0.view(group).kept_since()?;
-            self.0.expired.note(group, kept);
+            let cutoffs = self.0.view(group).retention_cutoffs()?;
+            self.0.expired.update(group, cutoffs);
         }
         Ok(())
     }
@@ -196,7 +196,7 @@ impl StateDb {
             .db
             .flush_wal(true)
             .map_err(|source| self.0.write_failed(source))?;
-        self.0.synced();
+        self.0.record_sync();
         fault!("statedb::after_flush");
         Ok(())
     }
@@ -204,41 +204,41 @@ impl StateDb {
 
 impl Shared {
     /// Wraps an open database, with no installs marked as unfinished.
-    fn new(db: DB, expired: Arc<Expired>, config: StateDbConfig, staging: PathBuf) -> Self {
+    fn new(db: DB, expired: Arc<RetentionFilter>, config: StateDbConfig, staging: PathBuf) -> Self {
         Self {
             db: Arc::new(db),
-            hot: Arc::new(Hot::new(config.hot_bytes)),
+            hot: Arc::new(HotCache::new(config.hot_bytes)),
             config,
             staging,
             gate: RwLock::default(),
-            turns: Turns::default(),
+            group_locks: GroupLocks::default(),
             syncs: AtomicU64::new(0),
             expired,
-            starts: Mutex::default(),
+            scan_hints: Mutex::default(),
             stopped: AtomicBool::new(false),
         }
     }
 
     /// The scan hints for a group's writer.
-    fn starts(&self, group: GroupId) -> Arc<Mutex<Starts>> {
-        let mut starts = self.starts.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(starts.entry(group).or_default())
+    fn scan_hints(&self, group: GroupId) -> Arc<Mutex<ScanHints>> {
+        let mut scan_hints = self.scan_hints.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(scan_hints.entry(group).or_default())
     }
 
     /// Clears a group's scan hints after its data is replaced or erased.
-    fn replaced(&self, group: GroupId) {
-        let starts = self.starts(group);
-        starts.lock().unwrap_or_else(PoisonError::into_inner).forget();
+    fn reset_scan_hints(&self, group: GroupId) {
+        let scan_hints = self.scan_hints(group);
+        scan_hints.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Records that everything written so far is durable.
-    fn synced(&self) {
+    fn record_sync(&self) {
         self.syncs.fetch_add(1, Ordering::Relaxed);
     }
 
     /// The rewrite of this database.
     fn rewrite(&self) -> Rewrite {
-        Rewrite::of(self.db.path())
+        Rewrite::new(self.db.path())
     }
 
     /// Converts a write error and stops the database. A corrupt block found during compaction stops all groups, not just its
@@ -249,11 +249,11 @@ impl Shared {
             return self.stop(Error::Database { action, source });
         }
         if !self.stopped.load(Ordering::Relaxed) {
-            self.rewrite().stopped(source.as_ref());
+            self.rewrite().report_corruption(source.as_ref());
         }
         let path = self.db.path().to_owned();
         self.stop(Error::Corrupt {
-            place: Place::Database { path },
+            location: DataLocation::Database { path },
             reason: source.into_string(),
         })
     }
@@ -288,13 +288,13 @@ impl Shared {
     /// A view of a group's current state.
     fn view(&self, group: GroupId) -> GroupView {
         let gate = self.read_gate();
-        GroupView::new(self.now(), group, gate.unfinished.contains(&group))
+        GroupView::new(self.snapshot(), group, gate.unfinished.contains(&group))
     }
 
     /// Takes a database snapshot, with a view of the hot records that are no newer.
-    fn now(&self) -> (Arc<OwnedSnapshot>, Seen) {
-        let seen = self.hot.seen();
-        (Arc::new(OwnedSnapshot::take(&self.db)), seen)
+    fn snapshot(&self) -> (Arc<OwnedSnapshot>, HotCacheView) {
+        let cache_view = self.hot.view();
+        (Arc::new(OwnedSnapshot::take(&self.db)), cache_view)
     }
 
     /// The number of times a group has been erased.
@@ -320,11 +320,11 @@ impl Gate {
         if self.unfinished.contains(&group) {
             return Err(Error::InstallUnfinished { group });
         }
-        self.check_life(group, erasures)
+        self.check_not_erased(group, erasures)
     }
 
     /// Fails if the group was erased since the caller read `erasures`.
-    fn check_life(&self, group: GroupId, erasures: u64) -> Result<(), Error> {
+    fn check_not_erased(&self, group: GroupId, erasures: u64) -> Result<(), Error> {
         if self.erasures.get(&group).copied().unwrap_or(0) != erasures {
             return Err(Error::Erased { group });
         }
@@ -333,21 +333,21 @@ impl Gate {
 }
 
 /// Opens or creates the database with all its tables.
-fn open_database(database: &Path, config: &StateDbConfig, expired: &Arc<Expired>) -> Result<DB, Error> {
+fn open_database(database: &Path, config: &StateDbConfig, expired: &Arc<RetentionFilter>) -> Result<DB, Error> {
     files::create_dir(database)?;
-    wal::check(database, &config.encryption, Unwritten::Header)?;
+    wal::check(database, &config.encryption, ZeroedRegion::Header)?;
     let tables = table_options(config);
     let families = TABLES.iter().map(|table| {
         let mut options = tables.clone();
-        retention::leave_out(*table, expired, &mut options);
+        retention::install_filter(*table, expired, &mut options);
         ColumnFamilyDescriptor::new(table_name(*table), options)
     });
-    let path = || Place::Database {
+    let path = || DataLocation::Database {
         path: database.to_owned(),
     };
-    let chains_logs = !wal::has_none(database)?;
-    DB::open_cf_descriptors(&database_options(config, chains_logs), database, families)
-        .map_err(|source| Error::reading(path, source))
+    let verify_wal_chain = !wal::is_missing(database)?;
+    DB::open_cf_descriptors(&database_options(config, verify_wal_chain), database, families)
+        .map_err(|source| Error::from_read(path, source))
 }
 
 /// The column family of a table.

@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use crate::encryption::{self, Encryption, OpenFile};
-use crate::error::{Error, Place};
+use crate::error::{Error, DataLocation};
 
 /// WAL block size.
 const BLOCK_BYTES: usize = 32 << 10;
@@ -26,7 +26,7 @@ const MASK_DELTA: u32 = 0xa282_ead8;
 /// How much of a WAL is zero if power was lost before its encryption header reached the disk. Plaintext WALs have no header, and
 /// RocksDB ignores their unwritten parts.
 #[derive(Clone, Copy)]
-pub(crate) enum Unwritten {
+pub(crate) enum ZeroedRegion {
     /// All of it: the log was never synced, or its header would be there.
     Whole,
     /// At least the header: the log is not synced while it is written, and what follows may be there.
@@ -34,14 +34,14 @@ pub(crate) enum Unwritten {
 }
 
 /// Checks every WAL of a database, and truncates those that lost their header in a power failure.
-pub(crate) fn check(directory: &Path, encryption: &Encryption, unwritten: Unwritten) -> Result<(), Error> {
+pub(crate) fn check(directory: &Path, encryption: &Encryption, unwritten: ZeroedRegion) -> Result<(), Error> {
     // RocksDB misreports a corrupt header in this file as options incompatible with the file system.
     let current = directory.join("CURRENT");
     if current.exists() {
-        open(&current, encryption, |path| Place::Database { path })?;
+        open(&current, encryption, |path| DataLocation::Database { path })?;
     }
     for path in logs(directory)? {
-        if encryption.is_on() && is_unwritten(&path, unwritten).map_err(Error::file("read", &path))? {
+        if encryption.is_enabled() && is_unwritten(&path, unwritten).map_err(Error::file("read", &path))? {
             let emptied = File::create(&path).and_then(|file| file.sync_all());
             emptied.map_err(Error::file("truncate", &path))?;
         }
@@ -52,19 +52,19 @@ pub(crate) fn check(directory: &Path, encryption: &Encryption, unwritten: Unwrit
 
 /// Whether a database exists without a WAL, as after a crash during creation. RocksDB cannot open such a database with WAL chain
 /// verification enabled.
-pub(crate) fn has_none(directory: &Path) -> Result<bool, Error> {
+pub(crate) fn is_missing(directory: &Path) -> Result<bool, Error> {
     Ok(directory.join("CURRENT").exists() && logs(directory)?.is_empty())
 }
 
-fn is_unwritten(path: &Path, unwritten: Unwritten) -> io::Result<bool> {
+fn is_unwritten(path: &Path, unwritten: ZeroedRegion) -> io::Result<bool> {
     let file = File::open(path)?;
     let length = file.metadata()?.len();
-    let mut looked_at = file.take(match unwritten {
-        Unwritten::Whole => length,
-        Unwritten::Header => encryption::HEADER_BYTES as u64,
+    let mut reader = file.take(match unwritten {
+        ZeroedRegion::Whole => length,
+        ZeroedRegion::Header => encryption::HEADER_BYTES as u64,
     });
     let mut block = Vec::with_capacity(BLOCK_BYTES);
-    while take_block(&mut looked_at, &mut block)? > 0 {
+    while read_block(&mut reader, &mut block)? > 0 {
         if block.iter().any(|byte| *byte != 0) {
             return Ok(false);
         }
@@ -77,7 +77,7 @@ fn is_unwritten(path: &Path, unwritten: Unwritten) -> io::Result<bool> {
 fn logs(directory: &Path) -> Result<Vec<PathBuf>, Error> {
     let files = fs::read_dir(directory).map_err(Error::file("list directory", directory))?;
     let paths = files.map(|file| Ok(file.map_err(Error::file("list directory", directory))?.path()));
-    let is_log = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "log");
+    let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
     paths
         .filter(|path| path.as_ref().is_ok_and(is_log) || path.is_err())
         .collect()
@@ -85,32 +85,32 @@ fn logs(directory: &Path) -> Result<Vec<PathBuf>, Error> {
 
 /// Locates the corruption in a database that failed to open, since RocksDB names no file. Returns a WAL position, or else the
 /// whole database.
-pub(crate) fn damaged_place(directory: &Path, encryption: &Encryption) -> Place {
+pub(crate) fn locate_corruption(directory: &Path, encryption: &Encryption) -> DataLocation {
     let logs = logs(directory).unwrap_or_default().into_iter();
-    let found = logs.filter_map(|path| match check_file(&path, encryption, check_sums) {
-        Err(Error::Corrupt { place, .. }) => Some(place),
+    let locations = logs.filter_map(|path| match check_file(&path, encryption, verify_checksums) {
+        Err(Error::Corrupt { location, .. }) => Some(location),
         _ => None,
     });
-    let database = || Place::Database {
+    let database = || DataLocation::Database {
         path: directory.to_owned(),
     };
-    found.min_by_key(Place::to_string).unwrap_or_else(database)
+    locations.min_by_key(DataLocation::to_string).unwrap_or_else(database)
 }
 
 /// Checks a block. The error holds the offset and reason.
 type Check = fn(&[u8]) -> Result<(), (usize, String)>;
 
 fn check_file(path: &Path, encryption: &Encryption, check: Check) -> Result<(), Error> {
-    let mut file = open(path, encryption, |path| Place::WriteAheadLog { path, offset: 0 })?;
+    let mut file = open(path, encryption, |path| DataLocation::WriteAheadLog { path, offset: 0 })?;
     let mut block = Vec::with_capacity(BLOCK_BYTES);
     let mut offset = 0;
     loop {
         block.clear();
-        let read = take_block(&mut file, &mut block).map_err(Error::file("read", path))?;
+        let read = read_block(&mut file, &mut block).map_err(Error::file("read", path))?;
         if let Err((at, reason)) = check(&block) {
             let (path, offset) = (path.to_owned(), offset + at as u64);
-            let place = Place::WriteAheadLog { path, offset };
-            return Err(Error::Corrupt { place, reason });
+            let location = DataLocation::WriteAheadLog { path, offset };
+            return Err(Error::Corrupt { location, reason });
         }
         if read < BLOCK_BYTES {
             return Ok(());
@@ -119,22 +119,22 @@ fn check_file(path: &Path, encryption: &Encryption, check: Check) -> Result<(), 
     }
 }
 
-/// Opens a file, using `place` to report a corrupt header.
+/// Opens a file, using `location` to report a corrupt header.
 fn open(
     path: &Path,
     encryption: &Encryption,
-    place: impl FnOnce(PathBuf) -> Place,
+    location: impl FnOnce(PathBuf) -> DataLocation,
 ) -> Result<OpenFile, Error> {
     encryption.open(path, 0).map_err(|error| match error.kind() {
         ErrorKind::InvalidData => Error::Corrupt {
-            place: place(path.to_owned()),
+            location: location(path.to_owned()),
             reason: error.to_string(),
         },
         _ => Error::file("open", path)(error),
     })
 }
 
-fn take_block(file: &mut impl Read, block: &mut Vec<u8>) -> io::Result<usize> {
+fn read_block(file: &mut impl Read, block: &mut Vec<u8>) -> io::Result<usize> {
     file.take(BLOCK_BYTES as u64).read_to_end(block)
 }
 
@@ -154,9 +154,9 @@ fn check_block(block: &[u8]) -> Result<(), (usize, String)> {
         if usize::from(length) > rest.len() {
             // RocksDB ignores such a record only at the end of the file.
             let last = block.len() < BLOCK_BYTES;
-            let written = unmask(u32::from_le_bytes([c0, c1, c2, c3]));
-            return match unflipped(&block[at + 6..], length, written).filter(|_| last) {
-                Some(fits) => Err((at, format!("a record is {fits} bytes long but its header says {length}"))),
+            let stored_checksum = unmask(u32::from_le_bytes([c0, c1, c2, c3]));
+            return match recover_length(&block[at + 6..], length, stored_checksum).filter(|_| last) {
+                Some(actual) => Err((at, format!("a record is {actual} bytes long but its header says {length}"))),
                 None => Ok(()),
             };
         }
@@ -166,7 +166,7 @@ fn check_block(block: &[u8]) -> Result<(), (usize, String)> {
 }
 
 /// Verifies the checksum of every complete record in a block.
-fn check_sums(block: &[u8]) -> Result<(), (usize, String)> {
+fn verify_checksums(block: &[u8]) -> Result<(), (usize, String)> {
     let mut at = 0;
     while let Some((header, rest)) = block[at..].split_first_chunk::<HEADER_BYTES>() {
         let [c0, c1, c2, c3, low, high, kind] = *header;
@@ -179,11 +179,11 @@ fn check_sums(block: &[u8]) -> Result<(), (usize, String)> {
             return Ok(());
         }
         let end = at + HEADER_BYTES + length;
-        let written = unmask(u32::from_le_bytes([c0, c1, c2, c3]));
-        let fits = block
+        let stored_checksum = unmask(u32::from_le_bytes([c0, c1, c2, c3]));
+        let is_valid = block
             .get(at + 6..end)
-            .is_some_and(|from_type| crc32c::crc32c(from_type) == written);
-        if !fits {
+            .is_some_and(|from_type| crc32c::crc32c(from_type) == stored_checksum);
+        if !is_valid {
             return Err((at, "record checksum mismatch".to_owned()));
         }
         at = end;
@@ -192,7 +192,7 @@ fn check_sums(block: &[u8]) -> Result<(), (usize, String)> {
 }
 
 /// Finds a length that differs by one bit and makes the checksum match.
-fn unflipped(from_type: &[u8], length: u16, checksum: u32) -> Option<u16> {
+fn recover_length(from_type: &[u8], length: u16, checksum: u32) -> Option<u16> {
     let candidates = (0..u16::BITS).map(|bit| length ^ (1 << bit));
     candidates
         .filter(|length| usize::from(*length) < from_type.len())

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use covey_backup::BackupError;
 pub use covey_backup::chain;
 use covey_client::{ConnectError, code_of, hangs_up};
-use covey_files::Fault;
+use covey_files::FileReadError;
 use covey_files::encode::EncodeError;
 use covey_proto::metadata;
 use tonic::{Code, Status};
@@ -16,43 +16,43 @@ use tonic::{Code, Status};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CliError {
     kind: Kind,
-    what: String,
-    next: String,
+    message: String,
+    hint: String,
 }
 
 /// Error classes, each with its own exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    Refused,
+    Rejected,
     Usage,
     Unavailable,
 }
 
 impl CliError {
     /// The cluster rejected the request, or it failed; exit code 1.
-    pub fn refused(what: impl Into<String>, next: impl Into<String>) -> Self {
+    pub fn rejected(message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self {
-            kind: Kind::Refused,
-            what: what.into(),
-            next: next.into(),
+            kind: Kind::Rejected,
+            message: message.into(),
+            hint: hint.into(),
         }
     }
 
     /// The command line is invalid; exit code 2.
-    pub fn usage(what: impl Into<String>, next: impl Into<String>) -> Self {
+    pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self {
             kind: Kind::Usage,
-            what: what.into(),
-            next: next.into(),
+            message: message.into(),
+            hint: hint.into(),
         }
     }
 
     /// The cluster cannot serve the request at the moment, and a retry may succeed; exit code 3.
-    pub fn unavailable(what: impl Into<String>, next: impl Into<String>) -> Self {
+    pub fn unavailable(message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self {
             kind: Kind::Unavailable,
-            what: what.into(),
-            next: next.into(),
+            message: message.into(),
+            hint: hint.into(),
         }
     }
 
@@ -62,37 +62,37 @@ impl CliError {
     }
 
     /// The message without the hint.
-    pub fn what(&self) -> &str {
-        &self.what
+    pub fn message(&self) -> &str {
+        &self.message
     }
 
     /// An error for a local file that could not be read or written.
     pub fn file(path: &std::path::Path, error: &dyn Error) -> Self {
-        let what = format!("file `{}`: {}", path.display(), chain(error));
-        Self::refused(
-            what,
+        let message = format!("file `{}`: {}", path.display(), chain(error));
+        Self::rejected(
+            message,
             "check the path and its permissions, then retry",
         )
     }
 
     /// Prefixes the message with the failed operation.
     #[must_use]
-    pub fn during(mut self, doing: &str) -> Self {
-        self.what = format!("{doing}: {}", self.what);
+    pub fn during(mut self, operation: &str) -> Self {
+        self.message = format!("{operation}: {}", self.message);
         self
     }
 
     /// Replaces the hint.
     #[must_use]
-    pub fn and_next(mut self, next: impl Into<String>) -> Self {
-        self.next = next.into();
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = hint.into();
         self
     }
 
     /// The code that the process exits with.
     pub fn exit_code(&self) -> ExitCode {
         match self.kind {
-            Kind::Refused => ExitCode::from(1),
+            Kind::Rejected => ExitCode::from(1),
             Kind::Usage => ExitCode::from(2),
             Kind::Unavailable => ExitCode::from(3),
         }
@@ -101,7 +101,7 @@ impl CliError {
 
 impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error: {}\nnext:  {}", self.what, self.next)
+        write!(f, "error: {}\nnext:  {}", self.message, self.hint)
     }
 }
 
@@ -109,7 +109,7 @@ impl From<BackupError> for CliError {
     fn from(error: BackupError) -> Self {
         match error.is_usage {
             true => Self::usage(error.message, error.hint),
-            false => Self::refused(error.message, error.hint),
+            false => Self::rejected(error.message, error.hint),
         }
     }
 }
@@ -136,39 +136,39 @@ impl From<Status> for CliError {
             Code::ResourceExhausted if name == "busy" => {
                 Self::unavailable(what, "retry in a moment")
             }
-            Code::ResourceExhausted if name == "disk_full" => Self::refused(
+            Code::ResourceExhausted if name == "disk_full" => Self::rejected(
                 what,
                 "free up disk space, then retry; `covey node list` shows disk usage",
             ),
-            Code::Unauthenticated => Self::refused(
+            Code::Unauthenticated => Self::rejected(
                 what,
                 "log in with `covey login`, or pass a token with --token or COVEY_TOKEN",
             ),
-            Code::PermissionDenied => Self::refused(what, "ask an admin for one of these roles"),
-            Code::NotFound => Self::refused(what, "use the `list` subcommand to see what exists"),
-            Code::InvalidArgument => Self::refused(what, "nothing has changed; correct the value and retry"),
+            Code::PermissionDenied => Self::rejected(what, "ask an admin for one of these roles"),
+            Code::NotFound => Self::rejected(what, "use the `list` subcommand to see what exists"),
+            Code::InvalidArgument => Self::rejected(what, "nothing has changed; correct the value and retry"),
             Code::AlreadyExists => {
-                Self::refused(what, "choose another name, or inspect the existing object with `show`")
+                Self::rejected(what, "choose another name, or inspect the existing object with `show`")
             }
             Code::Aborted => {
-                Self::refused(what, "a concurrent change conflicted; check the current state and retry")
+                Self::rejected(what, "a concurrent change conflicted; check the current state and retry")
             }
-            Code::FailedPrecondition => Self::refused(
+            Code::FailedPrecondition => Self::rejected(
                 what,
                 "nothing has changed; meet the precondition in the message, then retry",
             ),
-            Code::Unimplemented => Self::refused(
+            Code::Unimplemented => Self::rejected(
                 what,
                 "the node runs another version of covey; compare `covey version` with `covey node list`",
             ),
-            _ => Self::refused(what, "see the node's log for details"),
+            _ => Self::rejected(what, "see the node's log for details"),
         }
     }
 }
 
 impl From<EncodeError> for CliError {
     fn from(error: EncodeError) -> Self {
-        Self::refused(
+        Self::rejected(
             format!("the rows cannot be written as Parquet: {}", chain(&error)),
             "correct the value and retry",
         )
@@ -186,7 +186,7 @@ impl From<ConnectError> for CliError {
                 chain(&error),
                 "pass the cluster's CA certificate with --ca or COVEY_CA",
             ),
-            ConnectError::Unreachable { .. } if chain(&error).contains("certificate") => Self::refused(
+            ConnectError::Unreachable { .. } if chain(&error).contains("certificate") => Self::rejected(
                 chain(&error),
                 "--ca must be this cluster's CA, and --endpoint must be an address in the node's certificate",
             ),
@@ -200,13 +200,13 @@ impl From<ConnectError> for CliError {
 
 impl From<covey_tls::Error> for CliError {
     fn from(error: covey_tls::Error) -> Self {
-        Self::refused(chain(&error), "see `covey cert --help`, then retry")
+        Self::rejected(chain(&error), "see `covey cert --help`, then retry")
     }
 }
 
-impl From<Fault> for CliError {
-    fn from(fault: Fault) -> Self {
-        Self::refused(fault.what, fault.next)
+impl From<FileReadError> for CliError {
+    fn from(fault: FileReadError) -> Self {
+        Self::rejected(fault.message, fault.hint)
     }
 }
 
@@ -215,14 +215,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_work_later_is_told_from_what_will_not() {
+    fn retryable_errors_are_distinguished_from_permanent_ones() {
         assert!(CliError::from(Status::unavailable("no leader")).is_unavailable());
         assert!(CliError::from(Status::deadline_exceeded("push")).is_unavailable());
         assert!(!CliError::from(Status::not_found("model `m` does not exist")).is_unavailable());
     }
 
     #[test]
-    fn every_trouble_ends_with_what_to_do_next() {
+    fn every_error_ends_with_a_hint() {
         let text = CliError::from(Status::internal("x failed")).to_string();
         assert!(text.starts_with("error: x failed\nnext:  "), "{text}");
     }

@@ -49,8 +49,8 @@ impl Listing {
 
     /// The position of the column with this name, as the user wrote it. An unknown name is appended as an empty column.
     pub fn column(&mut self, name: &str) -> usize {
-        if let Some(place) = self.keys.iter().position(|known| known == name) {
-            return place;
+        if let Some(index) = self.keys.iter().position(|existing| existing == name) {
+            return index;
         }
         self.keys.push(name.to_owned());
         self.titles.push(name.to_owned());
@@ -78,9 +78,9 @@ impl Listing {
     /// Prints the rows. A table without rows prints `no results`.
     pub fn print(&self, output: Output) {
         match output {
-            Output::Table if self.rows.is_empty() => say("no results"),
-            Output::Table => say(&self.table()),
-            Output::Json => say_json(&self.json()),
+            Output::Table if self.rows.is_empty() => print_line("no results"),
+            Output::Table => print_line(&self.table()),
+            Output::Json => print_json(&self.json()),
         }
     }
 
@@ -116,8 +116,8 @@ impl Card {
 
     /// The fields as a JSON object, with underscores in the keys.
     fn json(&self) -> Json {
-        let fact = |(name, value): (&String, &Json)| (key(name), value.clone());
-        Json::Object(self.0.iter().map(fact).collect())
+        let field = |(name, value): (&String, &Json)| (key(name), value.clone());
+        Json::Object(self.0.iter().map(field).collect())
     }
 
     /// Prints the fields.
@@ -128,9 +128,9 @@ impl Card {
                 for (name, value) in &self.0 {
                     table.add_row([format!("{name}:"), cell(value)]);
                 }
-                say(&trimmed(table));
+                print_line(&trimmed(table));
             }
-            Output::Json => say_json(&self.json()),
+            Output::Json => print_json(&self.json()),
         }
     }
 }
@@ -180,27 +180,27 @@ fn cell(value: &Json) -> String {
 }
 
 /// Prints a line on standard output. Write errors are ignored, because the reader may have closed the pipe.
-pub fn say(line: &str) {
+pub fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{line}");
 }
 
 /// Prints JSON on standard output.
-pub fn say_json(value: &Json) {
-    say(&serde_json::to_string_pretty(value).expect("JSON values always serialize"));
+pub fn print_json(value: &Json) {
+    print_line(&serde_json::to_string_pretty(value).expect("JSON values always serialize"));
 }
 
 /// Prints a line on standard error: progress and notices, never results.
-pub fn remark(line: &str) {
+pub fn print_notice(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 
 /// Prints a warning on standard error: the command continues, but its result is probably not the intended one.
 pub fn warn(message: &str) {
-    remark(&format!("WARNING: {message}"));
+    print_notice(&format!("WARNING: {message}"));
 }
 
 /// A timestamp in RFC 3339; null for 0, which means "none" in the protocol.
-pub fn moment(micros: i64) -> Json {
+pub fn timestamp_json(micros: i64) -> Json {
     if micros == 0 {
         Json::Null
     } else {
@@ -214,7 +214,7 @@ pub fn number(value: f64) -> Json {
 }
 
 /// A measured value: rounded in tables, in full precision in JSON.
-pub fn measure(value: f64, output: Output) -> Json {
+pub fn metric_json(value: f64, output: Output) -> Json {
     match output {
         Output::Table if value.is_finite() => Json::String(format!("{value:.4}")),
         Output::Table | Output::Json => number(value),
@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_column_that_comes_later_is_empty_in_the_rows_before_it() {
+    fn added_column_is_null_in_earlier_rows() {
         let mut listing = Listing::with_headers(vec!["prediction".to_owned()]);
         assert_eq!(listing.column("a"), 1);
         listing.row([1.into(), "x".into()]);
@@ -250,14 +250,14 @@ mod tests {
     #[test]
     fn rows_become_a_table_and_an_array_of_objects() {
         let mut listing = Listing::new(&["name", "rows", "at time"]);
-        listing.row(["a".into(), 3.into(), moment(1_000_000)]);
+        listing.row(["a".into(), 3.into(), timestamp_json(1_000_000)]);
         assert_eq!(listing.table().lines().count(), 2);
         assert!(listing.table().contains("1970-01-01T00:00:01Z"));
         assert_eq!(listing.json()[0]["at_time"], "1970-01-01T00:00:01Z");
     }
 
     #[test]
-    fn lists_and_objects_have_names_of_one_style() {
+    fn listings_and_cards_use_the_same_key_style() {
         assert_eq!(Card::default().with("log index", 7).json()["log_index"], 7);
         let mut listing = Listing::new(&["log index"]);
         listing.row([7.into()]);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_a_dash_in_tables_and_null_in_json() {
+    fn missing_value_is_a_dash_in_tables_and_null_in_json() {
         assert_eq!(cell(&version(0)), "-");
         assert_eq!(number(f64::NAN), Json::Null);
     }

@@ -8,33 +8,33 @@ use indicatif::{ProgressBar, ProgressStyle};
 const TICK: Duration = Duration::from_millis(120);
 
 /// A progress bar with a known number of steps.
-pub fn bar(total: u64, what: &str) -> ProgressBar {
+pub fn bar(total: u64, message: &str) -> ProgressBar {
     let bar = ProgressBar::new(total);
     bar.set_style(style("{msg} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}").progress_chars("=> "));
-    bar.set_message(what.to_owned());
+    bar.set_message(message.to_owned());
     bar
 }
 
 /// A counter for an unknown number of steps.
-pub fn counter(what: &str) -> ProgressBar {
+pub fn counter(message: &str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_style(style("{spinner} {msg} {human_pos} {per_sec} {elapsed}"));
-    bar.set_message(what.to_owned());
+    bar.set_message(message.to_owned());
     bar.enable_steady_tick(TICK);
     bar
 }
 
 /// A spinner for work that cannot be counted.
-pub fn spinner(what: &str) -> ProgressBar {
+pub fn spinner(message: &str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_style(style("{spinner} {msg} {elapsed}"));
-    bar.set_message(what.to_owned());
+    bar.set_message(message.to_owned());
     bar.enable_steady_tick(TICK);
     bar
 }
 
 /// Turns a spinner into a progress bar as soon as the total is known.
-pub fn show_part(spinner: &ProgressBar, done: u64, total: u64) {
+pub fn set_progress(spinner: &ProgressBar, done: u64, total: u64) {
     spinner.set_style(style("{spinner} [{bar:30}] {msg} {elapsed}").progress_chars("=> "));
     spinner.set_length(total);
     spinner.set_position(done.min(total));

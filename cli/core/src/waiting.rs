@@ -8,16 +8,16 @@ use crate::error::CliError;
 use crate::progress;
 
 /// The interval at which the cluster is polled.
-const POLL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The result of one poll.
-pub enum Look<T> {
+pub enum PollOutcome<T> {
     /// The state is reached.
     Reached(T),
     /// The state is not reached yet; the text describes the progress.
-    NotYet(String),
+    Pending(String),
     /// The state is not reached yet, and the progress can be counted.
-    Part {
+    Partial {
         /// The number of finished items.
         done: u64,
         /// The total number of items.
@@ -29,31 +29,31 @@ pub enum Look<T> {
 
 /// Polls until the state is reached or `limit` has passed. Temporary unavailability is not an error.
 pub async fn wait_for<T>(
-    what: &str,
+    label: &str,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> Result<Look<T>, CliError>,
+    mut poll: impl AsyncFnMut() -> Result<PollOutcome<T>, CliError>,
 ) -> Result<T, CliError> {
-    let spinner = progress::spinner(what);
-    let until = Instant::now() + limit;
-    let mut ticks = interval(POLL);
+    let spinner = progress::spinner(label);
+    let deadline = Instant::now() + limit;
+    let mut ticks = interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
-        let far = match look().await {
-            Ok(Look::Reached(found)) => {
+        let status = match poll().await {
+            Ok(PollOutcome::Reached(found)) => {
                 spinner.finish_and_clear();
                 return Ok(found);
             }
-            Ok(Look::NotYet(far)) => far,
-            Ok(Look::Part { done, total, text }) => {
-                progress::show_part(&spinner, done, total);
+            Ok(PollOutcome::Pending(status)) => status,
+            Ok(PollOutcome::Partial { done, total, text }) => {
+                progress::set_progress(&spinner, done, total);
                 format!("{done} of {total} {text}")
             }
             Err(error) if error.is_unavailable() => "temporarily unavailable".to_owned(),
             Err(error) => return Err(error),
         };
-        spinner.set_message(format!("{what}: {far}"));
-        if Instant::now() >= until {
-            let text = format!("{what}: not done after {} s: {far}", limit.as_secs());
+        spinner.set_message(format!("{label}: {status}"));
+        if Instant::now() >= deadline {
+            let text = format!("{label}: not done after {} s: {status}", limit.as_secs());
             return Err(CliError::unavailable(
                 text,
                 "the operation continues in the background; check again later, or wait longer with --wait",

@@ -5,21 +5,21 @@ use covey_proto::v1;
 use covey_state::Digest;
 
 use super::fleet::Fleet;
-use super::trained::download;
+use super::skew::download;
 
 /// Downloads every file and compares it with its recorded SHA-256. Returns the number of model versions and of training sets.
 pub(super) async fn verify_all(fleet: &Fleet) -> Result<(usize, usize)> {
     let models =
-        fleet.ask(|client| async move { client.registry().list_models(v1::ListModelsRequest {}).await });
+        fleet.call(|client| async move { client.registry().list_models(v1::ListModelsRequest {}).await });
     let mut versions = Vec::new();
     for model in models.await?.into_inner().models {
-        let listed = fleet.ask(|client| {
+        let response = fleet.call(|client| {
             let request = v1::ListVersionsRequest {
                 model: model.name.clone(),
             };
             async move { client.registry().list_versions(request).await }
         });
-        versions.extend(listed.await?.into_inner().versions);
+        versions.extend(response.await?.into_inner().versions);
     }
     for version in &versions {
         let owner = format!("model {}@{}", version.model, version.number);
@@ -32,7 +32,7 @@ pub(super) async fn verify_all(fleet: &Fleet) -> Result<(usize, usize)> {
             verify(fleet, file).await.context(owner.clone())?;
         }
     }
-    let datasets = fleet.ask(|client| async move {
+    let datasets = fleet.call(|client| async move {
         client
             .features()
             .list_datasets(v1::ListDatasetsRequest::default())

@@ -7,7 +7,7 @@ use super::frame::{BOTTOM, Frame, HEIGHT, LEFT, RIGHT, TOP, WIDTH, escape};
 /// The approximate number of horizontal grid lines.
 const GRID_LINES: f64 = 5.0;
 /// The width of a letter in the legend.
-const LETTER: f64 = 6.9;
+const CHAR_WIDTH: f64 = 6.9;
 
 /// A line, with its name and its points.
 pub(super) struct Line {
@@ -36,7 +36,7 @@ struct Axis {
 }
 
 impl Axis {
-    fn of(lines: &[Line], floor: Option<f64>) -> Self {
+    fn fit(lines: &[Line], floor: Option<f64>) -> Self {
         let values = lines.iter().flat_map(|line| &line.points).map(|(_, y)| *y);
         let finite = values.chain(floor);
         let (low, high) = finite
@@ -54,8 +54,8 @@ impl Axis {
     }
 
     fn y(&self, value: f64) -> f64 {
-        let share = (value - self.low) / (self.high - self.low);
-        HEIGHT - BOTTOM - share * (HEIGHT - TOP - BOTTOM)
+        let fraction = (value - self.low) / (self.high - self.low);
+        HEIGHT - BOTTOM - fraction * (HEIGHT - TOP - BOTTOM)
     }
 }
 
@@ -71,7 +71,7 @@ fn round_step(rough: f64) -> f64 {
 impl Chart<'_> {
     /// The chart as an HTML figure with its title.
     pub(super) fn figure(&self) -> String {
-        let axis = Axis::of(&self.lines, self.floor);
+        let axis = Axis::fit(&self.lines, self.floor);
         let mut svg = String::new();
         self.grid(&axis, &mut svg);
         svg.push_str(&self.frame.months());
@@ -140,9 +140,9 @@ impl Chart<'_> {
                 x + 24.0,
                 escape(&line.name)
             );
-            #[allow(clippy::cast_precision_loss)]
+            #[check_size(clippy::cast_precision_loss)]
             let letters = line.name.chars().count() as f64;
-            x += 24.0 + letters * LETTER + 22.0;
+            x += 24.0 + letters * CHAR_WIDTH + 22.0;
         }
     }
 }
@@ -176,17 +176,17 @@ mod tests {
     }
 
     #[test]
-    fn the_grid_lies_on_round_numbers_around_the_values() {
+    fn grid_uses_round_numbers_that_enclose_the_values() {
         let line = |points: &[f64]| Line {
             name: String::new(),
             points: points.iter().map(|y| (0.0, *y)).collect(),
         };
-        let axis = Axis::of(&[line(&[0.627, 0.775])], None);
+        let axis = Axis::fit(&[line(&[0.627, 0.775])], None);
         assert!((axis.step - 0.05).abs() < 1e-9, "{}", axis.step);
-        assert!(Axis::of(&[line(&[60.0, 90.0])], Some(0.0)).low.abs() < 1e-9);
+        assert!(Axis::fit(&[line(&[60.0, 90.0])], Some(0.0)).low.abs() < 1e-9);
         assert!((axis.low - 0.6).abs() < 1e-9 && (axis.high - 0.8).abs() < 1e-9);
         for points in [&[][..], &[0.0], &[5.0, 5.0], &[f64::NAN]] {
-            let axis = Axis::of(&[line(points)], None);
+            let axis = Axis::fit(&[line(points)], None);
             assert!(axis.high > axis.low && axis.step > 0.0, "{points:?}");
         }
     }

@@ -14,9 +14,9 @@ use super::security::Security;
 /// Data groups of the demo's cluster.
 const GROUPS: u64 = 8;
 /// Time limit for a membership change.
-const SETTLE_WITHIN: Duration = Duration::from_secs(120);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often the cluster is polled while its membership changes.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The demo's nodes, and the client that reaches them.
 pub struct DemoCluster {
@@ -28,13 +28,13 @@ pub struct DemoCluster {
 impl DemoCluster {
     /// Forms a cluster of three nodes; returns when every group has three voters and a leader.
     pub async fn form(root: &Path) -> Result<Self> {
-        Self::form_with(root, GROUPS, SETTLE_WITHIN).await
+        Self::form_with(root, GROUPS, SETTLE_TIMEOUT).await
     }
 
     /// Like `form`, with a custom number of data groups and timeout.
-    pub async fn form_with(root: &Path, groups: u64, within: Duration) -> Result<Self> {
+    pub async fn form_with(root: &Path, groups: u64, timeout: Duration) -> Result<Self> {
         let nodes: Result<_> = (1..=3).map(|number| NodeProcess::new(root, number)).collect();
-        Self::form_of(nodes?, groups, within).await
+        Self::form_from_nodes(nodes?, groups, timeout).await
     }
 
     /// Like `form`, with TLS certificates for the nodes.
@@ -42,24 +42,24 @@ impl DemoCluster {
         let mut nodes = Vec::new();
         for number in 1..=3 {
             let mut node = NodeProcess::new(root, number)?;
-            security.equip(&mut node)?;
+            security.configure_node(&mut node)?;
             nodes.push(node);
         }
         let fleet = Fleet::with_tls(security.identity()?);
-        Self::form_in(fleet, nodes, GROUPS, SETTLE_WITHIN).await
+        Self::form_with_fleet(fleet, nodes, GROUPS, SETTLE_TIMEOUT).await
     }
 
     /// Forms a cluster of a single node.
-    pub async fn alone(root: &Path, groups: u64) -> Result<Self> {
-        Self::form_of(vec![NodeProcess::new(root, 1)?], groups, SETTLE_WITHIN).await
+    pub async fn single_node(root: &Path, groups: u64) -> Result<Self> {
+        Self::form_from_nodes(vec![NodeProcess::new(root, 1)?], groups, SETTLE_TIMEOUT).await
     }
 
     /// Forms a cluster of prepared nodes. The first one initialises the cluster, and the others join it.
-    pub async fn form_of(nodes: Vec<NodeProcess>, groups: u64, within: Duration) -> Result<Self> {
-        Self::form_in(Fleet::default(), nodes, groups, within).await
+    pub async fn form_from_nodes(nodes: Vec<NodeProcess>, groups: u64, timeout: Duration) -> Result<Self> {
+        Self::form_with_fleet(Fleet::default(), nodes, groups, timeout).await
     }
 
-    async fn form_in(fleet: Fleet, nodes: Vec<NodeProcess>, groups: u64, within: Duration) -> Result<Self> {
+    async fn form_with_fleet(fleet: Fleet, nodes: Vec<NodeProcess>, groups: u64, timeout: Duration) -> Result<Self> {
         let mut cluster = Self {
             fleet,
             nodes: Vec::new(),
@@ -69,9 +69,9 @@ impl DemoCluster {
             if cluster.nodes.is_empty() {
                 node.init("flights", groups).await?;
             }
-            cluster.join_as(node).await?;
+            cluster.join_node(node).await?;
         }
-        settled_within(&cluster.fleet, count, within)
+        wait_until_settled_with_timeout(&cluster.fleet, count, timeout)
             .await
             .with_context(|| format!("the cluster of {count} did not form"))?;
         Ok(cluster)
@@ -80,23 +80,23 @@ impl DemoCluster {
     /// Starts one more node and lets it join. When this returns, the node serves but has not caught up yet.
     pub async fn join(&mut self, root: &Path) -> Result<()> {
         let number = self.nodes.iter().map(|node| node.number).max().unwrap_or(0) + 1;
-        self.join_as(NodeProcess::new(root, number)?).await
+        self.join_node(NodeProcess::new(root, number)?).await
     }
 
     /// Starts a prepared node. It joins through the last node of the list, which is already a member.
-    pub async fn join_as(&mut self, mut node: NodeProcess) -> Result<()> {
-        let through = self.nodes.last().map(NodeProcess::address);
-        node.start(through.as_deref())?;
+    pub async fn join_node(&mut self, mut node: NodeProcess) -> Result<()> {
+        let seed = self.nodes.last().map(NodeProcess::address);
+        node.start(seed.as_deref())?;
         let endpoint = node.endpoint();
         self.fleet.add(&endpoint)?;
         self.nodes.push(node);
-        comes_up(&self.fleet, &endpoint).await
+        wait_until_active(&self.fleet, &endpoint).await
     }
 
     /// The state of the cluster, as one of its nodes reports it.
     pub async fn status(fleet: &Fleet) -> Result<v1::ClusterStatus> {
         let reply = fleet
-            .ask(|connection| async move { connection.cluster().get_status(v1::GetStatusRequest {}).await })
+            .call(|connection| async move { connection.cluster().get_status(v1::GetStatusRequest {}).await })
             .await
             .context("fetching the cluster status")?;
         Ok(reply.into_inner())
@@ -107,7 +107,7 @@ impl DemoCluster {
     pub async fn kill_busiest_leader(&mut self) -> Result<(usize, u64, Instant)> {
         let reply = self
             .fleet
-            .ask(|connection| async move {
+            .call(|connection| async move {
                 connection
                     .cluster()
                     .list_groups(v1::ListGroupsRequest { all_nodes: true })
@@ -115,11 +115,11 @@ impl DemoCluster {
             })
             .await?
             .into_inner();
-        let leading = reply
+        let leaders = reply
             .replicas
             .iter()
             .filter(|replica| replica.group > 0 && replica.node == replica.leader);
-        let busiest = leading
+        let busiest = leaders
             .max_by_key(|replica| replica.applied_index)
             .ok_or_else(|| anyhow!("no group has a leader"))?;
         let status = Self::status(&self.fleet).await?;
@@ -132,7 +132,7 @@ impl DemoCluster {
             .iter_mut()
             .find(|node| node.address() == address)
             .ok_or_else(|| anyhow!("no process listens on {address}"))?;
-        self.fleet.is_down(&victim.endpoint());
+        self.fleet.mark_down(&victim.endpoint());
         let killed_at = Instant::now();
         victim.kill().await?;
         Ok((victim.number, busiest.group, killed_at))
@@ -140,13 +140,13 @@ impl DemoCluster {
 
     /// Restarts a killed node and waits until it serves.
     pub async fn restart(&mut self, number: usize) -> Result<()> {
-        self.start_again(number)?;
+        self.respawn(number)?;
         let endpoint = self.node(number)?.endpoint();
-        comes_up(&self.fleet, &endpoint).await
+        wait_until_active(&self.fleet, &endpoint).await
     }
 
     /// Restarts a killed node without waiting.
-    pub fn start_again(&mut self, number: usize) -> Result<()> {
+    pub fn respawn(&mut self, number: usize) -> Result<()> {
         self.node(number)?.start(None)
     }
 
@@ -170,19 +170,19 @@ impl DemoCluster {
     /// Removes the first node permanently while it serves: its replicas move to other nodes, the clients stop using it, the
     /// cluster removes it, and its process is stopped.
     pub async fn remove_first(&mut self) -> Result<()> {
-        let id = self.give_up_first().await?;
+        let id = self.decommission_first().await?;
         let mut first = self.nodes.remove(0);
-        self.fleet.take_out(&first.endpoint()).await?;
+        self.fleet.drain(&first.endpoint()).await?;
         self.set_state(&id, v1::NodeState::Removed).await?;
         first.stop().await
     }
 
     /// Moves all replicas off the first node. Returns its id.
-    pub async fn give_up_first(&self) -> Result<String> {
+    pub async fn decommission_first(&self) -> Result<String> {
         let first = self.nodes.first().ok_or_else(|| anyhow!("no nodes"))?;
         let id = self.id_of(&first.address()).await?;
         self.set_state(&id, v1::NodeState::Decommissioning).await?;
-        let deadline = Instant::now() + SETTLE_WITHIN;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let status = Self::status(&self.fleet).await?;
             let replicas = status
@@ -194,10 +194,10 @@ impl DemoCluster {
                 return Ok(id);
             }
             if Instant::now() > deadline {
-                bail!("{replicas} replicas are still on {id} after {SETTLE_WITHIN:?}");
+                bail!("{replicas} replicas are still on {id} after {SETTLE_TIMEOUT:?}");
             }
             // sleep: replicas are moving; polling more often would not speed them up.
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -216,7 +216,7 @@ impl DemoCluster {
             allow_artifact_loss: false,
         };
         self.fleet
-            .ask(|connection| {
+            .call(|connection| {
                 let request = request.clone();
                 async move { connection.cluster().set_node_state(request).await }
             })
@@ -250,7 +250,7 @@ impl DemoCluster {
 }
 
 /// Waits until a started node serves and the cluster counts it as active. Then adds it to the nodes that the fleet uses.
-async fn comes_up(fleet: &Fleet, endpoint: &str) -> Result<()> {
+async fn wait_until_active(fleet: &Fleet, endpoint: &str) -> Result<()> {
     let started = Instant::now();
     let address = endpoint.trim_start_matches("http://");
     loop {
@@ -261,25 +261,25 @@ async fn comes_up(fleet: &Fleet, endpoint: &str) -> Result<()> {
         };
         match status {
             Ok(status) if status.get_ref().nodes.iter().any(is_active) => {
-                fleet.is_up(endpoint);
+                fleet.mark_up(endpoint);
                 return Ok(());
             }
-            Ok(_) | Err(_) if started.elapsed() < SETTLE_WITHIN => {}
-            Ok(_) => bail!("the node at {address} is not active after {SETTLE_WITHIN:?}"),
-            Err(status) => bail!("the node at {address} is not serving after {SETTLE_WITHIN:?}: {status}"),
+            Ok(_) | Err(_) if started.elapsed() < SETTLE_TIMEOUT => {}
+            Ok(_) => bail!("the node at {address} is not active after {SETTLE_TIMEOUT:?}"),
+            Err(status) => bail!("the node at {address} is not serving after {SETTLE_TIMEOUT:?}: {status}"),
         }
         // sleep: the process is starting; polling more often would not speed it up.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until this many nodes are active, all replicas are placed as planned, and every group has a leader. Returns how
 /// long that took.
-pub async fn settled(fleet: &Fleet, active: usize) -> Result<Duration> {
-    settled_within(fleet, active, SETTLE_WITHIN).await
+pub async fn wait_until_settled(fleet: &Fleet, active: usize) -> Result<Duration> {
+    wait_until_settled_with_timeout(fleet, active, SETTLE_TIMEOUT).await
 }
 
-async fn settled_within(fleet: &Fleet, active: usize, within: Duration) -> Result<Duration> {
+async fn wait_until_settled_with_timeout(fleet: &Fleet, active: usize, timeout: Duration) -> Result<Duration> {
     let started = Instant::now();
     loop {
         let status = DemoCluster::status(fleet).await?;
@@ -288,15 +288,15 @@ async fn settled_within(fleet: &Fleet, active: usize, within: Duration) -> Resul
         if found == active && status.groups_moving == 0 && status.groups_without_leader == 0 {
             return Ok(started.elapsed());
         }
-        if started.elapsed() > within {
+        if started.elapsed() > timeout {
             bail!(
-                "after {within:?} there are {found} of {active} active nodes, {} groups are moving and {} have \
+                "after {timeout:?} there are {found} of {active} active nodes, {} groups are moving and {} have \
                  no leader",
                 status.groups_moving,
                 status.groups_without_leader
             );
         }
         // sleep: groups are moving; polling more often would not speed them up.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -13,28 +13,28 @@ pub async fn apply(endpoint: &str, file: &Path) -> Result<()> {
 }
 
 /// Runs a command whose last option takes this file.
-pub async fn run_with(endpoint: &str, words: &[&str], file: &Path) -> Result<()> {
-    let words = words.iter().map(OsStr::new).chain([file.as_os_str()]);
-    carry_out(endpoint, words.collect()).await
+pub async fn run_with(endpoint: &str, args: &[&str], file: &Path) -> Result<()> {
+    let args = args.iter().map(OsStr::new).chain([file.as_os_str()]);
+    execute(endpoint, args.collect()).await
 }
 
 /// Runs a command.
-pub async fn run(endpoint: &str, words: &[&str]) -> Result<()> {
-    carry_out(endpoint, words.iter().map(OsStr::new).collect()).await
+pub async fn run(endpoint: &str, args: &[&str]) -> Result<()> {
+    execute(endpoint, args.iter().map(OsStr::new).collect()).await
 }
 
 /// On failure, the error includes the arguments and stderr.
-async fn carry_out(endpoint: &str, words: Vec<&OsStr>) -> Result<()> {
+async fn execute(endpoint: &str, args: Vec<&OsStr>) -> Result<()> {
     let output = Command::new(std::env::current_exe()?)
-        .args(&words)
+        .args(&args)
         .args(["--endpoint", endpoint])
         .stdin(Stdio::null())
         .output()
         .await?;
     if !output.status.success() {
-        let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`covey {}` failed: {}", words.join(" "), said.trim());
+        let args: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("`covey {}` failed: {}", args.join(" "), stderr.trim());
     }
     Ok(())
 }

@@ -9,11 +9,11 @@ use include_dir::{Dir, include_dir};
 static EXAMPLE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../examples/flights");
 
 /// The path of the example in a checkout, where the user may have changed it.
-const IN_CHECKOUT: &str = "examples/flights";
+const CHECKOUT_PATH: &str = "examples/flights";
 
 /// Returns the checkout's example directory if run from a checkout, and otherwise extracts a copy into `root`.
-pub fn folder(root: &Path) -> Result<PathBuf> {
-    let here = Path::new(IN_CHECKOUT);
+pub fn locate_or_extract(root: &Path) -> Result<PathBuf> {
+    let here = Path::new(CHECKOUT_PATH);
     if here.is_dir() {
         return Ok(here.to_owned());
     }
@@ -29,16 +29,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outside_of_a_checkout_the_example_is_written_out_whole() {
+    fn example_is_extracted_outside_a_checkout() {
         let root = tempfile::tempdir().unwrap();
-        let copy = folder(root.path()).unwrap();
+        let copy = locate_or_extract(root.path()).unwrap();
         assert!(
             copy.starts_with(root.path()),
             "tests of this crate run outside of examples"
         );
         let original = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../..")
-            .join(IN_CHECKOUT);
+            .join(CHECKOUT_PATH);
         for file in ["views.yaml", "data/flights.parquet", "models/xgboost.ubj"] {
             let same = std::fs::read(copy.join(file)).unwrap() == std::fs::read(original.join(file)).unwrap();
             assert!(same, "{file}");

@@ -10,7 +10,7 @@ use covey_proto::v1;
 #[derive(Debug)]
 pub(super) struct Failover {
     killed_at: Instant,
-    silent: BTreeSet<u64>,
+    pending: BTreeSet<u64>,
 }
 
 impl Failover {
@@ -18,24 +18,24 @@ impl Failover {
     pub(super) fn new(groups: impl IntoIterator<Item = u64>, killed_at: Instant) -> Self {
         Self {
             killed_at,
-            silent: groups.into_iter().collect(),
+            pending: groups.into_iter().collect(),
         }
     }
 
     /// Registers an acknowledged write, with the times at which it was sent and acknowledged, and the log positions of its rows.
     /// Returns the time since the kill if this write completes the set of groups.
-    pub(super) fn acknowledged(
+    pub(super) fn record_ack(
         &mut self,
         (sent, acknowledged): (Instant, Instant),
         positions: &[v1::LogPosition],
     ) -> Option<Duration> {
-        if sent < self.killed_at || self.silent.is_empty() {
+        if sent < self.killed_at || self.pending.is_empty() {
             return None;
         }
         positions.iter().for_each(|position| {
-            self.silent.remove(&position.group);
+            self.pending.remove(&position.group);
         });
-        self.silent
+        self.pending
             .is_empty()
             .then(|| acknowledged.duration_since(self.killed_at))
     }
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_over_when_the_last_group_has_taken_a_write_that_was_sent_after_the_kill() {
+    fn outage_ends_when_every_group_acknowledges_a_write_sent_after_the_kill() {
         let killed = Instant::now();
         let later = |ms| killed + Duration::from_millis(ms);
         let groups = |groups: &[u64]| -> Vec<v1::LogPosition> {
@@ -59,17 +59,17 @@ mod tests {
         let before = killed.checked_sub(Duration::from_millis(1)).unwrap();
         let mut failover = Failover::new([1, 2, 3], killed);
         assert_eq!(
-            failover.acknowledged((before, later(9)), &groups(&[1, 2, 3])),
+            failover.record_ack((before, later(9)), &groups(&[1, 2, 3])),
             None
         );
         assert_eq!(
-            failover.acknowledged((later(1), later(20)), &groups(&[1, 3])),
+            failover.record_ack((later(1), later(20)), &groups(&[1, 3])),
             None
         );
         assert_eq!(
-            failover.acknowledged((later(2), later(30)), &groups(&[2])),
+            failover.record_ack((later(2), later(30)), &groups(&[2])),
             Some(Duration::from_millis(30))
         );
-        assert_eq!(failover.acknowledged((later(3), later(40)), &groups(&[2])), None);
+        assert_eq!(failover.record_ack((later(3), later(40)), &groups(&[2])), None);
     }
 }

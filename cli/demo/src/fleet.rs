@@ -14,13 +14,13 @@ use parking_lot::RwLock;
 use tonic::{Code, Status};
 
 /// The timeout of one attempt.
-const TRY_WITHIN: Duration = Duration::from_secs(60);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of a request, including all attempts.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
-/// How often `take_out` checks whether all requests to the node have completed.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How often `drain` checks whether all requests to the node have completed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A node, and the client for it.
 struct Node {
@@ -34,7 +34,7 @@ struct Node {
 #[derive(Clone, Default)]
 pub struct Fleet {
     nodes: Arc<RwLock<Vec<Arc<Node>>>>,
-    turn: Arc<AtomicUsize>,
+    cursor: Arc<AtomicUsize>,
     retries: Arc<AtomicU64>,
     /// The clients' TLS identity, if any.
     tls: Option<Identity>,
@@ -42,11 +42,11 @@ pub struct Fleet {
 
 /// The final response, with the errors of earlier attempts.
 #[derive(Debug)]
-pub(crate) struct Answer<T> {
+pub(crate) struct RetriedResponse<T> {
     /// The response.
     pub value: T,
     /// The errors of earlier attempts on nodes that were up.
-    pub(crate) faults: Vec<String>,
+    pub(crate) errors: Vec<String>,
 }
 
 impl Fleet {
@@ -60,7 +60,7 @@ impl Fleet {
 
     /// Adds an endpoint such as `http://127.0.0.1:7400`. It is used after [`Fleet::is_up`].
     pub fn add(&self, endpoint: &str) -> Result<()> {
-        let mut client = Client::builder(endpoint).timeout(TRY_WITHIN).without_retries();
+        let mut client = Client::builder(endpoint).timeout(ATTEMPT_TIMEOUT).without_retries();
         if let Some(identity) = &self.tls {
             client = client.tls(identity.clone());
         }
@@ -74,12 +74,12 @@ impl Fleet {
     }
 
     /// Marks the node at this endpoint as up, so that requests are sent to it.
-    pub fn is_up(&self, endpoint: &str) {
+    pub fn mark_up(&self, endpoint: &str) {
         self.set_up(endpoint, true);
     }
 
     /// Marks the node at this endpoint as down: it gets no more requests, and those in flight may fail.
-    pub(crate) fn is_down(&self, endpoint: &str) {
+    pub(crate) fn mark_down(&self, endpoint: &str) {
         self.set_up(endpoint, false);
     }
 
@@ -99,7 +99,7 @@ impl Fleet {
     }
 
     /// Removes the endpoint and waits for its in-flight requests to complete.
-    pub(crate) async fn take_out(&self, endpoint: &str) -> Result<()> {
+    pub(crate) async fn drain(&self, endpoint: &str) -> Result<()> {
         let node = {
             let mut nodes = self.nodes.write();
             let position = nodes.iter().position(|node| node.endpoint == endpoint);
@@ -108,11 +108,11 @@ impl Fleet {
         let Some(node) = node else { return Ok(()) };
         let started = Instant::now();
         while Arc::strong_count(&node) > 1 {
-            if started.elapsed() > TRY_WITHIN {
-                bail!("{endpoint} still has requests in flight after {TRY_WITHIN:?}");
+            if started.elapsed() > ATTEMPT_TIMEOUT {
+                bail!("{endpoint} still has requests in flight after {ATTEMPT_TIMEOUT:?}");
             }
             // sleep: wait for in-flight requests to complete.
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -131,53 +131,53 @@ impl Fleet {
     fn next(&self) -> Result<Arc<Node>> {
         let nodes = self.nodes.read();
         let is_up = |node: &&Arc<Node>| node.is_up.load(Ordering::SeqCst);
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let cursor = self.cursor.fetch_add(1, Ordering::Relaxed);
         let chosen = match nodes.iter().filter(is_up).count() {
-            0 => nodes.get(turn % nodes.len().max(1)),
-            count => nodes.iter().filter(is_up).nth(turn % count),
+            0 => nodes.get(cursor % nodes.len().max(1)),
+            count => nodes.iter().filter(is_up).nth(cursor % count),
         };
         chosen.cloned().ok_or_else(|| anyhow!("no endpoint is left"))
     }
 
     /// Sends a request, retrying on another node if one is down or busy. Non-retryable errors are returned immediately.
-    pub async fn ask<T, F>(&self, ask: impl FnMut(Client) -> F) -> Result<T>
+    pub async fn call<T, F>(&self, send: impl FnMut(Client) -> F) -> Result<T>
     where
         F: Future<Output = Result<T, Status>>,
     {
-        Ok(self.ask_and_tell(ask).await?.value)
+        Ok(self.call_with_errors(send).await?.value)
     }
 
-    /// Like `ask`, but also returns the errors of earlier attempts on nodes that were up.
-    pub(crate) async fn ask_and_tell<T, F>(&self, mut ask: impl FnMut(Client) -> F) -> Result<Answer<T>>
+    /// Like `send`, but also returns the errors of earlier attempts on nodes that were up.
+    pub(crate) async fn call_with_errors<T, F>(&self, mut send: impl FnMut(Client) -> F) -> Result<RetriedResponse<T>>
     where
         F: Future<Output = Result<T, Status>>,
     {
         let started = Instant::now();
-        let mut faults = Vec::new();
+        let mut errors = Vec::new();
         loop {
             let node = self.next()?;
-            let answer = tokio::time::timeout(TRY_WITHIN, ask(node.client.clone())).await;
-            let status = match answer {
-                Ok(Ok(value)) => return Ok(Answer { value, faults }),
+            let result = tokio::time::timeout(ATTEMPT_TIMEOUT, send(node.client.clone())).await;
+            let status = match result {
+                Ok(Ok(value)) => return Ok(RetriedResponse { value, errors }),
                 Ok(Err(status)) => status,
                 Err(_) => Status::deadline_exceeded("request timed out"),
             };
-            if !may_pass(status.code()) || started.elapsed() > GIVE_UP_AFTER {
+            if !is_retryable(status.code()) || started.elapsed() > REQUEST_TIMEOUT {
                 return Err(anyhow!("{}", status.message()).context(format!("{:?}", status.code())));
             }
             if node.is_up.load(Ordering::SeqCst) {
-                faults.push(format!("{:?}: {}", status.code(), status.message()));
+                errors.push(format!("{:?}: {}", status.code(), status.message()));
             }
             self.retries.fetch_add(1, Ordering::Relaxed);
             drop(node);
             // sleep: the cluster may be electing a leader; an immediate retry would only add load.
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
 /// Whether the request may succeed later or on another node.
-fn may_pass(code: Code) -> bool {
+fn is_retryable(code: Code) -> bool {
     matches!(
         code,
         Code::Unavailable

@@ -94,12 +94,12 @@ pub(super) struct Year {
 
 impl Year {
     /// Reads the data from the Parquet files in a directory.
-    pub(super) fn load(folder: &Path) -> Result<Self> {
-        let mut flights = read_flights(&Sheet::read(&folder.join("flights.parquet"))?)?;
+    pub(super) fn load(directory: &Path) -> Result<Self> {
+        let mut flights = read_flights(&ParquetTable::read(&directory.join("flights.parquet"))?)?;
         flights.sort_by(|a, b| (a.scheduled, &a.id).cmp(&(b.scheduled, &b.id)));
-        let mut weather = read_weather(&Sheet::read(&folder.join("weather.parquet"))?)?;
+        let mut weather = read_weather(&ParquetTable::read(&directory.join("weather.parquet"))?)?;
         weather.sort_by(|a, b| (a.at, &a.origin).cmp(&(b.at, &b.origin)));
-        let planes = read_planes(&Sheet::read(&folder.join("planes.parquet"))?)?;
+        let planes = read_planes(&ParquetTable::read(&directory.join("planes.parquet"))?)?;
         Ok(Self {
             flights,
             weather,
@@ -108,29 +108,29 @@ impl Year {
     }
 }
 
-fn read_flights(sheet: &Sheet) -> Result<Vec<Flight>> {
-    let [month, day, number] = ["month", "day", "flight"].map(|name| sheet.integers(name));
+fn read_flights(table: &ParquetTable) -> Result<Vec<Flight>> {
+    let [month, day, number] = ["month", "day", "flight"].map(|name| table.integers(name));
     let (month, day, number) = (month?, day?, number?);
     let (hour, minute, time) = (
-        sheet.integers("hour")?,
-        sheet.integers("minute")?,
-        sheet.times("time_hour")?,
+        table.integers("hour")?,
+        table.integers("minute")?,
+        table.times("time_hour")?,
     );
-    let (carrier, tail) = (sheet.texts("carrier")?, sheet.texts("tailnum")?);
-    let (origin, dest) = (sheet.texts("origin")?, sheet.texts("dest")?);
-    let (distance, air) = (sheet.numbers("distance")?, sheet.integers("air_time")?);
-    let (departure_delay, arrival_delay) = (sheet.numbers("dep_delay")?, sheet.numbers("arr_delay")?);
-    let mut flights = Vec::with_capacity(sheet.rows());
-    for row in 0..sheet.rows() {
-        let need = |value: &Option<i64>, name: &str| value.ok_or_else(|| anyhow!("row {row} has no {name}"));
+    let (carrier, tail) = (table.strings("carrier")?, table.strings("tailnum")?);
+    let (origin, dest) = (table.strings("origin")?, table.strings("dest")?);
+    let (distance, air) = (table.numbers("distance")?, table.integers("air_time")?);
+    let (departure_delay, arrival_delay) = (table.numbers("dep_delay")?, table.numbers("arr_delay")?);
+    let mut flights = Vec::with_capacity(table.rows());
+    for row in 0..table.rows() {
+        let require = |value: &Option<i64>, name: &str| value.ok_or_else(|| anyhow!("row {row} has no {name}"));
         let text = |value: &Option<String>, name: &str| {
             value.clone().ok_or_else(|| anyhow!("row {row} has no {name}"))
         };
         let (carrier, origin) = (text(&carrier[row], "carrier")?, text(&origin[row], "origin")?);
-        let (month, day) = (need(&month[row], "month")?, need(&day[row], "day")?);
-        let (hour, minute) = (need(&hour[row], "hour")?, need(&minute[row], "minute")?);
-        let scheduled = need(&time[row], "time_hour")? + minute * MINUTE;
-        let departed = departure_delay[row].map(|delay| (later(scheduled, delay), delay));
+        let (month, day) = (require(&month[row], "month")?, require(&day[row], "day")?);
+        let (hour, minute) = (require(&hour[row], "hour")?, require(&minute[row], "minute")?);
+        let scheduled = require(&time[row], "time_hour")? + minute * MINUTE;
+        let departed = departure_delay[row].map(|delay| (add_minutes(scheduled, delay), delay));
         let landed = match (departed, air[row], arrival_delay[row]) {
             (Some((left, _)), Some(air), Some(delay)) => Some((left + (air + TAXI_MINUTES) * MINUTE, delay)),
             _ => None,
@@ -138,7 +138,7 @@ fn read_flights(sheet: &Sheet) -> Result<Vec<Flight>> {
         flights.push(Flight {
             id: format!(
                 "{carrier}{}-{origin}-{month:02}{day:02}-{hour:02}{minute:02}",
-                need(&number[row], "flight")?
+                require(&number[row], "flight")?
             ),
             month: u32::try_from(month)?,
             hour,
@@ -156,11 +156,11 @@ fn read_flights(sheet: &Sheet) -> Result<Vec<Flight>> {
     Ok(flights)
 }
 
-fn read_weather(sheet: &Sheet) -> Result<Vec<Weather>> {
-    let (origin, at) = (sheet.texts("origin")?, sheet.times("time_hour")?);
+fn read_weather(table: &ParquetTable) -> Result<Vec<Weather>> {
+    let (origin, at) = (table.strings("origin")?, table.times("time_hour")?);
     let columns = WEATHER_COLUMNS
         .iter()
-        .map(|name| sheet.numbers(name))
+        .map(|name| table.numbers(name))
         .collect::<Result<Vec<_>>>()?;
     let row = |row: usize| {
         let origin = origin[row]
@@ -173,15 +173,15 @@ fn read_weather(sheet: &Sheet) -> Result<Vec<Weather>> {
             values: columns.iter().map(|column| column[row]).collect(),
         })
     };
-    (0..sheet.rows()).map(row).collect()
+    (0..table.rows()).map(row).collect()
 }
 
-fn read_planes(sheet: &Sheet) -> Result<Vec<Plane>> {
-    let tail = sheet.texts("tailnum")?;
+fn read_planes(table: &ParquetTable) -> Result<Vec<Plane>> {
+    let tail = table.strings("tailnum")?;
     let (built, seats, engines) = (
-        sheet.integers("year")?,
-        sheet.integers("seats")?,
-        sheet.integers("engines")?,
+        table.integers("year")?,
+        table.integers("seats")?,
+        table.integers("engines")?,
     );
     let row = |row: usize| {
         let tail = tail[row]
@@ -194,12 +194,12 @@ fn read_planes(sheet: &Sheet) -> Result<Vec<Plane>> {
             engines: engines[row],
         })
     };
-    (0..sheet.rows()).map(row).collect()
+    (0..table.rows()).map(row).collect()
 }
 
 /// The timestamp `minutes` after `at`. Delays are whole minutes.
-#[allow(clippy::cast_possible_truncation)]
-fn later(at: i64, minutes: f64) -> i64 {
+#[check_size(clippy::cast_possible_truncation)]
+fn add_minutes(at: i64, minutes: f64) -> i64 {
     at + minutes as i64 * MINUTE
 }
 
@@ -215,11 +215,11 @@ fn day_of_week(month: i64, day: i64) -> i64 {
 }
 
 /// A Parquet file in memory.
-pub struct Sheet {
+pub struct ParquetTable {
     batch: RecordBatch,
 }
 
-impl Sheet {
+impl ParquetTable {
     /// Reads a Parquet file.
     pub fn read(path: &Path) -> Result<Self> {
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
@@ -271,7 +271,7 @@ impl Sheet {
     }
 
     /// A column as strings.
-    pub fn texts(&self, name: &str) -> Result<Vec<Option<String>>> {
+    pub fn strings(&self, name: &str) -> Result<Vec<Option<String>>> {
         let column = self.column(name, &DataType::Utf8)?;
         Ok(column
             .as_string::<i32>()

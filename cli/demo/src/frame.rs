@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::fate::{Event, What};
+use super::chaos::{Event, DemoEventKind};
 use super::period::Period;
 use super::tally::FIRST_MONTH;
 use super::timeline::{mid_month, month_name, month_start};
@@ -15,36 +15,36 @@ pub(super) const RIGHT: f64 = 16.0;
 pub(super) const TOP: f64 = 56.0;
 pub(super) const BOTTOM: f64 = 34.0;
 /// Marks that are closer together share a line.
-const MARKS_APART: f64 = 48.0;
+const MARK_SPACING_MIN: f64 = 48.0;
 
 /// The horizontal axis from April to the end of the period, with the events in that time.
 pub(super) struct Frame {
-    marks: Vec<(f64, What)>,
+    marks: Vec<(f64, DemoEventKind)>,
     period: Period,
 }
 
 /// A time in the unit of the charts: days since the beginning of the year.
-#[allow(clippy::cast_precision_loss)]
+#[check_size(clippy::cast_precision_loss)]
 pub(super) fn days(at_micros: i64) -> f64 {
     (at_micros - month_start(1)) as f64 / 86_400e6
 }
 
 /// The label of an event's mark; empty for events without one.
-const fn word(what: What) -> &'static str {
+const fn mark_label(what: DemoEventKind) -> &'static str {
     match what {
-        What::Killed => "kill",
-        What::Restarted => "restart",
-        What::Joined => "join",
-        What::Removed => "removal",
-        What::Retrained => "retrained",
-        What::CaughtUp | What::Leaving => "",
+        DemoEventKind::Killed => "kill",
+        DemoEventKind::Restarted => "restart",
+        DemoEventKind::Joined => "join",
+        DemoEventKind::Removed => "removal",
+        DemoEventKind::Retrained => "retrained",
+        DemoEventKind::CaughtUp | DemoEventKind::Leaving => "",
     }
 }
 
 impl Frame {
     /// A frame with marks for these events.
     pub(super) fn new(events: &[Event], period: Period) -> Self {
-        let marked = events.iter().filter(|event| !word(event.what).is_empty());
+        let marked = events.iter().filter(|event| !mark_label(event.what).is_empty());
         Self {
             marks: marked.map(|event| (days(event.at_micros), event.what)).collect(),
             period,
@@ -81,7 +81,7 @@ impl Frame {
         let mut last = f64::NEG_INFINITY;
         for (day, what) in &self.marks {
             let (x, bottom) = (self.x(*day), HEIGHT - BOTTOM);
-            if *what == What::Retrained {
+            if *what == DemoEventKind::Retrained {
                 let _ = write!(
                     svg,
                     "<path d=\"M{x:.1} {:.1}l5 9h-10z\" class=\"retrained\"><title>retrained</title></path>",
@@ -89,14 +89,14 @@ impl Frame {
                 );
                 continue;
             }
-            let raised = if x - last < MARKS_APART { 13.0 } else { 0.0 };
+            let raised = if x - last < MARK_SPACING_MIN { 13.0 } else { 0.0 };
             last = x;
             let _ = write!(
                 svg,
                 "<line x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{TOP}\" y2=\"{bottom}\" class=\"mark\"/><text x=\"{x:.1}\" \
                  y=\"{:.1}\" class=\"word middle\">{}</text>",
                 TOP - 6.0 - raised,
-                word(*what)
+                mark_label(*what)
             );
         }
         svg
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_happened_is_marked_where_it_happened() {
+    fn events_are_marked_on_the_time_axis() {
         let event = |month, what| Event {
             at_micros: mid_month(month),
             what,
@@ -124,11 +124,11 @@ mod tests {
         };
         let frame = Frame::new(
             &[
-                event(5, What::Killed),
-                event(6, What::Restarted),
-                event(7, What::CaughtUp),
-                event(8, What::Removed),
-                event(9, What::Retrained),
+                event(5, DemoEventKind::Killed),
+                event(6, DemoEventKind::Restarted),
+                event(7, DemoEventKind::CaughtUp),
+                event(8, DemoEventKind::Removed),
+                event(9, DemoEventKind::Retrained),
             ],
             Period::Full,
         );

@@ -8,15 +8,15 @@ mod cluster;
 pub mod command;
 pub mod example;
 mod failover;
-mod fate;
+mod chaos;
 mod fleet;
 pub mod flights;
 mod frame;
-mod heat;
+mod heatmap;
 mod imported;
-mod page;
+mod html;
 mod period;
-mod prepared;
+mod fixture;
 mod processes;
 mod progress;
 mod recount;
@@ -24,14 +24,14 @@ mod replay;
 mod report;
 mod rows;
 mod security;
-mod story;
+mod scenario;
 mod summary;
 mod tally;
 mod timeline;
-mod told;
-mod trained;
+mod delay_report;
+mod skew;
 mod training;
-pub mod verb;
+pub mod args;
 mod verdict;
 
 use std::path::{Path, PathBuf};
@@ -39,13 +39,13 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-pub use cluster::{DemoCluster, settled};
+pub use cluster::{DemoCluster, wait_until_settled};
 pub use fleet::Fleet;
 use period::Period;
-pub use prepared::{Prepared, Vectors};
+pub use fixture::{FlightsFixture, Vectors};
 pub use processes::{NodeProcess, free_port};
 pub use security::Security;
-use story::Story;
+use scenario::DemoScenario;
 
 /// Options of the demo.
 #[derive(Debug, Clone)]
@@ -66,13 +66,13 @@ pub async fn run(options: DemoOptions) -> Result<()> {
     let root = prepare(&options.dir)?;
     let definitions = match options.definitions {
         Some(named) => named,
-        None => example::folder(&root)?,
+        None => example::locate_or_extract(&root)?,
     };
     let period = if options.full { Period::Full } else { Period::Short };
-    let year = story::read(&definitions, period).await?;
-    let mut story = Story::begin(&root, &definitions, period).await?;
-    let told = story.tell(&year).await;
-    match told {
+    let year = scenario::read(&definitions, period).await?;
+    let mut story = DemoScenario::begin(&root, &definitions, period).await?;
+    let outcome = story.run(&year).await;
+    match outcome {
         Ok(report) => {
             report.write(&root)?;
             report.print(started.elapsed());
@@ -83,11 +83,11 @@ pub async fn run(options: DemoOptions) -> Result<()> {
             } else {
                 story.stop().await?;
             }
-            verdict::of(&report)
+            verdict::check(&report)
         }
         Err(error) => {
-            if let Err(second) = story.stop().await {
-                eprintln!("cannot stop the nodes cleanly: {second:#}");
+            if let Err(stop_error) = story.stop().await {
+                eprintln!("cannot stop the nodes cleanly: {stop_error:#}");
             }
             let logs = root.display();
             Err(error.context(format!("the demo did not complete (logs are in {logs})")))
@@ -97,10 +97,10 @@ pub async fn run(options: DemoOptions) -> Result<()> {
 
 /// Creates the directory, or empties it if an earlier demo created it. Rejects any other non-empty directory.
 fn prepare(dir: &Path) -> Result<PathBuf> {
-    const MARK: &str = ".covey-demo";
+    const MARKER_FILE: &str = ".covey-demo";
     if dir.exists() {
         let empty = std::fs::read_dir(dir)?.next().is_none();
-        if !empty && !dir.join(MARK).exists() {
+        if !empty && !dir.join(MARKER_FILE).exists() {
             bail!(
                 "{} is not empty and was not created by an earlier demo; choose another directory with --dir",
                 dir.display()
@@ -109,6 +109,6 @@ fn prepare(dir: &Path) -> Result<PathBuf> {
         std::fs::remove_dir_all(dir)?;
     }
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    std::fs::write(dir.join(MARK), "made by covey demo; removed by the next one\n")?;
+    std::fs::write(dir.join(MARKER_FILE), "made by covey demo; removed by the next one\n")?;
     Ok(dir.canonicalize()?)
 }

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail};
 use tokio::process::{Child, Command};
 
 /// Time limit for a node to stop after SIGTERM.
-const STOP_WITHIN: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One node of the demo.
 pub struct NodeProcess {
@@ -47,13 +47,13 @@ impl NodeProcess {
     }
 
     /// Overrides the node's binary, for example with an earlier release.
-    pub fn run_binary(&mut self, binary: &Path) {
+    pub fn set_binary(&mut self, binary: &Path) {
         self.binary = binary.to_owned();
     }
 
     /// Adds an option for `covey start`.
-    pub fn option(&mut self, words: &[&str]) {
-        self.options.extend(words.iter().map(|&word| word.to_owned()));
+    pub fn add_args(&mut self, args: &[&str]) {
+        self.options.extend(args.iter().map(|&arg| arg.to_owned()));
     }
 
     /// The data directory.
@@ -139,10 +139,10 @@ impl NodeProcess {
                 .status()
                 .await?;
         }
-        if tokio::time::timeout(STOP_WITHIN, child.wait()).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
             child.kill().await?;
             bail!(
-                "node {} did not stop within {STOP_WITHIN:?} and was killed",
+                "node {} did not stop within {STOP_TIMEOUT:?} and was killed",
                 self.number
             );
         }
@@ -154,9 +154,9 @@ impl NodeProcess {
         self.child = None;
     }
 
-    fn command(&self, verb: &str) -> Command {
+    fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(&self.binary);
-        command.arg(verb).arg("--data-dir").arg(&self.dir);
+        command.arg(subcommand).arg("--data-dir").arg(&self.dir);
         command
     }
 }
@@ -173,11 +173,11 @@ impl Drop for NodeProcess {
 /// An unused port on loopback that no earlier call has returned. The system may offer a port again before the node that it was
 /// meant for listens there.
 pub fn free_port() -> Result<u16> {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    static ALLOCATED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").context("no free port on loopback")?;
         let port = listener.local_addr()?.port();
-        if GIVEN.lock().unwrap_or_else(PoisonError::into_inner).insert(port) {
+        if ALLOCATED.lock().unwrap_or_else(PoisonError::into_inner).insert(port) {
             return Ok(port);
         }
     }

@@ -5,27 +5,27 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// The redraw interval of a bar, so that the elapsed time advances without steps.
-const MOVE_EVERY: Duration = Duration::from_millis(200);
+const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Prints lines above the progress bar of a phase.
 #[derive(Clone)]
-pub(super) struct Voice(ProgressBar);
+pub(super) struct ProgressPrinter(ProgressBar);
 
-impl Voice {
+impl ProgressPrinter {
     /// Prints a line that stays on the screen.
-    pub(super) fn say(&self, line: &str) {
+    pub(super) fn println(&self, line: &str) {
         self.0.suspend(|| println!("  {line}"));
     }
 }
 
 /// One phase of the demo.
-pub(super) struct Act {
+pub(super) struct DemoPhase {
     bar: ProgressBar,
     name: String,
     started: Instant,
 }
 
-impl Act {
+impl DemoPhase {
     /// Starts a phase with this number of steps, or 0 if unknown.
     pub(super) fn begin(name: &str, steps: u64) -> Self {
         let (bar, template) = match steps {
@@ -39,7 +39,7 @@ impl Act {
             ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()),
         );
         bar.set_message(name.to_owned());
-        bar.enable_steady_tick(MOVE_EVERY);
+        bar.enable_steady_tick(TICK_INTERVAL);
         Self {
             bar,
             name: name.to_owned(),
@@ -53,13 +53,13 @@ impl Act {
     }
 
     /// Prints a line that stays on the screen while the phase continues.
-    pub(super) fn say(&self, line: &str) {
-        self.voice().say(line);
+    pub(super) fn println(&self, line: &str) {
+        self.printer().println(line);
     }
 
     /// A handle for printing lines from other tasks during the phase.
-    pub(super) fn voice(&self) -> Voice {
-        Voice(self.bar.clone())
+    pub(super) fn printer(&self) -> ProgressPrinter {
+        ProgressPrinter(self.bar.clone())
     }
 
     /// Ends the phase and prints its result.

@@ -5,7 +5,7 @@
 //! checked. These times lie inside a tile, so that the result depends on whole tiles and on single rows. Of the other views,
 //! every expected row is read back.
 
-mod sheet;
+mod expected;
 mod single;
 mod windows;
 
@@ -15,7 +15,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 
 use super::fleet::Fleet;
 use super::flights::Year;
-use sheet::{Cell, Sheet};
+use expected::{Cell, ExpectedView};
 
 /// Rows per read request.
 const READ_ROWS_MAX: usize = 4_000;
@@ -38,23 +38,23 @@ pub(super) struct Recount {
 impl Recount {
     /// Compares one response row. If the view has a count column, the difference is the number of lost or duplicated rows.
     /// Otherwise, an all-null row is lost.
-    fn row(&mut self, sheet: &Sheet, expected: &[Cell], found: &[Cell]) {
+    fn check_row(&mut self, view: &ExpectedView, expected: &[Cell], found: &[Cell]) {
         self.compared += expected.len() as u64;
-        let is_nothing = |cells: &[Cell]| cells.iter().all(|cell| *cell == Cell::Null);
-        match sheet.counts_in {
+        let is_all_null = |cells: &[Cell]| cells.iter().all(|cell| *cell == Cell::Null);
+        match view.count_column {
             Some(position) => {
                 let (expected, found) = (expected[position].count(), found[position].count());
                 self.lost += expected.saturating_sub(found);
                 self.duplicated += found.saturating_sub(expected);
             }
-            None if is_nothing(found) && !is_nothing(expected) => {
+            None if is_all_null(found) && !is_all_null(expected) => {
                 self.lost += 1;
                 return;
             }
             None => {}
         }
         let values = expected.iter().zip(found).enumerate();
-        let values = values.filter(|(position, _)| sheet.counts_in != Some(*position));
+        let values = values.filter(|(position, _)| view.count_column != Some(*position));
         self.wrong += values.filter(|(_, (expected, found))| expected != found).count() as u64;
     }
 }
@@ -62,31 +62,31 @@ impl Recount {
 /// Checks all views.
 pub(super) async fn recount(fleet: &Fleet, year: &Year) -> Result<Recount> {
     let mut found = Recount::default();
-    for sheet in sheets(year) {
-        compare(fleet, &sheet, &mut found)
+    for view in expected_views(year) {
+        compare(fleet, &view, &mut found)
             .await
-            .with_context(|| format!("recounting {}", sheet.service))?;
+            .with_context(|| format!("recounting {}", view.service))?;
     }
     Ok(found)
 }
 
 /// The expected content of each view.
-fn sheets(year: &Year) -> Vec<Sheet> {
-    let mut sheets = windows::sheets(year);
-    sheets.extend(single::sheets(year));
+fn expected_views(year: &Year) -> Vec<ExpectedView> {
+    let mut sheets = windows::expected_views(year);
+    sheets.extend(single::expected_views(year));
     sheets
 }
 
-async fn compare(fleet: &Fleet, sheet: &Sheet, found: &mut Recount) -> Result<()> {
-    let reads = sheet.rows.chunks(READ_ROWS_MAX).map(|rows| async move {
-        let table = read(fleet, sheet.service, sheet.questions(rows)).await?;
+async fn compare(fleet: &Fleet, view: &ExpectedView, found: &mut Recount) -> Result<()> {
+    let reads = view.rows.chunks(READ_ROWS_MAX).map(|rows| async move {
+        let table = read(fleet, view.service, view.request_rows(rows)).await?;
         Ok::<_, anyhow::Error>((rows, table))
     });
-    let mut answers = stream::iter(reads).buffer_unordered(READS_IN_FLIGHT);
-    while let Some((rows, table)) = answers.try_next().await? {
-        let cells = sheet.cells(&table, rows.len())?;
+    let mut responses = stream::iter(reads).buffer_unordered(READS_IN_FLIGHT);
+    while let Some((rows, table)) = responses.try_next().await? {
+        let cells = view.cells(&table, rows.len())?;
         for (row, cells) in rows.iter().zip(&cells) {
-            found.row(sheet, &row.expected, cells);
+            found.check_row(view, &row.expected, cells);
         }
     }
     Ok(())
@@ -102,7 +102,7 @@ async fn read(fleet: &Fleet, service: &str, (entities, at): (v1::Table, Vec<i64>
         packed: false,
     };
     let reply = fleet
-        .ask(|connection| {
+        .call(|connection| {
             let request = request.clone();
             async move { connection.features().get_online_features(request).await }
         })
@@ -162,79 +162,79 @@ mod tests {
         }
     }
 
-    /// The result for a cluster that was given `held` instead of `offered`.
-    fn recounted(offered: &Year, held: &Year) -> Recount {
+    /// The result for a cluster that was given `stored` instead of `input`.
+    fn recount_against(input: &Year, stored: &Year) -> Recount {
         let mut found = Recount::default();
-        for (expected, held) in sheets(offered).iter().zip(&sheets(held)) {
+        for (expected, stored) in expected_views(input).iter().zip(&expected_views(stored)) {
             for row in &expected.rows {
-                let same = |other: &&sheet::SheetRow| (&other.key, other.at) == (&row.key, row.at);
-                let nothing = vec![Cell::Null; row.expected.len()];
-                let cells = held.rows.iter().find(same).map_or(&nothing, |row| &row.expected);
-                found.row(expected, &row.expected, cells);
+                let same = |other: &&expected::ExpectedRow| (&other.key, other.at) == (&row.key, row.at);
+                let nulls = vec![Cell::Null; row.expected.len()];
+                let cells = stored.rows.iter().find(same).map_or(&nulls, |row| &row.expected);
+                found.check_row(expected, &row.expected, cells);
             }
         }
         found
     }
 
     #[test]
-    fn a_cluster_that_holds_what_it_was_given_passes() {
-        let found = recounted(&year(), &year());
+    fn matching_data_passes() {
+        let found = recount_against(&year(), &year());
         assert!(found.compared > 400, "{found:?}");
         assert_eq!((found.lost, found.duplicated, found.wrong), (0, 0, 0));
     }
 
     #[test]
     fn a_planted_lost_row_is_found() {
-        let mut held = year();
-        held.flights[17].departed = None;
-        let found = recounted(&year(), &held);
+        let mut stored = year();
+        stored.flights[17].departed = None;
+        let found = recount_against(&year(), &stored);
         assert!(found.lost >= 1 && found.duplicated == 0, "{found:?}");
-        let mut held = year();
-        held.planes.clear();
-        held.weather.clear();
-        assert_eq!(recounted(&year(), &held).lost, 2);
-        let mut held = year();
-        held.flights[17].landed = None;
+        let mut stored = year();
+        stored.planes.clear();
+        stored.weather.clear();
+        assert_eq!(recount_against(&year(), &stored).lost, 2);
+        let mut stored = year();
+        stored.flights[17].landed = None;
         // The flight is missing in the windows of its carrier and of its aircraft, and its outcome is missing.
-        assert!(recounted(&year(), &held).lost >= 3);
+        assert!(recount_against(&year(), &stored).lost >= 3);
     }
 
     #[test]
     fn a_planted_duplicated_row_is_found() {
-        let mut held = year();
-        let mut twin = held.flights[17].clone();
-        twin.id.push_str(" again");
-        held.flights.insert(18, twin);
-        let found = recounted(&year(), &held);
+        let mut stored = year();
+        let mut duplicate = stored.flights[17].clone();
+        duplicate.id.push_str(" again");
+        stored.flights.insert(18, duplicate);
+        let found = recount_against(&year(), &stored);
         assert!(found.duplicated >= 3 && found.lost == 0, "{found:?}");
     }
 
     #[test]
     fn a_planted_wrong_window_is_found() {
         // The counts are right, but a mean and a last value are wrong.
-        let mut held = year();
-        held.flights[17].departed = held.flights[17].departed.map(|(at, delay)| (at, delay + 1.0));
-        let found = recounted(&year(), &held);
+        let mut stored = year();
+        stored.flights[17].departed = stored.flights[17].departed.map(|(at, delay)| (at, delay + 1.0));
+        let found = recount_against(&year(), &stored);
         assert!(
             found.wrong >= 1 && found.lost == 0 && found.duplicated == 0,
             "{found:?}"
         );
         // The row is counted in the wrong window.
-        let mut held = year();
-        held.flights[17].departed = held.flights[17]
+        let mut stored = year();
+        stored.flights[17].departed = stored.flights[17]
             .departed
             .map(|(at, delay)| (at + 12 * HOUR, delay));
-        let found = recounted(&year(), &held);
+        let found = recount_against(&year(), &stored);
         assert!(found.lost >= 1 && found.duplicated >= 1, "{found:?}");
     }
 
     #[test]
     fn a_planted_wrong_value_is_found_in_every_column() {
-        let mut held = year();
-        held.planes[0].engines = Some(4);
-        held.weather[0].values[1] = Some(1.0);
-        held.flights[3].dest = "SFO".to_owned();
-        held.flights[4].hour = 8;
-        assert_eq!(recounted(&year(), &held).wrong, 4);
+        let mut stored = year();
+        stored.planes[0].engines = Some(4);
+        stored.weather[0].values[1] = Some(1.0);
+        stored.flights[3].dest = "SFO".to_owned();
+        stored.flights[4].hour = 8;
+        assert_eq!(recount_against(&year(), &stored).wrong, 4);
     }
 }

@@ -11,22 +11,22 @@ use anyhow::{Context, Result};
 use covey_proto::v1;
 use futures::future::try_join_all;
 
-use super::fleet::{Answer, Fleet};
+use super::fleet::{RetriedResponse, Fleet};
 use super::flights::Flight;
 use super::period::Period;
 use super::rows::{self, Stream};
-use super::tally::{Asked, Model, is_sampled};
-use super::timeline::Stretch;
+use super::tally::{PredictOutcome, Model, is_sampled};
+use super::timeline::ReplayInterval;
 
 /// Maximum rows per push, and labels per request.
 const PUSH_ROWS_MAX: usize = 4_000;
 /// Maximum flights per prediction request.
 const PREDICT_ROWS_MAX: usize = 200;
 /// Outcomes are not used as features, so they are collected until there are this many, and then pushed together.
-const OUTCOMES_GATHERED: usize = 400;
+const OUTCOME_BATCH_MIN: usize = 400;
 
 /// The flights of a prediction request, with its response.
-pub(super) type Answered<'y> = (Vec<&'y Flight>, Asked);
+pub(super) type PredictedFlights<'y> = (Vec<&'y Flight>, PredictOutcome);
 
 /// Pushes data to the cluster and requests predictions.
 pub(super) struct Replay<'y> {
@@ -38,7 +38,7 @@ pub(super) struct Replay<'y> {
     /// Landed flights whose outcomes have not been pushed yet.
     landed: Vec<&'y Flight>,
     /// Labels of predicted flights that have landed; not sent yet.
-    unlabelled: Vec<v1::Label>,
+    pending_labels: Vec<v1::Label>,
 }
 
 /// A push that is ready to be sent, with its number of rows.
@@ -48,7 +48,7 @@ pub(super) struct Batch {
 }
 
 /// An acknowledged push.
-pub(super) struct Pushed {
+pub(super) struct PushAck {
     pub(super) offered: usize,
     pub(super) reply: v1::PushReply,
     pub(super) sent: Instant,
@@ -64,32 +64,32 @@ impl<'y> Replay<'y> {
             sequences: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             landed: Vec::new(),
-            unlabelled: Vec::new(),
+            pending_labels: Vec::new(),
         }
     }
 
     /// The features that became known in an interval, as numbered pushes.
-    pub(super) fn features(&mut self, stretch: &Stretch<'y>) -> Vec<Batch> {
+    pub(super) fn features(&mut self, interval: &ReplayInterval<'y>) -> Vec<Batch> {
         let mut batches = Vec::new();
-        for hours in stretch.weather.chunks(PUSH_ROWS_MAX) {
+        for hours in interval.weather.chunks(PUSH_ROWS_MAX) {
             batches.push(self.batch(Stream::Weather, rows::weather(hours), hours.len()));
         }
-        for told in stretch.departures.chunks(PUSH_ROWS_MAX) {
-            let table = rows::origin_departures(told);
-            batches.push(self.batch(Stream::OriginDepartures, table, told.len()));
+        for reports in interval.departures.chunks(PUSH_ROWS_MAX) {
+            let table = rows::origin_departures(reports);
+            batches.push(self.batch(Stream::OriginDepartures, table, reports.len()));
         }
-        for told in stretch.arrivals.chunks(PUSH_ROWS_MAX) {
-            batches.push(self.batch(Stream::CarrierArrivals, rows::carrier_arrivals(told), told.len()));
-            batches.push(self.batch(Stream::TailArrivals, rows::tail_arrivals(told), told.len()));
+        for reports in interval.arrivals.chunks(PUSH_ROWS_MAX) {
+            batches.push(self.batch(Stream::CarrierArrivals, rows::carrier_arrivals(reports), reports.len()));
+            batches.push(self.batch(Stream::TailArrivals, rows::tail_arrivals(reports), reports.len()));
         }
-        self.landed.extend(&stretch.landed);
+        self.landed.extend(&interval.landed);
         batches
     }
 
     /// The collected outcomes as numbered pushes, if there are enough of them.
     pub(super) fn outcomes(&mut self) -> Vec<Batch> {
         match self.landed.len() {
-            gathered if gathered >= OUTCOMES_GATHERED => self.all_outcomes(),
+            count if count >= OUTCOME_BATCH_MIN => self.all_outcomes(),
             _ => Vec::new(),
         }
     }
@@ -119,11 +119,11 @@ impl<'y> Replay<'y> {
     }
 
     /// Sends all pushes and returns when all are acknowledged.
-    pub(super) async fn push(&self, batches: &[Batch]) -> Result<Vec<Pushed>> {
+    pub(super) async fn push(&self, batches: &[Batch]) -> Result<Vec<PushAck>> {
         let pushes = batches.iter().map(|batch| async {
             let sent = Instant::now();
             let reply = push(&self.fleet, &batch.request).await?;
-            Ok::<_, anyhow::Error>(Pushed {
+            Ok::<_, anyhow::Error>(PushAck {
                 offered: batch.offered,
                 reply,
                 sent,
@@ -134,7 +134,7 @@ impl<'y> Replay<'y> {
     }
 
     /// Remembers the log positions of acknowledged rows, so that later predictions include these rows on any node.
-    pub(super) fn acknowledge(&mut self, pushed: &[Pushed]) {
+    pub(super) fn acknowledge(&mut self, pushed: &[PushAck]) {
         for position in pushed.iter().flat_map(|pushed| &pushed.reply.positions) {
             let newest = self.acknowledged.entry(position.group).or_insert(0);
             *newest = position.index.max(*newest);
@@ -160,33 +160,33 @@ impl<'y> Replay<'y> {
     }
 
     /// Requests predictions from all deployments for the flights that were due in an interval.
-    pub(super) async fn predict(&self, stretch: &Stretch<'y>) -> Result<Vec<Answered<'y>>> {
-        let due = stretch.scheduled.chunks(PREDICT_ROWS_MAX);
-        let questions = due.flat_map(|due| Model::ALL.map(|model| (model, due.iter().collect::<Vec<_>>())));
-        let asked = questions.map(|(model, flights)| async move {
-            let asked = self.ask(model, &flights).await?;
-            Ok::<_, anyhow::Error>((flights, asked))
+    pub(super) async fn predict(&self, interval: &ReplayInterval<'y>) -> Result<Vec<PredictedFlights<'y>>> {
+        let due = interval.scheduled.chunks(PREDICT_ROWS_MAX);
+        let requests = due.flat_map(|due| Model::ALL.map(|model| (model, due.iter().collect::<Vec<_>>())));
+        let outcome = requests.map(|(model, flights)| async move {
+            let outcome = self.predict_with(model, &flights).await?;
+            Ok::<_, anyhow::Error>((flights, outcome))
         });
-        try_join_all(asked).await
+        try_join_all(outcome).await
     }
 
     /// Queues the labels of the flights that landed in an interval and were due at or after `first`.
-    pub(super) fn remember_labels(&mut self, stretch: &Stretch<'_>, first: i64) {
-        let predicted = stretch.landed.iter().filter(|flight| flight.scheduled >= first);
+    pub(super) fn queue_labels(&mut self, interval: &ReplayInterval<'_>, first: i64) {
+        let predicted = interval.landed.iter().filter(|flight| flight.scheduled >= first);
         let label = |flight: &&Flight| {
             flight.late().map(|late| v1::Label {
                 id: flight.id.clone(),
                 label: f64::from(u8::from(late)),
             })
         };
-        self.unlabelled.extend(predicted.filter_map(label));
+        self.pending_labels.extend(predicted.filter_map(label));
     }
 
     /// Sends the collected labels to the deployment that is retrained. Their predictions must have been flushed before. Returns
     /// how many labels matched a prediction and how many did not.
-    pub(super) async fn label(&mut self) -> Result<(u64, u64)> {
+    pub(super) async fn send_labels(&mut self) -> Result<(u64, u64)> {
         let (mut joined, mut unmatched) = (0, 0);
-        for labels in std::mem::take(&mut self.unlabelled).chunks(PUSH_ROWS_MAX) {
+        for labels in std::mem::take(&mut self.pending_labels).chunks(PUSH_ROWS_MAX) {
             let request = v1::RecordLabelsRequest {
                 deployment: Model::Retrained.deployment().to_owned(),
                 labels: labels.to_vec(),
@@ -194,7 +194,7 @@ impl<'y> Replay<'y> {
             };
             let reply = self
                 .fleet
-                .ask(|connection| {
+                .call(|connection| {
                     let request = request.clone();
                     async move { connection.monitoring().record_labels(request).await }
                 })
@@ -207,10 +207,10 @@ impl<'y> Replay<'y> {
         Ok((joined, unmatched))
     }
 
-    async fn ask(&self, model: Model, flights: &[&Flight]) -> Result<Asked> {
+    async fn predict_with(&self, model: Model, flights: &[&Flight]) -> Result<PredictOutcome> {
         let request = v1::PredictRequest {
             deployment: model.deployment().to_owned(),
-            rows: Some(rows::questions(flights)),
+            rows: Some(rows::request_rows(flights)),
             raw: false,
             row_by_row: false,
             as_of_micros: flights.iter().map(|flight| flight.scheduled).collect(),
@@ -220,19 +220,19 @@ impl<'y> Replay<'y> {
             ..v1::PredictRequest::default()
         };
         let started = Instant::now();
-        let Answer { value, faults } = self
+        let RetriedResponse { value, errors } = self
             .fleet
-            .ask_and_tell(|connection| {
+            .call_with_errors(|connection| {
                 let request = request.clone();
                 async move { connection.serving().predict(request).await }
             })
             .await
             .with_context(|| format!("predicting with {}", model.deployment()))?;
-        Ok(Asked {
+        Ok(PredictOutcome {
             model,
-            took: started.elapsed(),
+            latency: started.elapsed(),
             reply: value.into_inner(),
-            faults,
+            errors,
         })
     }
 }
@@ -240,7 +240,7 @@ impl<'y> Replay<'y> {
 /// Sends one push, with retries, until it is acknowledged.
 pub(super) async fn push(fleet: &Fleet, request: &v1::PushRequest) -> Result<v1::PushReply> {
     let reply = fleet
-        .ask(|connection| {
+        .call(|connection| {
             let request = request.clone();
             async move { connection.features().push(request).await }
         })

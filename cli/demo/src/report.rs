@@ -8,12 +8,12 @@ use anyhow::Result;
 use covey_proto::v1;
 use serde::Serialize;
 
-use super::fate::Event;
-use super::page;
+use super::chaos::Event;
+use super::html;
 use super::period::Period;
 use super::recount::Recount;
 use super::tally::{FIRST_MONTH, Model, Tally};
-use super::trained::Comparison;
+use super::skew::Comparison;
 
 /// The events in the cluster during the demo, and what the cluster reports about itself.
 #[derive(Debug, Default)]
@@ -35,8 +35,8 @@ pub(super) struct Findings {
 
 impl Findings {
     /// Adds the time since `started` to this kind of work.
-    pub(super) fn spent(&mut self, on: &'static str, started: Instant) {
-        *self.seconds.entry(on).or_default() += started.elapsed().as_secs_f64();
+    pub(super) fn add_time(&mut self, activity: &'static str, started: Instant) {
+        *self.seconds.entry(activity).or_default() += started.elapsed().as_secs_f64();
     }
 }
 
@@ -125,35 +125,35 @@ impl Report {
     /// Assembles the report.
     pub(super) fn new(
         tally: &Tally,
-        found: &Findings,
-        (counted, compared): (Recount, Comparison),
+        findings: &Findings,
+        (recount, comparison): (Recount, Comparison),
     ) -> Result<Self> {
-        let digest = |model: &str| found.model_sha256.get(model).cloned().unwrap_or_default();
+        let digest = |model: &str| findings.model_sha256.get(model).cloned().unwrap_or_default();
         let latency = |month| Latency {
             p50: tally.latency_ms(month, 0.5),
             p99: tally.latency_ms(month, 0.99),
         };
-        let promoted = found.runs.iter().filter(|run| run.stage == "promoted").count() as u64;
+        let promoted = findings.runs.iter().filter(|run| run.stage == "promoted").count() as u64;
         Ok(Self {
-            period: found.period,
+            period: findings.period,
             rows_offered: tally.offered,
             rows_accepted: tally.accepted,
-            rows_rejected: tally.refused,
+            rows_rejected: tally.rejected,
             rejection_reasons: tally.reasons.clone(),
             acknowledged_writes: tally.accepted,
-            lost_writes: counted.lost,
-            duplicated_writes: counted.duplicated,
-            wrong_values: counted.wrong,
-            recounted_values: counted.compared,
+            lost_writes: recount.lost,
+            duplicated_writes: recount.duplicated,
+            wrong_values: recount.wrong,
+            recounted_values: recount.compared,
             predictions: tally.predictions,
             prediction_errors: tally.errors,
             prediction_error_reasons: tally.error_reasons.clone(),
             predictions_by_version: tally.versions.clone(),
-            served_vectors_compared: compared.vectors,
-            served_values_compared: compared.values,
-            served_values_different: compared.different,
+            served_vectors_compared: comparison.vectors,
+            served_values_compared: comparison.values,
+            served_values_different: comparison.different,
             latency_ms: latency(None),
-            latency_ms_by_month: (FIRST_MONTH..=found.period.last_month())
+            latency_ms_by_month: (FIRST_MONTH..=findings.period.last_month())
                 .map(|month| (month, latency(Some(month))))
                 .collect(),
             auc_by_month: tally.auc(Model::Retrained)?,
@@ -167,33 +167,33 @@ impl Report {
             logloss_by_month_no_windows: tally.log_loss(Model::Plain)?,
             labels_joined: tally.labels_joined,
             labels_unmatched: tally.labels_unmatched,
-            live_performance: found.performance.iter().map(LivePoint::from).collect(),
-            drift_alerts: found.alerts.len() as u64,
-            drift: found.reports.iter().flat_map(points).collect(),
+            live_performance: findings.performance.iter().map(LivePoint::from).collect(),
+            drift_alerts: findings.alerts.len() as u64,
+            drift: findings.reports.iter().flat_map(points).collect(),
             retrains: promoted,
-            pipeline_runs: found.runs.len() as u64,
-            events: found.events.clone(),
-            failover_ms: found.failover_ms,
-            join_catchup_ms: found.join_catchup_ms,
-            client_retries: found.retries,
-            nodes_at_end: found.nodes_at_end,
+            pipeline_runs: findings.runs.len() as u64,
+            events: findings.events.clone(),
+            failover_ms: findings.failover_ms,
+            join_catchup_ms: findings.join_catchup_ms,
+            client_retries: findings.retries,
+            nodes_at_end: findings.nodes_at_end,
             model_sha256: digest("flight_delay"),
             model_sha256_no_windows: digest("flight_delay_plain"),
-            live_seconds: found.seconds.clone(),
+            live_seconds: findings.seconds.clone(),
         })
     }
 
     /// Writes `report.json` and `report.html`.
     pub(super) fn write(&self, root: &Path) -> Result<()> {
         std::fs::write(root.join("report.json"), serde_json::to_vec_pretty(self)?)?;
-        std::fs::write(root.join("report.html"), page::render(self))?;
+        std::fs::write(root.join("report.html"), html::render(self))?;
         Ok(())
     }
 }
 
 /// The mean over all months.
 pub(super) fn mean(by_month: &BTreeMap<u32, f64>) -> f64 {
-    #[allow(clippy::cast_precision_loss)]
+    #[check_size(clippy::cast_precision_loss)]
     let months = by_month.len().max(1) as f64;
     by_month.values().sum::<f64>() / months
 }
@@ -265,7 +265,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_report_has_the_keys_that_it_is_read_by() {
+    fn report_json_has_the_expected_keys() {
         let json = serde_json::to_value(report()).unwrap();
         for key in [
             "rows_offered",

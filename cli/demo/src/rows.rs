@@ -4,7 +4,7 @@ use covey_client::TableBuilder;
 use covey_proto::v1;
 
 use super::flights::{Flight, Plane, WEATHER_COLUMNS, Weather};
-use super::told::Told;
+use super::delay_report::DelayReport;
 
 /// The views that receive rows during the replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,41 +76,41 @@ pub(super) fn planes(planes: &[Plane], known_at: i64) -> v1::Table {
 }
 
 /// Rows for the view `origin_departures`.
-pub(super) fn origin_departures(told: &[Told<'_>]) -> v1::Table {
-    let origins = told.iter().map(|told| told.flight.origin.as_str());
+pub(super) fn origin_departures(reports: &[DelayReport<'_>]) -> v1::Table {
+    let origins = reports.iter().map(|reports| reports.flight.origin.as_str());
     delays(
         TableBuilder::default().texts("origin", origins),
         "dep_delay",
-        told,
+        reports,
     )
 }
 
 /// Rows for the view `carrier_arrivals`.
-pub(super) fn carrier_arrivals(told: &[Told<'_>]) -> v1::Table {
-    let carriers = told.iter().map(|told| told.flight.carrier.as_str());
+pub(super) fn carrier_arrivals(reports: &[DelayReport<'_>]) -> v1::Table {
+    let carriers = reports.iter().map(|reports| reports.flight.carrier.as_str());
     delays(
         TableBuilder::default().texts("carrier", carriers),
         "arr_delay",
-        told,
+        reports,
     )
 }
 
 /// Rows for the view `tail_arrivals`. The cluster rejects rows without a tail number.
-pub(super) fn tail_arrivals(told: &[Told<'_>]) -> v1::Table {
-    let tails = told.iter().map(|told| told.flight.tail.as_deref());
+pub(super) fn tail_arrivals(reports: &[DelayReport<'_>]) -> v1::Table {
+    let tails = reports.iter().map(|reports| reports.flight.tail.as_deref());
     delays(
         TableBuilder::default().optional_texts("tailnum", tails),
         "arr_delay",
-        told,
+        reports,
     )
 }
 
-fn delays(table: TableBuilder, name: &str, told: &[Told<'_>]) -> v1::Table {
+fn delays(table: TableBuilder, name: &str, reports: &[DelayReport<'_>]) -> v1::Table {
     table
-        .texts("flight_id", told.iter().map(|told| told.flight.id.as_str()))
-        .times("event_time", told.iter().map(|told| told.at))
-        .times("created_time", told.iter().map(|told| told.made))
-        .numbers(name, told.iter().map(|told| Some(told.delay)))
+        .texts("flight_id", reports.iter().map(|reports| reports.flight.id.as_str()))
+        .times("event_time", reports.iter().map(|reports| reports.at))
+        .times("created_time", reports.iter().map(|reports| reports.created_at))
+        .numbers(name, reports.iter().map(|reports| Some(reports.delay)))
         .build()
 }
 
@@ -139,7 +139,7 @@ pub(super) fn flight_outcomes(flights: &[&Flight]) -> v1::Table {
 }
 
 /// The rows of a prediction request: join keys and request features.
-pub(super) fn questions(flights: &[&Flight]) -> v1::Table {
+pub(super) fn request_rows(flights: &[&Flight]) -> v1::Table {
     with_schedule(TableBuilder::default(), flights).build()
 }
 

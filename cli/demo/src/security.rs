@@ -9,26 +9,26 @@ use covey_client::{Client, Files, Identity};
 use covey_proto::v1;
 use covey_state::access::{ADMIN, Secret};
 use covey_state::window::HOUR;
-use covey_tls::{Authority, Holder, Signed};
+use covey_tls::{CertificateAuthority, Holder, IssuedCertificate};
 
 use super::processes::NodeProcess;
 
 /// The certificate validity period.
-const LIFE: Duration = Duration::from_secs(86_400);
+const VALIDITY: Duration = Duration::from_secs(86_400);
 
 /// A cluster CA, and the directory with its certificate and the nodes' certificates.
 pub struct Security {
-    folder: PathBuf,
-    authority: Authority,
+    directory: PathBuf,
+    authority: CertificateAuthority,
 }
 
 impl Security {
     /// Creates the CA for a new cluster.
-    pub fn make(folder: &Path) -> Result<Self> {
-        let signed = Authority::create("bench", LIFE)?;
+    pub fn create(directory: &Path) -> Result<Self> {
+        let signed = CertificateAuthority::create("bench", VALIDITY)?;
         let this = Self {
-            folder: folder.to_owned(),
-            authority: Authority::open(&signed.certificate, &signed.key)?,
+            directory: directory.to_owned(),
+            authority: CertificateAuthority::open(&signed.certificate, &signed.key)?,
         };
         this.write("ca", &signed)?;
         Ok(this)
@@ -46,10 +46,10 @@ impl Security {
     }
 
     /// Issues a certificate for a node and adds its TLS options.
-    pub(crate) fn equip(&self, node: &mut NodeProcess) -> Result<()> {
+    pub(crate) fn configure_node(&self, node: &mut NodeProcess) -> Result<()> {
         let name = format!("covey-{}", node.number);
         let holder = Holder::Node(name.clone());
-        let signed = self.authority.sign(&holder, &["127.0.0.1".to_owned()], LIFE)?;
+        let signed = self.authority.sign(&holder, &["127.0.0.1".to_owned()], VALIDITY)?;
         self.write(&name, &signed)?;
         for (option, path) in [
             ("--tls-ca", self.ca()),
@@ -57,13 +57,13 @@ impl Security {
             ("--tls-key", self.path(&name, "key")),
         ] {
             let path = path.to_str().context("the certificate path is not valid UTF-8")?;
-            node.option(&[option, path]);
+            node.add_args(&[option, path]);
         }
         Ok(())
     }
 
     /// Enables authentication and returns an admin token.
-    pub async fn guard(&self, client: &Client) -> Result<String> {
+    pub async fn enable_authentication(&self, client: &Client) -> Result<String> {
         let secret = Secret::new(rand::random());
         let token = v1::CreateTokenRequest {
             name: "bench".to_owned(),
@@ -81,11 +81,11 @@ impl Security {
         Ok(secret.reveal())
     }
 
-    fn path(&self, name: &str, kind: &str) -> PathBuf {
-        self.folder.join(format!("{name}.{kind}"))
+    fn path(&self, name: &str, extension: &str) -> PathBuf {
+        self.directory.join(format!("{name}.{extension}"))
     }
 
-    fn write(&self, name: &str, signed: &Signed) -> Result<()> {
+    fn write(&self, name: &str, signed: &IssuedCertificate) -> Result<()> {
         std::fs::write(self.path(name, "crt"), &signed.certificate)?;
         std::fs::write(self.path(name, "key"), &signed.key)?;
         Ok(())

@@ -10,7 +10,7 @@ use super::timeline::month_name;
 
 impl Report {
     /// Prints the results by month and the totals.
-    pub(super) fn print(&self, took: Duration) {
+    pub(super) fn print(&self, elapsed: Duration) {
         let mut months = Table::new();
         months.load_preset(comfy_table::presets::UTF8_FULL_CONDENSED);
         months.set_header([
@@ -27,8 +27,8 @@ impl Report {
             "p99 ms",
         ]);
         for (month, auc) in &self.auc_by_month {
-            let of = |by: &BTreeMap<u32, f64>| {
-                by.get(month)
+            let cell = |by_month: &BTreeMap<u32, f64>| {
+                by_month.get(month)
                     .map_or("-".to_owned(), |value| format!("{value:.4}"))
             };
             let p99 = self
@@ -38,25 +38,25 @@ impl Report {
             months.add_row([
                 month_name(*month).to_owned(),
                 format!("{auc:.4}"),
-                of(&self.auc_by_month_no_retrain),
-                of(&self.auc_by_month_no_windows),
-                of(&self.auc_by_month_boosted),
-                of(&self.auc_by_month_xgboost),
-                of(&self.auc_by_month_lightgbm),
-                of(&self.logloss_by_month),
-                of(&self.logloss_by_month_no_retrain),
-                of(&self.logloss_by_month_no_windows),
+                cell(&self.auc_by_month_no_retrain),
+                cell(&self.auc_by_month_no_windows),
+                cell(&self.auc_by_month_boosted),
+                cell(&self.auc_by_month_xgboost),
+                cell(&self.auc_by_month_lightgbm),
+                cell(&self.logloss_by_month),
+                cell(&self.logloss_by_month_no_retrain),
+                cell(&self.logloss_by_month_no_windows),
                 format!("{p99:.1}"),
             ]);
         }
         println!("\n{months}\n");
-        for (name, value) in self.summary(took) {
+        for (name, value) in self.summary(elapsed) {
             println!("{name:28} {value}");
         }
     }
 
     /// The totals as name-value pairs.
-    pub(super) fn summary(&self, took: Duration) -> Vec<(&'static str, String)> {
+    pub(super) fn summary(&self, elapsed: Duration) -> Vec<(&'static str, String)> {
         let mut rows = vec![
             (
                 "rows",
@@ -112,7 +112,7 @@ impl Report {
             ),
             ("nodes at the end", self.nodes_at_end.to_string()),
             ("model", self.model_sha256.clone()),
-            ("took", format!("{:.0} s", took.as_secs_f64())),
+            ("took", format!("{:.0} s", elapsed.as_secs_f64())),
         ]);
         rows
     }

@@ -9,7 +9,7 @@ use covey_ml::metrics;
 use covey_proto::v1;
 
 use super::flights::Flight;
-use super::replay::Pushed;
+use super::replay::PushAck;
 use super::timeline::month_name;
 
 /// The first month in which flights are predicted.
@@ -42,7 +42,7 @@ impl Model {
         Self::Lightgbm,
     ];
     /// The models that Covey has trained, which `serving.yaml` deploys.
-    pub(super) const OWN: [Self; 4] = [Self::Retrained, Self::Frozen, Self::Plain, Self::Boosted];
+    pub(super) const NATIVE: [Self; 4] = [Self::Retrained, Self::Frozen, Self::Plain, Self::Boosted];
 
     /// The deployment's name.
     pub(super) const fn deployment(self) -> &'static str {
@@ -65,12 +65,12 @@ pub(super) fn is_sampled(flights: &[&Flight], one_in: u32) -> bool {
 }
 
 /// The outcome of a prediction request.
-pub(super) struct Asked {
+pub(super) struct PredictOutcome {
     pub(super) model: Model,
-    pub(super) took: Duration,
+    pub(super) latency: Duration,
     pub(super) reply: v1::PredictReply,
     /// Errors of earlier attempts on nodes that were up.
-    pub(super) faults: Vec<String>,
+    pub(super) errors: Vec<String>,
 }
 
 /// A feature vector as the model saw it.
@@ -82,7 +82,7 @@ pub(super) struct Sample {
 
 /// Scores and outcomes of one model in one month.
 #[derive(Debug, Default)]
-struct Scored {
+struct MonthScores {
     late: Vec<f64>,
     score: Vec<f64>,
 }
@@ -92,7 +92,7 @@ struct Scored {
 pub(super) struct Tally {
     pub(super) offered: u64,
     pub(super) accepted: u64,
-    pub(super) refused: u64,
+    pub(super) rejected: u64,
     pub(super) reasons: BTreeMap<String, u64>,
     pub(super) predictions: u64,
     /// Flights without a prediction or with a score that is not a number, and flights of requests that failed on a node that was up,
@@ -106,16 +106,16 @@ pub(super) struct Tally {
     pub(super) samples: Vec<Sample>,
     /// The month and the latency in milliseconds of every request.
     pub(super) latencies: Vec<(u32, f64)>,
-    scored: BTreeMap<(Model, u32), Scored>,
+    scored: BTreeMap<(Model, u32), MonthScores>,
 }
 
 impl Tally {
     /// Counts acknowledged pushes.
-    pub(super) fn pushed(&mut self, pushed: Vec<Pushed>) {
-        for Pushed { offered, reply, .. } in pushed {
+    pub(super) fn record_pushes(&mut self, pushed: Vec<PushAck>) {
+        for PushAck { offered, reply, .. } in pushed {
             self.offered += offered as u64;
             self.accepted += reply.accepted;
-            self.refused += reply.refused.len() as u64;
+            self.rejected += reply.refused.len() as u64;
             for row in reply.refused {
                 *self.reasons.entry(row.reason).or_default() += 1;
             }
@@ -123,24 +123,24 @@ impl Tally {
     }
 
     /// Records the predictions of one request.
-    pub(super) fn predicted(&mut self, flights: &[&Flight], asked: Asked) {
-        let Asked {
+    pub(super) fn record_predictions(&mut self, flights: &[&Flight], outcome: PredictOutcome) {
+        let PredictOutcome {
             model,
-            took,
+            latency,
             reply,
-            faults,
-        } = asked;
+            errors,
+        } = outcome;
         let Some(month) = flights.first().map(|flight| flight.month) else {
             return;
         };
-        for fault in faults {
-            self.wrong(fault, flights.len());
+        for error in errors {
+            self.record_errors(error, flights.len());
         }
-        self.latencies.push((month, took.as_secs_f64() * 1e3));
+        self.latencies.push((month, latency.as_secs_f64() * 1e3));
         self.predictions += reply.predictions.len() as u64;
-        let unanswered = flights.len().saturating_sub(reply.predictions.len());
-        if unanswered > 0 {
-            self.wrong("rows without an answer".to_owned(), unanswered);
+        let missing = flights.len().saturating_sub(reply.predictions.len());
+        if missing > 0 {
+            self.record_errors("rows without an answer".to_owned(), missing);
         }
         if model == Model::Retrained {
             *self.versions.entry(reply.version).or_default() += flights.len() as u64;
@@ -148,7 +148,7 @@ impl Tally {
         }
         for (flight, score) in flights.iter().zip(&reply.predictions) {
             if !score.is_finite() {
-                self.wrong("no number".to_owned(), 1);
+                self.record_errors("no number".to_owned(), 1);
             } else if let Some(late) = flight.late() {
                 let scored = self.scored.entry((model, flight.month)).or_default();
                 scored.late.push(f64::from(u8::from(late)));
@@ -157,7 +157,7 @@ impl Tally {
         }
     }
 
-    fn wrong(&mut self, reason: String, rows: usize) {
+    fn record_errors(&mut self, reason: String, rows: usize) {
         self.errors += rows as u64;
         *self.error_reasons.entry(reason).or_default() += rows as u64;
     }
@@ -194,11 +194,11 @@ impl Tally {
     /// The result of a month, as one line.
     pub(super) fn month_line(&self, month: u32) -> Result<String> {
         // Computes this month only, because the next one may have begun and have too few flights for a metric.
-        let of = |model| match self.scored.get(&(model, month)) {
+        let model_auc = |model| match self.scored.get(&(model, month)) {
             Some(scored) => metrics::auc(&scored.late, &scored.score),
             None => Ok(f64::NAN),
         };
-        let [retrained, frozen, plain, boosted, xgboost, lightgbm] = Model::ALL.map(of);
+        let [retrained, frozen, plain, boosted, xgboost, lightgbm] = Model::ALL.map(model_auc);
         Ok(format!(
             "{:3}  AUC {:.3}  never retrained {:.3}  without windows {:.3}  boosted {:.3}  XGBoost {:.3}  LightGBM {:.3}  p99 {:.1} ms",
             month_name(month),
@@ -212,12 +212,12 @@ impl Tally {
         ))
     }
 
-    fn by_month(&self, model: Model, measure: impl Fn(&Scored) -> Result<f64>) -> Result<BTreeMap<u32, f64>> {
-        let of_model = self
+    fn by_month(&self, model: Model, measure: impl Fn(&MonthScores) -> Result<f64>) -> Result<BTreeMap<u32, f64>> {
+        let months = self
             .scored
             .iter()
-            .filter(|((of, _), scored)| *of == model && !scored.late.is_empty());
-        of_model
+            .filter(|((key, _), scored)| *key == model && !scored.late.is_empty());
+        months
             .map(|((_, month), scored)| Ok((*month, measure(scored)?)))
             .collect()
     }
@@ -227,10 +227,10 @@ impl Tally {
         let chosen = self
             .latencies
             .iter()
-            .filter(|(of, _)| month.is_none_or(|wanted| wanted == *of));
+            .filter(|(key, _)| month.is_none_or(|wanted| wanted == *key));
         let mut sorted: Vec<f64> = chosen.map(|(_, ms)| *ms).collect();
         sorted.sort_by(f64::total_cmp);
-        #[allow(
+        #[check_size(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             clippy::cast_precision_loss
@@ -245,14 +245,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_month_that_has_just_begun_does_not_spoil_the_line_of_the_one_before() {
+    fn partial_month_does_not_break_the_previous_summary() {
         let mut tally = Tally::default();
         for model in Model::ALL {
-            let august = Scored {
+            let august = MonthScores {
                 late: vec![0.0, 1.0],
                 score: vec![0.2, 0.8],
             };
-            let september = Scored {
+            let september = MonthScores {
                 late: vec![0.0],
                 score: vec![0.3],
             };

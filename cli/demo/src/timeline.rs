@@ -4,7 +4,7 @@
 //! data that is pushed before a flight is predicted never contains the outcome of that flight.
 
 use super::flights::{DAY, Flight, HOUR, Weather, Year};
-use super::told::{Telling, Told};
+use super::delay_report::{DelayReporter, DelayReport};
 
 /// Midnight in New York on the first day of a month of 2013, in microseconds since the epoch (UTC). It ignores daylight saving
 /// time, because no flight is scheduled in the hour that would then fall into the other month.
@@ -43,11 +43,11 @@ pub(super) fn month_name(month: u32) -> &'static str {
 }
 
 /// The new data and the flights to predict in one interval.
-pub(super) struct Stretch<'a> {
+pub(super) struct ReplayInterval<'a> {
     pub(super) weather: &'a [Weather],
     /// The reports of departures and of arrivals.
-    pub(super) departures: Vec<Told<'a>>,
-    pub(super) arrivals: Vec<Told<'a>>,
+    pub(super) departures: Vec<DelayReport<'a>>,
+    pub(super) arrivals: Vec<DelayReport<'a>>,
     pub(super) landed: Vec<&'a Flight>,
     pub(super) scheduled: &'a [Flight],
 }
@@ -55,10 +55,10 @@ pub(super) struct Stretch<'a> {
 /// Iterates over the year.
 pub(super) struct Timeline<'a> {
     year: &'a Year,
-    departures: Vec<Told<'a>>,
-    arrivals: Vec<Told<'a>>,
+    departures: Vec<DelayReport<'a>>,
+    arrivals: Vec<DelayReport<'a>>,
     landings: Vec<&'a Flight>,
-    at: Cursor,
+    cursor: Cursor,
 }
 
 #[derive(Default)]
@@ -73,15 +73,15 @@ struct Cursor {
 impl<'a> Timeline<'a> {
     /// Starts at the beginning of the year.
     pub(super) fn new(year: &'a Year) -> Self {
-        Self::telling(year, Told::all)
+        Self::with_reporter(year, DelayReport::all)
     }
 
     /// The same year as if every delay had been reported immediately and correctly.
     pub(super) fn without_corrections(year: &'a Year) -> Self {
-        Self::telling(year, Told::at_once)
+        Self::with_reporter(year, DelayReport::immediate)
     }
 
-    fn telling(year: &'a Year, telling: Telling<'a>) -> Self {
+    fn with_reporter(year: &'a Year, reporter: DelayReporter<'a>) -> Self {
         let mut landings: Vec<&Flight> = year
             .flights
             .iter()
@@ -90,17 +90,17 @@ impl<'a> Timeline<'a> {
         landings.sort_by_key(|flight| flight.landed.map(|(at, _)| at));
         Self {
             year,
-            departures: told(year, |flight| flight.departed, telling),
-            arrivals: told(year, |flight| flight.landed, telling),
+            departures: delay_reports(year, |flight| flight.departed, reporter),
+            arrivals: delay_reports(year, |flight| flight.landed, reporter),
             landings,
-            at: Cursor::default(),
+            cursor: Cursor::default(),
         }
     }
 
     /// The latest end of the next interval: `latest`, or the first landing of a flight that is due in the interval.
     pub(super) fn until_landing(&self, latest: i64) -> i64 {
         let mut until = latest;
-        for flight in &self.year.flights[self.at.scheduled..] {
+        for flight in &self.year.flights[self.cursor.scheduled..] {
             if flight.scheduled >= until {
                 break;
             }
@@ -112,20 +112,20 @@ impl<'a> Timeline<'a> {
     }
 
     /// All data and flights before `until` that were not returned yet.
-    pub(super) fn next(&mut self, until: i64) -> Stretch<'a> {
+    pub(super) fn next(&mut self, until: i64) -> ReplayInterval<'a> {
         let year = self.year;
-        let weather = advance(&mut self.at.weather, &year.weather, |hour| hour.at < until);
-        let departures = advance(&mut self.at.departures, &self.departures, |told| {
-            told.made < until
+        let weather = advance(&mut self.cursor.weather, &year.weather, |hour| hour.at < until);
+        let departures = advance(&mut self.cursor.departures, &self.departures, |report| {
+            report.created_at < until
         });
-        let arrivals = advance(&mut self.at.arrivals, &self.arrivals, |told| told.made < until);
-        let landed = advance(&mut self.at.landed, &self.landings, |flight| {
+        let arrivals = advance(&mut self.cursor.arrivals, &self.arrivals, |report| report.created_at < until);
+        let landed = advance(&mut self.cursor.landed, &self.landings, |flight| {
             before(flight.landed, until)
         });
-        let scheduled = advance(&mut self.at.scheduled, &year.flights, |flight| {
+        let scheduled = advance(&mut self.cursor.scheduled, &year.flights, |flight| {
             flight.scheduled < until
         });
-        Stretch {
+        ReplayInterval {
             weather,
             departures: departures.to_vec(),
             arrivals: arrivals.to_vec(),
@@ -135,36 +135,36 @@ impl<'a> Timeline<'a> {
     }
 
     /// Whether everything has been returned.
-    pub(super) fn is_over(&self) -> bool {
-        self.at.landed == self.landings.len()
-            && self.at.departures == self.departures.len()
-            && self.at.arrivals == self.arrivals.len()
-            && self.at.weather == self.year.weather.len()
-            && self.at.scheduled == self.year.flights.len()
+    pub(super) fn is_finished(&self) -> bool {
+        self.cursor.landed == self.landings.len()
+            && self.cursor.departures == self.departures.len()
+            && self.cursor.arrivals == self.arrivals.len()
+            && self.cursor.weather == self.year.weather.len()
+            && self.cursor.scheduled == self.year.flights.len()
     }
 }
 
 /// The reports of one event of each flight, sorted by the time of the report.
-pub(super) fn told<'a>(
+pub(super) fn delay_reports<'a>(
     year: &'a Year,
     event: impl Fn(&Flight) -> Option<(i64, f64)>,
-    telling: Telling<'a>,
-) -> Vec<Told<'a>> {
+    reporter: DelayReporter<'a>,
+) -> Vec<DelayReport<'a>> {
     let flights = year.flights.iter();
-    let mut told: Vec<Told<'_>> = flights
-        .flat_map(|flight| event(flight).map_or_else(Vec::new, |event| telling(flight, event)))
+    let mut reports: Vec<DelayReport<'_>> = flights
+        .flat_map(|flight| event(flight).map_or_else(Vec::new, |event| reporter(flight, event)))
         .collect();
-    told.sort_by_key(|told| told.made);
-    told
+    reports.sort_by_key(|reports| reports.created_at);
+    reports
 }
 
 fn before(event: Option<(i64, f64)>, until: i64) -> bool {
     event.is_some_and(|(at, _)| at < until)
 }
 
-fn advance<'s, T>(from: &mut usize, items: &'s [T], taken: impl Fn(&T) -> bool) -> &'s [T] {
+fn advance<'s, T>(from: &mut usize, items: &'s [T], predicate: impl Fn(&T) -> bool) -> &'s [T] {
     let start = *from;
-    *from += items[start..].partition_point(taken);
+    *from += items[start..].partition_point(predicate);
     &items[start..*from]
 }
 
@@ -180,21 +180,21 @@ mod tests {
     }
 
     #[test]
-    fn every_flight_is_asked_about_once_and_before_it_has_landed() {
+    fn every_flight_is_predicted_once_before_it_lands() {
         let year = year();
         let mut timeline = Timeline::new(&year);
-        let (mut landed, mut asked) = (BTreeSet::new(), BTreeSet::new());
+        let (mut landed, mut predicted) = (BTreeSet::new(), BTreeSet::new());
         let mut at = month_start(1);
-        while !timeline.is_over() {
+        while !timeline.is_finished() {
             at = timeline.until_landing(at + 8 * HOUR);
-            let stretch = timeline.next(at);
-            landed.extend(stretch.landed.iter().map(|flight| flight.id.as_str()));
-            for flight in stretch.scheduled {
-                assert!(asked.insert(flight.id.as_str()), "{} is due twice", flight.id);
+            let interval = timeline.next(at);
+            landed.extend(interval.landed.iter().map(|flight| flight.id.as_str()));
+            for flight in interval.scheduled {
+                assert!(predicted.insert(flight.id.as_str()), "{} is due twice", flight.id);
                 assert!(!landed.contains(flight.id.as_str()), "{} has landed", flight.id);
             }
         }
-        assert_eq!(asked.len(), year.flights.len());
+        assert_eq!(predicted.len(), year.flights.len());
         assert_eq!(
             landed.len(),
             year.flights
@@ -205,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn days_are_told_as_people_do() {
+    fn days_are_formatted_with_the_month_name() {
         assert_eq!(day(mid_month(5)), "15 May");
         assert_eq!(day(month_start(4) - 1), "31 Mar");
         assert_eq!(day(month_start(1)), "1 Jan");
     }
 
     #[test]
-    fn what_happens_at_the_end_of_a_stretch_belongs_to_the_next_one() {
+    fn interval_end_is_exclusive() {
         let year = year();
         let mut timeline = Timeline::new(&year);
         let first = year.flights[0].scheduled;

@@ -9,22 +9,22 @@ use super::fleet::Fleet;
 use super::tally::Model;
 
 /// Time limit for a deployment to become ready, and for a pipeline run to end.
-const DONE_WITHIN: Duration = Duration::from_secs(120);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often they are polled.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Builds a training set and waits for it.
 pub(crate) async fn build_dataset(fleet: &Fleet, spec: v1::DatasetSpec) -> Result<v1::DatasetManifest> {
     let name = spec.name.clone();
     fleet
-        .ask(|connection| {
+        .call(|connection| {
             let request = v1::BuildDatasetRequest {
                 spec: Some(spec.clone()),
             };
             async move {
                 let mut progress = connection
                     .features()
-                    .build_dataset(long(request))
+                    .build_dataset(with_long_timeout(request))
                     .await?
                     .into_inner();
                 let mut manifest = None;
@@ -40,7 +40,7 @@ pub(crate) async fn build_dataset(fleet: &Fleet, spec: v1::DatasetSpec) -> Resul
 }
 
 /// The result of a training job.
-pub(super) struct Lesson {
+pub(super) struct JobSummary {
     /// The number of examples in its training set.
     pub(super) rows: u64,
     pub(super) job: v1::Job,
@@ -49,11 +49,11 @@ pub(super) struct Lesson {
 }
 
 /// Summarizes a previously applied training job. Fails unless it succeeded.
-pub(super) async fn lesson(fleet: &Fleet, id: &str) -> Result<Lesson> {
+pub(super) async fn job_summary(fleet: &Fleet, id: &str) -> Result<JobSummary> {
     let job = fleet
-        .ask(|connection| async move {
-            let asked = v1::GetJobRequest { id: id.to_owned() };
-            connection.training().get_job(asked).await
+        .call(|connection| async move {
+            let request = v1::GetJobRequest { id: id.to_owned() };
+            connection.training().get_job(request).await
         })
         .await
         .with_context(|| format!("reading job {id}"))?
@@ -64,7 +64,7 @@ pub(super) async fn lesson(fleet: &Fleet, id: &str) -> Result<Lesson> {
     let spec = job.spec.clone().unwrap_or_default();
     let version = version(fleet, &spec.model, job.version).await?;
     let file = version.spec.and_then(|spec| spec.artifacts.into_iter().next());
-    Ok(Lesson {
+    Ok(JobSummary {
         rows: dataset_rows(fleet, &spec.dataset).await?,
         job,
         sha256: file.context("the version has no model file")?.sha256,
@@ -73,16 +73,16 @@ pub(super) async fn lesson(fleet: &Fleet, id: &str) -> Result<Lesson> {
 
 /// The number of examples in the newest version of a training set.
 async fn dataset_rows(fleet: &Fleet, name: &str) -> Result<u64> {
-    let listed = fleet
-        .ask(|connection| async move {
-            let of = v1::ListDatasetsRequest {
+    let response = fleet
+        .call(|connection| async move {
+            let request = v1::ListDatasetsRequest {
                 name: name.to_owned(),
             };
-            connection.features().list_datasets(of).await
+            connection.features().list_datasets(request).await
         })
         .await
         .with_context(|| format!("listing dataset {name}"))?;
-    let newest = listed
+    let newest = response
         .into_inner()
         .datasets
         .into_iter()
@@ -93,12 +93,12 @@ async fn dataset_rows(fleet: &Fleet, name: &str) -> Result<u64> {
 }
 
 /// Waits until there are this many deployments, and every replica of them is ready.
-pub(crate) async fn deployments_ready(fleet: &Fleet, count: usize) -> Result<()> {
+pub(crate) async fn wait_for_deployments(fleet: &Fleet, count: usize) -> Result<()> {
     let started = Instant::now();
     loop {
         let request = v1::ListDeploymentsRequest { name: String::new() };
         let reply = fleet
-            .ask(|connection| {
+            .call(|connection| {
                 let request = request.clone();
                 async move { connection.serving().list_deployments(request).await }
             })
@@ -111,14 +111,14 @@ pub(crate) async fn deployments_ready(fleet: &Fleet, count: usize) -> Result<()>
         if reply.deployments.len() >= count && reply.deployments.iter().all(ready) {
             return Ok(());
         }
-        if started.elapsed() > DONE_WITHIN {
+        if started.elapsed() > COMPLETION_TIMEOUT {
             bail!(
-                "deployments are not ready after {DONE_WITHIN:?}: {:?}",
+                "deployments are not ready after {COMPLETION_TIMEOUT:?}: {:?}",
                 reply.deployments
             );
         }
         // sleep: replicas are loading; polling more often would not speed them up.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -129,7 +129,7 @@ pub(crate) async fn check_drift(fleet: &Fleet) -> Result<Vec<v1::PipelineRun>> {
         deployment: Model::Retrained.deployment().to_owned(),
     };
     fleet
-        .ask(|connection| {
+        .call(|connection| {
             let flush = flush.clone();
             async move { connection.monitoring().flush_drift(flush).await }
         })
@@ -144,25 +144,25 @@ pub(crate) async fn check_drift(fleet: &Fleet) -> Result<Vec<v1::PipelineRun>> {
         {
             return Ok(runs);
         }
-        if started.elapsed() > DONE_WITHIN {
+        if started.elapsed() > COMPLETION_TIMEOUT {
             bail!(
-                "the pipeline is not done after {DONE_WITHIN:?}: {:?}",
+                "the pipeline is not done after {COMPLETION_TIMEOUT:?}: {:?}",
                 runs.last()
             );
         }
         // sleep: training takes time; polling more often would not speed it up.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// All runs, oldest first.
 pub(crate) async fn pipeline_runs(fleet: &Fleet) -> Result<Vec<v1::PipelineRun>> {
     let reply = fleet
-        .ask(|connection| async move {
-            let all = v1::ListPipelineRunsRequest {
+        .call(|connection| async move {
+            let request = v1::ListPipelineRunsRequest {
                 pipeline: String::new(),
             };
-            connection.monitoring().list_pipeline_runs(all).await
+            connection.monitoring().list_pipeline_runs(request).await
         })
         .await
         .context("listing pipeline runs")?;
@@ -177,7 +177,7 @@ pub(crate) async fn drift(fleet: &Fleet) -> Result<(Vec<v1::DriftReport>, Vec<v1
         deployment: Model::Retrained.deployment().to_owned(),
     };
     let both = fleet
-        .ask(|connection| {
+        .call(|connection| {
             let request = request.clone();
             async move {
                 let mut monitoring = connection.monitoring();
@@ -197,7 +197,7 @@ pub(crate) async fn performance(fleet: &Fleet) -> Result<Vec<v1::Performance>> {
         deployment: Model::Retrained.deployment().to_owned(),
     };
     let reply = fleet
-        .ask(|connection| {
+        .call(|connection| {
             let request = request.clone();
             async move { connection.monitoring().get_performance(request).await }
         })
@@ -214,7 +214,7 @@ async fn version(fleet: &Fleet, model: &str, number: u64) -> Result<v1::ModelVer
         which,
     };
     let reply = fleet
-        .ask(|connection| {
+        .call(|connection| {
             let request = request.clone();
             async move { connection.registry().get_version(request).await }
         })
@@ -224,8 +224,8 @@ async fn version(fleet: &Fleet, model: &str, number: u64) -> Result<v1::ModelVer
 }
 
 /// A request with a longer timeout than the default.
-fn long<T>(message: T) -> tonic::Request<T> {
+fn with_long_timeout<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(DONE_WITHIN);
+    request.set_timeout(COMPLETION_TIMEOUT);
     request
 }

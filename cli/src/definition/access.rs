@@ -83,12 +83,12 @@ impl TryFrom<RoleDefinition> for v1::Role {
         };
         Role::try_from(wire)
             .map(Self::from)
-            .map_err(|fault| fault.to_string())
+            .map_err(|error| error.to_string())
     }
 }
 
-fn limit(most: Option<NonZeroU64>) -> u64 {
-    most.map_or(0, NonZeroU64::get)
+fn limit(max: Option<NonZeroU64>) -> u64 {
+    max.map_or(0, NonZeroU64::get)
 }
 
 impl TryFrom<BindingDefinition> for v1::RoleBinding {
@@ -99,7 +99,7 @@ impl TryFrom<BindingDefinition> for v1::RoleBinding {
             name, role, subjects, ..
         } = binding;
         let binding = RoleBinding::try_from(Self { name, role, subjects });
-        binding.map(Self::from).map_err(|fault| fault.to_string())
+        binding.map(Self::from).map_err(|error| error.to_string())
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     use super::super::{Object, parse};
 
     #[test]
-    fn a_role_is_read_as_the_cluster_holds_it() {
+    fn role_is_normalized_like_the_stored_one() {
         let text = "kind: Role\nname: fraud\ngrants:\n  - {actions: [write, read], kinds: [view]}\n";
         let objects = parse(Path::new("f"), text).unwrap();
         let Object::Role(role) = &objects[0] else {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_read_and_one_of_nothing_is_refused() {
+    fn limits_are_parsed_and_zero_is_rejected() {
         let role = |limit: &str| {
             let text = format!("kind: Role\nname: fraud\ngrants: []\nlimits: {{in_flight: {limit}}}\n");
             parse(Path::new("f"), &text)
@@ -135,16 +135,16 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_no_right_has_is_refused_with_those_that_there_are() {
+    fn invalid_action_or_subject_error_lists_valid_values() {
         let role = "kind: Role\nname: fraud\ngrants:\n  - {actions: [fly], kinds: [view]}\n";
         let binding = "kind: RoleBinding\nname: fraud\nrole: fraud\nsubjects: [ada]\n";
         for (text, parts) in [
             (role, ["grants[0].actions[0]", "predict"]),
             (binding, ["subjects[0]", "user:NAME"]),
         ] {
-            let refused = parse(Path::new("f"), text).unwrap_err().to_string();
+            let error = parse(Path::new("f"), text).unwrap_err().to_string();
             for part in parts {
-                assert!(refused.contains(part), "no `{part}` in {refused}");
+                assert!(error.contains(part), "no `{part}` in {error}");
             }
         }
     }

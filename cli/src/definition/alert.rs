@@ -2,8 +2,8 @@
 
 use covey_proto::v1;
 use covey_proto::v1::Severity;
-use covey_state::Length;
-use covey_state::alerting::Watch;
+use covey_state::TimeSpan;
+use covey_state::alerting::AlertSignal;
 use covey_state::window::HOUR;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -22,10 +22,10 @@ pub(super) struct AlertDefinition {
     above: Option<Limit>,
     /// The lower threshold.
     below: Option<f64>,
-    r#for: Option<Length>,
+    r#for: Option<TimeSpan>,
     #[serde(default)]
     severity: SeverityName,
-    repeat: Option<Length>,
+    repeat: Option<TimeSpan>,
     #[serde(default)]
     send_to: Vec<String>,
 }
@@ -34,7 +34,7 @@ pub(super) struct AlertDefinition {
 #[serde(untagged)]
 enum Limit {
     Number(f64),
-    Time(Length),
+    Time(TimeSpan),
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -46,26 +46,26 @@ enum SeverityName {
 }
 
 /// The default interval between repeat notifications, in microseconds.
-const REPEAT: i64 = 4 * HOUR;
+const DEFAULT_REPEAT_INTERVAL: i64 = 4 * HOUR;
 
 impl AlertDefinition {
     /// Returns the threshold, checking that it matches the watched signal.
     fn limit(&self) -> Result<f64, String> {
-        let watch = Watch::ALL.into_iter().find(|watch| watch.name() == self.watch);
+        let watch = AlertSignal::ALL.into_iter().find(|watch| watch.name() == self.watch);
         match (watch, self.above, self.below) {
-            (Some(Watch::Quality), None, Some(least)) => Ok(least),
-            (Some(Watch::Quality), ..) => Err(
+            (Some(AlertSignal::Quality), None, Some(min)) => Ok(min),
+            (Some(AlertSignal::Quality), ..) => Err(
                 "`quality` needs the field `below`, an AUC such as 0.8, and no `above`"
                     .to_owned(),
             ),
-            (Some(Watch::Errors), Some(Limit::Number(share)), None) => Ok(share),
-            (Some(Watch::Errors), ..) => {
+            (Some(AlertSignal::Errors), Some(Limit::Number(rate)), None) => Ok(rate),
+            (Some(AlertSignal::Errors), ..) => {
                 Err("`errors` needs the field `above`, a fraction such as 0.01, and no `below`".to_owned())
             }
-            (Some(Watch::Latency | Watch::Freshness), Some(Limit::Time(time)), None) => {
+            (Some(AlertSignal::Latency | AlertSignal::Freshness), Some(Limit::Time(time)), None) => {
                 Ok(time.duration().as_secs_f64())
             }
-            (Some(Watch::Latency | Watch::Freshness), ..) => Err(format!(
+            (Some(AlertSignal::Latency | AlertSignal::Freshness), ..) => Err(format!(
                 "`{}` needs the field `above`, a duration such as 50ms or 2h, and no `below`",
                 self.watch
             )),
@@ -92,9 +92,9 @@ impl TryFrom<AlertDefinition> for v1::AlertRule {
             name: rule.name,
             watch: rule.watch,
             of: rule.of,
-            lasts_micros: rule.r#for.map_or(0, Length::micros),
+            lasts_micros: rule.r#for.map_or(0, TimeSpan::micros),
             severity: severity.into(),
-            repeat_micros: rule.repeat.map_or(REPEAT, Length::micros),
+            repeat_micros: rule.repeat.map_or(DEFAULT_REPEAT_INTERVAL, TimeSpan::micros),
             receivers: rule.send_to,
         })
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn each_watch_takes_the_limit_that_suits_it() {
+    fn each_watch_requires_a_matching_threshold() {
         assert_eq!(read("watch: latency\nabove: 50ms").unwrap().limit, 0.05);
         assert_eq!(read("watch: errors\nabove: 0.01").unwrap().limit, 0.01);
         assert_eq!(read("watch: quality\nbelow: 0.8").unwrap().limit, 0.8);
@@ -122,24 +122,24 @@ mod tests {
             ("watch: quality\nabove: 0.8", "`below`"),
             ("watch: disk\nabove: 3", "no limit"),
         ] {
-            let refused = read(text).unwrap_err();
-            assert!(refused.contains(part), "{refused}");
+            let error = read(text).unwrap_err();
+            assert!(error.contains(part), "{error}");
         }
     }
 
     #[test]
-    fn a_rule_is_a_warning_and_is_repeated_after_hours_unless_it_says_otherwise() {
-        let usual = read("watch: disk").unwrap();
+    fn rule_defaults_to_a_warning_repeated_every_four_hours() {
+        let defaults = read("watch: disk").unwrap();
         assert_eq!(
-            (usual.severity(), usual.repeat_micros),
+            (defaults.severity(), defaults.repeat_micros),
             (Severity::Warning, 4 * 3_600_000_000)
         );
-        let given =
+        let explicit =
             read("watch: disk\nseverity: critical\nrepeat: 10m\nfor: 30s\nsend_to: [oncall]").unwrap();
         assert_eq!(
-            (given.severity(), given.lasts_micros),
+            (explicit.severity(), explicit.lasts_micros),
             (Severity::Critical, 30_000_000)
         );
-        assert_eq!(given.receivers, ["oncall"]);
+        assert_eq!(explicit.receivers, ["oncall"]);
     }
 }

@@ -1,7 +1,7 @@
 //! YAML definitions of entities and feature views.
 
 use covey_proto::v1;
-use covey_state::Length;
+use covey_state::TimeSpan;
 use covey_state::catalog::Column;
 use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::value::{DataType, Value};
@@ -119,9 +119,9 @@ impl ColumnDefinition {
         if let Some(allowed) = one_of {
             let value = |json: &serde_json::Value| {
                 // YAML parses 010 as a number, which loses the original text.
-                let is_lost = data_type == DataType::String && !json.is_string();
-                let read = covey_files::of_json(json, Some(data_type)).ok();
-                read.filter(|value| !is_lost && value.data_type() == Some(data_type))
+                let is_lossy = data_type == DataType::String && !json.is_string();
+                let read = covey_files::value_from_json(json, Some(data_type)).ok();
+                read.filter(|value| !is_lossy && value.data_type() == Some(data_type))
                     .ok_or_else(|| {
                         format!("column `{name}`: `{json}` of `one_of` is not of type {data_type}")
                     })
@@ -153,13 +153,13 @@ impl ColumnDefinition {
 struct AggregateDefinition {
     column: String,
     function: Function,
-    window: Length,
+    window: TimeSpan,
     #[serde(rename = "where", default, deserialize_with = "empty_is_default")]
     condition: String,
     quantile: Option<f64>,
     #[serde(alias = "k", alias = "n")]
     count: Option<u16>,
-    step: Option<Length>,
+    step: Option<TimeSpan>,
     #[serde(default, deserialize_with = "empty_is_default")]
     name: String,
 }
@@ -167,16 +167,16 @@ struct AggregateDefinition {
 impl AggregateDefinition {
     fn into_wire(self) -> Result<v1::Aggregate, String> {
         let plain = Aggregate::new(&self.column, self.function, self.window.micros());
-        let given = v1::Aggregate {
+        let message = v1::Aggregate {
             condition: self.condition,
             quantile: self.quantile.unwrap_or(0.0),
-            step_micros: self.step.map_or(0, Length::micros),
+            step_micros: self.step.map_or(0, TimeSpan::micros),
             name: self.name,
             count: self.count.unwrap_or(0).into(),
             ..v1::Aggregate::from(plain)
         };
         // The round trip normalizes the condition, so that it compares equal to the stored one.
-        let aggregate = Aggregate::try_from(given);
+        let aggregate = Aggregate::try_from(message);
         let aggregate = aggregate.map_err(|error| format!("aggregate over `{}`: {error}", self.column))?;
         Ok(aggregate.into())
     }
@@ -213,9 +213,9 @@ pub(super) struct ViewDefinition {
     #[serde(default, deserialize_with = "empty_is_default")]
     tags: Vec<String>,
     entity: String,
-    ttl: Option<Length>,
-    retention: Option<Length>,
-    future_tolerance: Option<Length>,
+    ttl: Option<TimeSpan>,
+    retention: Option<TimeSpan>,
+    future_tolerance: Option<TimeSpan>,
     event_key: Option<Names>,
     columns: Vec<ColumnDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
@@ -251,12 +251,12 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
             tags: view.tags,
             entity: view.entity,
             columns,
-            ttl_micros: view.ttl.map_or(0, Length::micros),
-            retention_micros: view.retention.map_or(0, Length::micros),
+            ttl_micros: view.ttl.map_or(0, TimeSpan::micros),
+            retention_micros: view.retention.map_or(0, TimeSpan::micros),
             event_key: view.event_key.map_or_else(Vec::new, Names::into_list),
             future_tolerance_micros: view
                 .future_tolerance
-                .map_or(FUTURE_TOLERANCE_DEFAULT, Length::micros),
+                .map_or(FUTURE_TOLERANCE_DEFAULT, TimeSpan::micros),
             aggregates,
         })
     }
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_written_with_all_that_it_may_have() {
+    fn aggregate_accepts_all_fields() {
         let text = "{column: amount, function: quantile, quantile: 0.95, window: 1m, step: 1s, name: high, where: amount>0}";
         let expected = v1::Aggregate {
             column: "amount".to_owned(),
@@ -288,16 +288,16 @@ mod tests {
             count: 0,
         };
         assert_eq!(view(text).unwrap().aggregates, [expected]);
-        let listed = |text| view(text).unwrap().aggregates[0].count;
-        assert_eq!(listed("{column: amount, function: top_k, k: 3, window: 1h}"), 3);
-        assert_eq!(listed("{column: amount, function: last_n, n: 5, window: 1h}"), 5);
+        let count_of = |text| view(text).unwrap().aggregates[0].count;
+        assert_eq!(count_of("{column: amount, function: top_k, k: 3, window: 1h}"), 3);
+        assert_eq!(count_of("{column: amount, function: last_n, n: 5, window: 1h}"), 5);
     }
 
     #[test]
-    fn a_condition_that_is_none_is_refused_with_its_place() {
-        let refused = view("{column: amount, function: sum, window: 1h, where: amount}").unwrap_err();
+    fn invalid_condition_error_names_the_aggregate() {
+        let error = view("{column: amount, function: sum, window: 1h, where: amount}").unwrap_err();
         assert_eq!(
-            refused,
+            error,
             "aggregate over `amount`: condition is invalid: it ends where =, !=, <, <=, > or >= should follow"
         );
     }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 /// The fields of `kind: Deployment` that name other models.
 #[derive(Debug)]
-pub(super) struct Fields {
+pub(super) struct EnsembleFields {
     pub(super) service: Option<String>,
     pub(super) steps: Vec<StepDefinition>,
     pub(super) switch: Option<SwitchDefinition>,
@@ -67,15 +67,15 @@ pub(super) struct FallbackDefinition {
     version: Option<u64>,
 }
 
-impl Fields {
+impl EnsembleFields {
     /// Converts to the wire message. `None` if no field is set.
     pub(super) fn into_wire(self) -> Result<Option<v1::Ensemble>, String> {
-        let is_given = self.service.is_some()
+        let is_set = self.service.is_some()
             || !self.steps.is_empty()
             || self.switch.is_some()
             || self.average.is_some()
             || self.fallback.is_some();
-        if !is_given {
+        if !is_set {
             return Ok(None);
         }
         let choice = match (self.switch, self.average) {
@@ -104,7 +104,7 @@ impl Fields {
 impl SwitchDefinition {
     fn into_wire(self) -> Result<Switch, String> {
         let case = |case: CaseDefinition| {
-            let value = covey_files::of_json(&case.value, None)?;
+            let value = covey_files::value_from_json(&case.value, None)?;
             Ok(Case {
                 value: Some(value.into()),
                 member: Some(member(case.model, (case.alias, case.version))?),
@@ -179,10 +179,10 @@ mod tests {
     use super::*;
     use crate::definition::{Object, parse};
 
-    const OWN: &str = "kind: Deployment\nname: fraud\nmodel: fraud\nalias: champion\n";
+    const BASE_DEPLOYMENT: &str = "kind: Deployment\nname: fraud\nmodel: fraud\nalias: champion\n";
 
-    fn defined(text: &str) -> Result<Option<v1::Ensemble>, String> {
-        let objects = parse(Path::new("f"), &format!("{OWN}{text}")).map_err(|error| error.to_string())?;
+    fn parse_ensemble(text: &str) -> Result<Option<v1::Ensemble>, String> {
+        let objects = parse(Path::new("f"), &format!("{BASE_DEPLOYMENT}{text}")).map_err(|error| error.to_string())?;
         match &objects[..] {
             [Object::Deployment(spec)] => Ok(spec.ensemble.clone()),
             other => panic!("{other:?}"),
@@ -190,12 +190,12 @@ mod tests {
     }
 
     #[test]
-    fn a_deployment_names_its_other_models() {
-        assert_eq!(defined("").unwrap(), None);
+    fn deployment_defines_ensemble_members() {
+        assert_eq!(parse_ensemble("").unwrap(), None);
         let text = "steps: [{input: risk, model: risk, version: 2}]\n\
                     switch:\n  feature: country\n  cases: [{value: NZ, model: fraud_nz, alias: champion}]\n\
                     fallback: {value: 0.5}\n";
-        let ensemble = defined(text).unwrap().unwrap();
+        let ensemble = parse_ensemble(text).unwrap().unwrap();
         assert_eq!(ensemble.steps[0].input, "risk");
         let Some(Choice::Switch(switch)) = &ensemble.choice else {
             panic!("{ensemble:?}")
@@ -206,17 +206,17 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_its_field() {
+    fn invalid_replicas_error_names_the_field() {
         let switch = "switch: {feature: a, cases: []}\naverage: {others: []}\n";
-        for (text, told) in [
+        for (text, expected) in [
             (switch, "`switch` and `average`"),
             ("steps: [{input: a, model: m}]\n", "`alias` and `version`"),
             ("fallback: {value: 1, model: m}\n", "`fallback`"),
             ("average: {weight: 0, others: []}\n", "`weight` is 0"),
             ("fallback: {valu: 1}\n", "valu"),
         ] {
-            let refused = defined(text).unwrap_err();
-            assert!(refused.contains(told), "no {told} in {refused}");
+            let error = parse_ensemble(text).unwrap_err();
+            assert!(error.contains(expected), "no {expected} in {error}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_proto::v1;
 use covey_sources::Address;
-use covey_state::Length;
+use covey_state::TimeSpan;
 use covey_state::window::MINUTE;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -22,7 +22,7 @@ pub(super) struct SourceDefinition {
     from: String,
     #[serde(default, deserialize_with = "empty_is_default")]
     rename: BTreeMap<String, String>,
-    every: Option<Length>,
+    every: Option<TimeSpan>,
     #[serde(default)]
     skip_lost: bool,
 }
@@ -39,7 +39,7 @@ impl TryFrom<SourceDefinition> for v1::Source {
             from: source.from,
             rename: source.rename,
             skip_lost: source.skip_lost,
-            every_micros: source.every.map_or(MINUTE, Length::micros),
+            every_micros: source.every.map_or(MINUTE, TimeSpan::micros),
         })
     }
 }

@@ -6,13 +6,13 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::source::empty_is_default;
-use crate::verbs::feature::AsOf;
-use crate::verbs::model::{External, Import};
-use crate::verbs::predict::{BatchPrediction, RowSource};
+use crate::commands::feature::AsOf;
+use crate::commands::model::{External, Import};
+use crate::commands::predict::{BatchPrediction, RowSource};
 
 /// Resolves a path against the definition's directory and checks that the file exists.
-fn found(folder: &Path, file: &Path) -> Result<PathBuf, String> {
-    let path = folder.join(file);
+fn resolve_file(directory: &Path, file: &Path) -> Result<PathBuf, String> {
+    let path = directory.join(file);
     match path.is_file() {
         true => Ok(path),
         false => Err(format!(
@@ -43,8 +43,8 @@ pub(super) struct ModelDefinition {
 }
 
 impl ModelDefinition {
-    /// Converts the definition, resolving relative paths against `folder`.
-    pub(super) fn of_folder(self, folder: &Path) -> Result<Import, String> {
+    /// Converts the definition, resolving relative paths against `directory`.
+    pub(super) fn resolve(self, directory: &Path) -> Result<Import, String> {
         let is_external = !self.command.is_empty() || self.image.is_some();
         match (&self.file, is_external) {
             (None, false) => {
@@ -55,10 +55,10 @@ impl ModelDefinition {
             }
             (Some(_), false) | (None, true) => {}
         }
-        let files = self.files.iter().map(|path| found(folder, path));
+        let files = self.files.iter().map(|path| resolve_file(directory, path));
         Ok(Import {
             model: self.name,
-            file: self.file.map(|path| found(folder, &path)).transpose()?,
+            file: self.file.map(|path| resolve_file(directory, &path)).transpose()?,
             external: External {
                 command: self.command,
                 image: self.image,
@@ -66,7 +66,7 @@ impl ModelDefinition {
             },
             service: self.service,
             inputs: self.inputs,
-            reference: self.reference.map(|path| found(folder, &path)).transpose()?,
+            reference: self.reference.map(|path| resolve_file(directory, &path)).transpose()?,
             alias: self.alias,
         })
     }
@@ -90,11 +90,11 @@ pub(super) struct BatchDefinition {
 }
 
 impl BatchDefinition {
-    /// Converts the definition, resolving relative paths against `folder`.
-    pub(super) fn of_folder(self, folder: &Path) -> Result<BatchPrediction, String> {
+    /// Converts the definition, resolving relative paths against `directory`.
+    pub(super) fn resolve(self, directory: &Path) -> Result<BatchPrediction, String> {
         let rows = match (self.dataset, self.file) {
             (Some(dataset), None) => RowSource::Dataset(dataset.parse()?),
-            (None, Some(file)) => RowSource::File(found(folder, &file)?),
+            (None, Some(file)) => RowSource::File(resolve_file(directory, &file)?),
             (None, None) => return Err("one of the fields `dataset` and `file` is needed".to_owned()),
             (Some(_), Some(_)) => {
                 return Err("only one of the fields `dataset` and `file` may be given".to_owned());
@@ -109,7 +109,7 @@ impl BatchDefinition {
             rows,
             raw: self.raw,
             as_of: self.as_of.as_deref().map(str::parse::<AsOf>).transpose()?,
-            to: self.to.map(|to| folder.join(to)),
+            to: self.to.map(|to| directory.join(to)),
             to_view: self.to_view,
         })
     }
@@ -120,51 +120,51 @@ mod tests {
     use super::*;
     use crate::definition::{Kind, Object, load};
 
-    fn written(folder: &Path, text: &str) -> PathBuf {
-        let path = folder.join("definitions.yaml");
+    fn write_definitions(directory: &Path, text: &str) -> PathBuf {
+        let path = directory.join("definitions.yaml");
         std::fs::write(&path, text).unwrap();
         path
     }
 
     #[test]
-    fn files_are_beside_the_definition_and_models_come_before_deployments() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("model.ubj"), "trees").unwrap();
-        std::fs::write(folder.path().join("rows.parquet"), "rows").unwrap();
+    fn paths_are_relative_to_the_definition_and_models_precede_deployments() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("model.ubj"), "trees").unwrap();
+        std::fs::write(directory.path().join("rows.parquet"), "rows").unwrap();
         let text = "kind: BatchPrediction\nid: night-1\ndeployment: live\nfile: rows.parquet\nas_of: paid_at\n\
                     to: scores.parquet\n---\nkind: Deployment\nname: live\nmodel: fraud\nalias: champion\n---\n\
                     kind: Model\nname: fraud\nfile: model.ubj\nservice: fraud\ninputs: [amount, hour]\nalias: champion\n";
-        let objects = load(&written(folder.path(), text)).unwrap();
+        let objects = load(&write_definitions(directory.path(), text)).unwrap();
         let kinds: Vec<Kind> = objects.iter().map(Object::kind).collect();
         assert_eq!(kinds, [Kind::Model, Kind::Deployment, Kind::BatchPrediction]);
         let Object::Model(model) = &objects[0] else {
             panic!("{objects:?}")
         };
-        assert_eq!(model.file, Some(folder.path().join("model.ubj")));
+        assert_eq!(model.file, Some(directory.path().join("model.ubj")));
         assert_eq!(model.inputs, ["amount", "hour"]);
         let Object::BatchPrediction(batch) = &objects[2] else {
             panic!("{objects:?}")
         };
         assert_eq!(batch.as_of, Some(AsOf::Column("paid_at".to_owned())));
-        assert_eq!(batch.to, Some(folder.path().join("scores.parquet")));
+        assert_eq!(batch.to, Some(directory.path().join("scores.parquet")));
     }
 
     #[test]
-    fn a_file_that_is_missing_is_named_before_anything_is_applied() {
-        let folder = tempfile::tempdir().unwrap();
+    fn missing_file_is_reported_before_anything_is_applied() {
+        let directory = tempfile::tempdir().unwrap();
         let model = "kind: Model\nname: fraud\nfile: model.ubj\n";
-        let refused = load(&written(folder.path(), model)).unwrap_err().to_string();
+        let error = load(&write_definitions(directory.path(), model)).unwrap_err().to_string();
         assert!(
-            refused.contains("file not found") && refused.contains("model.ubj"),
-            "{refused}"
+            error.contains("file not found") && error.contains("model.ubj"),
+            "{error}"
         );
         let both = "kind: Model\nname: fraud\nfile: model.ubj\ncommand: [serve]\n";
         for (model, field) in [("kind: Model\nname: fraud\n", "`file`"), (both, "`command`")] {
-            let refused = load(&written(folder.path(), model)).unwrap_err().to_string();
-            assert!(refused.contains(field), "{refused}");
+            let error = load(&write_definitions(directory.path(), model)).unwrap_err().to_string();
+            assert!(error.contains(field), "{error}");
         }
         let batch = "kind: BatchPrediction\nid: a\ndeployment: live\nto: scores.parquet\n";
-        let refused = load(&written(folder.path(), batch)).unwrap_err().to_string();
-        assert!(refused.contains("`dataset` and `file`"), "{refused}");
+        let error = load(&write_definitions(directory.path(), batch)).unwrap_err().to_string();
+        assert!(error.contains("`dataset` and `file`"), "{error}");
     }
 }

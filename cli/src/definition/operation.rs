@@ -6,7 +6,7 @@ use std::path::Path;
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::spine;
-use covey_state::Length;
+use covey_state::TimeSpan;
 use covey_state::Timestamp;
 use covey_state::pipeline::GATE_METRICS;
 use covey_state::schedule::Cron;
@@ -19,18 +19,18 @@ use super::rollout::RolloutDefinition;
 use super::scaling::Replicas;
 use super::search::SearchDefinition;
 use super::source::empty_is_default;
-use crate::cell::{self, Setting};
+use crate::cell::{self, ParameterValue};
 
 /// A timestamp in RFC 3339, or a date, which means midnight UTC.
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(try_from = "String")]
-struct Moment(Timestamp);
+struct TimestampField(Timestamp);
 
-impl TryFrom<String> for Moment {
+impl TryFrom<String> for TimestampField {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        cell::moment_option(&text).map(Self)
+        cell::parse_timestamp(&text).map(Self)
     }
 }
 
@@ -40,8 +40,8 @@ struct SpineDefinition {
     view: Option<String>,
     deployment: Option<String>,
     timestamp: Option<String>,
-    from: Option<Moment>,
-    until: Option<Moment>,
+    from: Option<TimestampField>,
+    until: Option<TimestampField>,
 }
 
 impl TryFrom<SpineDefinition> for spine::Kind {
@@ -117,7 +117,7 @@ pub(super) struct TrainingDefinition {
     dataset_version: u64,
     algorithm: String,
     #[serde(default, deserialize_with = "empty_is_default")]
-    parameters: BTreeMap<String, Setting>,
+    parameters: BTreeMap<String, ParameterValue>,
     search: Option<SearchDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     seed: u64,
@@ -130,7 +130,7 @@ pub(super) struct TrainingDefinition {
 
 impl From<TrainingDefinition> for v1::JobSpec {
     fn from(training: TrainingDefinition) -> Self {
-        let (parameters, text_parameters) = cell::settings(training.parameters);
+        let (parameters, text_parameters) = cell::split_parameters(training.parameters);
         Self {
             dataset: training.dataset,
             dataset_version: training.dataset_version,
@@ -210,36 +210,36 @@ pub(super) struct PipelineDefinition {
     model: String,
     alias: String,
     dataset: String,
-    lookback: Option<Length>,
+    lookback: Option<TimeSpan>,
     algorithm: Option<String>,
     run: Option<RunDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
-    parameters: BTreeMap<String, Setting>,
+    parameters: BTreeMap<String, ParameterValue>,
     #[serde(default, deserialize_with = "empty_is_default")]
     seed: u64,
     #[serde(default, deserialize_with = "empty_is_default")]
     exclude: Vec<String>,
-    holdout: Length,
+    holdout: TimeSpan,
     gate: GateDefinition,
-    cooldown: Length,
+    cooldown: TimeSpan,
     schedule: Option<ScheduleDefinition>,
 }
 
 impl PipelineDefinition {
-    /// Converts the definition, resolving relative paths against `folder`.
-    pub(super) fn of_folder(self, folder: &Path) -> Result<v1::Pipeline, String> {
+    /// Converts the definition, resolving relative paths against `directory`.
+    pub(super) fn resolve(self, directory: &Path) -> Result<v1::Pipeline, String> {
         if self.algorithm.is_some() == self.run.is_some() {
             return Err("one of the fields `algorithm` and `run` is needed".to_owned());
         }
-        let (parameters, text_parameters) = cell::settings(self.parameters);
+        let (parameters, text_parameters) = cell::split_parameters(self.parameters);
         Ok(v1::Pipeline {
             name: self.name,
             model: self.model,
             alias: self.alias,
             dataset: self.dataset,
-            lookback_micros: self.lookback.map_or(0, Length::micros),
+            lookback_micros: self.lookback.map_or(0, TimeSpan::micros),
             algorithm: self.algorithm.unwrap_or_default(),
-            run: self.run.map(|run| run.of_folder(folder)).transpose()?,
+            run: self.run.map(|run| run.resolve(directory)).transpose()?,
             parameters,
             seed: self.seed,
             exclude: self.exclude,
@@ -267,7 +267,7 @@ pub(super) struct DeploymentDefinition {
     queue_limit: Option<u32>,
     #[serde(default, deserialize_with = "empty_is_default")]
     log_predictions: bool,
-    log_retention: Option<Length>,
+    log_retention: Option<TimeSpan>,
     service: Option<String>,
     #[serde(default, deserialize_with = "empty_is_default")]
     steps: Vec<ensemble::StepDefinition>,
@@ -294,7 +294,7 @@ impl TryFrom<DeploymentDefinition> for v1::DeploymentSpec {
             Some(Replicas::Fixed(replicas)) => (replicas, None),
             Some(Replicas::Following(scaling)) => (1, Some(scaling.try_into()?)),
         };
-        let others = ensemble::Fields {
+        let members = ensemble::EnsembleFields {
             service: deployment.service,
             steps: deployment.steps,
             switch: deployment.switch,
@@ -308,8 +308,8 @@ impl TryFrom<DeploymentDefinition> for v1::DeploymentSpec {
             replicas,
             queue_limit: deployment.queue_limit.unwrap_or(1024),
             log_predictions: deployment.log_predictions,
-            log_retention_micros: deployment.log_retention.map(Length::micros),
-            ensemble: others.into_wire()?,
+            log_retention_micros: deployment.log_retention.map(TimeSpan::micros),
+            ensemble: members.into_wire()?,
             rollout: deployment.rollout.map(v1::Rollout::try_from).transpose()?,
             scaling,
         })
@@ -324,7 +324,7 @@ pub(super) struct MonitorDefinition {
     _kind: IgnoredAny,
     name: String,
     deployment: String,
-    window: Length,
+    window: TimeSpan,
     #[serde(default = "rows_min_default")]
     rows_min: u64,
     #[serde(default = "psi_default")]

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use covey_proto::v1;
-use covey_state::Length;
-use covey_state::program::{PROGRAM_BYTES_MAX, Program};
+use covey_state::TimeSpan;
+use covey_state::custom_job::{PROGRAM_BYTES_MAX, Program};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -47,14 +47,14 @@ struct ResourcesDefinition {
     memory: Option<String>,
     #[serde(alias = "processors")]
     cpus: Option<u32>,
-    time: Option<Length>,
+    time: Option<TimeSpan>,
 }
 
 impl JobDefinition {
-    /// Converts the definition, resolving relative paths against `folder`.
-    pub(super) fn of_folder(self, folder: &Path) -> Result<Object, String> {
+    /// Converts the definition, resolving relative paths against `directory`.
+    pub(super) fn resolve(self, directory: &Path) -> Result<Object, String> {
         let spec = v1::JobSpec {
-            run: Some(self.run.of_folder(folder)?),
+            run: Some(self.run.resolve(directory)?),
             ..v1::JobSpec::default()
         };
         Ok(Object::Training(self.id, spec))
@@ -62,46 +62,46 @@ impl JobDefinition {
 }
 
 impl RunDefinition {
-    /// Reads `files` relative to `folder` and fills in defaults for everything except the role.
-    pub(super) fn of_folder(self, folder: &Path) -> Result<v1::Program, String> {
+    /// Reads `files` relative to `directory` and fills in defaults for everything except the role.
+    pub(super) fn resolve(self, directory: &Path) -> Result<v1::Program, String> {
         let mut files = BTreeMap::new();
         for path in &self.files {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if files
-                .insert(name.to_string(), text(&folder.join(path))?)
+                .insert(name.to_string(), read_text(&directory.join(path))?)
                 .is_some()
             {
                 return Err(format!("two of the `files` are named `{name}`"));
             }
         }
-        let written = v1::Program {
+        let wire = v1::Program {
             command: self.command,
             image: self.image.unwrap_or_default(),
             environment: self.environment,
             files,
-            memory_bytes: self.resources.memory.as_deref().map(bytes).transpose()?,
+            memory_bytes: self.resources.memory.as_deref().map(parse_memory).transpose()?,
             processors: self.resources.cpus,
-            time_micros: self.resources.time.map(Length::micros),
+            time_micros: self.resources.time.map(TimeSpan::micros),
             network: self.network.unwrap_or_default(),
             role: self.role.unwrap_or_default(),
         };
-        let program = Program::try_from(written).map_err(|error| error.to_string())?;
+        let program = Program::try_from(wire).map_err(|error| error.to_string())?;
         Ok(program.into())
     }
 }
 
-fn text(path: &Path) -> Result<String, String> {
-    let shown = path.display();
-    let failed = |error: std::io::Error| format!("`{shown}` cannot be read as text: {error}");
-    if path.metadata().map_err(failed)?.len() > PROGRAM_BYTES_MAX as u64 {
+fn read_text(path: &Path) -> Result<String, String> {
+    let display = path.display();
+    let read_error = |error: std::io::Error| format!("`{display}` cannot be read as text: {error}");
+    if path.metadata().map_err(read_error)?.len() > PROGRAM_BYTES_MAX as u64 {
         return Err(format!(
-            "`{shown}` exceeds the job limit of {PROGRAM_BYTES_MAX} bytes"
+            "`{display}` exceeds the job limit of {PROGRAM_BYTES_MAX} bytes"
         ));
     }
-    std::fs::read_to_string(path).map_err(failed)
+    std::fs::read_to_string(path).map_err(read_error)
 }
 
-fn bytes(text: &str) -> Result<u64, String> {
+fn parse_memory(text: &str) -> Result<u64, String> {
     let read = |(unit, size): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(size);
     let found = UNITS.into_iter().find_map(read);
     found.ok_or_else(|| format!("`memory` is `{text}`; expected a size such as 512MiB or 4GiB"))

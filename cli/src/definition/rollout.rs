@@ -2,7 +2,7 @@
 
 use covey_proto::v1;
 use covey_proto::v1::rollout::{Limits, Step};
-use covey_state::Length;
+use covey_state::TimeSpan;
 use covey_state::rollout::Rollout;
 use serde::Deserialize;
 
@@ -23,7 +23,7 @@ pub(super) struct RolloutDefinition {
 #[serde(deny_unknown_fields)]
 struct StepDefinition {
     share: f64,
-    r#for: Option<Length>,
+    r#for: Option<TimeSpan>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -31,7 +31,7 @@ struct StepDefinition {
 struct LimitsDefinition {
     requests_min: Option<u64>,
     errors: Option<f64>,
-    latency: Option<Length>,
+    latency: Option<TimeSpan>,
     difference: Option<f64>,
     auc_loss: Option<f64>,
     labels_min: Option<u64>,
@@ -43,7 +43,7 @@ impl TryFrom<RolloutDefinition> for v1::Rollout {
     fn try_from(rollout: RolloutDefinition) -> Result<Self, String> {
         let steps = rollout.steps.into_iter().map(|step| Step {
             share: step.share,
-            hold_micros: step.r#for.map(Length::micros),
+            hold_micros: step.r#for.map(TimeSpan::micros),
         });
         let limits = rollout.limits;
         let limits = Limits {
@@ -54,7 +54,7 @@ impl TryFrom<RolloutDefinition> for v1::Rollout {
             auc_loss: limits.auc_loss,
             labels_min: limits.labels_min.unwrap_or(0),
         };
-        as_kept(Self {
+        normalize(Self {
             steps: steps.collect(),
             limits: Some(limits),
             by: rollout.by,
@@ -63,9 +63,9 @@ impl TryFrom<RolloutDefinition> for v1::Rollout {
 }
 
 /// Fills in the cluster's defaults, so that the rollout can be compared with the stored one.
-pub(crate) fn as_kept(rollout: v1::Rollout) -> Result<v1::Rollout, String> {
-    let kept = Rollout::try_from(rollout).map_err(|fault| fault.within("rollout").to_string());
-    kept.map(v1::Rollout::from)
+pub(crate) fn normalize(rollout: v1::Rollout) -> Result<v1::Rollout, String> {
+    let normalized = Rollout::try_from(rollout).map_err(|error| error.within("rollout").to_string());
+    normalized.map(v1::Rollout::from)
 }
 
 #[cfg(test)]
@@ -75,10 +75,10 @@ mod tests {
     use super::*;
     use crate::definition::{Object, parse};
 
-    const OWN: &str = "kind: Deployment\nname: fraud\nmodel: fraud\nalias: champion\n";
+    const BASE_DEPLOYMENT: &str = "kind: Deployment\nname: fraud\nmodel: fraud\nalias: champion\n";
 
-    fn defined(text: &str) -> Result<Option<v1::Rollout>, String> {
-        let objects = parse(Path::new("f"), &format!("{OWN}{text}")).map_err(|error| error.to_string())?;
+    fn parse_rollout(text: &str) -> Result<Option<v1::Rollout>, String> {
+        let objects = parse(Path::new("f"), &format!("{BASE_DEPLOYMENT}{text}")).map_err(|error| error.to_string())?;
         match &objects[..] {
             [Object::Deployment(spec)] => Ok(spec.rollout.clone()),
             other => panic!("{other:?}"),
@@ -86,10 +86,10 @@ mod tests {
     }
 
     #[test]
-    fn steps_have_a_share_and_may_have_an_end() {
-        assert_eq!(defined("").unwrap(), None);
+    fn steps_have_a_share_and_an_optional_duration() {
+        assert_eq!(parse_rollout("").unwrap(), None);
         let text = "rollout:\n  steps: [{share: 0, for: 10m}, {share: 0.05}]\n  limits: {latency: 50ms}\n";
-        let rollout = defined(text).unwrap().unwrap();
+        let rollout = parse_rollout(text).unwrap().unwrap();
         assert_eq!(
             (rollout.steps[0].hold_micros, rollout.steps[1].share),
             (Some(600_000_000), 0.05)
@@ -99,14 +99,14 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_its_field() {
-        for (text, told) in [
+    fn invalid_replicas_error_names_the_field() {
+        for (text, expected) in [
             ("rollout: {steps: [{share: 5}]}\n", "rollout.steps[0].share"),
             ("rollout: {steps: [{share: 0, hold: 5m}]}\n", "hold"),
             ("rollout: {limits: {errors: 0}}\n", "steps"),
         ] {
-            let refused = defined(text).unwrap_err();
-            assert!(refused.contains(told), "no {told} in {refused}");
+            let error = parse_rollout(text).unwrap_err();
+            assert!(error.contains(expected), "no {expected} in {error}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
-use covey_state::Length;
+use covey_state::TimeSpan;
 use covey_state::scaling::Scaling;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -24,7 +24,7 @@ pub(super) struct ScalingDefinition {
     min: u32,
     max: u32,
     target: TargetDefinition,
-    calm: Option<Length>,
+    calm: Option<TimeSpan>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -46,11 +46,11 @@ impl TryFrom<Json> for Replicas {
 
     /// Goes through JSON, so that an error names the invalid field instead of both forms.
     fn try_from(json: Json) -> Result<Self, String> {
-        let read = match json {
+        let parsed = match json {
             json @ Json::Object(_) => serde_json::from_value(json).map(Self::Following),
             json => serde_json::from_value(json).map(Self::Fixed),
         };
-        read.map_err(|error| format!("replicas: {error}"))
+        parsed.map_err(|error| format!("replicas: {error}"))
     }
 }
 
@@ -68,16 +68,16 @@ impl TryFrom<ScalingDefinition> for v1::Scaling {
             min: scaling.min,
             max: scaling.max,
             target: Some(target),
-            calm_micros: scaling.calm.map(Length::micros),
+            calm_micros: scaling.calm.map(TimeSpan::micros),
         };
         // Fill in the cluster's defaults, so that this can be compared with the stored value.
-        let kept = Scaling::try_from(wire).map_err(|fault| fault.within("replicas").to_string());
-        kept.map(Self::from)
+        let normalized = Scaling::try_from(wire).map_err(|error| error.within("replicas").to_string());
+        normalized.map(Self::from)
     }
 }
 
 /// Converts milliseconds to microseconds.
-#[allow(
+#[check_size(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "the value is checked to be positive, and the cast saturates"
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
     use crate::definition::{Object, parse};
 
-    fn defined(replicas: &str) -> Result<v1::DeploymentSpec, String> {
+    fn parse_deployment(replicas: &str) -> Result<v1::DeploymentSpec, String> {
         let text =
             format!("kind: Deployment\nname: fraud\nmodel: fraud\nalias: champion\nreplicas: {replicas}\n");
         let objects = parse(Path::new("f"), &text).map_err(|error| error.to_string())?;
@@ -107,10 +107,10 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_a_number_or_follow_the_load() {
-        let fixed = defined("3").unwrap();
+    fn replicas_are_fixed_or_autoscaled() {
+        let fixed = parse_deployment("3").unwrap();
         assert_eq!((fixed.replicas, fixed.scaling), (3, None));
-        let scaling = defined("{min: 0, max: 20, target: {queue_ms: 5}}")
+        let scaling = parse_deployment("{min: 0, max: 20, target: {queue_ms: 5}}")
             .unwrap()
             .scaling
             .unwrap();
@@ -127,22 +127,22 @@ mod tests {
             "{max: 3, target: {cpu: 0.5}}",
             "{max: 3, target: {processor: 0.5}}",
         ] {
-            let scaling = defined(replicas).unwrap().scaling.unwrap();
+            let scaling = parse_deployment(replicas).unwrap().scaling.unwrap();
             assert_eq!(scaling.target, Some(Target::Processor(0.5)));
         }
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_its_field() {
-        for (replicas, told) in [
+    fn invalid_replicas_error_names_the_field() {
+        for (replicas, expected) in [
             ("many", "replicas"),
             ("{min: 0, target: {queue_ms: 5}}", "max"),
             ("{max: 3, target: {gpu: 5}}", "gpu"),
             ("{max: 3, target: {queue_ms: 0}}", "0 is not a positive duration"),
             ("{max: 3, target: {queue_ms: 5}, mni: 1}", "mni"),
         ] {
-            let refused = defined(replicas).unwrap_err();
-            assert!(refused.contains(told), "no {told} in {refused}");
+            let error = parse_deployment(replicas).unwrap_err();
+            assert!(error.contains(expected), "no {expected} in {error}");
         }
     }
 }

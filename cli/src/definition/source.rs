@@ -39,14 +39,14 @@ pub(super) struct Document {
 
 /// An error in a document, with its position.
 #[derive(Debug, Clone)]
-pub(super) struct Fault {
+pub(super) struct DocumentError {
     document: usize,
     line: u64,
     column: u64,
     reason: String,
 }
 
-impl Fault {
+impl DocumentError {
     /// The error message for the user.
     pub(super) fn in_file(self, file: &str) -> CliError {
         let Self {
@@ -55,8 +55,8 @@ impl Fault {
             column,
             reason,
         } = self;
-        let what = format!("{file}:{line}:{column} (document {document}): {reason}");
-        CliError::refused(what, "correct the file and apply it again; nothing has changed")
+        let message = format!("{file}:{line}:{column} (document {document}): {reason}");
+        CliError::rejected(message, "correct the file and apply it again; nothing has changed")
     }
 }
 
@@ -66,11 +66,11 @@ pub(super) fn documents(text: &str) -> Vec<Document> {
     let mut body = String::new();
     let mut first_line = 1;
     let mut finish = |body: &mut String, first_line: u64| {
-        let means_something = body
+        let has_content = body
             .lines()
             .any(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#'));
         let text = std::mem::take(body);
-        if means_something {
+        if has_content {
             documents.push((first_line, text));
         }
     };
@@ -96,7 +96,7 @@ pub(super) fn documents(text: &str) -> Vec<Document> {
 
 impl Document {
     /// The value of the document's field `kind`.
-    pub(super) fn kind(&self) -> Result<Kind, Fault> {
+    pub(super) fn kind(&self) -> Result<Kind, DocumentError> {
         #[derive(Deserialize)]
         struct Head {
             kind: Kind,
@@ -105,15 +105,15 @@ impl Document {
     }
 
     /// Deserializes the document into a `T`.
-    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, Fault> {
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, DocumentError> {
         serde_saphyr::from_str(&self.text).map_err(|error| {
             let error = error.without_snippet();
             // The parser counts lines from the beginning of the document, an editor from the beginning of the file.
-            let place = error.location().filter(|place| place.line() > 0);
-            let (line, column) = place.map_or((self.first_line, 1), |place| {
-                (self.first_line - 1 + place.line(), place.column())
+            let location = error.location().filter(|location| location.line() > 0);
+            let (line, column) = location.map_or((self.first_line, 1), |location| {
+                (self.first_line - 1 + location.line(), location.column())
             });
-            Fault {
+            DocumentError {
                 document: self.number,
                 line,
                 column,
@@ -123,8 +123,8 @@ impl Document {
     }
 
     /// An error that concerns the document as a whole.
-    pub(super) fn fault(&self, reason: String) -> Fault {
-        Fault {
+    pub(super) fn error(&self, reason: String) -> DocumentError {
+        DocumentError {
             document: self.number,
             line: self.first_line,
             column: 1,
@@ -160,12 +160,12 @@ mod tests {
     #[test]
     fn documents_keep_their_line_numbers_and_empty_ones_are_left_out() {
         let documents = documents("# only a remark\n---\na: 1\n---\n\n---\nb: 2\n");
-        let places: Vec<_> = documents
+        let positions: Vec<_> = documents
             .iter()
             .map(|document| (document.number, document.first_line))
             .collect();
-        assert_eq!(places, [(1, 3), (2, 7)]);
-        let fault = documents[1].read::<String>().unwrap_err();
-        assert_eq!((fault.document, fault.line), (2, 7));
+        assert_eq!(positions, [(1, 3), (2, 7)]);
+        let error = documents[1].read::<String>().unwrap_err();
+        assert_eq!((error.document, error.line), (2, 7));
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn membership(membership: &Membership) -> wire::Membership {
         configs: membership.get_joint_config().iter().map(set).collect(),
         members: membership
             .nodes()
-            .map(|(id, address)| member(&address.of_node(*id)))
+            .map(|(id, address)| member(&address.to_peer(*id)))
             .collect(),
     }
 }

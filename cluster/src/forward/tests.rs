@@ -15,22 +15,22 @@ use crate::identity::Identity;
 use crate::machine::{LogPosition, StateMachine};
 
 const GROUP: GroupId = GroupId::new(3);
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-struct NothingToDo;
+struct NoopMachine;
 
-impl StateMachine for NothingToDo {
+impl StateMachine for NoopMachine {
     fn apply(&self, _: LogPosition, _: &[u8], _: &mut GroupBatch) -> Result<Bytes, storage::Error> {
         Ok(Bytes::new())
     }
 }
 
 /// A call that returns these outcomes in order, and `NotHosted` after that.
-struct Answers(Mutex<VecDeque<Outcome<u64>>>);
+struct ScriptedCall(Mutex<VecDeque<Outcome<u64>>>);
 
-impl Answers {
-    fn of(answers: impl IntoIterator<Item = Outcome<u64>>) -> Self {
-        Self(Mutex::new(answers.into_iter().collect()))
+impl ScriptedCall {
+    fn new(outcomes: impl IntoIterator<Item = Outcome<u64>>) -> Self {
+        Self(Mutex::new(outcomes.into_iter().collect()))
     }
 
     fn next(&self) -> Option<Outcome<u64>> {
@@ -38,13 +38,13 @@ impl Answers {
     }
 }
 
-impl LeaderCall for Answers {
+impl LeaderCall for ScriptedCall {
     type Answer = u64;
 
     const NAME: &'static str = "a test's call";
 
     fn patience(&self, _: &HostConfig) -> Duration {
-        PATIENCE
+        TIMEOUT
     }
 
     async fn here(&self, _: Arc<Replica>, _: Instant) -> Outcome<u64> {
@@ -69,8 +69,8 @@ fn node() -> (TempDir, Inner) {
         node: NodeId::new(1),
         incarnation: 1,
     };
-    let inner = Inner::new(HostConfig::default(), identity, stores, Arc::new(NothingToDo)).unwrap();
-    inner.transport.heard_of(&Peer {
+    let inner = Inner::new(HostConfig::default(), identity, stores, Arc::new(NoopMachine)).unwrap();
+    inner.transport.add_peer_if_unknown(&Peer {
         node: NodeId::new(2),
         peer_addr: "127.0.0.1:1".to_owned(),
         api_addr: "127.0.0.1:2".to_owned(),
@@ -86,43 +86,43 @@ fn full() -> Outcome<u64> {
     })
 }
 
-async fn lead_to_the_end(call: &Answers) -> Result<u64, Error> {
+async fn run_search(call: &ScriptedCall) -> Result<u64, Error> {
     let (_dir, inner) = node();
-    lead(&inner, GROUP, call, Instant::now() + Duration::from_secs(60)).await
+    call_leader(&inner, GROUP, call, Instant::now() + Duration::from_secs(60)).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_queue_is_the_answer_when_nothing_was_tried_before() {
-    let call = Answers::of([full(), Outcome::Done(7)]);
-    let answer = lead_to_the_end(&call).await;
+async fn full_queue_on_first_attempt_is_returned() {
+    let call = ScriptedCall::new([full(), Outcome::Done(7)]);
+    let result = run_search(&call).await;
     assert!(
-        matches!(answer, Err(Error::Overloaded { limit: 1, .. })),
-        "{answer:?}"
+        matches!(result, Err(Error::Overloaded { limit: 1, .. })),
+        "{result:?}"
     );
     assert!(call.next().is_some(), "the call was not retried");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_queue_after_a_try_without_an_answer_is_not_taken_for_a_refusal() {
-    let unanswered = Outcome::Unavailable("no answer".to_owned());
-    let call = Answers::of([unanswered, full(), Outcome::Done(7)]);
-    assert_eq!(lead_to_the_end(&call).await.unwrap(), 7);
+async fn full_queue_after_indeterminate_attempt_is_retried() {
+    let indeterminate = Outcome::Unavailable("no answer".to_owned());
+    let call = ScriptedCall::new([indeterminate, full(), Outcome::Done(7)]);
+    assert_eq!(run_search(&call).await.unwrap(), 7);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_is_ahead_after_a_try_without_an_answer_is_not_taken_for_a_refusal() {
-    let unanswered = Outcome::Unavailable("no answer".to_owned());
+async fn clock_skew_after_indeterminate_attempt_is_retried() {
+    let indeterminate = Outcome::Unavailable("no answer".to_owned());
     let (by, limit) = (Duration::from_secs(60), Duration::from_secs(10));
-    let call = Answers::of([unanswered, Outcome::Ahead(Ahead { by, limit }), Outcome::Done(7)]);
-    assert_eq!(lead_to_the_end(&call).await.unwrap(), 7);
+    let call = ScriptedCall::new([indeterminate, Outcome::Ahead(ClockAhead { by, limit }), Outcome::Done(7)]);
+    assert_eq!(run_search(&call).await.unwrap(), 7);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_try_that_may_have_been_carried_out_ends_as_unknown_and_names_the_obstacle() {
-    let unanswered = Outcome::Unavailable("no answer".to_owned());
-    let answer = lead_to_the_end(&Answers::of([unanswered])).await;
-    let Err(Error::Deadline { obstacle, .. }) = answer else {
-        panic!("{answer:?}");
+async fn indeterminate_attempt_ends_in_deadline_with_last_error() {
+    let indeterminate = Outcome::Unavailable("no answer".to_owned());
+    let result = run_search(&ScriptedCall::new([indeterminate])).await;
+    let Err(Error::Deadline { last_error, .. }) = result else {
+        panic!("{result:?}");
     };
-    assert!(obstacle.contains("has no running replica"), "{obstacle}");
+    assert!(last_error.contains("has no running replica"), "{last_error}");
 }

@@ -39,47 +39,47 @@ pub(super) enum Slot {
     /// The replica could not be opened, for this reason.
     Failed(String),
     /// The replica's store is corrupt and no longer in use.
-    Damaged(String),
+    Corrupt(String),
 }
 
 /// Why a group's replica was marked for a rebuild since startup.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Past {
+pub(super) enum RebuildCause {
     /// A replica was erased because of corruption, which may still be on disk.
-    Damaged,
+    Corrupt,
     /// The replica will be erased because it differs from the others. Its files are intact.
-    Condemned,
+    Diverged,
 }
 
 /// Opens every group that has anything on disk.
 pub(super) async fn reopen(inner: &Arc<Inner>) -> Result<(), Error> {
-    let logged = inner
+    let with_log = inner
         .stores
         .raftdb
         .groups()
         .map_err(Error::storage("list the logs", GroupId::CONTROL))?;
     let statedb = inner.stores.statedb.clone();
-    let held = blocking(move || statedb.groups()).await;
-    let held = held
+    let with_state = blocking(move || statedb.groups()).await;
+    let with_state = with_state
         .map_err(|panic| Error::Stopped {
             group: GroupId::CONTROL,
             reason: panic.to_string(),
         })?
         .map_err(Error::storage("list the states", GroupId::CONTROL))?;
-    let (directory, known) = (inner.stores.snapshot_dir.clone(), logged.clone());
+    let (directory, known) = (inner.stores.snapshot_dir.clone(), with_log.clone());
     let swept = blocking(move || sweep_snapshots(&directory, &known)).await;
     swept.map_err(|panic| Error::Stopped {
         group: GroupId::CONTROL,
         reason: panic.to_string(),
     })??;
-    for group in held
+    for group in with_state
         .into_iter()
-        .filter(|group| logged.binary_search(group).is_err())
+        .filter(|group| with_log.binary_search(group).is_err())
     {
         tracing::warn!(%group, "removing leftover state of an erased group");
         erase_state(inner, group).await?;
     }
-    futures::stream::iter(logged)
+    futures::stream::iter(with_log)
         .map(|group| async move { (group, Replica::open(inner, group).await) })
         .buffer_unordered(inner.config.open_parallel)
         .map(Ok)
@@ -91,16 +91,16 @@ pub(super) async fn reopen(inner: &Arc<Inner>) -> Result<(), Error> {
 }
 
 /// Removes the snapshots of groups that have no log here, left over from interrupted transfers and erasures.
-fn sweep_snapshots(directory: &Path, logged: &[GroupId]) -> Result<(), Error> {
-    let known: BTreeSet<PathBuf> = logged
+fn sweep_snapshots(directory: &Path, with_log: &[GroupId]) -> Result<(), Error> {
+    let known: BTreeSet<PathBuf> = with_log
         .iter()
         .map(|group| SnapshotStore::directory(directory, *group))
         .collect();
-    let found = match fs::read_dir(directory) {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        found => found.map_err(Error::file("list directory", directory))?,
+        entries => entries.map_err(Error::file("list directory", directory))?,
     };
-    for entry in found {
+    for entry in entries {
         let path = entry.map_err(Error::file("list directory", directory))?.path();
         if !known.contains(&path) {
             tracing::warn!(path = %path.display(), "removing snapshots of a group that is not hosted here");
@@ -119,7 +119,7 @@ fn put(inner: &Inner, group: GroupId, opened: Result<Arc<Replica>, Error>) {
             let reason = chain(&error);
             tracing::error!(%group, fault = reason, "this group cannot be opened on this node");
             match error {
-                Error::Damaged { reason, .. } => Slot::Damaged(reason),
+                Error::Corrupt { reason, .. } => Slot::Corrupt(reason),
                 _ => Slot::Failed(reason),
             }
         }
@@ -133,7 +133,7 @@ fn put(inner: &Inner, group: GroupId, opened: Result<Arc<Replica>, Error>) {
 
 /// The replica of a group; opens it if necessary.
 pub(super) async fn open(inner: &Arc<Inner>, group: GroupId) -> Result<Arc<Replica>, Error> {
-    let _turn = inner.turn.lock().await;
+    let _guard = inner.lifecycle_lock.lock().await;
     match inner.hosted(group) {
         Err(Error::NotHosted { .. }) => {}
         hosted => return hosted,
@@ -145,14 +145,14 @@ pub(super) async fn open(inner: &Arc<Inner>, group: GroupId) -> Result<Arc<Repli
 /// See [`super::Host::admit_group`].
 pub(super) async fn admit(inner: &Arc<Inner>, group: GroupId, probation: Probation) -> Result<(), Error> {
     {
-        let _turn = inner.turn.lock().await;
+        let _guard = inner.lifecycle_lock.lock().await;
         let log = inner.stores.raftdb.group(group);
         if matches!(inner.hosted(group), Err(Error::NotHosted { .. })) {
             // The probation is saved before the replica is opened, so that the replica never runs without it.
             save_probation(&log, probation).await?;
         }
     }
-    open(inner, group).await?.admitted(probation).await
+    open(inner, group).await?.admit(probation).await
 }
 
 /// See [`super::Host::bootstrap_group`].
@@ -165,7 +165,7 @@ pub(super) async fn bootstrap(inner: &Arc<Inner>, group: GroupId, members: Vec<P
     match replica.raft.initialize(members).await {
         // The group already has members, for instance from an earlier call.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-        Err(RaftError::APIError(InitializeError::NotInMembers(error))) => Err(Error::Refused {
+        Err(RaftError::APIError(InitializeError::NotInMembers(error))) => Err(Error::Rejected {
             group,
             reason: error.to_string(),
         }),
@@ -176,8 +176,8 @@ pub(super) async fn bootstrap(inner: &Arc<Inner>, group: GroupId, members: Vec<P
     }
 }
 
-/// See [`super::Host::begin_prepared_group`].
-pub(super) async fn begin_prepared(
+/// See [`super::Host::bootstrap_prepared_group`].
+pub(super) async fn bootstrap_prepared(
     inner: &Arc<Inner>,
     group: GroupId,
     members: Vec<Peer>,
@@ -188,12 +188,12 @@ pub(super) async fn begin_prepared(
     }
     // Order matters: after a crash in between, the group is still prepared, and the repeated call finds that it has members.
     bootstrap(inner, group, members).await?;
-    replica.told().await
+    replica.end_probation().await
 }
 
 /// See [`super::Host::close_group`].
 pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Result<(), Error> {
-    let _turn = inner.turn.lock().await;
+    let _guard = inner.lifecycle_lock.lock().await;
     let slot = inner
         .slots
         .write()
@@ -202,26 +202,26 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
     match (&slot, wipe) {
         (None, Wipe::Keep) => return Err(Error::NotHosted { group }),
         (Some(Slot::Running(replica)), _) => replica.stop().await,
-        (Some(Slot::Failed(_) | Slot::Damaged(_)), _) | (None, Wipe::Erase) => {}
+        (Some(Slot::Failed(_) | Slot::Corrupt(_)), _) | (None, Wipe::Erase) => {}
     }
-    inner.pinned.forget(group);
+    inner.pinned.remove_group(group);
     match wipe {
         Wipe::Keep => Ok(()),
         Wipe::Erase => {
-            let damage = slot.and_then(|slot| slot.status(group).damaged);
-            if damage.is_some() {
+            let corruption = slot.and_then(|slot| slot.status(group).corruption);
+            if corruption.is_some() {
                 // Corrupt bytes stay on disk until the rewrite. Request it first, so that nothing compacts the erased group's
                 // files before then.
                 let Stores { raftdb, statedb, .. } = &inner.stores;
-                let asked = raftdb
+                let requested = raftdb
                     .rewrite_at_next_start()
                     .and_then(|()| statedb.rewrite_at_next_start());
-                asked.map_err(Error::storage("request a rewrite", group))?;
+                requested.map_err(Error::storage("request a rewrite", group))?;
             }
             erase_log(inner, group).await?;
             erase_state(inner, group).await?;
-            if let Some(damage) = damage {
-                note_damaged(inner, group, &damage);
+            if let Some(corruption) = corruption {
+                record_corruption(inner, group, &corruption);
             }
             Ok(())
         }
@@ -230,25 +230,25 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
 
 /// Stops the stores if the previous replica was also corrupt. A read may touch a block before learning that it is entirely
 /// deleted, so every later replica could hit its predecessor's corruption.
-fn note_damaged(inner: &Inner, group: GroupId, damage: &str) {
-    let mut pasts = pasts(inner);
-    match pasts.remove(&group) {
-        None => drop(pasts.insert(group, Past::Damaged)),
-        Some(Past::Damaged) => inner.stores.statedb.stop_for_rewrite(damage),
-        Some(Past::Condemned) => {}
+fn record_corruption(inner: &Inner, group: GroupId, corruption: &str) {
+    let mut history = lock_rebuild_history(inner);
+    match history.remove(&group) {
+        None => drop(history.insert(group, RebuildCause::Corrupt)),
+        Some(RebuildCause::Corrupt) => inner.stores.statedb.stop_for_rewrite(corruption),
+        Some(RebuildCause::Diverged) => {}
     }
 }
 
-/// See [`super::Host::condemn`].
-pub(super) fn condemn(inner: &Inner, group: GroupId, reason: &str) {
+/// See [`super::Host::mark_diverged`].
+pub(super) fn mark_diverged(inner: &Inner, group: GroupId, reason: &str) {
     if let Some(replica) = inner.replica(group) {
-        pasts(inner).insert(group, Past::Condemned);
-        replica.found_damaged(reason);
+        lock_rebuild_history(inner).insert(group, RebuildCause::Diverged);
+        replica.mark_corrupt(reason);
     }
 }
 
-fn pasts(inner: &Inner) -> MutexGuard<'_, BTreeMap<GroupId, Past>> {
-    inner.pasts.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_rebuild_history(inner: &Inner) -> MutexGuard<'_, BTreeMap<GroupId, RebuildCause>> {
+    inner.rebuild_history.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn erase_log(inner: &Inner, group: GroupId) -> Result<(), Error> {
@@ -298,13 +298,13 @@ pub(super) fn status(inner: &Inner, group: GroupId) -> Option<GroupStatus> {
 
 /// See [`super::Host::shutdown`].
 pub(super) async fn shutdown(inner: &Arc<Inner>) {
-    let _turn = inner.turn.lock().await;
+    let _guard = inner.lifecycle_lock.lock().await;
     inner.closing.send_replace(true);
     let slots = std::mem::take(&mut *inner.slots.write().unwrap_or_else(PoisonError::into_inner));
     let stops = slots.into_values().map(|slot| async move {
         match slot {
             Slot::Running(replica) => replica.stop().await,
-            Slot::Failed(_) | Slot::Damaged(_) => {}
+            Slot::Failed(_) | Slot::Corrupt(_) => {}
         }
     });
     futures::future::join_all(stops).await;
@@ -316,8 +316,8 @@ impl Slot {
         match self {
             Self::Running(replica) => replica.status(),
             Self::Failed(reason) => stopped(group, reason),
-            Self::Damaged(reason) => GroupStatus {
-                damaged: Some(reason.clone()),
+            Self::Corrupt(reason) => GroupStatus {
+                corruption: Some(reason.clone()),
                 ..stopped(group, reason)
             },
         }
@@ -340,7 +340,7 @@ fn stopped(group: GroupId, reason: &str) -> GroupStatus {
         applied_index: None,
         snapshot_index: None,
         fault: Some(reason.to_owned()),
-        damaged: None,
+        corruption: None,
         replication: Vec::new(),
     }
 }

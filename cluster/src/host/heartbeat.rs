@@ -14,7 +14,7 @@ use super::Inner;
 use crate::error::chain;
 
 /// Heartbeats are coalesced for at most the heartbeat interval divided by this.
-const GATHER_PART: u32 = 10;
+const COALESCE_DIVISOR: u32 = 10;
 
 /// Starts the timer, which ends when the host shuts down or is dropped.
 pub(super) fn start(inner: &Arc<Inner>) {
@@ -26,27 +26,27 @@ pub(super) fn start(inner: &Arc<Inner>) {
 }
 
 async fn run(inner: Weak<Inner>, period: Duration, mut closing: watch::Receiver<bool>) {
-    let mut beats = tokio::time::interval(period);
-    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
             _ = closing.wait_for(|closing| *closing) => return,
-            _ = beats.tick() => {}
+            _ = ticks.tick() => {}
         }
         let Some(inner) = inner.upgrade() else { return };
-        beat(&inner, period / GATHER_PART).await;
+        tick(&inner, period / COALESCE_DIVISOR).await;
     }
 }
 
-async fn beat(inner: &Inner, patience: Duration) {
+async fn tick(inner: &Inner, timeout: Duration) {
     let now = Instant::now();
     inner.pinned.sweep(now);
-    inner.transport.unsent.sweep(now);
+    inner.transport.retry_cache.sweep(now);
     let replicas = inner.replicas();
     for replica in &replicas {
         replica.allow_campaign();
-        if let Some(fault) = replica.new_fault() {
+        if let Some(fault) = replica.take_unreported_fault() {
             inner.metrics.faults.inc();
             tracing::error!(group = %replica.group, fault = %chain(&fault), "a fault has stopped this group on this node");
         }
@@ -59,9 +59,9 @@ async fn beat(inner: &Inner, patience: Duration) {
     if led.is_empty() {
         return;
     }
-    let gathering = &inner.transport.gathering;
-    gathering.begin(led.iter().map(|(_, followers)| followers).sum());
-    led.iter().for_each(|(replica, _)| replica.beat());
-    gathering.finish(patience).await;
-    inner.metrics.beats.inc();
+    let coalescer = &inner.transport.coalescer;
+    coalescer.begin(led.iter().map(|(_, followers)| followers).sum());
+    led.iter().for_each(|(replica, _)| replica.send_heartbeats());
+    coalescer.finish(timeout).await;
+    inner.metrics.heartbeat_rounds.inc();
 }

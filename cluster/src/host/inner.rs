@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use super::Stores;
-use super::groups::{Past, Slot};
+use super::groups::{RebuildCause, Slot};
 use crate::admission::Admission;
 use crate::config::HostConfig;
 use crate::error::Error;
@@ -21,10 +21,10 @@ use crate::metrics::HostMetrics;
 use crate::pinned_views::PinnedViews;
 use crate::replica::Replica;
 use crate::round_scheduler::RoundScheduler;
-use crate::transport::{Gate, Transport};
+use crate::transport::{PeerVerifier, Transport};
 
 /// Maximum concurrent checksum requests per node. Each reads as fast as the disk allows.
-const SUMS_MAX: usize = 2;
+const CHECKSUM_REQUESTS_MAX: usize = 2;
 
 /// Shared host state.
 pub(crate) struct Inner {
@@ -34,7 +34,7 @@ pub(crate) struct Inner {
     pub(crate) stores: Stores,
     pub(crate) machine: Arc<dyn StateMachine>,
     pub(crate) transport: Arc<Transport>,
-    pub(crate) gate: Gate,
+    pub(crate) gate: PeerVerifier,
     pub(crate) metrics: HostMetrics,
     pub(crate) admission: Admission,
     pub(crate) rounds: Arc<RoundScheduler>,
@@ -46,11 +46,11 @@ pub(crate) struct Inner {
     /// Views of the groups at the last marks that they applied.
     pub(crate) pinned: Arc<PinnedViews>,
     /// Limits concurrent checksum requests.
-    pub(crate) sums: Semaphore,
+    pub(crate) checksum_permits: Semaphore,
     pub(super) slots: RwLock<BTreeMap<GroupId, Slot>>,
-    pub(super) pasts: Mutex<BTreeMap<GroupId, Past>>,
+    pub(super) rebuild_history: Mutex<BTreeMap<GroupId, RebuildCause>>,
     /// Serializes opening and closing groups.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    pub(super) lifecycle_lock: tokio::sync::Mutex<()>,
     /// The last known leader of each group.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
     pub(super) closing: watch::Sender<bool>,
@@ -66,7 +66,7 @@ impl Inner {
     ) -> Result<Self, Error> {
         let consensus = config.consensus()?;
         let logs = stores.raftdb.groups();
-        let has_past = !logs
+        let is_restart = !logs
             .map_err(Error::storage("list the logs", GroupId::CONTROL))?
             .is_empty();
         let metrics = HostMetrics::new(config.registry.as_ref())?;
@@ -83,23 +83,23 @@ impl Inner {
             consensus,
             stores,
             machine,
-            gate: Gate::new(identity, transport.certificates.clone()),
+            gate: PeerVerifier::new(identity, transport.certificates.clone()),
             transport: Arc::new(transport),
             metrics,
             rounds: Arc::default(),
             admission: Admission::new(&config),
             flush,
-            votes_from: if has_past && !is_planted(Bug::LeaseAfterRestart) {
+            votes_from: if is_restart && !is_planted(Bug::LeaseAfterRestart) {
                 Instant::now() + config.election_max
             } else {
                 Instant::now()
             },
             snapshot_receives: Semaphore::new(config.snapshot_receives_max),
             pinned: Arc::default(),
-            sums: Semaphore::new(SUMS_MAX),
+            checksum_permits: Semaphore::new(CHECKSUM_REQUESTS_MAX),
             slots: RwLock::default(),
-            pasts: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            rebuild_history: Mutex::default(),
+            lifecycle_lock: tokio::sync::Mutex::default(),
             leaders: Mutex::default(),
             closing: watch::Sender::new(false),
             config,
@@ -115,7 +115,7 @@ impl Inner {
             .get(&group)
         {
             Some(Slot::Running(replica)) => Some(Arc::clone(replica)),
-            Some(Slot::Failed(_) | Slot::Damaged(_)) | None => None,
+            Some(Slot::Failed(_) | Slot::Corrupt(_)) | None => None,
         }
     }
 
@@ -124,7 +124,7 @@ impl Inner {
         let slots = self.slots.read().unwrap_or_else(PoisonError::into_inner);
         let running = |slot: &Slot| match slot {
             Slot::Running(replica) => Some(Arc::clone(replica)),
-            Slot::Failed(_) | Slot::Damaged(_) => None,
+            Slot::Failed(_) | Slot::Corrupt(_) => None,
         };
         slots.values().filter_map(running).collect()
     }
@@ -142,7 +142,7 @@ impl Inner {
                 group,
                 reason: reason.clone(),
             }),
-            Some(Slot::Damaged(reason)) => Err(Error::Damaged {
+            Some(Slot::Corrupt(reason)) => Err(Error::Corrupt {
                 group,
                 reason: reason.clone(),
             }),
@@ -163,7 +163,7 @@ impl Inner {
     }
 
     /// Caches a group's leader.
-    pub(crate) fn note_leader(&self, group: GroupId, node: NodeId) {
+    pub(crate) fn cache_leader(&self, group: GroupId, node: NodeId) {
         self.leaders
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -187,7 +187,7 @@ impl Inner {
     }
 
     /// This node and every peer, in random order.
-    pub(crate) fn everybody(&self) -> Vec<NodeId> {
+    pub(crate) fn all_nodes(&self) -> Vec<NodeId> {
         let mut nodes = self.transport.peers();
         nodes.push(self.identity.node);
         shuffled(nodes)

@@ -18,7 +18,7 @@ use crate::transport::{Priority, Transport};
 
 /// Assumed minimum link throughput. A large entry gets its transfer time at this rate before the leader is considered
 /// unresponsive and the entry is resent.
-const SLOW_WAY: f64 = (2 << 20) as f64;
+const LINK_BYTES_PER_SECOND_MIN: f64 = (2 << 20) as f64;
 
 /// An entry on its way to the leader.
 pub(super) struct Proposal {
@@ -34,7 +34,7 @@ impl LeaderCall for Proposal {
     const NAME: &'static str = "proposal";
 
     fn patience(&self, config: &HostConfig) -> Duration {
-        config.election_max + Duration::from_secs_f64(self.entry.len() as f64 / SLOW_WAY)
+        config.election_max + Duration::from_secs_f64(self.entry.len() as f64 / LINK_BYTES_PER_SECOND_MIN)
     }
 
     async fn here(&self, replica: Arc<Replica>, _: Instant) -> Outcome<Committed> {
@@ -51,8 +51,8 @@ impl LeaderCall for Proposal {
         let body = Body::Propose(request);
         match transport.request(to, Priority::Data, self.group, body).await {
             Ok(Body::ProposeReply(reply)) => service::propose_outcome(self.group, reply),
-            Ok(other) => Outcome::of_other_answer(&other, to, &transport.config),
-            Err(error) => Outcome::of_call(error, to, &transport.config),
+            Ok(other) => Outcome::from_unexpected_response(&other, to, &transport.config),
+            Err(error) => Outcome::from_call_error(error, to, &transport.config),
         }
     }
 }

@@ -11,11 +11,11 @@ use super::{Membership, PeerCalls, PeerReport};
 use crate::status::{GroupStatus, Role};
 
 /// How long the other voters may take to report.
-const REPORT_LIMIT: Duration = Duration::from_millis(300);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl<C: PeerCalls> Membership<C> {
     /// Transfers each locally led group to the responsive, eligible voter with the longest log.
-    pub async fn hand_over(&self, limit: Duration) {
+    pub async fn hand_over(&self, timeout: Duration) {
         let groups = self.host.groups();
         let led: Vec<&GroupStatus> = groups
             .iter()
@@ -26,21 +26,21 @@ impl<C: PeerCalls> Membership<C> {
         }
         let voters: BTreeSet<NodeId> = led.iter().flat_map(|status| &status.voters).copied().collect();
         let others = voters.into_iter().filter(|node| *node != self.node());
-        let asked = others.map(async |node| Some((node, self.calls.report(node, REPORT_LIMIT).await?)));
-        let reports: BTreeMap<NodeId, PeerReport> = join_all(asked).await.into_iter().flatten().collect();
-        let deadline = Instant::now() + limit;
+        let requests = others.map(async |node| Some((node, self.calls.report(node, REPORT_TIMEOUT).await?)));
+        let reports: BTreeMap<NodeId, PeerReport> = join_all(requests).await.into_iter().flatten().collect();
+        let deadline = Instant::now() + timeout;
         let transfers = led.iter().filter_map(|status| {
-            let fit = |node: &NodeId| {
+            let is_eligible = |node: &NodeId| {
                 let report = reports.get(node);
                 status.voters.contains(node) && report.is_some_and(|report| report.may_lead)
             };
-            let others = status.replication.iter().filter(|(node, _)| fit(node));
-            let (heir, _) = others.max_by_key(|(_, held)| *held)?;
-            let (heir, leader_term) = (*heir, self.host.leader_term(status.group, status.term));
-            Some(async move { leader_term.transfer_leader(heir, deadline).await })
+            let others = status.replication.iter().filter(|(node, _)| is_eligible(node));
+            let (successor, _) = others.max_by_key(|(_, matched)| *matched)?;
+            let (successor, leader_term) = (*successor, self.host.leader_term(status.group, status.term));
+            Some(async move { leader_term.transfer_leader(successor, deadline).await })
         });
-        let handed = join_all(transfers).await;
-        let failed = handed.iter().filter(|result| result.is_err()).count();
-        tracing::info!(groups = handed.len(), failed, "leaderships handed over");
+        let results = join_all(transfers).await;
+        let failed = results.iter().filter(|result| result.is_err()).count();
+        tracing::info!(groups = results.len(), failed, "leaderships handed over");
     }
 }

@@ -8,7 +8,7 @@ use covey_state::topology::Placement;
 use covey_state::{GroupId, NodeId};
 use tokio::time::Instant;
 
-use super::Obstacle;
+use super::MembershipError;
 use crate::identity::Peer;
 use crate::probation::Probation;
 use crate::status::GroupStatus;
@@ -26,7 +26,7 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
     fn peer(&self, node: NodeId) -> Option<Peer>;
 
     /// Registers this node with the control group as a new group's creator. Returns false if another node is the creator.
-    fn claim(&self, group: GroupId) -> impl Future<Output = Result<bool, Obstacle>> + Send;
+    fn claim(&self, group: GroupId) -> impl Future<Output = Result<bool, MembershipError>> + Send;
 
     /// The report of another node; `None` if it does not respond within `limit`.
     fn report(&self, node: NodeId, limit: Duration) -> impl Future<Output = Option<PeerReport>> + Send;
@@ -38,7 +38,7 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         group: GroupId,
         probation: Probation,
         deadline: Instant,
-    ) -> impl Future<Output = Result<(), Obstacle>> + Send;
+    ) -> impl Future<Output = Result<(), MembershipError>> + Send;
 
     /// Copies the data that a group keeps outside its log to `voters`. The leader changes voters or dismisses a member only after
     /// this has succeeded. It may take as long as the copying does.
@@ -46,7 +46,7 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         &self,
         group: GroupId,
         voters: &BTreeSet<NodeId>,
-    ) -> impl Future<Output = Result<(), Obstacle>> + Send;
+    ) -> impl Future<Output = Result<(), MembershipError>> + Send;
 
     /// Asks another node whether this one belongs to a group; see [`super::Membership::part_of`].
     fn part_here(
@@ -54,7 +54,7 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         leader: NodeId,
         group: GroupId,
         deadline: Instant,
-    ) -> impl Future<Output = Part> + Send;
+    ) -> impl Future<Output = MemberStatus> + Send;
 
     /// Asks another node to remove this node's corrupt replica from a group; see [`super::Membership::dismiss`].
     fn dismiss(
@@ -62,15 +62,15 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         leader: NodeId,
         group: GroupId,
         deadline: Instant,
-    ) -> impl Future<Output = Result<(), Obstacle>> + Send;
+    ) -> impl Future<Output = Result<(), MembershipError>> + Send;
 
-    /// Called before each membership action by this node, or after it for [`Act::Erased`].
-    fn note(&self, group: GroupId, act: &Act);
+    /// Called before each membership action by this node, or after it for [`MembershipAction::Erased`].
+    fn note(&self, group: GroupId, act: &MembershipAction);
 }
 
 /// A change that a node makes to the members of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Act {
+pub enum MembershipAction {
     /// This node bootstraps the group with these voters.
     Begin(BTreeSet<NodeId>),
     /// Its leader takes a step towards the placement.
@@ -83,11 +83,11 @@ pub enum Act {
 
 /// Whether a node belongs to a group, according to the group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum MemberStatus {
     /// A current or planned member.
     Member,
     /// Not a member.
-    Stranger,
+    NonMember,
     /// The queried node cannot currently determine this.
     Unknown,
 }
@@ -103,8 +103,8 @@ pub struct PeerReport {
 
 impl PeerReport {
     /// The report of the node whose host has these replicas.
-    pub fn of(statuses: &[GroupStatus], may_lead: bool) -> Self {
-        let intact = |status: &GroupStatus| status.damaged.is_none() && status.fault.is_none();
+    pub fn new(statuses: &[GroupStatus], may_lead: bool) -> Self {
+        let intact = |status: &GroupStatus| status.corruption.is_none() && status.fault.is_none();
         let replicas = statuses.iter().map(|status| (status.group, intact(status)));
         Self {
             replicas: replicas.collect(),
@@ -113,7 +113,7 @@ impl PeerReport {
     }
 
     /// Whether the node has an intact replica of the group.
-    pub fn is_sound(&self, group: GroupId) -> bool {
+    pub fn is_intact(&self, group: GroupId) -> bool {
         self.replicas.get(&group).copied().unwrap_or(false)
     }
 }

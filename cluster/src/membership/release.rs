@@ -3,7 +3,7 @@
 use covey_state::GroupId;
 use tokio::time::Instant;
 
-use super::{Act, Membership, Obstacle, Part, PeerCalls};
+use super::{MembershipAction, Membership, MembershipError, MemberStatus, PeerCalls};
 use crate::error::chain;
 use crate::host::Wipe;
 
@@ -13,23 +13,23 @@ impl<C: PeerCalls> Membership<C> {
     pub async fn release(&self) {
         let groups = self.host.groups().into_iter().map(|status| status.group);
         for group in groups.filter(|group| *group != GroupId::CONTROL) {
-            if let Err(obstacle) = self.release_one(group).await {
-                tracing::warn!(%group, reason = chain(&obstacle), "failed to erase an unneeded replica");
+            if let Err(error) = self.release_one(group).await {
+                tracing::warn!(%group, reason = chain(&error), "failed to erase an unneeded replica");
             }
         }
     }
 
-    async fn release_one(&self, group: GroupId) -> Result<(), Obstacle> {
+    async fn release_one(&self, group: GroupId) -> Result<(), MembershipError> {
         if !self.is_placed_elsewhere(group) {
             return Ok(());
         }
         // Held from the query until the replica is erased, so that a leader can admit this node again only afterwards.
-        let _held = self.shared.replicas.lock().await;
-        if self.part_here(group).await == Part::Stranger {
+        let _guard = self.shared.replicas.lock().await;
+        if self.local_member_status(group).await == MemberStatus::NonMember {
             tracing::info!(%group, "the group has moved away; erasing the replica");
             crash_point!("move::erasing");
             self.host.close_group(group, Wipe::Erase).await?;
-            self.calls.note(group, &Act::Erased);
+            self.calls.note(group, &MembershipAction::Erased);
             crash_point!("move::erased");
         }
         Ok(())
@@ -38,19 +38,19 @@ impl<C: PeerCalls> Membership<C> {
     /// Whether a group has a placement, and it does not include this node.
     pub fn is_placed_elsewhere(&self, group: GroupId) -> bool {
         let placement = self.calls.placement(group);
-        placement.is_some_and(|placement| !placement.holds(self.node()))
+        placement.is_some_and(|placement| !placement.contains(self.node()))
     }
 
     /// This node's membership status according to the group's leader. Queries every possible leader.
-    pub async fn part_here(&self, group: GroupId) -> Part {
+    pub async fn local_member_status(&self, group: GroupId) -> MemberStatus {
         let placement = self.calls.placement(group);
         for candidate in self.candidates(group, placement.as_ref()) {
-            let deadline = Instant::now() + self.ask_limit();
+            let deadline = Instant::now() + self.report_timeout();
             match self.calls.part_here(candidate, group, deadline).await {
-                Part::Unknown => {}
-                part => return part,
+                MemberStatus::Unknown => {}
+                status => return status,
             }
         }
-        Part::Unknown
+        MemberStatus::Unknown
     }
 }

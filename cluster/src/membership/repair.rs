@@ -12,7 +12,7 @@ use covey_state::{GroupId, NodeId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::{Act, Membership, Obstacle, PeerCalls, locked, sound_voters};
+use super::{MembershipAction, Membership, MembershipError, PeerCalls, lock, filter_intact_voters};
 use crate::error::chain;
 use crate::host::Wipe;
 use crate::read::Consistency;
@@ -25,68 +25,68 @@ impl<C: PeerCalls> Membership<C> {
     /// Rebuilds this node's corrupt replicas, if their groups can currently spare them.
     pub async fn repair(&self) {
         let statuses = self.host.groups();
-        let damaged = statuses.iter().filter(|status| status.damaged.is_some());
-        let damaged: BTreeMap<GroupId, &GroupStatus> = damaged.map(|status| (status.group, status)).collect();
-        locked(&self.shared.unrepaired).retain(|group, _| damaged.contains_key(group));
-        for (group, status) in damaged {
-            let Err(obstacle) = self.rebuild(status).await else {
+        let corrupt = statuses.iter().filter(|status| status.corruption.is_some());
+        let corrupt: BTreeMap<GroupId, &GroupStatus> = corrupt.map(|status| (status.group, status)).collect();
+        lock(&self.shared.unrepaired).retain(|group, _| corrupt.contains_key(group));
+        for (group, status) in corrupt {
+            let Err(error) = self.rebuild(status).await else {
                 continue;
             };
-            let reason = chain(&obstacle);
-            let told = locked(&self.shared.unrepaired).insert(group, reason.clone());
-            if told.as_ref() != Some(&reason) {
-                let damage = status.damaged.as_deref();
+            let reason = chain(&error);
+            let previous = lock(&self.shared.unrepaired).insert(group, reason.clone());
+            if previous.as_ref() != Some(&reason) {
+                let damage = status.corruption.as_deref();
                 tracing::error!(%group, damage, reason, "a corrupt replica cannot be rebuilt yet");
             }
         }
     }
 
-    async fn rebuild(&self, status: &GroupStatus) -> Result<(), Obstacle> {
+    async fn rebuild(&self, status: &GroupStatus) -> Result<(), MembershipError> {
         let group = status.group;
         // Held to the end, so that a leader can admit this node again only after the replica is erased.
-        let _held = self.shared.replicas.lock().await;
+        let _guard = self.shared.replicas.lock().await;
         if status.role == Role::Leader {
-            self.hand_over_damaged(status).await?;
+            self.hand_over_corrupt(status).await?;
         }
         let placement = self.calls.placement(group);
-        ask_each(group, self.candidates(group, placement.as_ref()), |leader| {
+        try_each_candidate(group, self.candidates(group, placement.as_ref()), |leader| {
             let deadline = Instant::now() + self.host.inner.config.member_step_timeout / 2;
             self.calls.dismiss(leader, group, deadline)
         })
         .await?;
         crash_point!("repair::dismissed");
-        let damage = status.damaged.as_deref();
+        let damage = status.corruption.as_deref();
         tracing::warn!(%group, damage, "erasing the corrupt replica to rebuild it from peers");
         self.host.close_group(group, Wipe::Erase).await?;
-        self.calls.note(group, &Act::Erased);
+        self.calls.note(group, &MembershipAction::Erased);
         crash_point!("repair::erased");
         Ok(())
     }
 
     /// Hands leadership to an intact voter that is alive, because a leader cannot remove itself. Without a majority of such
     /// voters it stays the leader, because the others could not remove it either.
-    async fn hand_over_damaged(&self, status: &GroupStatus) -> Result<(), Obstacle> {
+    async fn hand_over_corrupt(&self, status: &GroupStatus) -> Result<(), MembershipError> {
         let intact = self.intact_voters(status, self.node()).await;
-        let held = status.replication.iter();
-        let heir = held
+        let progress = status.replication.iter();
+        let successor = progress
             .filter(|(node, _)| intact.contains(node))
-            .max_by_key(|(_, held)| *held);
-        let (Some((heir, _)), true) = (heir, intact.len() * 2 > status.voters.len()) else {
+            .max_by_key(|(_, progress)| *progress);
+        let (Some((successor, _)), true) = (successor, intact.len() * 2 > status.voters.len()) else {
             return Err(no_majority(status, &intact));
         };
         let deadline = Instant::now() + self.host.inner.config.member_step_timeout / 2;
         let leader_term = self.host.leader_term(status.group, status.term);
-        Ok(leader_term.transfer_leader(*heir, deadline).await?)
+        Ok(leader_term.transfer_leader(*successor, deadline).await?)
     }
 
     /// Removes the corrupt replica of another node from the group, if this node leads the group and a majority is intact without
     /// it. `Ok` means that a membership without it is committed.
     ///
     /// # Errors
-    /// [`Obstacle::Waits`] when this node does not lead the group or is changing it, [`Obstacle::NoMajority`] when the
-    /// replica is needed, [`Obstacle::Host`] when the change was not committed.
-    pub async fn dismiss(&self, group: GroupId, node: NodeId, deadline: Instant) -> Result<(), Obstacle> {
-        let no_leader = || Obstacle::Waits(format!("the leader of group {group}"));
+    /// [`MembershipError::Unavailable`] when this node does not lead the group or is changing it, [`MembershipError::NoMajority`] when the
+    /// replica is needed, [`MembershipError::Host`] when the change was not committed.
+    pub async fn dismiss(&self, group: GroupId, node: NodeId, deadline: Instant) -> Result<(), MembershipError> {
+        let no_leader = || MembershipError::Unavailable(format!("the leader of group {group}"));
         if !self.leads(group) {
             return Err(no_leader());
         }
@@ -114,16 +114,16 @@ impl<C: PeerCalls> Membership<C> {
         let others = status.voters.iter().copied().filter(|voter| *voter != node);
         let others: BTreeSet<NodeId> = others.collect();
         crash_point!("repair::dismissing");
-        self.calls.note(group, &Act::LetGo(node, others.clone()));
+        self.calls.note(group, &MembershipAction::LetGo(node, others.clone()));
         Ok(leader_term.change_voters(others, RETAIN, deadline).await?)
     }
 
     /// The voters other than `except` that respond and whose replicas are intact.
     async fn intact_voters(&self, status: &GroupStatus, except: NodeId) -> BTreeSet<NodeId> {
-        let asked = status.voters.iter().filter(|voter| **voter != except);
-        let asked = asked.map(async |voter| Some((*voter, self.report_of(*voter, self.ask_limit()).await?)));
-        let reports = join_all(asked).await.into_iter().flatten().collect();
-        sound_voters(status, &reports)
+        let requests = status.voters.iter().filter(|voter| **voter != except);
+        let requests = requests.map(async |voter| Some((*voter, self.report_of(*voter, self.report_timeout()).await?)));
+        let reports = join_all(requests).await.into_iter().flatten().collect();
+        filter_intact_voters(status, &reports)
     }
 }
 
@@ -132,26 +132,26 @@ impl<C: PeerCalls> Membership<C> {
 ///
 /// # Errors
 /// When no node accepts the request.
-pub async fn ask_each<F>(
+pub async fn try_each_candidate<F>(
     group: GroupId,
     candidates: impl IntoIterator<Item = NodeId, IntoIter: Send>,
-    ask: impl Fn(NodeId) -> F + Send,
-) -> Result<(), Obstacle>
+    call: impl Fn(NodeId) -> F + Send,
+) -> Result<(), MembershipError>
 where
-    F: Future<Output = Result<(), Obstacle>> + Send,
+    F: Future<Output = Result<(), MembershipError>> + Send,
 {
-    let mut obstacle = Obstacle::Waits(format!("the leader of group {group}"));
+    let mut error = MembershipError::Unavailable(format!("the leader of group {group}"));
     for candidate in candidates {
-        match ask(candidate).await {
+        match call(candidate).await {
             Ok(()) => return Ok(()),
-            Err(answer) => obstacle = answer.or(obstacle),
+            Err(latest) => error = latest.or(error),
         }
     }
-    Err(obstacle)
+    Err(error)
 }
 
-fn no_majority(status: &GroupStatus, intact: &BTreeSet<NodeId>) -> Obstacle {
-    Obstacle::NoMajority {
+fn no_majority(status: &GroupStatus, intact: &BTreeSet<NodeId>) -> MembershipError {
+    MembershipError::NoMajority {
         group: status.group,
         intact: intact.len(),
         voters: status.voters.len(),

@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 
 use super::Replica;
 use crate::error::Error;
-use crate::retention::{Cut, Needed};
+use crate::retention::{PurgeTarget, PurgeMode};
 
 impl Replica {
     pub(crate) fn log(&self) -> GroupLog {
@@ -15,9 +15,9 @@ impl Replica {
     }
 
     /// Takes the next step towards a purge target.
-    pub(crate) fn shorten(&self, cut: Cut) {
-        if let Some(through) = self.log.cut(cut.keep) {
-            self.purge(through, cut.needed);
+    pub(crate) fn trim_log(&self, target: PurgeTarget) {
+        if let Some(through) = self.log.purge_index(target.keep) {
+            self.purge(through, target.mode);
         }
     }
 
@@ -29,23 +29,23 @@ impl Replica {
     }
 
     /// Advances a purge up to `through`: the first call makes the state durable, and a later one purges the log. Safe to repeat.
-    pub(crate) fn purge(&self, through: u64, needed: Needed) {
+    pub(crate) fn purge(&self, through: u64, mode: PurgeMode) {
         let mut through = through.min(self.applied_index());
-        if needed == Needed::Stays {
+        if mode == PurgeMode::RetainNeeded {
             // A member that is receiving a snapshot needs the entries after it.
-            through = through.min(self.snapshots.lent().unwrap_or(u64::MAX));
+            through = through.min(self.snapshots.outgoing_index().unwrap_or(u64::MAX));
         }
         let snapshot = self.status().snapshot_index;
         let trigger = self.raft.trigger();
         // If the group is too busy to accept the request, the next pass retries. Unconstrained, because an exhausted tokio budget
         // would look like a busy group.
-        let asked = if snapshot.is_some_and(|snapshot| snapshot >= through) {
+        let triggered = if snapshot.is_some_and(|snapshot| snapshot >= through) {
             tokio::task::unconstrained(trigger.purge_log(through)).now_or_never()
         } else {
             tokio::task::unconstrained(trigger.snapshot()).now_or_never();
             return;
         };
-        if asked.is_some() && needed == Needed::Goes {
+        if triggered.is_some() && mode == PurgeMode::Force {
             // The library does not purge entries that it is replicating, so a slow member could block the purge indefinitely.
             // From now on, a member that lacks these entries gets a snapshot.
             self.cut_off.fetch_max(through, Ordering::Relaxed);

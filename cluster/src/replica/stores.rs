@@ -8,38 +8,38 @@ use covey_storage::GroupLog;
 use crate::blocking::blocking;
 use crate::codec;
 use crate::consensus::LogId;
-use crate::damage::Damage;
+use crate::corruption::CorruptionTracker;
 use crate::error::Error;
 use crate::host::Inner;
 use crate::snapshot::SnapshotStore;
 use crate::state_store::{StateParts, StateStore};
 
 /// Rejects a state that ends before the log begins: the entries in between would be missing from it.
-pub(super) fn check_no_hole(log: &GroupLog, applied: Option<LogId>, damage: &Damage) -> Result<(), Error> {
+pub(super) fn check_no_gap(log: &GroupLog, applied: Option<LogId>, corruption: &CorruptionTracker) -> Result<(), Error> {
     let group = log.id();
     let bounds = log
         .bounds()
-        .inspect_err(|error| damage.note(error))
+        .inspect_err(|error| corruption.record(error))
         .map_err(Error::storage("read the bounds of the log", group))?;
     let purged = bounds.purged.as_ref().map(codec::load_log_id).transpose()?;
     if applied >= purged {
         return Ok(());
     }
-    let ends = applied.map_or_else(
+    let state_end = applied.map_or_else(
         || "is empty".to_owned(),
         |id| format!("ends at entry {}", id.index),
     );
-    let begins = bounds.first_index;
-    let reason = format!("the state of group {group} {ends}, and its log begins at entry {begins}");
-    damage.note_found(&reason);
-    Err(Error::Damaged { group, reason })
+    let first_index = bounds.first_index;
+    let reason = format!("the state of group {group} {state_end}, and its log begins at entry {first_index}");
+    corruption.record_reason(&reason);
+    Err(Error::Corrupt { group, reason })
 }
 
 /// Opens the state and the snapshots on a blocking thread.
 pub(super) async fn open_state(
     inner: &Inner,
     group: GroupId,
-    damage: &Damage,
+    corruption: &CorruptionTracker,
 ) -> Result<(Arc<SnapshotStore>, StateStore), Error> {
     let snapshot_dir = inner.stores.snapshot_dir.clone();
     let (state, log) = (
@@ -49,14 +49,14 @@ pub(super) async fn open_state(
     let machine = Arc::clone(&inner.machine);
     let (config, metrics) = (Arc::clone(&inner.config), inner.metrics.clone());
     let flush = inner.flush.clone();
-    let (pinned, damage) = (Arc::clone(&inner.pinned), damage.clone());
+    let (pinned, corruption) = (Arc::clone(&inner.pinned), corruption.clone());
     let encryption = inner.stores.statedb.encryption().clone();
     let node = inner.identity.node;
     let opening = blocking(move || {
         let snapshots = Arc::new(SnapshotStore::open(
             &snapshot_dir,
             log,
-            damage.clone(),
+            corruption.clone(),
             &encryption,
         )?);
         let store = StateStore::open(StateParts {
@@ -66,11 +66,11 @@ pub(super) async fn open_state(
             snapshots: Arc::clone(&snapshots),
             flush,
             pinned,
-            damage,
+            corruption,
             config,
             metrics,
         })?;
-        snapshots.settle(store.last_applied());
+        snapshots.discard_outdated(store.last_applied());
         Ok((snapshots, store))
     });
     opening.await.map_err(|panic| Error::Stopped {

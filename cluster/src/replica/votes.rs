@@ -26,44 +26,44 @@ impl Replica {
 
     /// Whether it has a probation, and no membership yet that is newer than its admission.
     pub(crate) fn on_probation(&self) -> bool {
-        self.probation_lasts(newest_membership(&self.metrics))
+        self.on_probation_at(newest_membership(&self.metrics))
     }
 
     /// Whether it has a probation, and the membership at this index is older than its admission.
-    pub(super) fn probation_lasts(&self, membership: Option<u64>) -> bool {
+    pub(super) fn on_probation_at(&self, membership: Option<u64>) -> bool {
         let probation = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
-        probation.is_some_and(|probation| probation.lasts(membership))
+        probation.is_some_and(|probation| probation.is_active(membership))
     }
 
     /// Adopts the probation of a leader that admits this replica, unless one from a later term applies.
-    pub(crate) async fn admitted(&self, again: Probation) -> Result<(), Error> {
+    pub(crate) async fn admit(&self, new: Probation) -> Result<(), Error> {
         let earlier = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
-        let believed = match earlier {
-            Some(earlier) => self.on_probation() && again.replaces(earlier),
+        let is_accepted = match earlier {
+            Some(earlier) => self.on_probation() && new.replaces(earlier),
             // A replica without any membership may have been opened without a probation, before a leader wanted to admit it.
             None => newest_membership(&self.metrics).is_none(),
         };
-        if !believed {
+        if !is_accepted {
             return Ok(());
         }
         // It may have been allowed to campaign, because it was opened without a probation.
         self.campaigns.store(false, Ordering::Relaxed);
         self.raft.runtime_config().elect(false);
-        save_probation(&self.log, again).await?;
-        *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = Some(again);
+        save_probation(&self.log, new).await?;
+        *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = Some(new);
         Ok(())
     }
 
     /// Whether it is prepared: it waits until its group is bootstrapped, or until a leader admits it.
     pub(crate) fn is_prepared(&self) -> bool {
         let probation = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
-        probation == Some(Probation::UNTIL_TOLD)
+        probation == Some(Probation::UNTIL_BOOTSTRAP)
     }
 
     /// Ends the probation of a prepared replica, because its group has been bootstrapped.
-    pub(crate) async fn told(&self) -> Result<(), Error> {
-        save_probation(&self.log, Probation::OVER).await?;
-        *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = Some(Probation::OVER);
+    pub(crate) async fn end_probation(&self) -> Result<(), Error> {
+        save_probation(&self.log, Probation::ENDED).await?;
+        *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = Some(Probation::ENDED);
         self.allow_campaign();
         Ok(())
     }
@@ -78,7 +78,7 @@ impl Replica {
 }
 
 /// Whether no other node has a vote, so that no other leader can rely on the vote of this one.
-pub(super) async fn votes_alone(raft: &Raft, group: GroupId) -> Result<bool, Error> {
+pub(super) async fn is_sole_voter(raft: &Raft, group: GroupId) -> Result<bool, Error> {
     let voters = raft.with_raft_state(|state| {
         let effective = state.membership_state.effective();
         effective.membership().voter_ids().count()
@@ -97,8 +97,8 @@ pub(super) fn newest_membership(metrics: &MetricsWatch) -> Option<u64> {
 pub(crate) async fn save_probation(log: &GroupLog, probation: Probation) -> Result<(), Error> {
     let group = log.id();
     let (done, saved) = oneshot::channel();
-    let told = Box::new(move |outcome| drop(done.send(outcome)));
-    log.save_probation(probation.store(), told)
+    let callback = Box::new(move |outcome| drop(done.send(outcome)));
+    log.save_probation(probation.store(), callback)
         .map_err(Error::storage("write the probation", group))?;
     match saved.await {
         Ok(outcome) => outcome.map_err(Error::storage("write the probation", group)),

@@ -23,7 +23,7 @@ use tonic::{Status, Streaming};
 use tracing::Instrument;
 
 use super::outcome::{propose_reply, read_index_reply};
-use super::{TIMEOUT_MAX, end_of, within};
+use super::{TIMEOUT_MAX, deadline_after, with_deadline};
 use crate::codec;
 use crate::error::{Error, chain};
 use crate::forward::Outcome;
@@ -34,7 +34,7 @@ use crate::replica::Replica;
 const FRAME_BATCHES_MAX: usize = 256;
 
 /// How long heartbeat responses are coalesced. Kept short, because a reader may be waiting for one.
-const GATHER: Duration = Duration::from_millis(5);
+const COALESCE_WINDOW: Duration = Duration::from_millis(5);
 
 /// Serves the stream in a task; the returned stream yields the responses.
 pub(super) fn start(
@@ -44,20 +44,20 @@ pub(super) fn start(
 ) -> impl Stream<Item = Result<Frame, Status>> + Send {
     // One slot per in-flight request, so a response never waits for capacity.
     let requests_max = inner.config.peer_requests_max;
-    let (answers, outgoing) = mpsc::channel(requests_max);
+    let (responses, outgoing) = mpsc::channel(requests_max);
     let requests = Arc::new(Semaphore::new(requests_max));
     let forwarded = Arc::new(Semaphore::new(inner.config.peer_forwarded_max));
     let opened = Instant::now();
     let frames_sent = inner
         .metrics
-        .answer_frames_sent
+        .response_frames_sent
         .with_label_values(&[&from.to_string()]);
     tokio::spawn(serve(
-        Door {
+        StreamHandler {
             inner,
             from,
             opened,
-            answers,
+            responses,
             requests,
             forwarded,
         },
@@ -76,53 +76,53 @@ pub(super) fn start(
 }
 
 /// Per-stream state.
-struct Door {
+struct StreamHandler {
     inner: Arc<Inner>,
     from: NodeId,
     /// When the stream was opened; its timestamps are relative to this.
     opened: Instant,
-    answers: mpsc::Sender<Vec<Envelope>>,
+    responses: mpsc::Sender<Vec<Envelope>>,
     requests: Arc<Semaphore>,
     forwarded: Arc<Semaphore>,
 }
 
 /// A pending response and its request's permit.
-type Waiting = BoxFuture<'static, (Envelope, OwnedSemaphorePermit)>;
+type PendingResponse = BoxFuture<'static, (Envelope, OwnedSemaphorePermit)>;
 
-async fn serve(door: Door, mut incoming: Streaming<Frame>) {
-    let mut closing = door.inner.closing();
+async fn serve(handler: StreamHandler, mut incoming: Streaming<Frame>) {
+    let mut closing = handler.inner.closing();
     loop {
         let frame = tokio::select! {
             biased;
             _ = closing.wait_for(|closing| *closing) => return,
-            () = door.answers.closed() => return,
+            () = handler.responses.closed() => return,
             frame = incoming.message() => frame,
         };
         match frame {
             Ok(Some(frame)) => {
                 let mut heartbeats = FuturesUnordered::new();
-                let sent_after = frame.echo.map(|echo| door.moment(echo));
+                let sent_after = frame.echo.map(|echo| handler.earliest_send_time(echo));
                 for envelope in frame.envelopes {
-                    if door.requests.available_permits() == 0 {
+                    if handler.requests.available_permits() == 0 {
                         // Pending heartbeats hold permits that other requests need.
-                        door.answer_together(&mut heartbeats);
+                        handler.flush_heartbeats(&mut heartbeats);
                     }
-                    heartbeats.extend(door.take(envelope, sent_after).await);
+                    heartbeats.extend(handler.dispatch(envelope, sent_after).await);
                 }
-                door.answer_together(&mut heartbeats);
+                handler.flush_heartbeats(&mut heartbeats);
             }
             Ok(None) => return,
             Err(status) => {
-                tracing::debug!(peer = %door.from, reason = status.message(), "peer stream failed");
+                tracing::debug!(peer = %handler.from, reason = status.message(), "peer stream failed");
                 return;
             }
         }
     }
 }
 
-impl Door {
+impl StreamHandler {
     /// The earliest time at which the frame with this echo can have been sent.
-    fn moment(&self, echo: Echo) -> Instant {
+    fn earliest_send_time(&self, echo: Echo) -> Instant {
         let since = Duration::from_millis(echo.stamp_ms.saturating_add(echo.held_ms));
         // A peer whose clock runs faster than ours must not make it seem that the frame comes from the future.
         Instant::now().min(self.opened + since.min(TIMEOUT_MAX * 365))
@@ -137,24 +137,24 @@ impl Door {
         let proposed = async move {
             let outcome = match (admitted, replica) {
                 (Err(busy), _) => Outcome::Busy(busy),
-                (Ok(_room), Some(replica)) => {
-                    within(end_of(request.timeout_ms), replica.propose(request.entry)).await
+                (Ok(_permit), Some(replica)) => {
+                    with_deadline(deadline_after(request.timeout_ms), replica.propose(request.entry)).await
                 }
                 (Ok(_), None) => Outcome::NotHosted,
             };
             tracing::debug!("forwarded proposal completed");
             Body::ProposeReply(propose_reply(outcome))
         };
-        self.answer_later(group, correlation, proposed.instrument(span));
+        self.spawn_response(group, correlation, proposed.instrument(span));
     }
 
     /// Responds to a read index request when the leader is confirmed, in a separate task. The group limits the number of
     /// waiting reads.
     fn read_index(&self, group: u64, correlation: u64, request: ReadIndexRequest) {
         let replica = self.inner.replica(GroupId::new(group));
-        self.answer_later(group, correlation, async move {
+        self.spawn_response(group, correlation, async move {
             let outcome = match replica {
-                Some(replica) => within(end_of(request.timeout_ms), replica.confirm_to_follower()).await,
+                Some(replica) => with_deadline(deadline_after(request.timeout_ms), replica.confirm_to_follower()).await,
                 None => Outcome::NotHosted,
             };
             Body::ReadIndexReply(read_index_reply(outcome))
@@ -163,43 +163,43 @@ impl Door {
 
     /// Responds to a forwarded request when `work` completes. If the peer has too many in flight, rejects it instead, provided
     /// that the peer is still reading responses.
-    fn answer_later(&self, group: u64, correlation: u64, work: impl Future<Output = Body> + Send + 'static) {
-        let answers = self.answers.clone();
-        let answer = move |body| {
+    fn spawn_response(&self, group: u64, correlation: u64, work: impl Future<Output = Body> + Send + 'static) {
+        let responses = self.responses.clone();
+        let envelope = move |body| {
             vec![Envelope {
                 group,
                 correlation,
                 body: Some(body),
             }]
         };
-        let Ok(turn) = Arc::clone(&self.forwarded).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.forwarded).try_acquire_owned() else {
             let from = self.from.to_string();
             self.inner
                 .metrics
-                .forwarded_refused
+                .forwarded_rejected
                 .with_label_values(&[&from])
                 .inc();
             let reason = "too many in-flight forwarded requests from this peer".to_owned();
             // A full channel means that the peer is not reading responses.
-            let _ = answers.try_send(answer(Body::Refusal(Refusal { reason })));
+            let _ = responses.try_send(envelope(Body::Refusal(Refusal { reason })));
             return;
         };
         tokio::spawn(async move {
-            deliver(&answers, answer(work.await)).await;
-            drop(turn);
+            deliver(&responses, envelope(work.await)).await;
+            drop(permit);
         });
     }
 
     /// Starts a task that responds to the heartbeats collected so far.
-    fn answer_together(&self, heartbeats: &mut FuturesUnordered<Waiting>) {
+    fn flush_heartbeats(&self, heartbeats: &mut FuturesUnordered<PendingResponse>) {
         if !heartbeats.is_empty() {
-            tokio::spawn(gather(self.answers.clone(), std::mem::take(heartbeats)));
+            tokio::spawn(coalesce(self.responses.clone(), std::mem::take(heartbeats)));
         }
     }
 
     /// Dispatches a request to its group and sends the response when ready. A heartbeat's response is returned instead, so that
     /// the caller can coalesce it.
-    async fn take(&self, envelope: Envelope, sent_after: Option<Instant>) -> Option<Waiting> {
+    async fn dispatch(&self, envelope: Envelope, sent_after: Option<Instant>) -> Option<PendingResponse> {
         let Envelope {
             group,
             correlation,
@@ -225,14 +225,14 @@ impl Door {
             .await
             .expect("the semaphore is never closed");
         let handling = handle(self.inner.replica(GroupId::new(group)), body, sent_after);
-        let mut waiting: Waiting = async move {
+        let mut waiting: PendingResponse = async move {
             let body = Some(handling.await);
-            let answer = Envelope {
+            let response = Envelope {
                 group,
                 correlation,
                 body,
             };
-            (answer, permit)
+            (response, permit)
         }
         .boxed();
         // The first poll puts the request into the queue of its group at once, which keeps the order of the stream.
@@ -241,16 +241,16 @@ impl Door {
             Poll::Ready(waiting.poll_unpin(context))
         }));
         match first.await {
-            Poll::Ready((answer, _permit)) if heartbeat => {
-                return Some(std::future::ready((answer, _permit)).boxed());
+            Poll::Ready((response, _permit)) if heartbeat => {
+                return Some(std::future::ready((response, _permit)).boxed());
             }
-            Poll::Ready((answer, _permit)) => deliver(&self.answers, vec![answer]).await,
+            Poll::Ready((response, _permit)) => deliver(&self.responses, vec![response]).await,
             Poll::Pending if heartbeat => return Some(waiting),
             Poll::Pending => {
-                let answers = self.answers.clone();
+                let responses = self.responses.clone();
                 tokio::spawn(async move {
-                    let (answer, _permit) = waiting.await;
-                    deliver(&answers, vec![answer]).await;
+                    let (response, _permit) = waiting.await;
+                    deliver(&responses, vec![response]).await;
                 });
             }
         }
@@ -258,45 +258,45 @@ impl Door {
     }
 }
 
-/// Sends the responses that are ready within [`GATHER`] as one batch, then the next batch, until all are sent.
-async fn gather(answers: mpsc::Sender<Vec<Envelope>>, mut waiting: FuturesUnordered<Waiting>) {
-    while let Some((answer, _permit)) = waiting.next().await {
-        let mut ready = vec![answer];
+/// Sends the responses that are ready within [`COALESCE_WINDOW`] as one batch, then the next batch, until all are sent.
+async fn coalesce(responses: mpsc::Sender<Vec<Envelope>>, mut waiting: FuturesUnordered<PendingResponse>) {
+    while let Some((response, _permit)) = waiting.next().await {
+        let mut ready = vec![response];
         let others = async {
-            while let Some((answer, _permit)) = waiting.next().await {
-                ready.push(answer);
+            while let Some((response, _permit)) = waiting.next().await {
+                ready.push(response);
             }
         };
         // Later responses go into the next batch.
-        let _ = tokio::time::timeout(GATHER, others).await;
-        deliver(&answers, ready).await;
+        let _ = tokio::time::timeout(COALESCE_WINDOW, others).await;
+        deliver(&responses, ready).await;
     }
 }
 
-async fn deliver(answers: &mpsc::Sender<Vec<Envelope>>, batch: Vec<Envelope>) {
+async fn deliver(responses: &mpsc::Sender<Vec<Envelope>>, batch: Vec<Envelope>) {
     if !batch.is_empty() {
         // An error means that the peer has closed the stream and needs no response.
-        let _ = answers.send(batch).await;
+        let _ = responses.send(batch).await;
     }
 }
 
 /// Handles a request.
 async fn handle(replica: Option<Arc<Replica>>, body: Body, sent_after: Option<Instant>) -> Body {
-    let answered = match replica {
-        Some(replica) => answer(&replica, body, sent_after).await,
+    let result = match replica {
+        Some(replica) => handle_consensus(&replica, body, sent_after).await,
         None => Err("this node has no running replica of the group".to_owned()),
     };
-    answered.unwrap_or_else(|reason| Body::Refusal(Refusal { reason }))
+    result.unwrap_or_else(|reason| Body::Refusal(Refusal { reason }))
 }
 
-async fn answer(replica: &Replica, body: Body, sent_after: Option<Instant>) -> Result<Body, String> {
+async fn handle_consensus(replica: &Replica, body: Body, sent_after: Option<Instant>) -> Result<Body, String> {
     match body {
         Body::Append(request) => append(replica, request, sent_after).await,
         Body::Vote(request) => {
             // A transferring leader no longer relies on its lease, so there is no need to wait. But a replica on probation may
             // have a stale membership, and must not vote.
             match request.leadership_transfer {
-                true => knows_its_admission(replica)?,
+                true => ensure_admitted(replica)?,
                 false => may_vote(replica)?,
             }
             let request = codec::vote_request_from(request).map_err(malformed)?;
@@ -314,7 +314,7 @@ async fn answer(replica: &Replica, body: Body, sent_after: Option<Instant>) -> R
             Ok(Body::VoteReply(codec::vote_reply(&reply)))
         }
         Body::Transfer(request) => {
-            knows_its_admission(replica)?;
+            ensure_admitted(replica)?;
             let request = codec::transfer_from(request).map_err(malformed)?;
             let reply = replica
                 .raft
@@ -345,7 +345,7 @@ fn may_vote(replica: &Replica) -> Result<(), String> {
     )
 }
 
-fn knows_its_admission(replica: &Replica) -> Result<(), String> {
+fn ensure_admitted(replica: &Replica) -> Result<(), String> {
     match replica.on_probation() {
         true => Err("this replica has not received its admission yet".to_owned()),
         false => Ok(()),
@@ -363,7 +363,7 @@ async fn append(
         .and_then(|(sent, age)| sent.checked_sub(age));
     let request = codec::append_from(request).map_err(malformed)?;
     let (vote, commit) = (request.vote, request.leader_commit);
-    replica.freshness.came(vote.leader_id.node_id);
+    replica.freshness.record_contact(vote.leader_id.node_id);
     let reply = replica
         .raft
         .append_entries(request)
@@ -372,7 +372,7 @@ async fn append(
     if reply.is_success() {
         replica
             .freshness
-            .heard(&vote, commit, confirmed, replica.applied_index());
+            .record_append(&vote, commit, confirmed, replica.applied_index());
     }
     Ok(Body::AppendReply(codec::append_reply(&reply)))
 }

@@ -9,7 +9,7 @@ use crate::admission::Busy;
 use crate::codec;
 use crate::forward::Outcome;
 use crate::identity::Peer;
-use crate::machine::{Ahead, Committed, LogPosition};
+use crate::machine::{ClockAhead, Committed, LogPosition};
 
 /// The outcome of a failed call: the node cannot be reached, or the call was meant for another node.
 pub(crate) fn failed<T>(status: &tonic::Status) -> Outcome<T> {
@@ -60,13 +60,13 @@ pub(super) fn propose_reply(outcome: Outcome<Committed>) -> wire::ProposeReply {
         Outcome::Done(committed) => Reply::Committed(wire::Committed {
             term: committed.position.term,
             index: committed.position.index,
-            answer: committed.answer,
+            answer: committed.response,
         }),
         Outcome::NotLeader(leader) => Reply::NotLeader(not_leader(leader)),
         Outcome::NotHosted => Reply::NotHosted(wire::NotHosted {}),
         Outcome::Unavailable(reason) | Outcome::Rejected(reason) => Reply::Unavailable(unavailable(reason)),
         Outcome::Busy(busy) => Reply::Busy(busy_into(busy)),
-        Outcome::Ahead(Ahead { by, limit }) => Reply::Ahead(wire::Ahead {
+        Outcome::Ahead(ClockAhead { by, limit }) => Reply::Ahead(wire::Ahead {
             by_ms: millis(by),
             limit_ms: millis(limit),
         }),
@@ -82,13 +82,13 @@ pub(crate) fn propose_outcome(group: GroupId, reply: wire::ProposeReply) -> Outc
     match reply.outcome {
         Some(Reply::Committed(wire::Committed { term, index, answer })) => Outcome::Done(Committed {
             position: LogPosition { group, term, index },
-            answer,
+            response: answer,
         }),
         Some(Reply::NotLeader(not_leader)) => Outcome::NotLeader(leader_of(not_leader)),
         Some(Reply::NotHosted(wire::NotHosted {})) => Outcome::NotHosted,
         Some(Reply::Unavailable(unavailable)) => Outcome::Unavailable(unavailable.reason),
         Some(Reply::Busy(busy)) => Outcome::Busy(busy_from(busy)),
-        Some(Reply::Ahead(wire::Ahead { by_ms, limit_ms })) => Outcome::Ahead(Ahead {
+        Some(Reply::Ahead(wire::Ahead { by_ms, limit_ms })) => Outcome::Ahead(ClockAhead {
             by: Duration::from_millis(by_ms),
             limit: Duration::from_millis(limit_ms),
         }),

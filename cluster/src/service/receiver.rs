@@ -28,17 +28,17 @@ use crate::snapshot::{SnapshotData, SnapshotDir, SnapshotFiles, decode_manifest}
 use files::Files;
 
 /// Timeout for receiving the next part.
-const PART_WITHIN: Duration = Duration::from_secs(30);
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a transfer waits for an earlier one of the same group, which may not have noticed yet that its connection broke.
-const TURN_WITHIN: Duration = Duration::from_secs(1);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Parts = Streaming<wire::SnapshotPart>;
 type Replies = mpsc::Sender<Result<wire::SnapshotReply, Status>>;
 
 /// The received part of a snapshot.
 #[derive(Debug)]
-pub(crate) struct Partial {
+pub(crate) struct PartialSnapshot {
     identity: Digest,
     files: Files,
     dir: SnapshotDir,
@@ -69,7 +69,7 @@ async fn run(
     mut parts: Parts,
     replies: &Replies,
 ) -> Result<wire::SnapshotInstalled, Status> {
-    let Ok(_turn) = inner.snapshot_receives.try_acquire() else {
+    let Ok(_permit) = inner.snapshot_receives.try_acquire() else {
         let limit = inner.config.snapshot_receives_max;
         return Err(Status::resource_exhausted(format!(
             "{limit} snapshots are already being received"
@@ -82,52 +82,52 @@ async fn run(
     let replica = inner
         .replica(group)
         .ok_or_else(|| Status::not_found(format!("{group} is not running here")))?;
-    let promise = Promise::read(header).map_err(|error| invalid(&error))?;
-    tracing::info!(%group, %from, bytes = promise.manifest.bytes(), last = ?promise.meta.last_log_id, "receiving a snapshot");
-    let partial = tokio::time::timeout(TURN_WITHIN, replica.snapshots.partial.lock()).await;
+    let info = SnapshotInfo::read(header).map_err(|error| invalid(&error))?;
+    tracing::info!(%group, %from, bytes = info.manifest.bytes(), last = ?info.meta.last_log_id, "receiving a snapshot");
+    let partial = tokio::time::timeout(LOCK_TIMEOUT, replica.snapshots.partial.lock()).await;
     let Ok(mut partial) = partial else {
         return Err(Status::resource_exhausted(format!(
             "a snapshot of {group} is already being received"
         )));
     };
-    let begun = partial
+    let resumed = partial
         .take()
-        .filter(|partial| partial.identity == promise.identity);
-    let mut taken = match begun {
-        Some(begun) => begun,
-        None => promise
+        .filter(|partial| partial.identity == info.identity);
+    let mut transfer = match resumed {
+        Some(resumed) => resumed,
+        None => info
             .begin(&replica, inner.stores.statedb.encryption())
             .map_err(|error| internal(&error))?,
     };
     inner
         .metrics
         .snapshot_bytes_resumed
-        .inc_by(taken.files.received());
-    let progress = Reply::Progress(taken.files.progress());
-    let told = replies.send(Ok(wire::SnapshotReply {
+        .inc_by(transfer.files.received());
+    let progress = Reply::Progress(transfer.files.progress());
+    let sent = replies.send(Ok(wire::SnapshotReply {
         reply: Some(progress),
     }));
     // An error means that the sender has closed the call; then the next part is missing too.
-    let _ = told.await;
-    if let Err(status) = take_all(inner, &mut taken.files, &mut parts).await {
+    let _ = sent.await;
+    if let Err(status) = receive_chunks(inner, &mut transfer.files, &mut parts).await {
         // Discard invalid data, but keep the progress of an interrupted transfer.
         if status.code() != tonic::Code::InvalidArgument {
-            *partial = Some(taken);
+            *partial = Some(transfer);
         }
         return Err(status);
     }
-    taken.files.finish().await.map_err(|error| invalid(&error))?;
+    transfer.files.finish().await.map_err(|error| invalid(&error))?;
     inner.metrics.snapshots_received.inc();
     let snapshot = Snapshot {
-        meta: promise.meta,
-        snapshot: SnapshotData::of_files(SnapshotFiles::new(promise.manifest, taken.dir)),
+        meta: info.meta,
+        snapshot: SnapshotData::from_files(SnapshotFiles::new(info.manifest, transfer.dir)),
     };
-    install(&replica, promise.vote, snapshot).await
+    install(&replica, info.vote, snapshot).await
 }
 
 /// Receives chunks until the snapshot is complete.
-async fn take_all(inner: &Inner, files: &mut Files, parts: &mut Parts) -> Result<(), Status> {
-    while !files.is_whole() {
+async fn receive_chunks(inner: &Inner, files: &mut Files, parts: &mut Parts) -> Result<(), Status> {
+    while !files.is_complete() {
         match next(parts).await? {
             Some(Part::Chunk(chunk)) => {
                 let bytes = chunk.data.len() as u64;
@@ -143,12 +143,12 @@ async fn take_all(inner: &Inner, files: &mut Files, parts: &mut Parts) -> Result
 
 /// The next part; `None` at the end.
 async fn next(parts: &mut Parts) -> Result<Option<Part>, Status> {
-    match tokio::time::timeout(PART_WITHIN, parts.message()).await {
+    match tokio::time::timeout(PART_TIMEOUT, parts.message()).await {
         Ok(part) => Ok(part
             .map_err(|status| Status::aborted(status.message()))?
             .and_then(|part| part.part)),
         Err(_) => Err(Status::aborted(format!(
-            "no snapshot data received within {PART_WITHIN:?}"
+            "no snapshot data received within {PART_TIMEOUT:?}"
         ))),
     }
 }
@@ -174,7 +174,7 @@ fn internal(error: &dyn std::error::Error) -> Status {
 }
 
 /// The contents of a snapshot's header.
-struct Promise {
+struct SnapshotInfo {
     /// Identifies the snapshot.
     identity: Digest,
     vote: Vote,
@@ -182,7 +182,7 @@ struct Promise {
     manifest: SnapshotManifest,
 }
 
-impl Promise {
+impl SnapshotInfo {
     fn read(header: wire::SnapshotHeader) -> Result<Self, Error> {
         let missing =
             |field: &str| Error::decode("snapshot header", format!("its field `{field}` is missing"));
@@ -199,9 +199,9 @@ impl Promise {
     }
 
     /// Creates a directory for the files of the snapshot.
-    fn begin(&self, replica: &Replica, encryption: &Encryption) -> Result<Partial, Error> {
+    fn begin(&self, replica: &Replica, encryption: &Encryption) -> Result<PartialSnapshot, Error> {
         let dir = replica.snapshots.scratch()?;
-        Ok(Partial {
+        Ok(PartialSnapshot {
             identity: self.identity,
             files: Files::new(&self.manifest, &dir, encryption.clone())?,
             dir,

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use covey_storage::{Export, GroupState, GroupView, SnapshotManifest};
 
-use crate::blocking::{blocking, detached};
-use crate::damage::Damage;
+use crate::blocking::{blocking, spawn_detached};
+use crate::corruption::CorruptionTracker;
 use crate::error::Error;
-use crate::pace::Pace;
+use crate::throttle::ByteThrottle;
 
 /// The consensus library's snapshot data: a view of a state, or the files that were written from one. Clones share it.
 #[derive(Debug, Clone)]
@@ -20,27 +20,27 @@ pub(crate) struct SnapshotData(Arc<Source>);
 
 /// Where the files of a snapshot come from.
 pub(crate) struct Source {
-    making: Mutex<Making>,
-    spoiled: AtomicBool,
+    progress: Mutex<ExportProgress>,
+    invalid: AtomicBool,
     /// Tracks corruption in the source state.
-    damage: Damage,
+    corruption: CorruptionTracker,
 }
 
 /// Progress in writing the files. A step that fails leaves it as it was.
-enum Making {
+enum ExportProgress {
     /// The files have not been requested yet.
-    Wanted {
+    Pending {
         state: GroupState,
         view: GroupView,
         /// Where the snapshots of the group are.
         path: PathBuf,
     },
     /// Some files are written.
-    UnderWay(Box<Export>, SnapshotDir),
+    Running(Box<Export>, SnapshotDir),
     /// All files are written.
-    Made(SnapshotFiles),
+    Complete(SnapshotFiles),
     /// A step has panicked.
-    Broken,
+    Poisoned,
 }
 
 /// The files of a snapshot, which stay as long as this value does. Clones share them.
@@ -55,7 +55,7 @@ pub(crate) struct SnapshotFiles {
 pub(crate) struct SnapshotDir {
     path: PathBuf,
     /// The directory existed when the node started, and may be needed at the next start, so it is not deleted.
-    found: AtomicBool,
+    retain: AtomicBool,
 }
 
 impl std::fmt::Debug for Source {
@@ -66,29 +66,29 @@ impl std::fmt::Debug for Source {
 
 impl SnapshotData {
     /// A snapshot of the current state, whose files will be written under `path`.
-    pub(super) fn of_state(state: &GroupState, path: &Path, damage: &Damage) -> Self {
-        let making = Making::Wanted {
+    pub(super) fn from_state(state: &GroupState, path: &Path, corruption: &CorruptionTracker) -> Self {
+        let progress = ExportProgress::Pending {
             view: state.read(),
             state: state.clone(),
             path: path.to_owned(),
         };
-        Self::new(making, damage.clone())
+        Self::new(progress, corruption.clone())
     }
 
     /// A snapshot whose files exist.
-    pub(crate) fn of_files(files: SnapshotFiles) -> Self {
-        Self::new(Making::Made(files), Damage::default())
+    pub(crate) fn from_files(files: SnapshotFiles) -> Self {
+        Self::new(ExportProgress::Complete(files), CorruptionTracker::default())
     }
 
-    pub(super) fn of(source: Arc<Source>) -> Self {
+    pub(super) fn from_source(source: Arc<Source>) -> Self {
         Self(source)
     }
 
-    fn new(making: Making, damage: Damage) -> Self {
+    fn new(progress: ExportProgress, corruption: CorruptionTracker) -> Self {
         Self(Arc::new(Source {
-            making: Mutex::new(making),
-            spoiled: AtomicBool::new(false),
-            damage,
+            progress: Mutex::new(progress),
+            invalid: AtomicBool::new(false),
+            corruption,
         }))
     }
 
@@ -99,81 +99,81 @@ impl SnapshotData {
     /// Returns the files; writes them first, at `bytes_per_second` or less, if they do not exist. If a caller gives up waiting,
     /// the next one continues from there.
     pub(crate) async fn files(&self, bytes_per_second: u64) -> Result<SnapshotFiles, Error> {
-        let mut pace = Pace::new(bytes_per_second);
+        let mut throttle = ByteThrottle::new(bytes_per_second);
         loop {
             let source = Arc::clone(&self.0);
             let step = blocking(move || source.step()).await;
             let step = step.map_err(|panic| Error::decode("snapshot", panic))?;
-            match step.inspect_err(|error| self.0.damage.note_cause(error))? {
-                Step::Written(bytes) => pace.spend(bytes).await,
-                Step::Made(files) => return Ok(files),
+            match step.inspect_err(|error| self.0.corruption.record_cause(error))? {
+                Step::Written(bytes) => throttle.consume(bytes).await,
+                Step::Complete(files) => return Ok(files),
             }
         }
     }
 
     /// Records that a file is corrupt, so that the snapshot is not sent again.
-    pub(crate) fn spoil(&self) {
-        self.0.spoiled.store(true, Ordering::Relaxed);
+    pub(crate) fn invalidate(&self) {
+        self.0.invalid.store(true, Ordering::Relaxed);
     }
 
     /// Whether a file was found corrupt.
-    pub(crate) fn is_spoiled(&self) -> bool {
-        self.0.spoiled.load(Ordering::Relaxed)
+    pub(crate) fn is_invalid(&self) -> bool {
+        self.0.invalid.load(Ordering::Relaxed)
     }
 }
 
 /// The result of a step.
 enum Step {
     Written(u64),
-    Made(SnapshotFiles),
+    Complete(SnapshotFiles),
 }
 
 impl Source {
     /// Writes the next file, or finishes the export.
     fn step(&self) -> Result<Step, Error> {
-        let mut making = self.making.lock().unwrap_or_else(PoisonError::into_inner);
-        let (next, step) = match std::mem::replace(&mut *making, Making::Broken) {
-            Making::Wanted { state, view, path } => begin(state, view, path),
-            Making::UnderWay(export, dir) => write(export, dir),
-            Making::Made(files) => (Making::Made(files.clone()), Ok(Step::Made(files))),
-            Making::Broken => {
-                self.spoiled.store(true, Ordering::Relaxed);
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let (next, step) = match std::mem::replace(&mut *progress, ExportProgress::Poisoned) {
+            ExportProgress::Pending { state, view, path } => begin(state, view, path),
+            ExportProgress::Running(export, dir) => write(export, dir),
+            ExportProgress::Complete(files) => (ExportProgress::Complete(files.clone()), Ok(Step::Complete(files))),
+            ExportProgress::Poisoned => {
+                self.invalid.store(true, Ordering::Relaxed);
                 let panicked = Error::decode("snapshot", "its files could not be written");
-                (Making::Broken, Err(panicked))
+                (ExportProgress::Poisoned, Err(panicked))
             }
         };
-        *making = next;
+        *progress = next;
         step
     }
 }
 
-fn begin(state: GroupState, view: GroupView, path: PathBuf) -> (Making, Result<Step, Error>) {
-    let begun = super::scratch(&path).and_then(|dir| {
+fn begin(state: GroupState, view: GroupView, path: PathBuf) -> (ExportProgress, Result<Step, Error>) {
+    let started = super::scratch(&path).and_then(|dir| {
         let export = state.begin_export(view.clone(), dir.path());
         let export = export.map_err(Error::storage("export the state", state.id()))?;
         Ok((export, dir))
     });
-    match begun {
-        Ok((export, dir)) => (Making::UnderWay(Box::new(export), dir), Ok(Step::Written(0))),
-        Err(error) => (Making::Wanted { state, view, path }, Err(error)),
+    match started {
+        Ok((export, dir)) => (ExportProgress::Running(Box::new(export), dir), Ok(Step::Written(0))),
+        Err(error) => (ExportProgress::Pending { state, view, path }, Err(error)),
     }
 }
 
-fn write(mut export: Box<Export>, dir: SnapshotDir) -> (Making, Result<Step, Error>) {
+fn write(mut export: Box<Export>, dir: SnapshotDir) -> (ExportProgress, Result<Step, Error>) {
     let group = export.group();
     let failed = |error| Err(Error::storage("export the state", group)(error));
     match export.step() {
-        Ok(Some(bytes)) => return (Making::UnderWay(export, dir), Ok(Step::Written(bytes))),
-        Err(error) => return (Making::UnderWay(export, dir), failed(error)),
+        Ok(Some(bytes)) => return (ExportProgress::Running(export, dir), Ok(Step::Written(bytes))),
+        Err(error) => return (ExportProgress::Running(export, dir), failed(error)),
         Ok(None) => {}
     }
     match export.finish() {
         Ok(manifest) => {
             fail::fail_point!("snapshot::exported");
             let files = SnapshotFiles::new(manifest, dir);
-            (Making::Made(files.clone()), Ok(Step::Made(files)))
+            (ExportProgress::Complete(files.clone()), Ok(Step::Complete(files)))
         }
-        Err(error) => (Making::UnderWay(export, dir), failed(error)),
+        Err(error) => (ExportProgress::Running(export, dir), failed(error)),
     }
 }
 
@@ -192,7 +192,7 @@ impl SnapshotFiles {
 
     /// Marks files found at startup for deletion when their last holder drops them.
     pub(super) fn discard(&self) {
-        self.dir.found.store(false, Ordering::Relaxed);
+        self.dir.retain.store(false, Ordering::Relaxed);
     }
 }
 
@@ -200,15 +200,15 @@ impl SnapshotDir {
     pub(super) fn new(path: PathBuf) -> Self {
         Self {
             path,
-            found: AtomicBool::new(false),
+            retain: AtomicBool::new(false),
         }
     }
 
     /// A directory that stays until it is discarded.
-    pub(super) fn found(path: PathBuf) -> Self {
+    pub(super) fn retained(path: PathBuf) -> Self {
         Self {
             path,
-            found: AtomicBool::new(true),
+            retain: AtomicBool::new(true),
         }
     }
 
@@ -219,12 +219,12 @@ impl SnapshotDir {
 
 impl Drop for SnapshotDir {
     fn drop(&mut self) {
-        if self.found.load(Ordering::Relaxed) {
+        if self.retain.load(Ordering::Relaxed) {
             return;
         }
         let path = std::mem::take(&mut self.path);
         // The last holder may be a task that must not wait for the disk.
-        detached(move || match fs::remove_dir_all(&path) {
+        spawn_detached(move || match fs::remove_dir_all(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(path = %path.display(), %error, "an old snapshot could not be removed");
             }

@@ -8,17 +8,17 @@ use openraft::raft::{StreamAppendError, StreamAppendResult};
 use tokio::time::Instant;
 
 use super::lane::Lane;
-use super::network::{CallResult, Network, broken, receive, unexpected};
-use super::outbox::{Answer, Letter, Priority};
+use super::network::{CallResult, Network, network_error, receive, unexpected};
+use super::outbox::{ResponseHandle, OutboundMessage, Priority};
 use crate::codec;
 use crate::consensus::{AppendReply, AppendRequest, LeaderId, LogId, TypeConfig};
 
 /// The outcome of an append message.
-pub(super) type Appended = CallResult<StreamAppendResult<TypeConfig>>;
+pub(super) type AppendResult = CallResult<StreamAppendResult<TypeConfig>>;
 
 /// The context needed to interpret an append response.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Written {
+pub(super) struct AppendContext {
     leader: LeaderId,
     /// A time before the message was sent.
     at: Instant,
@@ -28,9 +28,9 @@ pub(super) struct Written {
 
 impl Network {
     /// Encodes an append message.
-    pub(super) fn write(&self, request: AppendRequest) -> (Written, Letter) {
+    pub(super) fn encode_append(&self, request: AppendRequest) -> (AppendContext, OutboundMessage) {
         let previous = request.prev_log_id;
-        let written = Written {
+        let context = AppendContext {
             leader: request.vote.leader_id,
             at: Instant::now(),
             previous,
@@ -40,47 +40,47 @@ impl Network {
         // Rounded up. The link adds the time in its queue.
         let age_ms = age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX - 1) + 1);
         let body = Body::Append(codec::append(request, age_ms));
-        (written, Letter::new(self.factory.group, body))
+        (context, OutboundMessage::new(self.factory.group, body))
     }
 
     /// Sends a message that need not stay in order with others, and waits for its response.
-    pub(super) async fn append(&self, request: AppendRequest) -> Appended {
-        let unsent = self.check_not_cut_off(&request);
-        let (written, letter) = self.write(request);
-        let lane = Lane::of(letter.bytes, &self.transport().config);
+    pub(super) async fn append(&self, request: AppendRequest) -> AppendResult {
+        let allowed = self.check_not_cut_off(&request);
+        let (context, message) = self.encode_append(request);
+        let lane = Lane::for_size(message.bytes, &self.transport().config);
         let priority = match self.priority {
             // Readers wait for this heartbeat.
-            Priority::Beat if self.factory.confirming.load(Ordering::Relaxed) => Priority::Urgent,
+            Priority::Heartbeat if self.factory.confirming.load(Ordering::Relaxed) => Priority::Urgent,
             priority => priority,
         };
-        let sent = unsent.and_then(|()| self.push(lane, priority, letter));
-        if self.priority == Priority::Beat {
-            self.transport().gathering.arrived();
+        let sent = allowed.and_then(|()| self.push(lane, priority, message));
+        if self.priority == Priority::Heartbeat {
+            self.transport().coalescer.record_arrival();
         }
-        self.appended(written, lane, sent).await
+        self.await_append(context, lane, sent).await
     }
 
     /// Waits for the response to a message and interprets it.
     ///
     /// Invariant: the time recorded for a member's ack precedes the send.
-    pub(super) async fn appended(&self, written: Written, lane: Lane, sent: CallResult<Answer>) -> Appended {
-        let within = lane.answer_within(&self.transport().config);
-        let patience = self.patience(RPCTypes::AppendEntries, within);
-        let Body::AppendReply(reply) = receive(sent?, patience).await? else {
+    pub(super) async fn await_append(&self, context: AppendContext, lane: Lane, sent: CallResult<ResponseHandle>) -> AppendResult {
+        let timeout = lane.response_timeout(&self.transport().config);
+        let limit = self.rpc_timeout(RPCTypes::AppendEntries, timeout);
+        let Body::AppendReply(reply) = receive(sent?, limit).await? else {
             return Err(unexpected());
         };
-        let reply = codec::append_reply_from(reply).map_err(|error| broken(&error))?;
+        let reply = codec::append_reply_from(reply).map_err(|error| network_error(&error))?;
         if !matches!(reply, AppendReply::HigherVote(_)) {
             let acks = &self.factory.acks;
-            acks.accepted(self.target.get(), written.leader, written.at);
+            acks.record(self.target.get(), context.leader, context.at);
         }
-        written.meaning(reply)
+        context.interpret(reply)
     }
 }
 
-impl Written {
+impl AppendContext {
     /// What a reply means for the entries of the message.
-    fn meaning(self, reply: AppendReply) -> Appended {
+    fn interpret(self, reply: AppendReply) -> AppendResult {
         match (reply, self.previous) {
             (AppendReply::Success, _) => Ok(Ok(self.last)),
             (AppendReply::PartialSuccess(matching), _) => Ok(Ok(matching)),

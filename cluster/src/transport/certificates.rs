@@ -17,20 +17,20 @@ pub(crate) struct Certificates(Arc<RwLock<BTreeMap<NodeId, String>>>);
 
 /// A peer presented a certificate that is not its own.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Impostor {
+pub(crate) enum CertificateMismatch {
     /// The node joined with a different certificate.
-    #[error("node {node} has joined with the certificate of `{own}`, but presented that of `{shown}`")]
+    #[error("node {node} has joined with the certificate of `{expected}`, but presented that of `{presented}`")]
     Other {
         node: NodeId,
-        own: String,
-        shown: String,
+        expected: String,
+        presented: String,
     },
     /// Another node joined with this certificate.
-    #[error("the certificate of `{shown}` belongs to node {owner}, not to {node}")]
+    #[error("the certificate of `{presented}` belongs to node {owner}, not to {node}")]
     Taken {
         node: NodeId,
         owner: NodeId,
-        shown: String,
+        presented: String,
     },
     /// It is a user certificate.
     #[error("the certificate belongs to {0}, not to a node")]
@@ -44,27 +44,27 @@ impl Certificates {
     }
 
     /// Rejects a certificate that belongs to another subject. An unknown node may present any unclaimed certificate.
-    pub(crate) fn check(&self, node: NodeId, shown: &Subject) -> Result<(), Impostor> {
-        let Some(name) = shown.node() else {
-            return Err(Impostor::User(shown.to_string()));
+    pub(crate) fn check(&self, node: NodeId, presented: &Subject) -> Result<(), CertificateMismatch> {
+        let Some(name) = presented.node() else {
+            return Err(CertificateMismatch::User(presented.to_string()));
         };
         let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(own) = known.get(&node) {
-            return match own == name {
+        if let Some(expected) = known.get(&node) {
+            return match expected == name {
                 true => Ok(()),
-                false => Err(Impostor::Other {
+                false => Err(CertificateMismatch::Other {
                     node,
-                    own: own.clone(),
-                    shown: name.to_owned(),
+                    expected: expected.clone(),
+                    presented: name.to_owned(),
                 }),
             };
         }
-        match known.iter().find(|(_, taken)| *taken == name) {
+        match known.iter().find(|(_, registered)| *registered == name) {
             None => Ok(()),
-            Some((owner, _)) => Err(Impostor::Taken {
+            Some((owner, _)) => Err(CertificateMismatch::Taken {
                 node,
                 owner: *owner,
-                shown: name.to_owned(),
+                presented: name.to_owned(),
             }),
         }
     }
@@ -76,39 +76,39 @@ mod tests {
 
     use super::*;
 
-    fn of(holder: Holder) -> Subject {
+    fn subject(holder: Holder) -> Subject {
         Subject {
             cluster: "ours".to_owned(),
             holder,
-            ends_at: i64::MAX,
+            expires_at: i64::MAX,
         }
     }
 
     #[test]
-    fn a_node_shows_its_own_certificate_and_a_new_one_that_of_nobody_else() {
+    fn node_cannot_present_another_nodes_certificate() {
         let known = Certificates::default();
-        let two = of(Holder::Node("covey-2".to_owned()));
+        let two = subject(Holder::Node("covey-2".to_owned()));
         let [second, third] = [2, 3].map(NodeId::new);
         assert_eq!(known.check(third, &two), Ok(()), "nothing is known yet");
         known.replace([(second, "covey-2".to_owned())].into());
         assert_eq!(known.check(second, &two), Ok(()));
-        let told = known.check(third, &two).unwrap_err().to_string();
-        assert_eq!(told, "the certificate of `covey-2` belongs to node n2, not to n3");
+        let message = known.check(third, &two).unwrap_err().to_string();
+        assert_eq!(message, "the certificate of `covey-2` belongs to node n2, not to n3");
         known.replace([(second, "covey-2".to_owned()), (third, "covey-3".to_owned())].into());
-        let told = known.check(third, &two).unwrap_err().to_string();
+        let message = known.check(third, &two).unwrap_err().to_string();
         assert_eq!(
-            told,
+            message,
             "node n3 has joined with the certificate of `covey-3`, but presented that of `covey-2`"
         );
     }
 
     #[test]
-    fn a_user_is_no_node() {
-        let user = of(Holder::User {
+    fn user_certificate_is_rejected() {
+        let user = subject(Holder::User {
             name: "covey-2".to_owned(),
             groups: Vec::new(),
         });
-        let refused = Certificates::default().check(NodeId::new(2), &user);
-        assert!(matches!(refused, Err(Impostor::User(_))), "{refused:?}");
+        let result = Certificates::default().check(NodeId::new(2), &user);
+        assert!(matches!(result, Err(CertificateMismatch::User(_))), "{result:?}");
     }
 }

@@ -26,7 +26,7 @@ pub const CONNECTION_WINDOW: u32 = 2 * STREAM_WINDOW;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Traffic {
     /// Small messages and calls, which must not be delayed.
-    Prompt,
+    LowLatency,
     /// Large messages and files.
     Bulk,
 }
@@ -37,26 +37,26 @@ pub(super) fn dial(
     traffic: Traffic,
     (config, certificates): (&HostConfig, &Certificates),
 ) -> Result<Channel, Error> {
-    let (ping_every, ping_within) = pings(traffic, config);
+    let (ping_interval, ping_timeout) = pings(traffic, config);
     let endpoint = endpoint(peer)?
         .connect_timeout(config.connect_timeout)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .http2_keep_alive_interval(ping_every)
-        .keep_alive_timeout(ping_within)
+        .http2_keep_alive_interval(ping_interval)
+        .keep_alive_timeout(ping_timeout)
         .keep_alive_while_idle(true);
     let mut connector = HttpConnector::new();
     connector.set_nodelay(true);
     connector.set_connect_timeout(Some(config.connect_timeout));
     // The kernel adapts the buffers of the sockets to the link; a size set here would be a fixed limit.
     #[cfg(target_os = "linux")]
-    connector.set_tcp_user_timeout(Some(config.silence_max));
+    connector.set_tcp_user_timeout(Some(config.keepalive_timeout));
     Ok(match &config.tls {
         None => endpoint.connect_with_connector_lazy(connector),
         Some(identity) => {
             let (node, certificates) = (peer.node, certificates.clone());
             let connector = Connector::new(connector, identity.clone())
-                .checking(move |shown| Ok(certificates.check(node, shown)?));
+                .with_subject_check(move |presented| Ok(certificates.check(node, presented)?));
             endpoint.connect_with_connector_lazy(connector)
         }
     })
@@ -65,8 +65,8 @@ pub(super) fn dial(
 /// The keepalive interval and timeout.
 fn pings(traffic: Traffic, config: &HostConfig) -> (Duration, Duration) {
     match traffic {
-        Traffic::Prompt => (config.election_min, config.silence_max),
-        Traffic::Bulk => (config.silence_max, config.large_timeout),
+        Traffic::LowLatency => (config.election_min, config.keepalive_timeout),
+        Traffic::Bulk => (config.keepalive_timeout, config.large_timeout),
     }
 }
 

@@ -12,14 +12,14 @@ use crate::config::HostConfig;
 pub(crate) enum Lane {
     /// Votes, heartbeats, short appends, forwarded proposals and reads.
     Small,
-    /// Messages of at least [`HostConfig::large_from`] bytes.
+    /// Messages of at least [`HostConfig::large_message_bytes`] bytes.
     Large,
 }
 
 impl Lane {
     /// The lane for a message of this size that need not stay in order with others.
-    pub(super) fn of(bytes: usize, config: &HostConfig) -> Self {
-        match bytes >= config.large_from {
+    pub(super) fn for_size(bytes: usize, config: &HostConfig) -> Self {
+        match bytes >= config.large_message_bytes {
             true => Self::Large,
             false => Self::Small,
         }
@@ -34,7 +34,7 @@ impl Lane {
     }
 
     /// The response timeout for an append message.
-    pub(super) fn answer_within(self, config: &HostConfig) -> Duration {
+    pub(super) fn response_timeout(self, config: &HostConfig) -> Duration {
         match self {
             Self::Small => config.append_timeout,
             Self::Large => config.large_timeout,

@@ -13,14 +13,14 @@ use tonic::Streaming;
 
 use super::PeerClient;
 use super::lane::Lane;
-use super::outbox::{Call, CallError, Inbox, Letter};
+use super::outbox::{Call, CallError, Inbox, OutboundMessage};
 use crate::backoff::Backoff;
 use crate::config::HostConfig;
 use crate::identity::Peer;
 use crate::metrics::HostMetrics;
 
 /// Frames buffered between the link and the connection. Kept small, because priorities no longer apply there.
-const FRAMES_WAITING: usize = 2;
+const FRAME_BUFFER: usize = 2;
 
 /// The state of a link's task.
 pub(super) struct LinkTask {
@@ -39,26 +39,26 @@ struct Session {
 }
 
 /// How a session ended.
-enum Ending {
+enum SessionEnd {
     /// The host has dropped the link.
     LinkDropped,
-    /// The stream failed. `useful` is set if it delivered a response first.
-    Broken { reason: String, useful: bool },
+    /// The stream failed. `had_response` is set if it delivered a response first.
+    Broken { reason: String, had_response: bool },
 }
 
 impl LinkTask {
     /// Serves the link until its outbox is dropped.
     pub(super) async fn run(mut self) {
         let mut backoff = Backoff::new(self.config.retry_min, self.config.retry_max);
-        let mut lost = false;
+        let mut is_down = false;
         while let Some(calls) = self.inbox.next().await {
             let reason = match self.connect().await {
                 Ok(session) => {
-                    self.tell_reached(&mut lost);
+                    self.log_reachable(&mut is_down);
                     match self.serve(session, calls).await {
-                        Ending::LinkDropped => return,
-                        Ending::Broken { reason, useful } => {
-                            if useful {
+                        SessionEnd::LinkDropped => return,
+                        SessionEnd::Broken { reason, had_response } => {
+                            if had_response {
                                 backoff.reset();
                             }
                             reason
@@ -70,14 +70,14 @@ impl LinkTask {
                     reason
                 }
             };
-            self.tell_lost(&mut lost, &reason);
-            self.refuse_until(Instant::now() + backoff.pause(), &reason).await;
+            self.log_unreachable(&mut is_down, &reason);
+            self.reject_until(Instant::now() + backoff.next_delay(), &reason).await;
         }
     }
 
     /// Logs once that the peer cannot be reached. Only the lane of small messages warns, for both lanes.
-    fn tell_lost(&self, lost: &mut bool, reason: &str) {
-        if !std::mem::replace(lost, true) && self.lane == Lane::Small {
+    fn log_unreachable(&self, is_down: &mut bool, reason: &str) {
+        if !std::mem::replace(is_down, true) && self.lane == Lane::Small {
             tracing::warn!(peer = %self.peer, reason, "a node cannot be reached; retrying");
         } else {
             tracing::debug!(peer = %self.peer, reason, "a stream to a peer is down");
@@ -85,14 +85,14 @@ impl LinkTask {
     }
 
     /// Logs that the peer can be reached again.
-    fn tell_reached(&self, lost: &mut bool) {
-        if std::mem::take(lost) && self.lane == Lane::Small {
+    fn log_reachable(&self, is_down: &mut bool) {
+        if std::mem::take(is_down) && self.lane == Lane::Small {
             tracing::info!(peer = %self.peer, "a node can be reached again");
         }
     }
 
     async fn connect(&mut self) -> Result<Session, String> {
-        let (frames, outgoing) = mpsc::channel(FRAMES_WAITING);
+        let (frames, outgoing) = mpsc::channel(FRAME_BUFFER);
         let opening = self.client.exchange(ReceiverStream::new(outgoing));
         match tokio::time::timeout(self.config.connect_timeout, opening).await {
             Err(_) => Err(format!(
@@ -114,14 +114,14 @@ impl LinkTask {
     }
 
     /// Sends the messages from the outbox and dispatches the responses, until the outbox is dropped or the stream breaks.
-    async fn serve(&mut self, session: Session, first: Vec<Call>) -> Ending {
+    async fn serve(&mut self, session: Session, first: Vec<Call>) -> SessionEnd {
         let Session { frames, mut replies } = session;
         let label = self.peer.node.to_string();
         let messages_sent = self.metrics.messages_sent.with_label_values(&[&label]);
         let frames_sent = self.metrics.frames_sent.with_label_values(&[&label]);
         let mut pending = Pending::default();
         let mut next = Some(first);
-        let mut useful = false;
+        let mut had_response = false;
         let reason = loop {
             if let Some(calls) = next.take() {
                 messages_sent.inc_by(calls.len() as u64);
@@ -129,31 +129,31 @@ impl LinkTask {
                 if frames.send(pending.frame(calls)).await.is_err() {
                     break "the connection closed".to_owned();
                 }
-                self.inbox.moved();
+                self.inbox.record_progress();
             }
             tokio::select! {
                 biased;
                 reply = replies.message() => match reply {
                     Ok(Some(frame)) => {
-                        useful = true;
-                        self.inbox.moved();
-                        pending.answer(frame);
+                        had_response = true;
+                        self.inbox.record_progress();
+                        pending.complete(frame);
                     }
                     Ok(None) => break "the peer ended the stream".to_owned(),
                     Err(status) => break status.message().to_owned(),
                 },
-                calls = sendable(&frames, &mut self.inbox) => match calls {
+                calls = next_sendable(&frames, &mut self.inbox) => match calls {
                     Some(calls) => next = Some(calls),
-                    None => return Ending::LinkDropped,
+                    None => return SessionEnd::LinkDropped,
                 },
             }
         };
         pending.fail(&reason);
-        Ending::Broken { reason, useful }
+        SessionEnd::Broken { reason, had_response }
     }
 
     /// Fails all calls with `reason` until it is time to reconnect.
-    async fn refuse_until(&mut self, until: Instant, reason: &str) {
+    async fn reject_until(&mut self, until: Instant, reason: &str) {
         loop {
             tokio::select! {
                 biased;
@@ -169,9 +169,9 @@ impl LinkTask {
 }
 
 /// Waits for connection capacity before dequeuing, so that priorities apply as late as possible.
-async fn sendable(frames: &mpsc::Sender<Frame>, inbox: &mut Inbox) -> Option<Vec<Call>> {
+async fn next_sendable(frames: &mpsc::Sender<Frame>, inbox: &mut Inbox) -> Option<Vec<Call>> {
     // If the connection is closed, the stream of replies reports it.
-    let _room = frames.reserve().await;
+    let _permit = frames.reserve().await;
     inbox.next().await
 }
 
@@ -185,7 +185,7 @@ struct Pending {
 }
 
 /// Number of requests between sweeps for canceled ones.
-const SWEEP_EVERY: u64 = 1_024;
+const SWEEP_INTERVAL: u64 = 1_024;
 
 impl Pending {
     /// Numbers the messages and remembers their callers.
@@ -194,22 +194,22 @@ impl Pending {
             .into_iter()
             .map(|call| {
                 self.correlation += 1;
-                if self.correlation.is_multiple_of(SWEEP_EVERY) {
-                    self.waiting.retain(|_, answer| !answer.is_closed());
+                if self.correlation.is_multiple_of(SWEEP_INTERVAL) {
+                    self.waiting.retain(|_, reply| !reply.is_closed());
                 }
-                let Letter {
+                let OutboundMessage {
                     group,
                     mut body,
-                    written_at,
+                    created_at: written_at,
                     ..
-                } = call.letter;
+                } = call.message;
                 if let Body::Append(request) = &mut body
                     && let Some(age) = &mut request.quorum_age_ms
                 {
                     // The age was taken when the message was written, so the time since then is added.
                     *age = age.saturating_add(whole_ms(written_at.elapsed()) + 1);
                 }
-                self.waiting.insert(self.correlation, call.answer);
+                self.waiting.insert(self.correlation, call.reply);
                 Envelope {
                     group: group.get(),
                     correlation: self.correlation,
@@ -227,19 +227,19 @@ impl Pending {
         }
     }
 
-    fn answer(&mut self, frame: Frame) {
+    fn complete(&mut self, frame: Frame) {
         self.stamp = frame.stamp_ms.map(|stamp| (stamp, Instant::now())).or(self.stamp);
         for envelope in frame.envelopes {
-            if let (Some(answer), Some(body)) = (self.waiting.remove(&envelope.correlation), envelope.body) {
+            if let (Some(reply), Some(body)) = (self.waiting.remove(&envelope.correlation), envelope.body) {
                 // An error means that the caller has timed out.
-                let _ = answer.send(Ok(body));
+                let _ = reply.send(Ok(body));
             }
         }
     }
 
     fn fail(self, reason: &str) {
-        for answer in self.waiting.into_values() {
-            let _ = answer.send(Err(CallError::Unreachable {
+        for reply in self.waiting.into_values() {
+            let _ = reply.send(Err(CallError::Unreachable {
                 reason: reason.to_owned(),
             }));
         }

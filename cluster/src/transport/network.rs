@@ -17,7 +17,7 @@ use openraft::{OptionalSend, RPCTypes};
 use tokio::sync::watch;
 
 use super::lane::Lane;
-use super::outbox::{Answer, CallError, Letter, Priority};
+use super::outbox::{ResponseHandle, CallError, OutboundMessage, Priority};
 use super::pipeline::Pipeline;
 use super::{Link, Transport};
 use crate::codec;
@@ -49,7 +49,7 @@ pub(crate) struct NetworkFactory {
 
 impl NetworkFactory {
     fn client(&self, target: u64, address: &Address, priority: Priority) -> Network {
-        self.transport.heard_of(&address.of_node(target));
+        self.transport.add_peer_if_unknown(&address.to_peer(target));
         Network {
             factory: self.clone(),
             target: NodeId::new(target),
@@ -66,7 +66,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, address: &Address) -> Network {
-        self.client(target, address, Priority::Beat)
+        self.client(target, address, Priority::Heartbeat)
     }
 }
 
@@ -90,38 +90,38 @@ impl Network {
     }
 
     /// Queues a message, or fails if the queue is full.
-    pub(super) fn push(&self, lane: Lane, priority: Priority, letter: Letter) -> CallResult<Answer> {
-        let pushed = self.link()?.outbox(lane).push(priority, letter);
+    pub(super) fn push(&self, lane: Lane, priority: Priority, message: OutboundMessage) -> CallResult<ResponseHandle> {
+        let pushed = self.link()?.outbox(lane).push(priority, message);
         pushed.map_err(|error| {
             if matches!(error, CallError::Full { .. }) {
                 let to = self.target.to_string();
-                let refused = &self.transport().metrics.messages_refused;
-                refused.with_label_values(&[&to]).inc();
+                let rejected = &self.transport().metrics.messages_rejected;
+                rejected.with_label_values(&[&to]).inc();
             }
             unreachable(&error)
         })
     }
 
     /// Queues entries, waiting for capacity if necessary.
-    pub(super) async fn push_data(&self, lane: Lane, letter: Letter) -> CallResult<Answer> {
+    pub(super) async fn push_data(&self, lane: Lane, message: OutboundMessage) -> CallResult<ResponseHandle> {
         // The outbox is cloned because the link may be replaced in the meantime.
         let outbox = self.link()?.outbox(lane).clone();
-        let pushed = outbox.push_data(letter).await;
+        let pushed = outbox.push_data(message).await;
         pushed.map_err(|error| unreachable(&error))
     }
 
     /// Fails if the member needs a snapshot instead of entries, which makes the library send one.
     pub(super) fn check_not_cut_off(&self, request: &AppendRequest) -> CallResult<()> {
         let cut_off = self.factory.cut_off.load(Ordering::Relaxed);
-        let holds = request.prev_log_id.map_or(0, |previous| previous.index);
-        if request.entries.is_empty() || holds >= cut_off {
+        let matched = request.prev_log_id.map_or(0, |previous| previous.index);
+        if request.entries.is_empty() || matched >= cut_off {
             return Ok(());
         }
-        let reason = format!("the log is being purged through entry {cut_off}, and the member is at {holds}");
+        let reason = format!("the log is being purged through entry {cut_off}, and the member is at {matched}");
         Err(RPCError::Unreachable(Unreachable::from_string(reason)))
     }
 
-    pub(super) fn patience(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
+    pub(super) fn rpc_timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
         let id = self.transport().identity.node.get();
         Timeout {
             action,
@@ -132,20 +132,20 @@ impl Network {
     }
 
     /// Sends an urgent message and waits for its response.
-    async fn ask(&self, action: RPCTypes, body: Body, option: &RPCOption) -> CallResult<Body> {
-        let letter = Letter::new(self.factory.group, body);
-        let answer = self.push(Lane::Small, Priority::Urgent, letter)?;
-        receive(answer, self.patience(action, option.soft_ttl())).await
+    async fn call_urgent(&self, action: RPCTypes, body: Body, option: &RPCOption) -> CallResult<Body> {
+        let message = OutboundMessage::new(self.factory.group, body);
+        let response = self.push(Lane::Small, Priority::Urgent, message)?;
+        receive(response, self.rpc_timeout(action, option.soft_ttl())).await
     }
 }
 
-/// Waits up to `patience` for a response.
-pub(super) async fn receive(answer: Answer, patience: Timeout<TypeConfig>) -> CallResult<Body> {
-    match answer.within(patience.timeout).await {
-        None => Err(RPCError::Timeout(patience)),
+/// Waits up to `limit` for a response.
+pub(super) async fn receive(response: ResponseHandle, limit: Timeout<TypeConfig>) -> CallResult<Body> {
+    match response.wait_timeout(limit.timeout).await {
+        None => Err(RPCError::Timeout(limit)),
         Some(Err(error)) => Err(unreachable(&error)),
-        Some(Ok(Body::Refusal(refusal))) => {
-            Err(RPCError::Unreachable(Unreachable::from_string(refusal.reason)))
+        Some(Ok(Body::Refusal(rejection))) => {
+            Err(RPCError::Unreachable(Unreachable::from_string(rejection.reason)))
         }
         Some(Ok(body)) => Ok(body),
     }
@@ -155,7 +155,7 @@ fn unreachable(error: &(dyn std::error::Error + 'static)) -> RPCError<TypeConfig
     RPCError::Unreachable(Unreachable::from_string(chain(error)))
 }
 
-pub(super) fn broken(error: &Error) -> RPCError<TypeConfig> {
+pub(super) fn network_error(error: &Error) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(error))
 }
 
@@ -196,12 +196,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
 
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> CallResult<VoteReply> {
         let body = Body::Vote(codec::vote_request(&request));
-        vote_reply(self.ask(RPCTypes::Vote, body, &option).await?)
+        vote_reply(self.call_urgent(RPCTypes::Vote, body, &option).await?)
     }
 
     async fn pre_vote(&mut self, request: VoteRequest, option: RPCOption) -> CallResult<VoteReply> {
         let body = Body::PreVote(codec::vote_request(&request));
-        vote_reply(self.ask(RPCTypes::Vote, body, &option).await?)
+        vote_reply(self.call_urgent(RPCTypes::Vote, body, &option).await?)
     }
 
     async fn full_snapshot(
@@ -223,7 +223,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             closed = cancel => Err(StreamingError::Closed(closed)),
             // sleep: openraft sets the snapshot timeout.
             () = tokio::time::sleep(option.soft_ttl()) => {
-                Err(StreamingError::Timeout(self.patience(RPCTypes::InstallSnapshot, option.soft_ttl())))
+                Err(StreamingError::Timeout(self.rpc_timeout(RPCTypes::InstallSnapshot, option.soft_ttl())))
             }
         }
     }
@@ -234,10 +234,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         option: RPCOption,
     ) -> CallResult<TransferReply> {
         let body = Body::Transfer(codec::transfer(&request));
-        let Body::TransferReply(reply) = self.ask(RPCTypes::TransferLeader, body, &option).await? else {
+        let Body::TransferReply(reply) = self.call_urgent(RPCTypes::TransferLeader, body, &option).await? else {
             return Err(unexpected());
         };
-        codec::transfer_reply_from(reply).map_err(|error| broken(&error))
+        codec::transfer_reply_from(reply).map_err(|error| network_error(&error))
     }
 }
 
@@ -245,5 +245,5 @@ fn vote_reply(body: Body) -> CallResult<VoteReply> {
     let Body::VoteReply(reply) = body else {
         return Err(unexpected());
     };
-    codec::vote_reply_from(reply).map_err(|error| broken(&error))
+    codec::vote_reply_from(reply).map_err(|error| network_error(&error))
 }

@@ -21,7 +21,7 @@ pub(crate) enum Priority {
     /// Votes, handovers of leadership, and messages that a reader waits for: small, and a late one costs an election or a read.
     Urgent,
     /// Periodic heartbeats: small, and delayed by a few milliseconds so that those of all groups share a frame.
-    Beat,
+    Heartbeat,
     /// Entries.
     Data,
 }
@@ -55,20 +55,20 @@ impl CallError {
 
 /// A message that is ready to be queued.
 #[derive(Debug)]
-pub(crate) struct Letter {
+pub(crate) struct OutboundMessage {
     pub(crate) group: GroupId,
     pub(crate) body: Body,
     /// Creation time. Ages in the message are relative to it.
-    pub(crate) written_at: Instant,
+    pub(crate) created_at: Instant,
     /// Its size on the wire.
     pub(crate) bytes: usize,
 }
 
-impl Letter {
+impl OutboundMessage {
     pub(crate) fn new(group: GroupId, body: Body) -> Self {
         Self {
             group,
-            written_at: Instant::now(),
+            created_at: Instant::now(),
             bytes: body.encoded_len(),
             body,
         }
@@ -77,22 +77,22 @@ impl Letter {
 
 /// A queued message and its reply channel.
 pub(crate) struct Call {
-    pub(crate) letter: Letter,
-    pub(crate) answer: oneshot::Sender<Result<Body, CallError>>,
+    pub(crate) message: OutboundMessage,
+    pub(crate) reply: oneshot::Sender<Result<Body, CallError>>,
     /// Its share of the byte budget. Votes and heartbeats need none.
-    _room: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Call {
     /// Whether the caller is still waiting. If not, its data was resent or abandoned and is dropped.
     fn is_awaited(&self) -> bool {
-        !self.answer.is_closed()
+        !self.reply.is_closed()
     }
 
     /// Returns an error to the caller.
     pub(crate) fn fail(self, reason: &str) {
         // An error means that the caller has timed out.
-        let _ = self.answer.send(Err(CallError::Unreachable {
+        let _ = self.reply.send(Err(CallError::Unreachable {
             reason: reason.to_owned(),
         }));
     }
@@ -100,28 +100,28 @@ impl Call {
 
 /// The pending response to one message.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    answered: oneshot::Receiver<Result<Body, CallError>>,
+pub(crate) struct ResponseHandle {
+    receiver: oneshot::Receiver<Result<Body, CallError>>,
     /// On the large lane: when it last made progress.
-    moved: Option<watch::Receiver<Instant>>,
+    last_progress: Option<watch::Receiver<Instant>>,
 }
 
-impl Answer {
+impl ResponseHandle {
     /// Waits for the response without a timeout.
     pub(crate) async fn wait(self) -> Result<Body, CallError> {
-        self.answered.await.unwrap_or_else(|_| Err(CallError::closed()))
+        self.receiver.await.unwrap_or_else(|_| Err(CallError::closed()))
     }
 
-    /// Waits up to `patience` for the response, or returns `None`. On the large lane, any progress resets the timeout, so a slow
+    /// Waits up to `timeout` for the response, or returns `None`. On the large lane, any progress resets the timeout, so a slow
     /// link is not mistaken for a dead peer.
-    pub(crate) async fn within(mut self, patience: Duration) -> Option<Result<Body, CallError>> {
-        let mut until = Instant::now() + patience;
+    pub(crate) async fn wait_timeout(mut self, timeout: Duration) -> Option<Result<Body, CallError>> {
+        let mut until = Instant::now() + timeout;
         loop {
-            if let Ok(answer) = timeout_at(until, &mut self.answered).await {
-                return Some(answer.unwrap_or_else(|_| Err(CallError::closed())));
+            if let Ok(response) = timeout_at(until, &mut self.receiver).await {
+                return Some(response.unwrap_or_else(|_| Err(CallError::closed())));
             }
-            let moved = self.moved.as_ref().map(|moved| *moved.borrow() + patience);
-            until = moved.filter(|later| *later > until)?;
+            let last_progress = self.last_progress.as_ref().map(|last_progress| *last_progress.borrow() + timeout);
+            until = last_progress.filter(|later| *later > until)?;
         }
     }
 }
@@ -130,11 +130,11 @@ impl Answer {
 #[derive(Debug, Clone)]
 pub(crate) struct Outbox {
     urgent: mpsc::Sender<Call>,
-    beats: mpsc::Sender<Call>,
+    heartbeats: mpsc::Sender<Call>,
     data: mpsc::Sender<Call>,
     /// One permit per byte of queued data.
-    room: Arc<Semaphore>,
-    moved: Option<watch::Receiver<Instant>>,
+    budget: Arc<Semaphore>,
+    last_progress: Option<watch::Receiver<Instant>>,
     messages_max: usize,
     bytes_max: u32,
 }
@@ -142,87 +142,87 @@ pub(crate) struct Outbox {
 /// The receiving end, from which the link takes the messages.
 pub(crate) struct Inbox {
     urgent: mpsc::Receiver<Call>,
-    beats: mpsc::Receiver<Call>,
+    heartbeats: mpsc::Receiver<Call>,
     data: mpsc::Receiver<Call>,
     /// True while heartbeats are held back.
     held: watch::Receiver<bool>,
     /// A heartbeat that was dequeued just as coalescing began.
     early: Option<Call>,
     frame_bytes_max: usize,
-    moved: watch::Sender<Instant>,
+    last_progress: watch::Sender<Instant>,
 }
 
 /// An empty outbox, whose heartbeats wait while `held` is true.
 pub(crate) fn outbox(config: &HostConfig, lane: Lane, held: watch::Receiver<bool>) -> (Outbox, Inbox) {
     let (urgent, urgent_inbox) = mpsc::channel(config.outbox_messages_max);
-    let (beats, beats_inbox) = mpsc::channel(config.outbox_messages_max);
+    let (heartbeats, heartbeats_inbox) = mpsc::channel(config.outbox_messages_max);
     let (data, data_inbox) = mpsc::channel(config.outbox_messages_max);
     let bytes_max = u32::try_from(config.outbox_bytes_max).unwrap_or(u32::MAX);
-    let moved = watch::Sender::new(Instant::now());
+    let last_progress = watch::Sender::new(Instant::now());
     let outbox = Outbox {
         urgent,
-        beats,
+        heartbeats,
         data,
-        room: Arc::new(Semaphore::new(bytes_max as usize)),
-        moved: (lane == Lane::Large).then(|| moved.subscribe()),
+        budget: Arc::new(Semaphore::new(bytes_max as usize)),
+        last_progress: (lane == Lane::Large).then(|| last_progress.subscribe()),
         messages_max: config.outbox_messages_max,
         bytes_max,
     };
     let inbox = Inbox {
         urgent: urgent_inbox,
-        beats: beats_inbox,
+        heartbeats: heartbeats_inbox,
         data: data_inbox,
         held,
         early: None,
         frame_bytes_max: lane.frame_bytes_max(),
-        moved,
+        last_progress,
     };
     (outbox, inbox)
 }
 
 impl Outbox {
     /// Queues a message, or rejects it if the queue is full.
-    pub(crate) fn push(&self, priority: Priority, letter: Letter) -> Result<Answer, CallError> {
-        let (queue, room) = match priority {
+    pub(crate) fn push(&self, priority: Priority, message: OutboundMessage) -> Result<ResponseHandle, CallError> {
+        let (queue, permit) = match priority {
             Priority::Urgent => (&self.urgent, None),
-            Priority::Beat => (&self.beats, None),
+            Priority::Heartbeat => (&self.heartbeats, None),
             Priority::Data => {
-                let room = Arc::clone(&self.room).try_acquire_many_owned(self.share(&letter));
-                (&self.data, Some(room.map_err(|_| self.full())?))
+                let permit = Arc::clone(&self.budget).try_acquire_many_owned(self.cost(&message));
+                (&self.data, Some(permit.map_err(|_| self.full())?))
             }
         };
-        let (call, answer) = self.call(letter, room);
-        queue.try_send(call).map_err(|refused| match refused {
+        let (call, response) = self.call(message, permit);
+        queue.try_send(call).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => self.full(),
             mpsc::error::TrySendError::Closed(_) => CallError::closed(),
         })?;
-        Ok(answer)
+        Ok(response)
     }
 
     /// Queues data, waiting for capacity if necessary.
-    pub(crate) async fn push_data(&self, letter: Letter) -> Result<Answer, CallError> {
-        let room = Arc::clone(&self.room).acquire_many_owned(self.share(&letter));
-        let room = room.await.expect("the semaphore is never closed");
-        let (call, answer) = self.call(letter, Some(room));
+    pub(crate) async fn push_data(&self, message: OutboundMessage) -> Result<ResponseHandle, CallError> {
+        let permit = Arc::clone(&self.budget).acquire_many_owned(self.cost(&message));
+        let permit = permit.await.expect("the semaphore is never closed");
+        let (call, response) = self.call(message, Some(permit));
         let queued = self.data.send(call).await;
-        queued.map(|()| answer).map_err(|_| CallError::closed())
+        queued.map(|()| response).map_err(|_| CallError::closed())
     }
 
-    fn call(&self, letter: Letter, room: Option<OwnedSemaphorePermit>) -> (Call, Answer) {
-        let (answer, answered) = oneshot::channel();
+    fn call(&self, message: OutboundMessage, permit: Option<OwnedSemaphorePermit>) -> (Call, ResponseHandle) {
+        let (reply, receiver) = oneshot::channel();
         let call = Call {
-            letter,
-            answer,
-            _room: room,
+            message,
+            reply,
+            _permit: permit,
         };
-        let moved = self.moved.clone();
-        (call, Answer { answered, moved })
+        let last_progress = self.last_progress.clone();
+        (call, ResponseHandle { receiver, last_progress })
     }
 
     /// A message's cost against the byte budget. An oversized message takes the whole budget, so it can be sent once the queue is
     /// empty.
-    fn share(&self, letter: &Letter) -> u32 {
-        u32::try_from(letter.bytes)
+    fn cost(&self, message: &OutboundMessage) -> u32 {
+        u32::try_from(message.bytes)
             .unwrap_or(u32::MAX)
             .min(self.bytes_max)
     }
@@ -230,7 +230,7 @@ impl Outbox {
     fn full(&self) -> CallError {
         CallError::Full {
             messages: self.messages_max,
-            bytes: self.bytes_max as usize - self.room.available_permits(),
+            bytes: self.bytes_max as usize - self.budget.available_permits(),
         }
     }
 }
@@ -240,19 +240,19 @@ impl Inbox {
     /// message is lost if the call is cancelled.
     pub(crate) async fn next(&mut self) -> Option<Vec<Call>> {
         let first = self.first().await?;
-        let mut bytes = first.letter.bytes;
+        let mut bytes = first.message.bytes;
         let mut calls = vec![first];
         while calls.len() < FRAME_MESSAGES_MAX && bytes < self.frame_bytes_max {
-            let Some(call) = self.another() else { break };
-            bytes += call.letter.bytes;
+            let Some(call) = self.try_next() else { break };
+            bytes += call.message.bytes;
             calls.push(call);
         }
         Some(calls)
     }
 
     /// Records that the connection accepted a frame or delivered a response.
-    pub(crate) fn moved(&self) {
-        self.moved.send_replace(Instant::now());
+    pub(crate) fn record_progress(&self) {
+        self.last_progress.send_replace(Instant::now());
     }
 
     async fn first(&mut self) -> Option<Call> {
@@ -264,7 +264,7 @@ impl Inbox {
             tokio::select! {
                 biased;
                 Some(call) = self.urgent.recv() => return Some(call),
-                Some(call) = self.beats.recv(), if !held => {
+                Some(call) = self.heartbeats.recv(), if !held => {
                     if !*self.held.borrow() {
                         return Some(call);
                     }
@@ -283,15 +283,15 @@ impl Inbox {
     }
 
     /// The next message for the same frame.
-    fn another(&mut self) -> Option<Call> {
+    fn try_next(&mut self) -> Option<Call> {
         let urgent = self.urgent.try_recv().ok();
-        let beat = || {
+        let heartbeat = || {
             if *self.held.borrow() {
                 return None;
             }
-            self.early.take().or_else(|| self.beats.try_recv().ok())
+            self.early.take().or_else(|| self.heartbeats.try_recv().ok())
         };
-        urgent.or_else(beat).or_else(|| {
+        urgent.or_else(heartbeat).or_else(|| {
             let mut queued = std::iter::from_fn(|| self.data.try_recv().ok());
             queued.find(Call::is_awaited)
         })

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 
 use covey_state::NodeId;
-use covey_tls::Arrived;
+use covey_tls::TlsConnectInfo;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -26,11 +26,11 @@ const TO: &str = "covey-to";
 
 /// Adds caller and receiver to the metadata of every call.
 #[derive(Debug, Clone)]
-pub struct Stamp {
+pub struct IdentityInterceptor {
     fields: [(&'static str, MetadataValue<Ascii>); 4],
 }
 
-impl Stamp {
+impl IdentityInterceptor {
     /// Creates an interceptor for calls from this node to `to`.
     pub fn new(identity: &Identity, to: NodeId) -> Self {
         let field = |text: String| {
@@ -47,7 +47,7 @@ impl Stamp {
     }
 }
 
-impl Interceptor for Stamp {
+impl Interceptor for IdentityInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         for (name, value) in &self.fields {
             request.metadata_mut().insert(*name, value.clone());
@@ -58,14 +58,14 @@ impl Interceptor for Stamp {
 
 /// Verifies the identity metadata of every call.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct PeerVerifier {
     identity: Identity,
     certificates: Certificates,
     /// The highest incarnation seen of each peer.
     seen: Mutex<BTreeMap<NodeId, u64>>,
 }
 
-impl Gate {
+impl PeerVerifier {
     pub(crate) fn new(identity: Identity, certificates: Certificates) -> Self {
         Self {
             identity,
@@ -85,12 +85,12 @@ impl Gate {
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let from = self.admit_named(request.metadata())?;
         // There is no certificate without TLS or in the simulation.
-        let arrived = request.extensions().get::<Arrived>();
-        if let Some(shown) = arrived.and_then(|arrived| arrived.subject.as_ref())
-            && let Err(impostor) = self.certificates.check(from, shown)
+        let connection = request.extensions().get::<TlsConnectInfo>();
+        if let Some(presented) = connection.and_then(|connection| connection.subject.as_ref())
+            && let Err(mismatch) = self.certificates.check(from, presented)
         {
-            tracing::warn!(caller = %from, reason = %impostor, "rejected a call with another node's certificate");
-            return Err(Status::permission_denied(impostor.to_string()));
+            tracing::warn!(caller = %from, reason = %mismatch, "rejected a call with another node's certificate");
+            return Err(Status::permission_denied(mismatch.to_string()));
         }
         Ok(from)
     }
@@ -101,12 +101,12 @@ impl Gate {
         let incarnation: u64 = field(metadata, INCARNATION)?;
         let to: NodeId = field(metadata, TO)?;
         if cluster != self.identity.cluster || to != self.identity.node {
-            let meant = format!(
+            let message = format!(
                 "this is {}, the call is for node {to} of cluster {cluster}",
                 self.identity
             );
             tracing::warn!(caller = %from, %cluster, %to, "rejected a call that is not for this node");
-            return Err(Status::failed_precondition(meant));
+            return Err(Status::failed_precondition(message));
         }
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = seen.entry(from).or_insert(incarnation);
@@ -145,12 +145,12 @@ mod tests {
         }
     }
 
-    fn gate() -> Gate {
-        Gate::new(identity(2, 1), Certificates::default())
+    fn gate() -> PeerVerifier {
+        PeerVerifier::new(identity(2, 1), Certificates::default())
     }
 
     fn call(from: Identity, to: u64) -> Request<()> {
-        Stamp::new(&from, NodeId::new(to)).call(Request::new(())).unwrap()
+        IdentityInterceptor::new(&from, NodeId::new(to)).call(Request::new(())).unwrap()
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_for_another_node_or_cluster_is_refused_with_this_nodes_name() {
+    fn call_for_another_node_or_cluster_is_rejected() {
         let gate = gate();
         let elsewhere = Identity {
             cluster: Uuid::from_u128(8),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_incarnation_is_refused_after_a_newer_one() {
+    fn older_incarnation_is_rejected() {
         let gate = gate();
         gate.admit(&call(identity(1, 5), 2)).unwrap();
         assert!(gate.admit(&call(identity(1, 4), 2)).is_err());
@@ -182,31 +182,31 @@ mod tests {
     }
 
     #[test]
-    fn a_call_without_a_stamp_is_refused() {
+    fn call_without_identity_is_rejected() {
         assert!(gate().admit(&Request::new(())).is_err());
     }
 
     #[test]
-    fn a_call_over_the_connection_of_another_node_is_refused() {
+    fn call_with_another_nodes_certificate_is_rejected() {
         let certificates = Certificates::default();
         certificates.replace([(NodeId::new(3), "covey-3".to_owned())].into());
-        let gate = Gate::new(identity(2, 1), certificates);
+        let gate = PeerVerifier::new(identity(2, 1), certificates);
         let subject = Subject {
             cluster: "ours".to_owned(),
             holder: Holder::Node("covey-3".to_owned()),
-            ends_at: i64::MAX,
+            expires_at: i64::MAX,
         };
-        let over = |from| {
+        let admit_from = |from| {
             let mut request = call(identity(from, 1), 2);
-            request.extensions_mut().insert(Arrived {
+            request.extensions_mut().insert(TlsConnectInfo {
                 from: ([10, 0, 0, 3], 7401).into(),
                 subject: Some(Arc::new(subject.clone())),
             });
             gate.admit(&request)
         };
-        assert_eq!(over(3).unwrap(), NodeId::new(3));
-        let refused = over(1).unwrap_err();
-        assert_eq!(refused.code(), tonic::Code::PermissionDenied);
-        assert!(refused.message().contains("belongs to node n3"), "{refused}");
+        assert_eq!(admit_from(3).unwrap(), NodeId::new(3));
+        let error = admit_from(1).unwrap_err();
+        assert_eq!(error.code(), tonic::Code::PermissionDenied);
+        assert!(error.message().contains("belongs to node n3"), "{error}");
     }
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::append::Appended;
+use super::append::AppendResult;
 use super::lane::Lane;
 use super::network::Network;
 use super::outbox::Priority;
@@ -20,7 +20,7 @@ use crate::consensus::AppendRequest;
 const SMALL_IN_A_ROW: u32 = 16;
 
 /// The future outcome of a message; `None` if it was not sent because a later one replaced it.
-type Outcome = BoxFuture<'static, Option<Appended>>;
+type Outcome = BoxFuture<'static, Option<AppendResult>>;
 
 /// The append messages of one group to one member.
 pub(super) struct Pipeline<S> {
@@ -33,9 +33,9 @@ pub(super) struct Pipeline<S> {
     window: Arc<Semaphore>,
     window_bytes: u32,
     /// The commit index in the last message that was certainly sent.
-    told: Option<u64>,
+    sent_commit: Option<u64>,
     /// Dropping this cancels the delayed commit-only message.
-    waiting: Option<oneshot::Sender<()>>,
+    pending_commit: Option<oneshot::Sender<()>>,
 }
 
 impl<S> Pipeline<S>
@@ -51,43 +51,43 @@ where
             small_in_a_row: 0,
             window: Arc::new(Semaphore::new(window_bytes as usize)),
             window_bytes,
-            told: None,
-            waiting: None,
+            sent_commit: None,
+            pending_commit: None,
         }
     }
 
     /// The outcomes of the messages, in their order, up to the first failure: the library needs none after that.
-    pub(super) fn outcomes(self) -> impl Stream<Item = Appended> + Send {
+    pub(super) fn outcomes(self) -> impl Stream<Item = AppendResult> + Send {
         let messages = self.network.transport().config.append_window;
         let sent = futures::stream::unfold(self, Self::next);
         let outcomes = sent.buffered(messages).filter_map(ready);
         futures::stream::unfold(Some(Box::pin(outcomes)), |outcomes| async move {
             let mut outcomes = outcomes?;
             let outcome = outcomes.next().await?;
-            let goes_on = matches!(outcome, Ok(Ok(_)));
-            Some((outcome, goes_on.then_some(outcomes)))
+            let should_continue = matches!(outcome, Ok(Ok(_)));
+            Some((outcome, should_continue.then_some(outcomes)))
         })
     }
 
     /// Sends the next message as soon as the window allows.
     async fn next(mut self) -> Option<(Outcome, Self)> {
         let request = self.requests.next().await?;
-        if self.network.priority == Priority::Beat {
+        if self.network.priority == Priority::Heartbeat {
             // Heartbeats are unordered, and are coalesced with those of other groups.
             let network = self.network.clone();
             return Some((async move { Some(network.append(request).await) }.boxed(), self));
         }
         // The new request supersedes the delayed one, so the library needs only the new response.
-        drop(self.waiting.take());
-        let outcome = match self.told {
-            Some(told) if request.entries.is_empty() => {
-                let (later, outdated) = oneshot::channel();
-                self.waiting = Some(later);
+        drop(self.pending_commit.take());
+        let outcome = match self.sent_commit {
+            Some(sent_commit) if request.entries.is_empty() => {
+                let (cancel, canceled) = oneshot::channel();
+                self.pending_commit = Some(cancel);
                 let network = self.network.clone();
-                network.append_commit(self.lane, request, told, outdated).boxed()
+                network.append_commit(self.lane, request, sent_commit, canceled).boxed()
             }
             _ => {
-                self.told = Some(request.leader_commit.map_or(0, |commit| commit.index));
+                self.sent_commit = Some(request.leader_commit.map_or(0, |commit| commit.index));
                 self.send(request).await
             }
         };
@@ -98,68 +98,68 @@ where
         if let Err(cut_off) = self.network.check_not_cut_off(&request) {
             return ready(Some(Err(cut_off))).boxed();
         }
-        let (written, letter) = self.network.write(request);
-        let place = self.place(letter.bytes).await;
+        let (context, message) = self.network.encode_append(request);
+        let permit = self.reserve(message.bytes).await;
         let (network, lane) = (self.network.clone(), self.lane);
-        let sent = network.push_data(lane, letter).await;
+        let sent = network.push_data(lane, message).await;
         async move {
-            let appended = network.appended(written, lane, sent).await;
-            drop(place);
+            let appended = network.await_append(context, lane, sent).await;
+            drop(permit);
             Some(appended)
         }
         .boxed()
     }
 
     /// Reserves window capacity for a message and chooses its lane.
-    async fn place(&mut self, bytes: usize) -> OwnedSemaphorePermit {
+    async fn reserve(&mut self, bytes: usize) -> OwnedSemaphorePermit {
         // A message larger than the whole window is sent when all others have been acknowledged.
-        let share = u32::try_from(bytes)
+        let cost = u32::try_from(bytes)
             .unwrap_or(u32::MAX)
             .clamp(1, self.window_bytes);
-        let fitting = Lane::of(bytes, &self.network.transport().config);
-        self.small_in_a_row = match fitting {
+        let preferred = Lane::for_size(bytes, &self.network.transport().config);
+        self.small_in_a_row = match preferred {
             Lane::Small => self.small_in_a_row.saturating_add(1),
             Lane::Large => 0,
         };
-        let everything = Arc::clone(&self.window);
-        let all = match (self.lane, fitting) {
+        let window = Arc::clone(&self.window);
+        let all = match (self.lane, preferred) {
             (Lane::Small, Lane::Small) | (Lane::Large, Lane::Large) => None,
             (Lane::Large, Lane::Small) if self.small_in_a_row < SMALL_IN_A_ROW => {
-                everything.try_acquire_many_owned(self.window_bytes).ok()
+                window.try_acquire_many_owned(self.window_bytes).ok()
             }
             (Lane::Large, Lane::Small) | (Lane::Small, Lane::Large) => {
-                everything.acquire_many_owned(self.window_bytes).await.ok()
+                window.acquire_many_owned(self.window_bytes).await.ok()
             }
         };
-        if let Some(place) = all.and_then(|mut all| all.split(share as usize)) {
-            self.lane = fitting;
-            return place;
+        if let Some(permit) = all.and_then(|mut all| all.split(cost as usize)) {
+            self.lane = preferred;
+            return permit;
         }
-        let place = Arc::clone(&self.window).acquire_many_owned(share).await;
-        place.expect("the semaphore is never closed")
+        let permit = Arc::clone(&self.window).acquire_many_owned(cost).await;
+        permit.expect("the semaphore is never closed")
     }
 }
 
 impl Network {
-    /// Sends a commit-only message after a delay, or as soon as a reader at the member needs an index above `told`. Sends nothing
+    /// Sends a commit-only message after a delay, or as soon as a reader at the member needs an index above `sent_commit`. Sends nothing
     /// if a later message supersedes it.
     async fn append_commit(
         self,
         lane: Lane,
         request: AppendRequest,
-        told: u64,
-        outdated: oneshot::Receiver<()>,
-    ) -> Option<Appended> {
+        sent_commit: u64,
+        canceled: oneshot::Receiver<()>,
+    ) -> Option<AppendResult> {
         let mut awaited = self.factory.awaited.subscribe();
         tokio::select! {
             biased;
-            _ = outdated => return None,
-            _ = async { awaited.wait_for(|awaited| *awaited > told).await.map(drop) } => {}
+            _ = canceled => return None,
+            _ = async { awaited.wait_for(|awaited| *awaited > sent_commit).await.map(drop) } => {}
             // sleep: if more entries follow within this time, they carry the commit index too.
-            () = tokio::time::sleep(self.transport().config.commit_pause) => {}
+            () = tokio::time::sleep(self.transport().config.commit_delay) => {}
         }
-        let (written, letter) = self.write(request);
-        let sent = self.push(lane, Priority::Data, letter);
-        Some(self.appended(written, lane, sent).await)
+        let (context, message) = self.encode_append(request);
+        let sent = self.push(lane, Priority::Data, message);
+        Some(self.await_append(context, lane, sent).await)
     }
 }

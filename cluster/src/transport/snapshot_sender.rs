@@ -22,11 +22,11 @@ use crate::blocking::blocking;
 use crate::codec;
 use crate::consensus::{TypeConfig, Vote};
 use crate::error::Error;
-use crate::pace::Pace;
+use crate::throttle::ByteThrottle;
 use crate::snapshot::{SnapshotData, SnapshotFiles, encode_manifest};
 
 /// Chunks buffered between the disk and the connection.
-const CHUNKS_WAITING: usize = 4;
+const CHUNK_BUFFER: usize = 4;
 
 /// Why a snapshot transfer failed.
 #[derive(Debug, thiserror::Error)]
@@ -53,13 +53,13 @@ impl Transport {
         vote: Vote,
         snapshot: SnapshotOf<TypeConfig, SnapshotData>,
     ) -> Result<Vote, SendError> {
-        let _turn = self
+        let _permit = self
             .snapshot_sends
             .acquire()
             .await
             .expect("the semaphore is never closed");
         let data = snapshot.snapshot;
-        let sending = self.unsent.sending(group, data.clone());
+        let sending = self.retry_cache.begin_transfer(group, data.clone());
         let files = data.files(self.config.snapshot_bytes_per_second).await?;
         let record = codec::snapshot_record(&snapshot.meta, encode_manifest(&files.manifest));
         let header = wire::SnapshotHeader {
@@ -70,7 +70,7 @@ impl Transport {
         let bytes = files.manifest.bytes();
         tracing::info!(%group, %to, bytes, last = ?snapshot.meta.last_log_id, "sending a snapshot");
         let vote = self.transfer(to, header, (&data, &files)).await?;
-        sending.arrived();
+        sending.complete();
         self.metrics.snapshots_sent.inc();
         Ok(codec::vote_from(vote))
     }
@@ -81,11 +81,11 @@ impl Transport {
         header: wire::SnapshotHeader,
         snapshot: (&SnapshotData, &SnapshotFiles),
     ) -> Result<wire::Vote, SendError> {
-        let refused = |status: Status| SendError::Remote {
+        let remote_error = |status: Status| SendError::Remote {
             to,
             reason: status.message().to_owned(),
         };
-        let (parts, outgoing) = mpsc::channel(CHUNKS_WAITING);
+        let (parts, outgoing) = mpsc::channel(CHUNK_BUFFER);
         let header = wire::SnapshotPart {
             part: Some(Part::Header(header)),
         };
@@ -93,8 +93,8 @@ impl Transport {
         let _ = parts.send(header).await;
         let mut client = self.transfer_client(to)?;
         let replies = client.install_snapshot(ReceiverStream::new(outgoing)).await;
-        let mut replies = replies.map_err(refused)?.into_inner();
-        let Some(Reply::Progress(progress)) = reply(&mut replies).await.map_err(refused)? else {
+        let mut replies = replies.map_err(remote_error)?.into_inner();
+        let Some(Reply::Progress(progress)) = reply(&mut replies).await.map_err(remote_error)? else {
             return Err(Error::decode("snapshot reply", "it does not begin with the progress").into());
         };
         // An early reply is a rejection and stops the read.
@@ -111,7 +111,7 @@ impl Transport {
                 end = &mut ending => end,
             }
         };
-        match end.map_err(refused)? {
+        match end.map_err(remote_error)? {
             Some(Reply::Installed(wire::SnapshotInstalled { vote: Some(vote) })) => Ok(vote),
             Some(_) | None => Err(Error::decode("snapshot reply", "it has no vote").into()),
         }
@@ -121,28 +121,28 @@ impl Transport {
     async fn read_parts(
         &self,
         progress: wire::SnapshotProgress,
-        (data, made): (&SnapshotData, &SnapshotFiles),
+        (data, exported): (&SnapshotData, &SnapshotFiles),
         parts: mpsc::Sender<wire::SnapshotPart>,
     ) -> Result<(), Error> {
-        let held: BTreeSet<&str> = progress.held.iter().map(String::as_str).collect();
-        let files = &made.manifest.files;
-        let missing = files.iter().filter(|file| !held.contains(file.name.as_str()));
+        let completed: BTreeSet<&str> = progress.held.iter().map(String::as_str).collect();
+        let files = &exported.manifest.files;
+        let missing = files.iter().filter(|file| !completed.contains(file.name.as_str()));
         // The partly received file comes first, because the receiver handles one file at a time.
-        let begun = |file: &&SnapshotFile| file.name == progress.file;
-        let (first, rest): (Vec<_>, Vec<_>) = missing.partition(begun);
-        let mut pace = Pace::new(self.config.snapshot_bytes_per_second);
+        let is_partial = |file: &&SnapshotFile| file.name == progress.file;
+        let (first, rest): (Vec<_>, Vec<_>) = missing.partition(is_partial);
+        let mut throttle = ByteThrottle::new(self.config.snapshot_bytes_per_second);
         for file in first.into_iter().chain(rest) {
-            let path = made.path().join(&file.name);
-            let mut offset = if begun(&file) { progress.offset } else { 0 };
+            let path = exported.path().join(&file.name);
+            let mut offset = if is_partial(&file) { progress.offset } else { 0 };
             // A resumed file cannot be hashed here. The receiver verifies it and starts over on a mismatch.
-            let mut sum = (offset == 0).then(sha2::Sha256::new);
+            let mut hasher = (offset == 0).then(sha2::Sha256::new);
             while let Some(bytes) = self.read_chunk(&path, offset).await? {
                 let length = bytes.len() as u64;
-                if let Some(sum) = &mut sum {
-                    sum.update(&bytes);
+                if let Some(hasher) = &mut hasher {
+                    hasher.update(&bytes);
                 }
                 if offset + length >= file.bytes {
-                    check(file, &path, sum.take()).inspect_err(|_| data.spoil())?;
+                    check(file, &path, hasher.take()).inspect_err(|_| data.invalidate())?;
                 }
                 let chunk = wire::SnapshotChunk {
                     file: file.name.clone(),
@@ -151,7 +151,7 @@ impl Transport {
                     data: bytes,
                 };
                 offset += length;
-                pace.spend(length).await;
+                throttle.consume(length).await;
                 let part = wire::SnapshotPart {
                     part: Some(Part::Chunk(chunk)),
                 };
@@ -180,14 +180,14 @@ impl Transport {
 }
 
 /// Verifies a fully read file, so that corruption does not spread.
-fn check(file: &SnapshotFile, path: &Path, sum: Option<sha2::Sha256>) -> Result<(), Error> {
-    let Some(sum) = sum else { return Ok(()) };
-    let found = Digest::new(sum.finalize().into());
-    if found == file.sha256 {
+fn check(file: &SnapshotFile, path: &Path, hasher: Option<sha2::Sha256>) -> Result<(), Error> {
+    let Some(hasher) = hasher else { return Ok(()) };
+    let actual = Digest::new(hasher.finalize().into());
+    if actual == file.sha256 {
         return Ok(());
     }
     let reason = format!(
-        "`{}` hashes to {found}, its record says {}",
+        "`{}` hashes to {actual}, its record says {}",
         path.display(),
         file.sha256
     );

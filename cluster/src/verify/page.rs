@@ -8,7 +8,7 @@ use covey_proto::peer::v1 as wire;
 use covey_proto::peer::v1::sum_reply::Outcome as Reply;
 use covey_proto::peer::v1::sum_request::Split as WireSplit;
 use covey_state::{Digest, GroupId, NodeId};
-use covey_storage::{Position, RangeSum, Split};
+use covey_storage::{Position, RangeChecksum, Split};
 use tokio::time::Instant;
 
 use super::{Comparison, Finding};
@@ -21,13 +21,13 @@ use crate::service;
 use crate::transport::Transport;
 
 /// How long a replica may take to reach a mark and to compute the checksums of a page.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The checksums of one page on one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Page {
     /// Its ranges.
-    pub(super) ranges: Vec<RangeSum>,
+    pub(super) ranges: Vec<RangeChecksum>,
     /// The first key, formatted for display.
     pub(super) first: String,
     /// The last entry applied to the state, and the membership at that point, as the state records them.
@@ -35,33 +35,33 @@ pub(super) struct Page {
 }
 
 /// The outcome of a request to a replica.
-pub(super) enum Asked {
-    Summed(Page),
-    Missed(String),
-    Damaged(String),
+pub(super) enum PageResult {
+    Checksums(Page),
+    Unavailable(String),
+    Corrupt(String),
 }
 
-impl Asked {
+impl PageResult {
     /// The result for a replica that returned no checksums.
     pub(super) fn into_finding(self) -> Finding {
         match self {
-            Self::Summed(_) => Finding::Equal,
-            Self::Missed(reason) => Finding::Missed { reason },
-            Self::Damaged(place) => Finding::Damaged { place },
+            Self::Checksums(_) => Finding::Equal,
+            Self::Unavailable(reason) => Finding::NotCompared { reason },
+            Self::Corrupt(location) => Finding::Corrupt { location },
         }
     }
 }
 
 /// Requests checksums from a replica, which may be the one on this node.
-pub(super) async fn ask(
+pub(super) async fn fetch_page(
     comparison: &Comparison<'_>,
     position: LogPosition,
     node: NodeId,
     from: &Position,
     split: &Split,
-) -> Asked {
+) -> PageResult {
     let inner = comparison.inner;
-    let until = comparison.deadline.min(Instant::now() + PATIENCE);
+    let until = comparison.deadline.min(Instant::now() + PAGE_TIMEOUT);
     let request = wire::SumRequest {
         group: position.group.get(),
         term: position.term,
@@ -71,32 +71,32 @@ pub(super) async fn ask(
         split: Some(split_into(split)),
     };
     if node == inner.identity.node {
-        return asked(service::sum(inner, request).await);
+        return decode_reply(service::sum(inner, request).await);
     }
     let mut client = match inner.transport.client(node) {
         Ok(client) => client,
-        Err(error) => return Asked::Missed(chain(&error)),
+        Err(error) => return PageResult::Unavailable(chain(&error)),
     };
     match tokio::time::timeout_at(until, client.sum(request)).await {
-        Ok(Ok(reply)) => asked(reply.into_inner()),
-        Ok(Err(status)) => Asked::Missed(format!("node {node} did not respond: {}", status.message())),
-        Err(_) => Asked::Missed(format!("node {node} did not respond in time")),
+        Ok(Ok(reply)) => decode_reply(reply.into_inner()),
+        Ok(Err(status)) => PageResult::Unavailable(format!("node {node} did not respond: {}", status.message())),
+        Err(_) => PageResult::Unavailable(format!("node {node} did not respond in time")),
     }
 }
 
-fn asked(reply: wire::SumReply) -> Asked {
+fn decode_reply(reply: wire::SumReply) -> PageResult {
     match reply.outcome {
         Some(Reply::Summed(summed)) => match summed.ranges.into_iter().map(range_from).collect() {
-            Some(ranges) => Asked::Summed(Page {
+            Some(ranges) => PageResult::Checksums(Page {
                 ranges,
                 first: summed.first,
                 applied: summed.applied,
             }),
-            None => Asked::Missed("its checksums are not 32 bytes long".to_owned()),
+            None => PageResult::Unavailable("its checksums are not 32 bytes long".to_owned()),
         },
-        Some(Reply::Missed(reason)) => Asked::Missed(reason),
-        Some(Reply::Damaged(place)) => Asked::Damaged(place),
-        None => Asked::Missed("its response has no outcome".to_owned()),
+        Some(Reply::Missed(reason)) => PageResult::Unavailable(reason),
+        Some(Reply::Damaged(location)) => PageResult::Corrupt(location),
+        None => PageResult::Unavailable("its response has no outcome".to_owned()),
     }
 }
 
@@ -116,8 +116,8 @@ fn split_into(split: &Split) -> WireSplit {
     }
 }
 
-fn range_from(range: wire::RangeSum) -> Option<RangeSum> {
-    Some(RangeSum {
+fn range_from(range: wire::RangeSum) -> Option<RangeChecksum> {
+    Some(RangeChecksum {
         end: Position::from_bytes(&range.end),
         keys: range.keys,
         bytes: range.bytes,

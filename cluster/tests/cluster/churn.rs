@@ -29,26 +29,26 @@ async fn no_acknowledged_write_is_lost_while_nodes_come_and_go() {
             .map(|node| Some(node.host().clone()))
             .collect(),
     ));
-    let over = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..WRITERS)
-        .map(|number| tokio::spawn(write(number, Arc::clone(&hosts), Arc::clone(&over))))
+        .map(|number| tokio::spawn(write(number, Arc::clone(&hosts), Arc::clone(&stop))))
         .collect();
 
     let mut random = StdRng::seed_from_u64(SEED);
     for step in 0..STEPS {
-        let place = random.random_range(0..3);
+        let index = random.random_range(0..3);
         match step % 3 {
-            0 => restart(&mut cluster, &hosts, place).await,
+            0 => restart(&mut cluster, &hosts, index).await,
             1 => {
-                let to = cluster.nodes[place].peer.node;
-                let host = cluster.nodes[(place + 1) % 3].host();
+                let to = cluster.nodes[index].peer.node;
+                let host = cluster.nodes[(index + 1) % 3].host();
                 host.transfer_leader(GROUP, to, deadline()).await.unwrap();
             }
-            _ => cluster.nodes[place].host().snapshot(GROUP).await.unwrap(),
+            _ => cluster.nodes[index].host().snapshot(GROUP).await.unwrap(),
         }
-        cluster.nodes[place].put("step", step as u64).await;
+        cluster.nodes[index].put("step", step as u64).await;
     }
-    over.store(true, Ordering::Relaxed);
+    stop.store(true, Ordering::Relaxed);
     let mut acknowledged = Vec::new();
     for writer in writers {
         acknowledged.extend(writer.await.unwrap());
@@ -58,34 +58,34 @@ async fn no_acknowledged_write_is_lost_while_nodes_come_and_go() {
         "seed {SEED}: only {} writes succeeded",
         acknowledged.len()
     );
-    for (place, node) in cluster.nodes.iter().enumerate() {
+    for (index, node) in cluster.nodes.iter().enumerate() {
         assert_eq!(node.read("step").await, Some(STEPS as u64 - 1));
         for key in &acknowledged {
             assert!(
                 node.number(key).is_some(),
                 "seed {SEED}: {key} is lost on node {}",
-                place + 1
+                index + 1
             );
         }
     }
 }
 
-async fn restart(cluster: &mut Cluster, hosts: &Hosts, place: usize) {
-    hosts.lock().unwrap()[place] = None;
-    cluster.nodes[place].stop().await;
-    let survivor = (place + 1) % 3;
+async fn restart(cluster: &mut Cluster, hosts: &Hosts, index: usize) {
+    hosts.lock().unwrap()[index] = None;
+    cluster.nodes[index].stop().await;
+    let survivor = (index + 1) % 3;
     cluster.nodes[survivor].put("survivor", 1).await;
-    cluster.nodes[place].start().await;
+    cluster.nodes[index].start().await;
     cluster.introduce();
-    eventually("the group is back", || cluster.nodes[place].host().group(GROUP)).await;
-    hosts.lock().unwrap()[place] = Some(cluster.nodes[place].host().clone());
+    eventually("the group is back", || cluster.nodes[index].host().group(GROUP)).await;
+    hosts.lock().unwrap()[index] = Some(cluster.nodes[index].host().clone());
 }
 
-/// Writes new keys through any host until `over` is set; returns those that were acknowledged.
-async fn write(writer: usize, hosts: Hosts, over: Arc<AtomicBool>) -> Vec<String> {
+/// Writes new keys through any host until `stop` is set; returns those that were acknowledged.
+async fn write(writer: usize, hosts: Hosts, stop: Arc<AtomicBool>) -> Vec<String> {
     let mut acknowledged = Vec::new();
     let mut number = 0;
-    while !over.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         number += 1;
         let host = hosts.lock().unwrap()[(writer + number) % 3].clone();
         let key = format!("w{writer}-{number}");

@@ -10,16 +10,16 @@ use covey_state::GroupId;
 use tokio::time::Instant;
 
 use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
-use crate::cluster::proxy::{Proxy, Way};
+use crate::cluster::proxy::{Proxy, LinkProfile};
 use crate::cluster::snapshots::write_many;
 
 /// A second, lightly loaded group.
 const SMALL: GroupId = GroupId::new(2);
 
 /// A 60 ms round trip, with less bandwidth than the disk.
-const WAY: Way = Way {
-    there: Duration::from_millis(30),
-    back: Duration::from_millis(30),
+const WAY: LinkProfile = LinkProfile {
+    request_delay: Duration::from_millis(30),
+    response_delay: Duration::from_millis(30),
     bytes_per_second: (8 << 20) as f64,
 };
 
@@ -33,14 +33,14 @@ async fn far_apart() -> Cluster {
         snapshot_chunk_bytes: 512 << 10,
         ..config()
     };
-    let cluster = Cluster::of(2, settings).await;
+    let cluster = Cluster::start(2, settings).await;
     for (from, to) in [(0, 1), (1, 0)] {
         let peer = cluster.nodes[to].peer.clone();
         let far = Peer {
-            peer_addr: Proxy::along(WAY, peer.peer_addr.clone()).await.address,
+            peer_addr: Proxy::with_profile(WAY, peer.peer_addr.clone()).await.address,
             ..peer
         };
-        cluster.nodes[from].host().knows(far).unwrap();
+        cluster.nodes[from].host().upsert_peer(far).unwrap();
     }
     found(&cluster, SMALL, 2).await;
     put(&cluster, "first=1").await;

@@ -5,23 +5,23 @@ use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_handed_over_from_any_node() {
     let cluster = Cluster::voting(3, config()).await;
-    for place in [0, 1, 2, 0] {
-        let to = cluster.nodes[place].peer.node;
-        cluster.nodes[(place + 1) % 3]
+    for index in [0, 1, 2, 0] {
+        let to = cluster.nodes[index].peer.node;
+        cluster.nodes[(index + 1) % 3]
             .host()
             .transfer_leader(GROUP, to, deadline())
             .await
             .unwrap();
         eventually("the new leader knows", || {
-            (cluster.nodes[place].status().leader == Some(to)).then_some(())
+            (cluster.nodes[index].status().leader == Some(to)).then_some(())
         })
         .await;
-        cluster.nodes[(place + 2) % 3].put("a", place as u64).await;
+        cluster.nodes[(index + 2) % 3].put("a", index as u64).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_to_hand_over_to_itself_leads_on() {
+async fn transfer_to_self_is_a_no_op() {
     let cluster = Cluster::voting(3, config()).await;
     let leader = &cluster.nodes[cluster.leader().await];
     let (own, term) = (leader.peer.node, leader.status().term);
@@ -35,7 +35,7 @@ async fn a_leader_that_is_to_hand_over_to_itself_leads_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_go_on_through_the_loss_of_a_leader() {
+async fn writes_continue_after_leader_failure() {
     let mut cluster = Cluster::voting(3, config()).await;
     for number in 0..3 {
         let leader = cluster.leader().await;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fault_stops_one_group_on_one_node_and_the_rest_go_on() {
+async fn fault_stops_only_one_group_on_one_node() {
     let cluster = Cluster::voting(3, config()).await;
     let other = GroupId::new(2);
     let (first, rest) = cluster.nodes.split_first().unwrap();
@@ -31,7 +31,7 @@ async fn a_fault_stops_one_group_on_one_node_and_the_rest_go_on() {
     assert!(matches!(read, Err(Error::Stopped { .. })), "{read:?}");
 
     assert_eq!(
-        broken.put("a", 1).await.answer,
+        broken.put("a", 1).await.response,
         "none",
         "the others still lead the group"
     );
@@ -48,14 +48,14 @@ async fn a_fault_stops_one_group_on_one_node_and_the_rest_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_another_cluster_is_refused_by_name() {
-    let ours = Cluster::of(1, config()).await;
+async fn node_of_another_cluster_is_rejected() {
+    let ours = Cluster::start(1, config()).await;
     let theirs = Cluster::voting(1, config()).await;
     // Node 2's address now belongs to a node of another cluster with the same group ID.
     let mut peer = theirs.nodes[0].peer.clone();
     peer.node = NodeId::new(2);
     let host = ours.nodes[0].host();
-    host.knows(peer).unwrap();
+    host.upsert_peer(peer).unwrap();
     let soon = Instant::now() + Duration::from_secs(2);
     let error = host
         .propose(GROUP, Bytes::from_static(b"a=1"), soon)
@@ -66,9 +66,9 @@ async fn a_node_of_another_cluster_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_at_the_address_of_a_stranger_never_gets_an_entry() {
+async fn learner_at_foreign_address_gets_no_entries() {
     let ours = Cluster::voting(1, config()).await;
-    let theirs = Cluster::of(1, config()).await;
+    let theirs = Cluster::start(1, config()).await;
     theirs.nodes[0].host().open_group(GROUP).await.unwrap();
     let mut peer = theirs.nodes[0].peer.clone();
     peer.node = NodeId::new(2);

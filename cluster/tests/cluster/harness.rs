@@ -24,28 +24,28 @@ use crate::cluster::numbers::Numbers;
 pub(crate) const GROUP: GroupId = GroupId::new(1);
 
 /// An address at which no process listens.
-const NOWHERE: &str = "127.0.0.1:1";
+const UNREACHABLE_ADDRESS: &str = "127.0.0.1:1";
 
 /// How long anything may take before a test gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The deadline for a test operation.
 pub(crate) fn deadline() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + TIMEOUT
 }
 
-/// Waits until `holds` returns a value, and returns it.
-pub(crate) async fn eventually<T>(what: &str, mut holds: impl FnMut() -> Option<T>) -> T {
+/// Waits until `check` returns a value, and returns it.
+pub(crate) async fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let mut ticks = tokio::time::interval(Duration::from_millis(10));
     let waiting = async {
         loop {
             ticks.tick().await;
-            if let Some(found) = holds() {
-                return found;
+            if let Some(value) = check() {
+                return value;
             }
         }
     };
-    tokio::time::timeout(PATIENCE, waiting)
+    tokio::time::timeout(TIMEOUT, waiting)
         .await
         .unwrap_or_else(|_| panic!("timed out waiting for: {what}"))
 }
@@ -66,7 +66,7 @@ pub(crate) fn config() -> HostConfig {
 }
 
 /// A running node.
-struct Running {
+struct RunningNode {
     host: Host,
     registry: prometheus::Registry,
     raftdb: RaftDb,
@@ -82,7 +82,7 @@ pub(crate) struct TestNode {
     config: HostConfig,
     dir: PathBuf,
     incarnation: u64,
-    running: Option<Running>,
+    running: Option<RunningNode>,
 }
 
 impl TestNode {
@@ -113,10 +113,10 @@ impl TestNode {
             Ok(_) => None,
             // The state cannot be read while a snapshot is installed.
             Err(fault) => {
-                let refused = fault.0.downcast::<covey_storage::Error>().unwrap();
+                let error = fault.0.downcast::<covey_storage::Error>().unwrap();
                 assert!(
-                    matches!(*refused, covey_storage::Error::InstallUnfinished { .. }),
-                    "{refused}"
+                    matches!(*error, covey_storage::Error::InstallUnfinished { .. }),
+                    "{error}"
                 );
                 None
             }
@@ -153,7 +153,7 @@ impl TestNode {
     }
 
     /// The first entry that the log of the group still has on this node.
-    pub(crate) fn log_begins(&self) -> u64 {
+    pub(crate) fn first_log_index(&self) -> u64 {
         let log = self.running.as_ref().unwrap().raftdb.group(GROUP);
         log.bounds().unwrap().first_index
     }
@@ -225,7 +225,7 @@ impl TestNode {
                 drop(stopped.await)
             });
         let server = tokio::spawn(async move { served.await.unwrap() });
-        self.running = Some(Running {
+        self.running = Some(RunningNode {
             host,
             registry,
             raftdb,
@@ -237,7 +237,7 @@ impl TestNode {
 
     /// Stops the node and keeps its data.
     pub(crate) async fn stop(&mut self) {
-        let Running {
+        let RunningNode {
             host,
             registry: _,
             raftdb,
@@ -249,7 +249,7 @@ impl TestNode {
         drop((raftdb, statedb));
         // Graceful shutdown waits for peer streams, which must have ended with the host.
         stop.send(()).unwrap();
-        tokio::time::timeout(PATIENCE, server).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, server).await.unwrap().unwrap();
     }
 
     // The tasks of the groups that were stopped may hold the databases a little longer.
@@ -287,15 +287,15 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts connected nodes without any groups.
-    pub(crate) async fn of(count: u64, config: HostConfig) -> Self {
+    pub(crate) async fn start(count: u64, config: HostConfig) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let mut cluster = Self::within(dir.path(), count, config).await;
+        let mut cluster = Self::start_in(dir.path(), count, config).await;
         cluster._dir = Some(dir);
         cluster
     }
 
-    /// Like [`Self::of`], in a directory that may already contain data.
-    pub(crate) async fn within(dir: &Path, count: u64, config: HostConfig) -> Self {
+    /// Like [`Self::start`], in a directory that may already contain data.
+    pub(crate) async fn start_in(dir: &Path, count: u64, config: HostConfig) -> Self {
         let cluster = Uuid::new_v4();
         let mut nodes = Vec::new();
         for number in 1..=count {
@@ -322,7 +322,7 @@ impl Cluster {
 
     /// Nodes that are all voters of the group, with a leader.
     pub(crate) async fn voting(count: u64, config: HostConfig) -> Self {
-        let cluster = Self::of(count, config).await;
+        let cluster = Self::start(count, config).await;
         for node in &cluster.nodes[1..] {
             node.host().open_group(GROUP).await.unwrap();
         }
@@ -340,20 +340,20 @@ impl Cluster {
     pub(crate) fn introduce(&self) {
         for node in self.nodes.iter().filter(|node| node.running.is_some()) {
             for other in &self.nodes {
-                node.host().knows(other.peer.clone()).unwrap();
+                node.host().upsert_peer(other.peer.clone()).unwrap();
             }
         }
     }
 
     /// Partitions two nodes until they are introduced again.
-    pub(crate) fn cut(&self, one: usize, other: usize) {
+    pub(crate) fn partition(&self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
             if self.nodes[from].running.is_some() {
                 let peer = Peer {
-                    peer_addr: NOWHERE.to_owned(),
+                    peer_addr: UNREACHABLE_ADDRESS.to_owned(),
                     ..self.nodes[to].peer.clone()
                 };
-                self.nodes[from].host().knows(peer).unwrap();
+                self.nodes[from].host().upsert_peer(peer).unwrap();
             }
         }
     }
@@ -376,7 +376,7 @@ impl Cluster {
     pub(crate) async fn follower(&self) -> usize {
         let leader = self.leader().await;
         (0..self.nodes.len())
-            .find(|place| *place != leader && self.nodes[*place].running.is_some())
+            .find(|index| *index != leader && self.nodes[*index].running.is_some())
             .unwrap()
     }
 }

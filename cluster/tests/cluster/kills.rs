@@ -17,10 +17,10 @@ const POINT: &str = "COVEY_KILL_POINT";
 #[ignore = "subprocess"]
 async fn child_that_is_killed_at_a_step_of_a_snapshot() {
     let directory = std::env::var(DIRECTORY).unwrap();
-    let cluster = Cluster::within(Path::new(&directory), 2, config()).await;
+    let cluster = Cluster::start_in(Path::new(&directory), 2, config()).await;
     let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let founder = vec![leader.peer.clone()];
-    leader.host().bootstrap_group(GROUP, founder).await.unwrap();
+    let members = vec![leader.peer.clone()];
+    leader.host().bootstrap_group(GROUP, members).await.unwrap();
     cluster.leader().await;
     leader.put("first", 1).await;
     fail::cfg_callback(std::env::var(POINT).unwrap(), || {
@@ -62,8 +62,8 @@ fn run(directory: &Path, point: &str) -> u64 {
         .unwrap();
     let signal = std::os::unix::process::ExitStatusExt::signal(&output.status);
     assert_eq!(signal, Some(9), "{point}: the child must die at the point");
-    let said = String::from_utf8(output.stdout).unwrap();
-    let last = said
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let last = stdout
         .lines()
         .filter_map(|line| line.split_once("acknowledged "))
         .next_back();
@@ -85,7 +85,7 @@ async fn nodes_killed_at_any_step_of_a_snapshot_lose_nothing_and_leave_nothing_u
         let acknowledged = tokio::task::spawn_blocking(move || run(&path, point))
             .await
             .unwrap();
-        let cluster = Cluster::within(directory.path(), 2, config()).await;
+        let cluster = Cluster::start_in(directory.path(), 2, config()).await;
         let leader = &cluster.nodes[0];
         cluster.leader().await;
         let last = leader.read("last").await.unwrap();
@@ -104,8 +104,8 @@ async fn nodes_killed_at_any_step_of_a_snapshot_lose_nothing_and_leave_nothing_u
             eventually(
                 &format!("{point}: nothing unfinished is left on node {node}"),
                 || {
-                    let mut left = std::fs::read_dir(&group).into_iter().flatten();
-                    left.next().is_none().then_some(())
+                    let mut leftovers = std::fs::read_dir(&group).into_iter().flatten();
+                    leftovers.next().is_none().then_some(())
                 },
             )
             .await;

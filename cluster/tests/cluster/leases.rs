@@ -20,7 +20,7 @@ fn leases() -> HostConfig {
 }
 
 /// Whether a linearizable read succeeds promptly.
-async fn reads(node: &TestNode) -> bool {
+async fn can_read(node: &TestNode) -> bool {
     let soon = Instant::now() + Duration::from_millis(200);
     node.host()
         .read(GROUP, Consistency::Linearizable, soon)
@@ -29,28 +29,28 @@ async fn reads(node: &TestNode) -> bool {
 }
 
 /// Isolates the leader and returns its index.
-async fn lonely_leader(cluster: &Cluster) -> usize {
+async fn isolate_leader(cluster: &Cluster) -> usize {
     let leader = cluster.leader().await;
     cluster.nodes[leader].put("a", 1).await;
-    for other in (0..3).filter(|place| *place != leader) {
-        cluster.cut(leader, other);
+    for other in (0..3).filter(|index| *index != leader) {
+        cluster.partition(leader, other);
     }
     leader
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_confirmed_a_moment_ago_reads_without_asking_and_stops_when_its_lease_is_over() {
+async fn isolated_leader_serves_reads_until_lease_expires() {
     let cluster = Cluster::voting(3, leases()).await;
-    let leader = lonely_leader(&cluster).await;
-    assert!(reads(&cluster.nodes[leader]).await, "its lease holds");
-    let give_up = Instant::now() + Duration::from_secs(30);
-    while reads(&cluster.nodes[leader]).await {
-        assert!(Instant::now() < give_up, "the lease never ended");
+    let leader = isolate_leader(&cluster).await;
+    assert!(can_read(&cluster.nodes[leader]).await, "its lease holds");
+    let until = Instant::now() + Duration::from_secs(30);
+    while can_read(&cluster.nodes[leader]).await {
+        assert!(Instant::now() < until, "the lease never ended");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_leases_a_leader_that_reaches_nobody_answers_no_read() {
+async fn isolated_leader_serves_no_reads_without_leases() {
     let cluster = Cluster::voting(
         3,
         HostConfig {
@@ -59,33 +59,33 @@ async fn without_leases_a_leader_that_reaches_nobody_answers_no_read() {
         },
     )
     .await;
-    let leader = lonely_leader(&cluster).await;
-    assert!(!reads(&cluster.nodes[leader]).await);
+    let leader = isolate_leader(&cluster).await;
+    assert!(!can_read(&cluster.nodes[leader]).await);
 }
 
 /// A leads and only B confirms it. B is restarted and reaches only C, which has long lost contact with A. If B voted at once, C
 /// would lead and accept writes while A still served reads under the lease that B had confirmed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_voter_elects_nobody_while_the_leader_it_confirmed_may_read_by_lease() {
+async fn restarted_voter_withholds_vote_until_lease_expires() {
     let mut cluster = Cluster::voting(3, leases()).await;
     let a = cluster.leader().await;
     let (b, c) = ((a + 1) % 3, (a + 2) % 3);
     cluster.nodes[a].put("x", 1).await;
-    cluster.cut(a, c);
-    let silence = Instant::now();
+    cluster.partition(a, c);
+    let partitioned_at = Instant::now();
     eventually("C has timed out on A", || {
-        (silence.elapsed() > 2 * leases().election_max).then_some(())
+        (partitioned_at.elapsed() > 2 * leases().election_max).then_some(())
     })
     .await;
     assert_eq!(cluster.leader().await, a, "B still confirms A");
 
-    cluster.cut(a, b);
+    cluster.partition(a, b);
     cluster.nodes[b].stop().await;
     cluster.nodes[b].start().await;
     let restarted = Instant::now();
-    cluster.cut(a, b);
+    cluster.partition(a, b);
     let c_peer = cluster.nodes[c].peer.clone();
-    cluster.nodes[b].host().knows(c_peer).unwrap();
+    cluster.nodes[b].host().upsert_peer(c_peer).unwrap();
 
     let acknowledged = AtomicBool::new(false);
     let write = async {
@@ -96,7 +96,7 @@ async fn a_restarted_voter_elects_nobody_while_the_leader_it_confirmed_may_read_
         let mut by_lease = 0;
         loop {
             let late = acknowledged.load(Ordering::SeqCst);
-            if reads(&cluster.nodes[a]).await {
+            if can_read(&cluster.nodes[a]).await {
                 assert!(
                     !late,
                     "A served a stale read after C acknowledged a write"

@@ -8,56 +8,56 @@ use covey_cluster::{HostConfig, Peer};
 use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventually};
 use crate::cluster::proxy::Proxy;
 use crate::cluster::snapshots::{MANY, write_many};
-use crate::cluster::verify::{equal, files_below, level, quiet, rebuild, verify};
+use crate::cluster::verify::{equal, files_below, wait_until_applied, no_auto_snapshots, rebuild, verify};
 
 /// Log size limit and entry size in bytes.
 const LOG: u64 = 4 << 20;
 const ENTRY: usize = 32 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_was_away_for_a_while_catches_up_from_the_log() {
-    let patient = HostConfig {
+async fn lagging_follower_catches_up_from_the_log() {
+    let no_snapshots = HostConfig {
         snapshot_every: None,
         ..config()
     };
-    let mut cluster = Cluster::voting(3, patient).await;
-    let away = cluster.follower().await;
-    cluster.nodes[away].stop().await;
+    let mut cluster = Cluster::voting(3, no_snapshots).await;
+    let offline = cluster.follower().await;
+    cluster.nodes[offline].stop().await;
     let leader = cluster.leader().await;
     write_many(&cluster, leader).await;
-    cluster.nodes[away].start().await;
+    cluster.nodes[offline].start().await;
     cluster.introduce();
     assert_eq!(
-        cluster.nodes[away].read(&format!("k{}", MANY - 1)).await,
+        cluster.nodes[offline].read(&format!("k{}", MANY - 1)).await,
         Some(MANY - 1)
     );
     assert_eq!(
-        cluster.nodes[away].count("covey_raft_snapshots_received_total"),
+        cluster.nodes[offline].count("covey_raft_snapshots_received_total"),
         0
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_whose_logs_were_scoured_goes_on_also_after_a_restart_of_all_nodes() {
-    let patient = HostConfig {
+async fn compacted_group_survives_full_restart() {
+    let no_snapshots = HostConfig {
         snapshot_every: None,
         ..config()
     };
-    let mut cluster = Cluster::voting(3, patient).await;
+    let mut cluster = Cluster::voting(3, no_snapshots).await;
     let leader = cluster.leader().await;
     let last = cluster.nodes[leader].put("k", 1).await.position.index;
-    level(&cluster).await;
+    wait_until_applied(&cluster).await;
     for node in &cluster.nodes {
-        node.host().scour(GROUP, last, deadline()).await.unwrap();
-        assert!(node.log_begins() > last);
+        node.host().compact(GROUP, last, deadline()).await.unwrap();
+        assert!(node.first_log_index() > last);
     }
     let leader = cluster.leader().await;
     assert_eq!(cluster.nodes[leader].read("k").await, Some(1));
-    for place in 0..3 {
-        cluster.nodes[place].stop().await;
+    for index in 0..3 {
+        cluster.nodes[index].stop().await;
     }
-    for place in 0..3 {
-        cluster.nodes[place].start().await;
+    for index in 0..3 {
+        cluster.nodes[index].start().await;
     }
     cluster.introduce();
     let leader = cluster.leader().await;
@@ -80,7 +80,7 @@ fn short_logs() -> HostConfig {
 }
 
 /// Writes several times the log limit, waiting for free space between batches. Finishes only if the log is purged repeatedly.
-async fn outgrow(node: &TestNode) {
+async fn write_past_limit(node: &TestNode) {
     let name = "n".repeat(ENTRY);
     for round in 0..32 {
         eventually("free space in the log", || {
@@ -93,21 +93,21 @@ async fn outgrow(node: &TestNode) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_keeps_its_bound_in_bytes_however_many_followers_are_away() {
+async fn log_stays_within_limit_while_followers_are_down() {
     let mut cluster = Cluster::voting(5, short_logs()).await;
     let leader = cluster.leader().await;
-    let away: Vec<usize> = (0..5).filter(|place| *place != leader).take(2).collect();
-    for place in &away {
-        cluster.nodes[*place].stop().await;
+    let offline: Vec<usize> = (0..5).filter(|index| *index != leader).take(2).collect();
+    for index in &offline {
+        cluster.nodes[*index].stop().await;
     }
     let leader = cluster.leader().await;
-    outgrow(&cluster.nodes[leader]).await;
-    for place in &away {
-        cluster.nodes[*place].start().await;
+    write_past_limit(&cluster.nodes[leader]).await;
+    for index in &offline {
+        cluster.nodes[*index].start().await;
     }
     cluster.introduce();
-    for place in away {
-        let node = &cluster.nodes[place];
+    for index in offline {
+        let node = &cluster.nodes[index];
         node.host().open_group(GROUP).await.unwrap();
         assert_eq!(node.read(&"n".repeat(ENTRY)).await, Some(511));
         assert!(node.count("covey_raft_snapshots_received_total") > 0);
@@ -115,13 +115,13 @@ async fn a_log_keeps_its_bound_in_bytes_however_many_followers_are_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_is_too_slow_for_the_log_does_not_hold_it_but_gets_a_snapshot() {
+async fn slow_follower_gets_snapshot_instead_of_blocking_purge() {
     let one_by_one = HostConfig {
         append_entries_max: 1,
         append_window: 1,
         ..short_logs()
     };
-    let cluster = Cluster::of(2, one_by_one).await;
+    let cluster = Cluster::start(2, one_by_one).await;
     let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
     leader
         .host()
@@ -131,14 +131,14 @@ async fn a_follower_that_is_too_slow_for_the_log_does_not_hold_it_but_gets_a_sna
     cluster.leader().await;
     learner.host().open_group(GROUP).await.unwrap();
     // Through the proxy, the learner responds in time but gets only ten entries a second.
-    let proxy = Proxy::to(learner.peer.peer_addr.clone(), Duration::from_millis(100)).await;
-    let far = Peer {
+    let proxy = Proxy::with_delay(learner.peer.peer_addr.clone(), Duration::from_millis(100)).await;
+    let proxied = Peer {
         peer_addr: proxy.address.clone(),
         ..learner.peer.clone()
     };
-    leader.host().knows(far.clone()).unwrap();
-    leader.host().add_learner(GROUP, far, deadline()).await.unwrap();
-    outgrow(leader).await;
+    leader.host().upsert_peer(proxied.clone()).unwrap();
+    leader.host().add_learner(GROUP, proxied, deadline()).await.unwrap();
+    write_past_limit(leader).await;
     eventually("a snapshot", || {
         (learner.count("covey_raft_snapshots_received_total") > 0).then_some(())
     })
@@ -151,13 +151,13 @@ async fn a_follower_that_is_too_slow_for_the_log_does_not_hold_it_but_gets_a_sna
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_within_a_log_is_found_after_a_start_though_nobody_reads_it() {
-    let mut cluster = Cluster::voting(3, quiet()).await;
+async fn startup_check_finds_bit_flip_in_unread_entry() {
+    let mut cluster = Cluster::voting(3, no_auto_snapshots()).await;
     let broken = cluster.follower().await;
     for number in 0..5 {
         cluster.nodes[0].put(&large_name(number), number).await;
     }
-    level(&cluster).await;
+    wait_until_applied(&cluster).await;
     cluster.nodes[broken].stop().await;
     // Opening flushes the WAL to tables.
     cluster.nodes[broken].open_and_close_log().await;
@@ -176,8 +176,8 @@ async fn a_flipped_bit_within_a_log_is_found_after_a_start_though_nobody_reads_i
     assert_eq!(flipped.count(), 1);
     cluster.nodes[broken].start().await;
     cluster.introduce();
-    let damage = eventually("corruption is detected", || cluster.nodes[broken].status().damaged).await;
-    assert!(damage.contains("log entry"), "{damage}");
+    let corruption = eventually("corruption is detected", || cluster.nodes[broken].status().corruption).await;
+    assert!(corruption.contains("log entry"), "{corruption}");
     assert_eq!(
         cluster.nodes[broken].status().fault,
         None,

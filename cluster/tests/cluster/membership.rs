@@ -7,7 +7,7 @@ use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually, ids}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_joins_as_a_learner_becomes_a_voter_and_leaves_again() {
-    let cluster = Cluster::of(3, config()).await;
+    let cluster = Cluster::start(3, config()).await;
     let [first, second, third] = &cluster.nodes[..] else {
         unreachable!()
     };
@@ -62,11 +62,11 @@ async fn a_node_joins_as_a_learner_becomes_a_voter_and_leaves_again() {
 
     third.host().close_group(GROUP, Wipe::Erase).await.unwrap();
     assert!(third.host().group(GROUP).is_none());
-    assert_eq!(third.put("a", 3).await.answer, "2");
+    assert_eq!(third.put("a", 3).await.response, "2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_can_be_taken_out_of_the_voters() {
+async fn leader_can_be_demoted() {
     let cluster = Cluster::voting(3, config()).await;
     let leader = cluster.leader().await;
     let rest = ids((1..=3).filter(|number| *number != leader as u64 + 1));
@@ -91,22 +91,22 @@ async fn a_leader_can_be_taken_out_of_the_voters() {
 /// Regression test for simulation seed 2468: the removal of a corrupt replica started, the leader changed, the replica became a
 /// voter again, and the removal was then retried on a leader that had not planned it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_was_decided_in_an_earlier_term_is_not_made_in_a_later_one() {
+async fn change_from_earlier_term_is_rejected() {
     let cluster = Cluster::voting(3, config()).await;
     let leader = &cluster.nodes[cluster.leader().await];
     let host = leader.host();
-    let decided = host.group(GROUP).unwrap();
-    let other = decided.voters.iter().find(|voter| **voter != leader.peer.node);
-    for heir in [*other.unwrap(), leader.peer.node] {
-        host.transfer_leader(GROUP, heir, deadline()).await.unwrap();
+    let initial = host.group(GROUP).unwrap();
+    let other = initial.voters.iter().find(|voter| **voter != leader.peer.node);
+    for successor in [*other.unwrap(), leader.peer.node] {
+        host.transfer_leader(GROUP, successor, deadline()).await.unwrap();
     }
     // An elected node leads only once its vote is synced; this write waits for that.
     leader.put("a", 1).await;
     let rest = ids([leader.peer.node.get(), other.unwrap().get()]);
-    let earlier = host.leader_term(GROUP, decided.term);
+    let earlier = host.leader_term(GROUP, initial.term);
     let late = earlier.change_voters(rest.clone(), false, deadline()).await;
-    assert!(matches!(late, Err(Error::Refused { .. })), "{late:?}");
-    assert_eq!(leader.status().voters, decided.voters);
+    assert!(matches!(late, Err(Error::Rejected { .. })), "{late:?}");
+    assert_eq!(leader.status().voters, initial.voters);
 
     // On a busy machine, the leader may have been replaced in the meantime.
     let changed = async {
@@ -129,38 +129,38 @@ async fn a_change_that_was_decided_in_an_earlier_term_is_not_made_in_a_later_one
 
 /// Regression test: two nodes each tried to make the other the only voter, and leadership bounced every 10 ms.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_to_lose_its_vote_hands_over_and_leaves_the_change_to_the_next_one() {
+async fn leader_losing_its_vote_only_transfers_leadership() {
     let cluster = Cluster::voting(3, config()).await;
     let leader = &cluster.nodes[cluster.leader().await];
-    let decided = leader.status();
-    let others = decided.voters.iter().filter(|voter| **voter != leader.peer.node);
+    let initial = leader.status();
+    let others = initial.voters.iter().filter(|voter| **voter != leader.peer.node);
     let rest = ids(others.map(|voter| voter.get()));
-    let term = leader.host().leader_term(GROUP, decided.term);
-    let left = term.change_voters(rest, true, deadline()).await;
-    assert!(matches!(left, Err(Error::Refused { .. })), "{left:?}");
+    let term = leader.host().leader_term(GROUP, initial.term);
+    let result = term.change_voters(rest, true, deadline()).await;
+    assert!(matches!(result, Err(Error::Rejected { .. })), "{result:?}");
     eventually("another leader", || {
         leader.status().leader.filter(|now| *now != leader.peer.node)
     })
     .await;
-    assert_eq!(leader.status().voters, decided.voters);
+    assert_eq!(leader.status().voters, initial.voters);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_that_cannot_be_are_refused() {
+async fn invalid_changes_are_rejected() {
     let cluster = Cluster::voting(3, config()).await;
     let host = cluster.nodes[0].host();
-    let stranger = host.change_voters(GROUP, ids([1, 2, 9]), true, deadline()).await;
-    assert!(matches!(stranger, Err(Error::Refused { .. })), "{stranger:?}");
-    let nobody = host.change_voters(GROUP, ids([]), true, deadline()).await;
-    assert!(matches!(nobody, Err(Error::Refused { .. })), "{nobody:?}");
+    let unknown = host.change_voters(GROUP, ids([1, 2, 9]), true, deadline()).await;
+    assert!(matches!(unknown, Err(Error::Rejected { .. })), "{unknown:?}");
+    let empty = host.change_voters(GROUP, ids([]), true, deadline()).await;
+    assert!(matches!(empty, Err(Error::Rejected { .. })), "{empty:?}");
     let voter = host.remove_learner(GROUP, NodeId::new(2), deadline()).await;
-    assert!(matches!(voter, Err(Error::Refused { .. })), "{voter:?}");
-    let no_voter = host.transfer_leader(GROUP, NodeId::new(9), deadline()).await;
-    assert!(matches!(no_voter, Err(Error::Refused { .. })), "{no_voter:?}");
+    assert!(matches!(voter, Err(Error::Rejected { .. })), "{voter:?}");
+    let non_voter = host.transfer_leader(GROUP, NodeId::new(9), deadline()).await;
+    assert!(matches!(non_voter, Err(Error::Rejected { .. })), "{non_voter:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closed_replica_that_keeps_its_data_opens_with_it() {
+async fn closed_replica_reopens_with_its_data() {
     let cluster = Cluster::voting(1, config()).await;
     let node = &cluster.nodes[0];
     node.put("a", 1).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use covey_cluster::{Ahead, LogPosition, StateMachine};
+use covey_cluster::{ClockAhead, LogPosition, StateMachine};
 use covey_state::{Change, Key, NodeId, Record, StateReader as _};
 use covey_storage as storage;
 use covey_storage::GroupBatch;
@@ -40,10 +40,10 @@ impl StateMachine for Numbers {
         Ok(Bytes::from(before))
     }
 
-    fn admit(&self, entry: &[u8]) -> Result<(), Ahead> {
+    fn admit(&self, entry: &[u8]) -> Result<(), ClockAhead> {
         let (by, limit) = (TOMORROW, Duration::from_secs(10));
         match entry.starts_with(b"tomorrow=") {
-            true => Err(Ahead { by, limit }),
+            true => Err(ClockAhead { by, limit }),
             false => Ok(()),
         }
     }

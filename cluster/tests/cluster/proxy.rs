@@ -12,17 +12,17 @@ use tokio::time::Instant;
 
 /// The properties of a link.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Way {
+pub(crate) struct LinkProfile {
     /// Latency towards the node.
-    pub(crate) there: Duration,
+    pub(crate) request_delay: Duration,
     /// Latency from the node.
-    pub(crate) back: Duration,
+    pub(crate) response_delay: Duration,
     /// Bandwidth per connection and direction.
     pub(crate) bytes_per_second: f64,
 }
 
 /// Maximum in-flight chunks of up to 64 KiB before the sender blocks.
-const PIECES_MAX: usize = 64;
+const CHUNKS_MAX: usize = 64;
 
 /// Forwards the connections to `address` to a node.
 pub(crate) struct Proxy {
@@ -32,28 +32,28 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     /// A proxy that delays requests but not responses.
-    pub(crate) async fn to(target: String, delay: Duration) -> Self {
-        let way = Way {
-            there: delay,
-            back: Duration::ZERO,
+    pub(crate) async fn with_delay(target: String, delay: Duration) -> Self {
+        let profile = LinkProfile {
+            request_delay: delay,
+            response_delay: Duration::ZERO,
             bytes_per_second: f64::INFINITY,
         };
-        Self::along(way, target).await
+        Self::with_profile(profile, target).await
     }
 
-    pub(crate) async fn along(way: Way, target: String) -> Self {
+    pub(crate) async fn with_profile(profile: LinkProfile, target: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let connections = Arc::new(Mutex::new(JoinSet::new()));
-        let theirs = Arc::clone(&connections);
+        let tasks = Arc::clone(&connections);
         tokio::spawn(async move {
-            while let Ok((near, _)) = listener.accept().await {
-                let Ok(far) = TcpStream::connect(&target).await else {
+            while let Ok((client, _)) = listener.accept().await {
+                let Ok(upstream) = TcpStream::connect(&target).await else {
                     continue;
                 };
-                near.set_nodelay(true).unwrap();
-                far.set_nodelay(true).unwrap();
-                theirs.lock().unwrap().spawn(carry(near, far, way));
+                client.set_nodelay(true).unwrap();
+                upstream.set_nodelay(true).unwrap();
+                tasks.lock().unwrap().spawn(forward(client, upstream, profile));
             }
         });
         Self { address, connections }
@@ -65,30 +65,30 @@ impl Proxy {
     }
 }
 
-async fn carry(near: TcpStream, far: TcpStream, way: Way) {
-    let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
-    let (there, arriving) = mpsc::channel(PIECES_MAX);
-    let (back, answers) = mpsc::channel(PIECES_MAX);
+async fn forward(client: TcpStream, upstream: TcpStream, profile: LinkProfile) {
+    let ((client_read, client_write), (upstream_read, upstream_write)) = (client.into_split(), upstream.into_split());
+    let (request_sender, requests) = mpsc::channel(CHUNKS_MAX);
+    let (response_sender, responses) = mpsc::channel(CHUNKS_MAX);
     // The connection ends as soon as one of the four tasks does.
     tokio::select! {
-        () = take(near_read, there, way.there) => {}
-        () = give(arriving, far_write, way.bytes_per_second) => {}
-        () = take(far_read, back, way.back) => {}
-        () = give(answers, near_write, way.bytes_per_second) => {}
+        () = read_delayed(client_read, request_sender, profile.request_delay) => {}
+        () = write_throttled(requests, upstream_write, profile.bytes_per_second) => {}
+        () = read_delayed(upstream_read, response_sender, profile.response_delay) => {}
+        () = write_throttled(responses, client_write, profile.bytes_per_second) => {}
     }
 }
 
-async fn take(mut from: OwnedReadHalf, to: mpsc::Sender<(Instant, Vec<u8>)>, delay: Duration) {
+async fn read_delayed(mut from: OwnedReadHalf, to: mpsc::Sender<(Instant, Vec<u8>)>, delay: Duration) {
     let mut buffer = vec![0; 64 << 10];
     while let Ok(count) = from.read(&mut buffer).await {
-        let late = (Instant::now() + delay, buffer[..count].to_vec());
-        if count == 0 || to.send(late).await.is_err() {
+        let delayed = (Instant::now() + delay, buffer[..count].to_vec());
+        if count == 0 || to.send(delayed).await.is_err() {
             return;
         }
     }
 }
 
-async fn give(
+async fn write_throttled(
     mut waiting: mpsc::Receiver<(Instant, Vec<u8>)>,
     mut to: OwnedWriteHalf,
     bytes_per_second: f64,

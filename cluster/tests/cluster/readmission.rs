@@ -10,7 +10,7 @@ use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventu
 const OLD_ENTRIES: u64 = 300;
 
 /// Sends all entries, one at a time, and never a snapshot: so the new replica passes through every old membership.
-fn slowly() -> HostConfig {
+fn slow_replication() -> HostConfig {
     HostConfig {
         append_entries_max: 1,
         append_window: 1,
@@ -20,10 +20,10 @@ fn slowly() -> HostConfig {
 }
 
 /// Creates the group on the second node, moves it to the others and admits that node again. Returns the leader and the probation.
-async fn away_and_back(cluster: &Cluster) -> (&TestNode, Probation) {
-    let [first, second, third] = [0, 1, 2].map(|place| &cluster.nodes[place]);
-    let founder = vec![second.peer.clone()];
-    second.host().bootstrap_group(GROUP, founder).await.unwrap();
+async fn move_away_and_readmit(cluster: &Cluster) -> (&TestNode, Probation) {
+    let [first, second, third] = [0, 1, 2].map(|index| &cluster.nodes[index]);
+    let members = vec![second.peer.clone()];
+    second.host().bootstrap_group(GROUP, members).await.unwrap();
     let old = (0..OLD_ENTRIES).map(|number| second.put("old", number));
     futures::future::join_all(old).await;
 
@@ -67,15 +67,15 @@ async fn away_and_back(cluster: &Cluster) -> (&TestNode, Probation) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_readmitted_replica_does_not_answer_from_the_time_of_its_earlier_membership() {
+async fn readmitted_replica_does_not_serve_state_from_earlier_membership() {
     // The log arrives at once and is applied slowly, so the admission is in the log long before it is in the state.
     let lagging = HostConfig {
         apply_entries_max: 1,
         snapshot_every: None,
         ..config()
     };
-    let cluster = Cluster::of(3, lagging).await;
-    let (_, probation) = away_and_back(&cluster).await;
+    let cluster = Cluster::start(3, lagging).await;
+    let (_, probation) = move_away_and_readmit(&cluster).await;
     let (host, until) = (cluster.nodes[1].host(), deadline());
     let point = loop {
         match host.read(GROUP, Consistency::Local, until).await {
@@ -88,10 +88,10 @@ async fn a_readmitted_replica_does_not_answer_from_the_time_of_its_earlier_membe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_the_only_voter_once_does_not_elect_itself_when_it_is_readmitted() {
-    let cluster = Cluster::of(3, slowly()).await;
-    let [first, second] = [0, 1].map(|place| &cluster.nodes[place]);
-    let (leader, probation) = away_and_back(&cluster).await;
+async fn readmitted_former_sole_voter_does_not_elect_itself() {
+    let cluster = Cluster::start(3, slow_replication()).await;
+    let [first, second] = [0, 1].map(|index| &cluster.nodes[index]);
+    let (leader, probation) = move_away_and_readmit(&cluster).await;
     eventually("the new replica catches up", || second.number("new")).await;
     assert_eq!(leader.status().term, probation.term, "unexpected election");
     assert_eq!(second.status().role, Role::Learner);
@@ -112,20 +112,20 @@ async fn a_replica_that_was_the_only_voter_once_does_not_elect_itself_when_it_is
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prepared_group_has_no_leader_before_it_is_begun_not_even_after_a_restart() {
-    let mut cluster = Cluster::of(1, config()).await;
+async fn prepared_group_has_no_leader_until_bootstrapped() {
+    let mut cluster = Cluster::start(1, config()).await;
     let prepare = async |node: &TestNode| {
         node.host()
-            .admit_group(GROUP, Probation::UNTIL_TOLD)
+            .admit_group(GROUP, Probation::UNTIL_BOOTSTRAP)
             .await
             .unwrap();
     };
-    let begin = async |node: &TestNode| {
+    let bootstrap = async |node: &TestNode| {
         let members = vec![node.peer.clone()];
-        node.host().begin_prepared_group(GROUP, members).await.unwrap();
+        node.host().bootstrap_prepared_group(GROUP, members).await.unwrap();
     };
     prepare(&cluster.nodes[0]).await;
-    let refused = async |node: &TestNode| {
+    let assert_no_leader = async |node: &TestNode| {
         // Longer than several elections would take.
         let soon = Instant::now() + 4 * config().election_max;
         let error = node
@@ -136,19 +136,19 @@ async fn a_prepared_group_has_no_leader_before_it_is_begun_not_even_after_a_rest
         assert!(matches!(error, Error::Deadline { .. }), "{error}");
         assert!(node.host().is_prepared(GROUP));
     };
-    refused(&cluster.nodes[0]).await;
+    assert_no_leader(&cluster.nodes[0]).await;
     cluster.nodes[0].stop().await;
     cluster.nodes[0].start().await;
-    refused(&cluster.nodes[0]).await;
+    assert_no_leader(&cluster.nodes[0]).await;
 
     // The calls are idempotent, and a bootstrapped group stays bootstrapped.
     prepare(&cluster.nodes[0]).await;
-    begin(&cluster.nodes[0]).await;
+    bootstrap(&cluster.nodes[0]).await;
     cluster.nodes[0].put("late", 1).await;
     cluster.nodes[0].stop().await;
     cluster.nodes[0].start().await;
     prepare(&cluster.nodes[0]).await;
-    begin(&cluster.nodes[0]).await;
+    bootstrap(&cluster.nodes[0]).await;
     assert!(!cluster.nodes[0].host().is_prepared(GROUP));
     assert_eq!(cluster.nodes[0].read("late").await, Some(1));
     assert_eq!(cluster.nodes[0].read("early").await, None);

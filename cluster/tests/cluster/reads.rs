@@ -35,7 +35,7 @@ async fn a_reader_with_a_token_sees_its_own_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bounded_read_on_a_follower_becomes_local_once_the_leader_was_heard() {
+async fn bounded_follower_read_is_local_after_a_heartbeat() {
     let cluster = Cluster::voting(3, config()).await;
     let follower = &cluster.nodes[cluster.follower().await];
     let bound = Duration::from_secs(5);
@@ -59,7 +59,7 @@ async fn a_bounded_read_on_a_follower_becomes_local_once_the_leader_was_heard() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_concurrent_reads_are_answered_together() {
+async fn concurrent_reads_are_batched() {
     let cluster = Cluster::voting(3, config()).await;
     let follower = &cluster.nodes[cluster.follower().await];
     cluster.nodes[0].put("a", 1).await;
@@ -71,8 +71,8 @@ async fn many_concurrent_reads_are_answered_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_where_there_is_no_replica_says_so() {
-    let cluster = Cluster::of(1, config()).await;
+async fn read_without_replica_returns_not_hosted() {
+    let cluster = Cluster::start(1, config()).await;
     let read = cluster.nodes[0]
         .host()
         .read(GroupId::new(9), Consistency::Local, deadline())
@@ -81,7 +81,7 @@ async fn a_read_where_there_is_no_replica_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_applied_index_can_be_followed() {
+async fn applied_index_can_be_watched() {
     let cluster = Cluster::voting(1, config()).await;
     let mut applied = cluster.nodes[0].host().applied(GROUP).unwrap();
     let committed = cluster.nodes[0].put("a", 1).await;
@@ -96,8 +96,8 @@ async fn the_applied_index_can_be_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_is_not_filled_yet_does_not_pass_its_emptiness_for_the_state() {
-    let cluster = Cluster::of(2, config()).await;
+async fn uninitialized_replica_rejects_local_reads() {
+    let cluster = Cluster::start(2, config()).await;
     let [founder, newcomer] = cluster.nodes.as_slice() else {
         panic!("expected two nodes")
     };

@@ -13,26 +13,26 @@ pub(crate) const MANY: u64 = 300;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_was_away_too_long_gets_a_snapshot() {
     let mut cluster = Cluster::voting(3, config()).await;
-    let away = cluster.follower().await;
-    cluster.nodes[away].stop().await;
+    let offline = cluster.follower().await;
+    cluster.nodes[offline].stop().await;
     let leader = cluster.leader().await;
     write_many(&cluster, leader).await;
     let leader = cluster.leader().await;
     eventually("the entries that the follower needs are purged", || {
-        (cluster.nodes[leader].log_begins() > MANY / 2).then_some(())
+        (cluster.nodes[leader].first_log_index() > MANY / 2).then_some(())
     })
     .await;
-    cluster.nodes[away].start().await;
+    cluster.nodes[offline].start().await;
     cluster.introduce();
     // It may have been stopped before it had anything on disk.
-    cluster.nodes[away].host().open_group(GROUP).await.unwrap();
+    cluster.nodes[offline].host().open_group(GROUP).await.unwrap();
     eventually("a snapshot on the late follower", || {
-        (cluster.nodes[away].count("covey_raft_snapshots_received_total") > 0).then_some(())
+        (cluster.nodes[offline].count("covey_raft_snapshots_received_total") > 0).then_some(())
     })
     .await;
     for number in [0, MANY / 2, MANY - 1] {
         assert_eq!(
-            cluster.nodes[away].read(&format!("k{number}")).await,
+            cluster.nodes[offline].read(&format!("k{number}")).await,
             Some(number)
         );
     }
@@ -40,7 +40,7 @@ async fn a_follower_that_was_away_too_long_gets_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_learner_gets_a_snapshot_and_becomes_a_voter() {
-    let cluster = Cluster::of(2, config()).await;
+    let cluster = Cluster::start(2, config()).await;
     cluster.nodes[0]
         .host()
         .bootstrap_group(GROUP, vec![cluster.nodes[0].peer.clone()])
@@ -68,11 +68,11 @@ async fn a_new_learner_gets_a_snapshot_and_becomes_a_voter() {
 async fn a_snapshot_survives_a_restart() {
     let mut cluster = Cluster::voting(1, config()).await;
     write_many(&cluster, 0).await;
-    let taken = cluster.nodes[0].status().snapshot_index;
+    let snapshot_index = cluster.nodes[0].status().snapshot_index;
     cluster.nodes[0].stop().await;
     cluster.nodes[0].start().await;
     eventually("the same snapshot", || {
-        (cluster.nodes[0].status().snapshot_index >= taken).then_some(())
+        (cluster.nodes[0].status().snapshot_index >= snapshot_index).then_some(())
     })
     .await;
     assert_eq!(cluster.nodes[0].read("k0").await, Some(0));
@@ -80,7 +80,7 @@ async fn a_snapshot_survives_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_cannot_be_written_stops_no_replica_and_is_sent_later() {
-    let cluster = Cluster::of(2, config()).await;
+    let cluster = Cluster::start(2, config()).await;
     let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
     leader
         .host()
@@ -90,9 +90,9 @@ async fn a_snapshot_that_cannot_be_written_stops_no_replica_and_is_sent_later() 
     cluster.leader().await;
     write_many(&cluster, 0).await;
     // A file at this path prevents creating the directory.
-    let place = leader.snapshot_dir().join(GROUP.to_string());
+    let path = leader.snapshot_dir().join(GROUP.to_string());
     std::fs::create_dir_all(leader.snapshot_dir()).unwrap();
-    std::fs::write(&place, b"").unwrap();
+    std::fs::write(&path, b"").unwrap();
     learner.host().open_group(GROUP).await.unwrap();
     leader
         .host()
@@ -103,13 +103,13 @@ async fn a_snapshot_that_cannot_be_written_stops_no_replica_and_is_sent_later() 
     assert_eq!(leader.status().fault, None);
     assert_eq!(leader.read("k0").await, Some(0));
     assert_eq!(learner.number("k0"), None, "nothing could be sent");
-    std::fs::remove_file(&place).unwrap();
+    std::fs::remove_file(&path).unwrap();
     eventually("the snapshot", || learner.number("k0")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_of_a_snapshot_stays_on_disk_once_it_was_sent() {
-    let cluster = Cluster::of(2, config()).await;
+async fn snapshot_files_are_deleted_after_transfer() {
+    let cluster = Cluster::start(2, config()).await;
     let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
     leader
         .host()
@@ -118,11 +118,11 @@ async fn nothing_of_a_snapshot_stays_on_disk_once_it_was_sent() {
         .unwrap();
     cluster.leader().await;
     write_many(&cluster, 0).await;
-    let kept = |node: &TestNode| {
-        let place = node.snapshot_dir().join(GROUP.to_string());
-        std::fs::read_dir(place).map_or(0, Iterator::count)
+    let snapshot_count = |node: &TestNode| {
+        let path = node.snapshot_dir().join(GROUP.to_string());
+        std::fs::read_dir(path).map_or(0, Iterator::count)
     };
-    assert_eq!(kept(leader), 0, "there is no second copy of the state");
+    assert_eq!(snapshot_count(leader), 0, "there is no second copy of the state");
     learner.host().open_group(GROUP).await.unwrap();
     leader
         .host()
@@ -131,19 +131,19 @@ async fn nothing_of_a_snapshot_stays_on_disk_once_it_was_sent() {
         .unwrap();
     eventually("the snapshot", || learner.number("k0")).await;
     eventually("its files are gone", || {
-        (kept(leader) + kept(learner) == 0).then_some(())
+        (snapshot_count(leader) + snapshot_count(learner) == 0).then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broken_transfer_goes_on_where_it_broke() {
+async fn interrupted_transfer_resumes() {
     let slow = HostConfig {
         snapshot_bytes_per_second: 10_000,
         snapshot_chunk_bytes: 200,
         ..config()
     };
-    let cluster = Cluster::of(2, slow).await;
+    let cluster = Cluster::start(2, slow).await;
     let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
     leader
         .host()
@@ -153,12 +153,12 @@ async fn a_broken_transfer_goes_on_where_it_broke() {
     cluster.leader().await;
     write_many(&cluster, 0).await;
     learner.host().open_group(GROUP).await.unwrap();
-    let proxy = Proxy::to(learner.peer.peer_addr.clone(), Duration::ZERO).await;
+    let proxy = Proxy::with_delay(learner.peer.peer_addr.clone(), Duration::ZERO).await;
     let peer = Peer {
         peer_addr: proxy.address.clone(),
         ..learner.peer.clone()
     };
-    leader.host().knows(peer.clone()).unwrap();
+    leader.host().upsert_peer(peer.clone()).unwrap();
     leader.host().add_learner(GROUP, peer, deadline()).await.unwrap();
     let received = || learner.count("covey_raft_snapshot_received_bytes_total");
     let before = eventually("some chunks", || Some(received()).filter(|bytes| *bytes >= 1_000)).await;
@@ -179,7 +179,7 @@ async fn a_broken_transfer_goes_on_where_it_broke() {
 /// Writes until the leader's snapshot covers nearly everything, so that its log can be purged.
 pub(crate) async fn write_many(cluster: &Cluster, leader: usize) {
     let host = cluster.nodes[leader].host();
-    let give_up = deadline();
+    let until = deadline();
     let writes = (0..MANY).map(|number| {
         let entry = format!("k{number}={number}");
         host.propose(GROUP, entry.into(), deadline())
@@ -196,7 +196,7 @@ pub(crate) async fn write_many(cluster: &Cluster, leader: usize) {
         .is_some_and(holds_all)
     {
         assert!(
-            tokio::time::Instant::now() < give_up,
+            tokio::time::Instant::now() < until,
             "timed out waiting for: a snapshot of nearly everything"
         );
         host.snapshot(GROUP).await.unwrap();

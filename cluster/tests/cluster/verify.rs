@@ -13,7 +13,7 @@ use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventu
 const MANY: u64 = 5_000;
 
 /// No snapshots while a test runs, unless it asks for one.
-pub(crate) fn quiet() -> HostConfig {
+pub(crate) fn no_auto_snapshots() -> HostConfig {
     HostConfig {
         snapshot_every: None,
         ..config()
@@ -43,7 +43,7 @@ pub(crate) fn equal(nodes: impl IntoIterator<Item = u64>) -> BTreeMap<NodeId, Fi
 }
 
 /// Waits until every replica has applied what the leader has.
-pub(crate) async fn level(cluster: &Cluster) {
+pub(crate) async fn wait_until_applied(cluster: &Cluster) {
     let leader = cluster.leader().await;
     let last = cluster.nodes[leader].status().applied_index;
     for node in &cluster.nodes {
@@ -55,8 +55,8 @@ pub(crate) async fn level(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_are_found_equal_while_they_are_written_to() {
-    let cluster = Cluster::voting(3, quiet()).await;
+async fn replicas_compare_equal_during_writes() {
+    let cluster = Cluster::voting(3, no_auto_snapshots()).await;
     fill(&cluster.nodes[0], MANY).await;
     let writing = async {
         for number in 0.. {
@@ -67,9 +67,9 @@ async fn replicas_are_found_equal_while_they_are_written_to() {
     };
     let verifying = async {
         for from in [0, 1, 2, 0, 1] {
-            let found = verify(&cluster, from).await;
-            assert_eq!(found.replicas, equal(1..=3));
-            assert_eq!(found.compared.keys, MANY);
+            let result = verify(&cluster, from).await;
+            assert_eq!(result.replicas, equal(1..=3));
+            assert_eq!(result.compared.keys, MANY);
         }
     };
     tokio::select! {
@@ -79,8 +79,8 @@ async fn replicas_are_found_equal_while_they_are_written_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_replica_that_differs_and_the_first_key_in_which_it_does_are_named() {
-    let cluster = Cluster::voting(3, quiet()).await;
+async fn divergent_replica_and_first_differing_key_are_reported() {
+    let cluster = Cluster::voting(3, no_auto_snapshots()).await;
     fill(&cluster.nodes[0], MANY).await;
     let put = |name: &str, number| Change::Put(key(name), Record::Number(number));
     let cases = [
@@ -100,84 +100,84 @@ async fn the_replica_that_differs_and_the_first_key_in_which_it_does_are_named()
             Change::Delete(key("k04000-more")),
         ),
     ];
-    for (wrong, place, right) in cases {
-        level(&cluster).await;
-        cluster.nodes[2].tamper(wrong);
-        let found = verify(&cluster, 0).await;
-        let Finding::Different { place: said } = &found.replicas[&NodeId::new(3)] else {
-            panic!("{found:?}")
+    for (tampering, expected, repair) in cases {
+        wait_until_applied(&cluster).await;
+        cluster.nodes[2].tamper(tampering);
+        let result = verify(&cluster, 0).await;
+        let Finding::Different { location: message } = &result.replicas[&NodeId::new(3)] else {
+            panic!("{result:?}")
         };
-        assert!(said.starts_with(place), "{said}");
+        assert!(message.starts_with(expected), "{message}");
         assert_eq!(
-            found
+            result
                 .replicas
                 .values()
                 .filter(|finding| **finding == Finding::Equal)
                 .count(),
             2
         );
-        cluster.nodes[2].tamper(right);
+        cluster.nodes[2].tamper(repair);
         assert!(verify(&cluster, 1).await.is_equal());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_no_majority_agrees_nobody_is_blamed() {
-    let cluster = Cluster::voting(2, quiet()).await;
+async fn replicas_without_majority_are_disputed() {
+    let cluster = Cluster::voting(2, no_auto_snapshots()).await;
     fill(&cluster.nodes[0], 10).await;
-    level(&cluster).await;
+    wait_until_applied(&cluster).await;
     cluster.nodes[1].tamper(Change::Put(key("k00004"), Record::Number(9)));
-    let found = verify(&cluster, 0).await;
-    for finding in found.replicas.values() {
-        let Finding::Disputed { place } = finding else {
-            panic!("{found:?}")
+    let result = verify(&cluster, 0).await;
+    for finding in result.replicas.values() {
+        let Finding::Disputed { location } = finding else {
+            panic!("{result:?}")
         };
-        assert!(place.contains("k00004"), "{place}");
+        assert!(location.contains("k00004"), "{location}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_cannot_be_asked_is_not_said_to_be_equal() {
-    let mut cluster = Cluster::voting(3, quiet()).await;
+async fn unreachable_replica_is_not_reported_equal() {
+    let mut cluster = Cluster::voting(3, no_auto_snapshots()).await;
     fill(&cluster.nodes[0], 10).await;
-    let away = cluster.follower().await;
-    cluster.nodes[away].stop().await;
+    let offline = cluster.follower().await;
+    cluster.nodes[offline].stop().await;
     let leader = cluster.leader().await;
-    let found = verify(&cluster, leader).await;
-    assert!(!found.is_equal());
-    for (place, node) in cluster.nodes.iter().enumerate() {
-        let missed = matches!(found.replicas[&node.peer.node], Finding::Missed { .. });
-        assert_eq!(missed, place == away, "{found:?}");
+    let result = verify(&cluster, leader).await;
+    assert!(!result.is_equal());
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        let missed = matches!(result.replicas[&node.peer.node], Finding::NotCompared { .. });
+        assert_eq!(missed, index == offline, "{result:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn marks_in_the_log_are_applied_again_after_a_restart_and_skipped_by_a_snapshot() {
     let mut cluster = Cluster::voting(3, config()).await;
-    let away = cluster.follower().await;
+    let offline = cluster.follower().await;
     fill(&cluster.nodes[0], 20).await;
     assert!(verify(&cluster, 0).await.is_equal());
-    cluster.nodes[away].stop().await;
+    cluster.nodes[offline].stop().await;
     let leader = cluster.leader().await;
     // More entries than the log keeps: the stopped node gets a snapshot that ends after these marks.
     for _ in 0..4 {
         fill(&cluster.nodes[leader], 60).await;
         verify(&cluster, leader).await;
     }
-    for place in 0..3 {
-        if place != away {
-            cluster.nodes[place].stop().await;
-            cluster.nodes[place].start().await;
+    for index in 0..3 {
+        if index != offline {
+            cluster.nodes[index].stop().await;
+            cluster.nodes[index].start().await;
         }
     }
-    cluster.nodes[away].start().await;
+    cluster.nodes[offline].start().await;
     cluster.introduce();
     let leader = cluster.leader().await;
     cluster.nodes[leader].put("after", 1).await;
-    level(&cluster).await;
-    let found = verify(&cluster, leader).await;
-    assert_eq!(found.replicas, equal(1..=3));
-    assert_eq!(cluster.nodes[away].read("k00059").await, Some(59));
+    wait_until_applied(&cluster).await;
+    let result = verify(&cluster, leader).await;
+    assert_eq!(result.replicas, equal(1..=3));
+    assert_eq!(cluster.nodes[offline].read("k00059").await, Some(59));
 }
 
 /// Flips a bit in the middle of the largest file of the state.
@@ -185,7 +185,7 @@ fn flip_in_state(node: &TestNode) {
     let files = fs::read_dir(node.state_dir())
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let tables = files.filter(|path| path.extension().is_some_and(|ending| ending == "sst"));
+    let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
     let largest = tables
         .max_by_key(|path| fs::metadata(path).unwrap().len())
         .unwrap();
@@ -201,10 +201,10 @@ fn flip(file: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_in_a_state_is_found_named_never_spread_and_gone_when_the_replica_is_rebuilt() {
-    let mut cluster = Cluster::voting(3, quiet()).await;
+async fn bit_flip_in_state_is_reported_contained_and_repaired() {
+    let mut cluster = Cluster::voting(3, no_auto_snapshots()).await;
     fill(&cluster.nodes[0], MANY).await;
-    level(&cluster).await;
+    wait_until_applied(&cluster).await;
     let broken = cluster.follower().await;
     cluster.nodes[broken].stop().await;
     // Opening flushes the WAL to tables.
@@ -216,26 +216,26 @@ async fn a_flipped_bit_in_a_state_is_found_named_never_spread_and_gone_when_the_
     cluster.nodes[leader].put("after", 1).await;
 
     // Either the comparison finds it, or RocksDB hits it first in a compaction and stops writing.
-    let found = verify(&cluster, leader).await;
-    let finding = found.replicas[&cluster.nodes[broken].peer.node].clone();
-    let said = match finding {
-        Finding::Missed { .. } => eventually("why it stopped", || cluster.nodes[broken].status().fault).await,
-        found => found.to_string(),
+    let result = verify(&cluster, leader).await;
+    let finding = result.replicas[&cluster.nodes[broken].peer.node].clone();
+    let message = match finding {
+        Finding::NotCompared { .. } => eventually("why it stopped", || cluster.nodes[broken].status().fault).await,
+        result => result.to_string(),
     };
-    assert!(said.contains(".sst"), "{said}");
-    let equals = found
+    assert!(message.contains(".sst"), "{message}");
+    let equals = result
         .replicas
         .values()
         .filter(|finding| **finding == Finding::Equal);
-    assert_eq!(equals.count(), 2, "{found:?}");
+    assert_eq!(equals.count(), 2, "{result:?}");
 
     // A corrupt replica keeps running, if it can, until it is rebuilt.
     let status = cluster.nodes[broken].status();
     assert!(
-        status.damaged.is_some() || status.role == Role::Stopped,
+        status.corruption.is_some() || status.role == Role::Stopped,
         "{status:?}"
     );
-    if status.damaged.is_some() {
+    if status.corruption.is_some() {
         rebuild(&mut cluster, broken).await;
     }
     // The replica is complete again: either now, or after the next start, which drops the corrupt state.
@@ -244,8 +244,8 @@ async fn a_flipped_bit_in_a_state_is_found_named_never_spread_and_gone_when_the_
     cluster.introduce();
     cluster.nodes[broken].read("after").await.unwrap();
     let leader = cluster.leader().await;
-    let found = verify(&cluster, leader).await;
-    assert_eq!(found.replicas, equal(1..=3));
+    let result = verify(&cluster, leader).await;
+    assert_eq!(result.replicas, equal(1..=3));
     assert_eq!(cluster.nodes[broken].read("k02500").await, Some(2_500));
 }
 
@@ -254,8 +254,8 @@ pub(crate) async fn rebuild(cluster: &mut Cluster, broken: usize) {
     let leader = cluster.leader().await;
     assert_ne!(leader, broken);
     let peer = cluster.nodes[broken].peer.clone();
-    let everybody: Vec<u64> = cluster.nodes.iter().map(|node| node.peer.node.get()).collect();
-    let others = everybody.iter().copied().filter(|node| *node != peer.node.get());
+    let all_nodes: Vec<u64> = cluster.nodes.iter().map(|node| node.peer.node.get()).collect();
+    let others = all_nodes.iter().copied().filter(|node| *node != peer.node.get());
     let host = cluster.nodes[leader].host();
     host.change_voters(GROUP, ids(others), false, deadline())
         .await
@@ -282,17 +282,17 @@ pub(crate) async fn rebuild(cluster: &mut Cluster, broken: usize) {
         .unwrap();
     let host = cluster.nodes[leader].host();
     host.admit_learner(GROUP, peer, probation).await.unwrap();
-    host.change_voters(GROUP, ids(everybody), true, deadline())
+    host.change_voters(GROUP, ids(all_nodes), true, deadline())
         .await
         .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_that_lost_what_its_log_no_longer_has_does_not_go_on_with_a_hole() {
+async fn gap_between_state_and_log_stops_replica() {
     let mut cluster = Cluster::voting(3, config()).await;
     let broken = cluster.follower().await;
     fill(&cluster.nodes[0], 200).await;
-    level(&cluster).await;
+    wait_until_applied(&cluster).await;
     let purged = || {
         cluster.nodes[broken]
             .status()
@@ -306,16 +306,16 @@ async fn a_state_that_lost_what_its_log_no_longer_has_does_not_go_on_with_a_hole
     cluster.introduce();
     let status = cluster.nodes[broken].status();
     assert_eq!(status.role, Role::Stopped);
-    let damage = status.damaged.unwrap();
+    let corruption = status.corruption.unwrap();
     assert!(
-        damage.contains("is empty, and its log begins at entry"),
-        "{damage}"
+        corruption.contains("is empty, and its log begins at entry"),
+        "{corruption}"
     );
-    let refused = cluster.nodes[broken]
+    let result = cluster.nodes[broken]
         .host()
         .admit_group(GROUP, Probation { term: 9, index: 9 })
         .await;
-    assert!(matches!(refused, Err(Error::Damaged { .. })), "{refused:?}");
+    assert!(matches!(result, Err(Error::Corrupt { .. })), "{result:?}");
 
     rebuild(&mut cluster, broken).await;
     let leader = cluster.leader().await;
@@ -323,26 +323,26 @@ async fn a_state_that_lost_what_its_log_no_longer_has_does_not_go_on_with_a_hole
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_with_a_flipped_bit_is_not_sent_to_its_end_but_made_anew() {
+async fn corrupt_snapshot_is_aborted_and_rebuilt() {
     let slow = HostConfig {
         snapshot_bytes_per_second: 40_000,
         snapshot_chunk_bytes: 200,
         ..config()
     };
     let mut cluster = Cluster::voting(3, slow).await;
-    let away = cluster.follower().await;
-    cluster.nodes[away].stop().await;
+    let offline = cluster.follower().await;
+    cluster.nodes[offline].stop().await;
     let leader = cluster.leader().await;
     fill(&cluster.nodes[leader], 600).await;
     let leader = cluster.leader().await;
     eventually("the log is purged", || {
-        (cluster.nodes[leader].log_begins() > 300).then_some(())
+        (cluster.nodes[leader].first_log_index() > 300).then_some(())
     })
     .await;
-    cluster.nodes[away].start().await;
+    cluster.nodes[offline].start().await;
     cluster.introduce();
-    cluster.nodes[away].host().open_group(GROUP).await.unwrap();
-    let received = || cluster.nodes[away].count("covey_raft_snapshot_received_bytes_total");
+    cluster.nodes[offline].host().open_group(GROUP).await.unwrap();
+    let received = || cluster.nodes[offline].count("covey_raft_snapshot_received_bytes_total");
     // All files are written before the first of them is sent.
     eventually("the snapshot is under way", || {
         Some(received()).filter(|bytes| *bytes > 0)
@@ -352,14 +352,14 @@ async fn a_snapshot_with_a_flipped_bit_is_not_sent_to_its_end_but_made_anew() {
         .nodes
         .iter()
         .enumerate()
-        .filter(|(place, _)| *place != away);
+        .filter(|(index, _)| *index != offline);
     let files = sent.flat_map(|(_, node)| files_below(&node.snapshot_dir()));
     let tables: Vec<PathBuf> = files
-        .filter(|file| file.extension().is_some_and(|ending| ending == "sst"))
+        .filter(|file| file.extension().is_some_and(|extension| extension == "sst"))
         .collect();
     assert!(!tables.is_empty());
     tables.iter().for_each(|table| flip(table));
-    let caught_up = cluster.nodes[away].read("k00599").await;
+    let caught_up = cluster.nodes[offline].read("k00599").await;
     assert_eq!(caught_up, Some(599));
     eventually("the flipped files are gone", || {
         (!tables.iter().any(|table| table.exists())).then_some(())

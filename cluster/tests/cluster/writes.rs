@@ -18,7 +18,7 @@ async fn a_write_from_any_node_is_applied_on_every_node_in_one_order() {
         let before = number
             .checked_sub(1)
             .map_or("none".to_owned(), |before| before.to_string());
-        assert_eq!(committed.answer, Bytes::from(before));
+        assert_eq!(committed.response, Bytes::from(before));
         assert_eq!(committed.position.group, GROUP);
     }
     for node in &cluster.nodes {
@@ -30,7 +30,7 @@ async fn a_write_from_any_node_is_applied_on_every_node_in_one_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_survives_a_restart_of_every_node() {
+async fn acknowledged_writes_survive_full_restart() {
     let mut cluster = Cluster::voting(3, config()).await;
     for number in 0..20 {
         cluster.nodes[number % 3]
@@ -53,7 +53,7 @@ async fn what_was_acknowledged_survives_a_restart_of_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_goes_on_without_one_node_and_that_node_catches_up() {
+async fn group_survives_node_failure_and_node_catches_up() {
     let mut cluster = Cluster::voting(3, config()).await;
     cluster.nodes[0].put("before", 1).await;
     let lost = cluster.leader().await;
@@ -69,7 +69,7 @@ async fn a_group_goes_on_without_one_node_and_that_node_catches_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_replica_writes_to_the_groups_of_others() {
-    let cluster = Cluster::of(3, config()).await;
+    let cluster = Cluster::start(3, config()).await;
     let group = SlotMap::new(4).unwrap().group_of(slot_of(b"entity"));
     cluster.nodes[0]
         .host()
@@ -86,8 +86,8 @@ async fn a_node_without_a_replica_writes_to_the_groups_of_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_to_a_group_that_nobody_has_fails_at_its_deadline_and_says_why() {
-    let cluster = Cluster::of(1, config()).await;
+async fn write_to_unknown_group_times_out_with_reason() {
+    let cluster = Cluster::start(1, config()).await;
     let soon = Instant::now() + Duration::from_millis(200);
     let error = cluster.nodes[0]
         .host()
@@ -100,7 +100,7 @@ async fn a_write_to_a_group_that_nobody_has_fails_at_its_deadline_and_says_why()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_groups_share_one_host_and_many_writers_share_their_batches() {
-    let cluster = Cluster::of(1, config()).await;
+    let cluster = Cluster::start(1, config()).await;
     let host = cluster.nodes[0].host();
     let groups: Vec<GroupId> = (1..=8).map(GroupId::new).collect();
     for group in &groups {
@@ -119,7 +119,7 @@ async fn many_groups_share_one_host_and_many_writers_share_their_batches() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_entry_that_no_message_could_carry_is_refused() {
+async fn oversized_entry_is_rejected() {
     let cluster = Cluster::voting(1, config()).await;
     let huge = Bytes::from(vec![b'0'; config().entry_bytes_max + 1]);
     let error = cluster.nodes[0]
@@ -131,7 +131,7 @@ async fn an_entry_that_no_message_could_carry_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_refuses_an_entry_of_tomorrow_wherever_it_comes_from_and_goes_on() {
+async fn leader_rejects_future_dated_entries_from_any_node() {
     let cluster = Cluster::voting(3, config()).await;
     let leader = cluster.leader().await;
     for node in &cluster.nodes {
@@ -155,7 +155,7 @@ async fn a_leader_refuses_an_entry_of_tomorrow_wherever_it_comes_from_and_goes_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_leader_that_is_alive_is_not_asked_to_do_it_again() {
+async fn proposal_to_slow_live_leader_is_not_resent() {
     let cluster = Cluster::voting(3, config()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let first = cluster.nodes[leader].put("first", 1).await.position.index;

@@ -8,14 +8,14 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
     /// A directory of files, or a table.
-    Folder(Folder),
+    Directory(StorageLocation),
     /// `kafka://host:port/topic`; `kafkas://` with TLS.
     Topic(TopicName),
 }
 
 /// A directory or a single file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Folder {
+pub enum StorageLocation {
     /// A local path.
     Local(PathBuf),
     /// `s3://bucket/prefix`.
@@ -51,10 +51,10 @@ impl FromStr for Address {
             );
         }
         let path = path.trim_end_matches('/');
-        let is_plain = path.is_empty() || is_below(path);
+        let is_safe = path.is_empty() || is_safe_relative_path(path);
         match scheme {
-            "file" if rest.starts_with('/') && is_plain => Ok(Self::Folder(Folder::Local(rest.into()))),
-            "s3" if is_name(host) && is_plain => Ok(Self::Folder(Folder::Bucket {
+            "file" if rest.starts_with('/') && is_safe => Ok(Self::Directory(StorageLocation::Local(rest.into()))),
+            "s3" if is_name(host) && is_safe => Ok(Self::Directory(StorageLocation::Bucket {
                 name: host.to_owned(),
                 prefix: path.to_owned(),
             })),
@@ -73,13 +73,13 @@ impl FromStr for Address {
 }
 
 /// Whether a slash-separated path has no empty, `.` or `..` segments.
-pub fn is_below(path: &str) -> bool {
+pub fn is_safe_relative_path(path: &str) -> bool {
     path.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 
 fn is_name(text: &str) -> bool {
-    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-    is_below(text) && text.chars().all(is_allowed)
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
+    is_safe_relative_path(text) && text.chars().all(is_allowed)
 }
 
 fn is_broker(text: &str) -> bool {
@@ -89,14 +89,14 @@ fn is_broker(text: &str) -> bool {
 
 impl Address {
     /// Whether this address is `allowed` or inside it. Local symlinks are resolved first.
-    pub fn lies_in(&self, allowed: &Self) -> bool {
+    pub fn is_within(&self, allowed: &Self) -> bool {
         match (self, allowed) {
-            (Self::Folder(Folder::Local(path)), Self::Folder(Folder::Local(root))) => {
-                real(path).starts_with(real(root))
+            (Self::Directory(StorageLocation::Local(path)), Self::Directory(StorageLocation::Local(root))) => {
+                resolve_symlinks(path).starts_with(resolve_symlinks(root))
             }
             (
-                Self::Folder(Folder::Bucket { name, prefix }),
-                Self::Folder(Folder::Bucket {
+                Self::Directory(StorageLocation::Bucket { name, prefix }),
+                Self::Directory(StorageLocation::Bucket {
                     name: bucket,
                     prefix: root,
                 }),
@@ -112,15 +112,15 @@ impl Address {
 }
 
 /// Resolves symlinks in the existing part of a path.
-fn real(path: &Path) -> PathBuf {
-    let resolve = |known: PathBuf, next: Component<'_>| {
-        let longer = known.join(next);
-        longer.canonicalize().unwrap_or(longer)
+fn resolve_symlinks(path: &Path) -> PathBuf {
+    let resolve = |parent: PathBuf, next: Component<'_>| {
+        let joined = parent.join(next);
+        joined.canonicalize().unwrap_or(joined)
     };
     path.components().fold(PathBuf::new(), resolve)
 }
 
-impl fmt::Display for Folder {
+impl fmt::Display for StorageLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Local(path) => write!(f, "{}", path.display()),
@@ -132,7 +132,7 @@ impl fmt::Display for Folder {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Folder(folder) => folder.fmt(f),
+            Self::Directory(location) => location.fmt(f),
             Self::Topic(TopicName {
                 brokers,
                 has_tls,
@@ -149,15 +149,15 @@ impl fmt::Display for Address {
 mod tests {
     use super::*;
 
-    fn lies_in(address: &str, allowed: &str) -> bool {
+    fn is_within(address: &str, allowed: &str) -> bool {
         address
             .parse::<Address>()
             .unwrap()
-            .lies_in(&allowed.parse().unwrap())
+            .is_within(&allowed.parse().unwrap())
     }
 
     #[test]
-    fn what_only_begins_like_an_allowed_place_is_not_in_it() {
+    fn shared_string_prefix_does_not_match_the_allowlist() {
         for (address, allowed, expected) in [
             ("s3://lake/cards/2026", "s3://lake/cards/", true),
             ("s3://lake/cards", "s3://lake", true),
@@ -171,21 +171,21 @@ mod tests {
             ("kafka://a:9092/wages", "kafka://a:9092/cards", false),
             ("/lake", "s3://lake", false),
         ] {
-            assert_eq!(lies_in(address, allowed), expected, "{address} in {allowed}");
+            assert_eq!(is_within(address, allowed), expected, "{address} in {allowed}");
         }
     }
 
     #[test]
-    fn a_link_does_not_lead_out_of_an_allowed_folder() {
+    fn symlink_cannot_escape_an_allowed_directory() {
         let (allowed, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::os::unix::fs::symlink(other.path(), allowed.path().join("out")).unwrap();
         let root = allowed.path().to_str().unwrap();
-        assert!(lies_in(&format!("{root}/later"), root));
-        assert!(!lies_in(&format!("{root}/out/later"), root));
+        assert!(is_within(&format!("{root}/later"), root));
+        assert!(!is_within(&format!("{root}/out/later"), root));
     }
 
     #[test]
-    fn what_is_no_address_is_refused_without_showing_a_password() {
+    fn invalid_address_is_rejected_without_leaking_the_password() {
         for text in [
             "rows",
             "/srv/../etc",

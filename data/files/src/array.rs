@@ -19,17 +19,17 @@ use covey_state::{DataType, Timestamp, Value};
 use parquet::errors::ParquetError;
 
 use super::encode::EncodeError;
-use super::number::keeps_decimal;
+use super::number::preserves_digits;
 use super::{cell, sequence};
 
 /// Microseconds per day.
-const DAY: i64 = 86_400_000_000;
+const MICROS_PER_DAY: i64 = 86_400_000_000;
 /// The time zone of every timestamp that is written.
 const UTC: &str = "UTC";
 
 /// A value that could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unread {
+pub struct CellError {
     /// The value as a string.
     pub text: String,
     /// The error message, with the value and a hint.
@@ -37,10 +37,10 @@ pub struct Unread {
 }
 
 /// A value, or why it could not be read.
-pub type Cell = Result<Value, Unread>;
+pub type Cell = Result<Value, CellError>;
 
 /// Maps an Arrow type to a Covey type, if there is one.
-pub fn own_type(arrow: &ArrowType) -> Option<DataType> {
+pub fn infer_type(arrow: &ArrowType) -> Option<DataType> {
     match arrow {
         ArrowType::Boolean => Some(DataType::Bool),
         integer if integer.is_integer() => Some(DataType::Int64),
@@ -53,7 +53,7 @@ pub fn own_type(arrow: &ArrowType) -> Option<DataType> {
         // Some writers store strings as binary columns without a UTF-8 annotation.
         text if is_text(text) || is_binary(text) => Some(DataType::String),
         ArrowType::Null => Some(DataType::String),
-        ArrowType::Dictionary(_, values) => own_type(values),
+        ArrowType::Dictionary(_, values) => infer_type(values),
         ArrowType::Timestamp(..) | ArrowType::Date32 | ArrowType::Date64 => Some(DataType::Timestamp),
         _ => None,
     }
@@ -72,34 +72,34 @@ pub fn arrow_type(data_type: DataType) -> ArrowType {
         DataType::Bytes => ArrowType::Binary,
         DataType::Date => ArrowType::Date32,
         // Parquet has no fixed-length lists.
-        DataType::Vector(_) => ArrowType::List(items(DataType::Float32)),
-        DataType::List(element) => ArrowType::List(items(element.data_type())),
+        DataType::Vector(_) => ArrowType::List(item_field(DataType::Float32)),
+        DataType::List(element) => ArrowType::List(item_field(element.data_type())),
     }
 }
 
 /// The item field of a list.
-fn items(data_type: DataType) -> FieldRef {
+fn item_field(data_type: DataType) -> FieldRef {
     Arc::new(Field::new_list_field(arrow_type(data_type), false))
 }
 
 /// The inverse of [`arrow_type`]. A vector maps back to a list of floats.
 pub fn written_type(arrow: &ArrowType) -> Option<DataType> {
-    let single = |arrow: &ArrowType| {
-        let mut types = DataType::SINGLE.into_iter();
+    let scalar = |arrow: &ArrowType| {
+        let mut types = DataType::SCALARS.into_iter();
         types.find(|data_type| arrow_type(*data_type) == *arrow)
     };
     match arrow {
-        ArrowType::List(items) => single(items.data_type())
+        ArrowType::List(items) => scalar(items.data_type())
             .and_then(Element::new)
             .map(DataType::List),
-        other => single(other),
+        other => scalar(other),
     }
 }
 
 /// The values of a column as an Arrow array of its [`arrow_type`]; `name` is for the error.
 pub fn arrow_array(name: &str, data_type: DataType, values: &[Value]) -> Result<ArrayRef, EncodeError> {
-    let is_other = |value: &&Value| value.data_type().is_some_and(|found| found != data_type);
-    if let Some(other) = values.iter().find(is_other) {
+    let is_mismatch = |value: &&Value| value.data_type().is_some_and(|found| found != data_type);
+    if let Some(other) = values.iter().find(is_mismatch) {
         return Err(EncodeError::Type {
             column: name.to_owned(),
             data_type,
@@ -107,62 +107,62 @@ pub fn arrow_array(name: &str, data_type: DataType, values: &[Value]) -> Result<
         });
     }
     Ok(match data_type {
-        DataType::Bool => Arc::new(of_bits(values, |bits| bits != 0).collect::<BooleanArray>()),
-        DataType::Int64 => Arc::new(of_bits(values, u64::cast_signed).collect::<Int64Array>()),
-        DataType::Float64 => Arc::new(of_bits(values, f64::from_bits).collect::<Float64Array>()),
+        DataType::Bool => Arc::new(map_bits(values, |bits| bits != 0).collect::<BooleanArray>()),
+        DataType::Int64 => Arc::new(map_bits(values, u64::cast_signed).collect::<Int64Array>()),
+        DataType::Float64 => Arc::new(map_bits(values, f64::from_bits).collect::<Float64Array>()),
         DataType::String => {
-            let texts = values.iter().map(|value| match value.content() {
+            let strings = values.iter().map(|value| match value.content() {
                 Content::Text(text) => Some(text),
-                Content::Nothing | Content::Bits(_) | Content::Bytes(_) => None,
+                Content::Null | Content::Bits(_) | Content::Bytes(_) => None,
             });
-            Arc::new(texts.collect::<StringArray>())
+            Arc::new(strings.collect::<StringArray>())
         }
         DataType::Bytes => {
             let bytes = values.iter().map(|value| match value.content() {
                 Content::Bytes(bytes) => Some(bytes),
-                Content::Nothing | Content::Bits(_) | Content::Text(_) => None,
+                Content::Null | Content::Bits(_) | Content::Text(_) => None,
             });
             Arc::new(bytes.collect::<BinaryArray>())
         }
-        DataType::Int32 => Arc::new(of_bits(values, signed).collect::<Int32Array>()),
-        DataType::Date => Arc::new(of_bits(values, signed).collect::<Date32Array>()),
+        DataType::Int32 => Arc::new(map_bits(values, low_i32).collect::<Int32Array>()),
+        DataType::Date => Arc::new(map_bits(values, low_i32).collect::<Date32Array>()),
         DataType::Float32 => {
-            let numbers = of_bits(values, |bits| f32::from_bits(signed(bits).cast_unsigned()));
+            let numbers = map_bits(values, |bits| f32::from_bits(low_i32(bits).cast_unsigned()));
             Arc::new(numbers.collect::<Float32Array>())
         }
         DataType::Vector(_) => list_array(name, DataType::Float32, values)?,
         DataType::List(element) => list_array(name, element.data_type(), values)?,
         DataType::Timestamp => {
-            let moments: TimestampMicrosecondArray = of_bits(values, u64::cast_signed).collect();
-            Arc::new(moments.with_timezone(UTC))
+            let times: TimestampMicrosecondArray = map_bits(values, u64::cast_signed).collect();
+            Arc::new(times.with_timezone(UTC))
         }
     })
 }
 
 /// Extracts the low 32 bits, where 32-bit values are stored.
-#[allow(clippy::cast_possible_truncation, reason = "the upper half is empty")]
-const fn signed(bits: u64) -> i32 {
+#[check_size(clippy::cast_possible_truncation, reason = "the upper half is empty")]
+const fn low_i32(bits: u64) -> i32 {
     (bits as u32).cast_signed()
 }
 
-/// Builds an array of lists or vectors with item type `of`.
-fn list_array(name: &str, of: DataType, values: &[Value]) -> Result<ArrayRef, EncodeError> {
-    let (mut found, mut lengths) = (Vec::new(), Vec::with_capacity(values.len()));
+/// Builds an array of lists or vectors with item type `item_type`.
+fn list_array(name: &str, item_type: DataType, values: &[Value]) -> Result<ArrayRef, EncodeError> {
+    let (mut flattened, mut lengths) = (Vec::new(), Vec::with_capacity(values.len()));
     for value in values {
-        let before = found.len();
+        let before = flattened.len();
         match value {
-            Value::Vector(vector) => found.extend(vector.numbers().map(Value::Float32)),
-            Value::List(list) => found.extend(list.values()),
+            Value::Vector(vector) => flattened.extend(vector.numbers().map(Value::Float32)),
+            Value::List(list) => flattened.extend(list.values()),
             _ => {}
         }
-        lengths.push(found.len() - before);
+        lengths.push(flattened.len() - before);
     }
     let present = NullBuffer::from_iter(values.iter().map(|value| !value.is_null()));
-    let (offsets, found) = (
+    let (offsets, flattened) = (
         OffsetBuffer::from_lengths(lengths),
-        arrow_array(name, of, &found)?,
+        arrow_array(name, item_type, &flattened)?,
     );
-    let lists = ListArray::try_new(items(of), offsets, found, Some(present));
+    let lists = ListArray::try_new(item_field(item_type), offsets, flattened, Some(present));
     Ok(Arc::new(lists.map_err(ParquetError::from)?))
 }
 
@@ -176,10 +176,10 @@ pub fn inputs(array: &dyn Array) -> Result<Float64Array, ArrowError> {
     Ok(numbers.as_primitive::<Float64Type>().clone())
 }
 
-fn of_bits<T>(values: &[Value], read: fn(u64) -> T) -> impl Iterator<Item = Option<T>> {
+fn map_bits<T>(values: &[Value], read: fn(u64) -> T) -> impl Iterator<Item = Option<T>> {
     values.iter().map(move |value| match value.content() {
         Content::Bits(bits) => Some(read(bits)),
-        Content::Nothing | Content::Text(_) | Content::Bytes(_) => None,
+        Content::Null | Content::Text(_) | Content::Bytes(_) => None,
     })
 }
 
@@ -199,10 +199,10 @@ fn decimals(decimal: &ArrowType) -> usize {
 }
 
 /// Whether values of an Arrow type can be read as this type.
-pub(crate) fn is_read_as(arrow: &ArrowType, wanted: DataType) -> bool {
-    own_type(arrow).is_some()
-        || sequence::holds(arrow, wanted)
-        || matches!((arrow, wanted), (ArrowType::FixedSizeBinary(_), DataType::Bytes))
+pub(crate) fn is_readable_as(arrow: &ArrowType, target: DataType) -> bool {
+    infer_type(arrow).is_some()
+        || sequence::is_readable_as(arrow, target)
+        || matches!((arrow, target), (ArrowType::FixedSizeBinary(_), DataType::Bytes))
 }
 
 /// Whether an Arrow type holds strings.
@@ -220,73 +220,73 @@ fn is_binary(arrow: &ArrowType) -> bool {
     )
 }
 
-/// Reads a column as `wanted`. If it is `None`, values keep their type from the file, and those that fit no type become strings.
-pub fn cells(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
-    let cells = read(array, wanted)?;
-    let as_text = |cell: Cell| cell.or_else(|unread| Ok(Value::String(unread.text)));
-    Ok(match wanted {
+/// Reads a column as `target`. If it is `None`, values keep their type from the file, and those that fit no type become strings.
+pub fn cells(array: &dyn Array, target: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
+    let cells = read(array, target)?;
+    let as_text = |cell: Cell| cell.or_else(|error| Ok(Value::String(error.text)));
+    Ok(match target {
         Some(_) => cells,
         None => cells.into_iter().map(as_text).collect(),
     })
 }
 
 /// Like [`cells`], but returns an error for each value that fits no type.
-pub(crate) fn read(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
-    if let Some(wanted) = wanted.filter(|wanted| sequence::holds(array.data_type(), *wanted)) {
-        return sequence::of_array(array, wanted);
+pub(crate) fn read(array: &dyn Array, target: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
+    if let Some(target) = target.filter(|target| sequence::is_readable_as(array.data_type(), *target)) {
+        return sequence::from_array(array, target);
     }
-    let typed = |value| typed(value, wanted);
+    let typed = |value| typed(value, target);
     Ok(match array.data_type() {
         ArrowType::Null => vec![Ok(Value::Null); array.len()],
-        ArrowType::Dictionary(_, values) => return read(&cast(array, values)?, wanted),
-        ArrowType::Boolean => present(array.as_boolean().iter(), |flag| typed(Value::Bool(flag))),
-        ArrowType::UInt64 => present(
+        ArrowType::Dictionary(_, values) => return read(&cast(array, values)?, target),
+        ArrowType::Boolean => map_non_null(array.as_boolean().iter(), |flag| typed(Value::Bool(flag))),
+        ArrowType::UInt64 => map_non_null(
             array.as_primitive::<UInt64Type>().iter(),
             |number| match i64::try_from(number) {
                 Ok(number) => typed(Value::Int64(number)),
-                Err(_) => of_text(number.to_string(), wanted.or(Some(DataType::Int64))),
+                Err(_) => parse_cell(number.to_string(), target.or(Some(DataType::Int64))),
             },
         ),
         kind if kind.is_integer() => {
             let array = cast(array, &ArrowType::Int64)?;
-            present(array.as_primitive::<Int64Type>().iter(), |number| {
+            map_non_null(array.as_primitive::<Int64Type>().iter(), |number| {
                 typed(Value::Int64(number))
             })
         }
         kind if kind.is_floating() => {
             let array = cast(array, &ArrowType::Float64)?;
-            present(array.as_primitive::<Float64Type>().iter(), |number| {
+            map_non_null(array.as_primitive::<Float64Type>().iter(), |number| {
                 typed(Value::Float64(number))
             })
         }
-        kind if kind.is_decimal() => return decimal_cells(array, wanted),
+        kind if kind.is_decimal() => return decimal_cells(array, target),
         kind if is_text(kind) => {
             let array = cast(array, &ArrowType::Utf8View)?;
-            present(array.as_string_view().iter(), |text| {
+            map_non_null(array.as_string_view().iter(), |text| {
                 typed(Value::String(text.to_owned()))
             })
         }
-        kind if wanted == Some(DataType::Bytes)
+        kind if target == Some(DataType::Bytes)
             && (is_binary(kind) || matches!(kind, ArrowType::FixedSizeBinary(_))) =>
         {
             let array = cast(array, &ArrowType::Binary)?;
-            present(array.as_binary::<i32>().iter(), |bytes| {
+            map_non_null(array.as_binary::<i32>().iter(), |bytes| {
                 Ok(Value::Bytes(bytes.into()))
             })
         }
         kind if is_binary(kind) => {
             let array = cast(array, &ArrowType::BinaryView)?;
-            present(array.as_binary_view().iter(), |bytes| {
+            map_non_null(array.as_binary_view().iter(), |bytes| {
                 match std::str::from_utf8(bytes) {
                     Ok(text) => typed(Value::String(text.to_owned())),
-                    Err(_) => Err(Unread {
+                    Err(_) => Err(CellError {
                         text: "(bytes)".to_owned(),
                         reason: "is not valid UTF-8; write it as text".to_owned(),
                     }),
                 }
             })
         }
-        ArrowType::Timestamp(..) | ArrowType::Date32 | ArrowType::Date64 => moments(array)?
+        ArrowType::Timestamp(..) | ArrowType::Date32 | ArrowType::Date64 => timestamp_cells(array)?
             .into_iter()
             .map(|cell| cell.and_then(&typed))
             .collect(),
@@ -294,61 +294,61 @@ pub(crate) fn read(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Ce
     })
 }
 
-/// Converts a typed value from a file to `wanted`.
+/// Converts a typed value from a file to `target`.
 #[inline]
-fn typed(value: Value, wanted: Option<DataType>) -> Cell {
+fn typed(value: Value, target: Option<DataType>) -> Cell {
     // Most values have the wanted type already and need no conversion.
     match value {
         Value::Float64(number) if !number.is_finite() => Ok(Value::Null),
-        value if wanted.is_some() && value.data_type() == wanted => Ok(value),
-        value => converted(&value, wanted),
+        value if target.is_some() && value.data_type() == target => Ok(value),
+        value => convert_cell(&value, target),
     }
 }
 
-fn converted(value: &Value, wanted: Option<DataType>) -> Cell {
-    cell::of_value(value.clone(), wanted).map_err(|reason| Unread {
-        text: cell::plain(value),
+fn convert_cell(value: &Value, target: Option<DataType>) -> Cell {
+    cell::convert(value.clone(), target).map_err(|reason| CellError {
+        text: cell::format_value(value),
         reason,
     })
 }
 
-fn of_text(text: String, wanted: Option<DataType>) -> Cell {
-    cell::of_text(&text, wanted).map_err(|reason| Unread { text, reason })
+fn parse_cell(text: String, target: Option<DataType>) -> Cell {
+    cell::parse(&text, target).map_err(|reason| CellError { text, reason })
 }
 
 /// Reads decimals, converting to floats only if no digits are lost.
-fn decimal_cells(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
+fn decimal_cells(array: &dyn Array, target: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
     let (kind, options) = (array.data_type(), FormatOptions::default());
-    let wanted = wanted.or(own_type(kind));
-    let shown = ArrayFormatter::try_new(array, &options)?;
-    let text = |row: usize| (!array.is_null(row)).then(|| shown.value(row).to_string());
-    let exact = |text: String| match of_text(text.clone(), wanted)? {
+    let target = target.or(infer_type(kind));
+    let formatter = ArrayFormatter::try_new(array, &options)?;
+    let text = |row: usize| (!array.is_null(row)).then(|| formatter.value(row).to_string());
+    let exact = |text: String| match parse_cell(text.clone(), target)? {
         value @ (Value::Float64(_) | Value::Float32(_))
-            if !keeps_decimal(&text, value.as_number().unwrap_or(f64::NAN), decimals(kind)) =>
+            if !preserves_digits(&text, value.as_number().unwrap_or(f64::NAN), decimals(kind)) =>
         {
-            let kept = value.data_type().unwrap_or(DataType::Float64);
-            let reason = format!("has more digits than {kept} can hold; declare the column as string");
-            Err(Unread {
-                reason: cell::about(&text, &reason),
+            let float_type = value.data_type().unwrap_or(DataType::Float64);
+            let reason = format!("has more digits than {float_type} can hold; declare the column as string");
+            Err(CellError {
+                reason: cell::format_error(&text, &reason),
                 text,
             })
         }
         value => Ok(value),
     };
-    Ok(present((0..array.len()).map(text), exact))
+    Ok(map_non_null((0..array.len()).map(text), exact))
 }
 
-fn present<T>(cells: impl Iterator<Item = Option<T>>, read: impl Fn(T) -> Cell) -> Vec<Cell> {
+fn map_non_null<T>(cells: impl Iterator<Item = Option<T>>, read: impl Fn(T) -> Cell) -> Vec<Cell> {
     cells.map(|cell| cell.map_or(Ok(Value::Null), &read)).collect()
 }
 
 /// Reads times and dates as timestamps. Values that overflow microseconds are rejected, never wrapped.
-fn moments(array: &dyn Array) -> Result<Vec<Cell>, ArrowError> {
+fn timestamp_cells(array: &dyn Array) -> Result<Vec<Cell>, ArrowError> {
     // Dates count 32-bit days or milliseconds. A timestamp without a zone is taken as UTC, so the zone does not matter.
     let (counts, unit): (ArrayRef, fn(i64) -> Option<i64>) = match array.data_type() {
         ArrowType::Date32 => (
             cast(&cast(array, &ArrowType::Int32)?, &ArrowType::Int64)?,
-            |days| days.checked_mul(DAY),
+            |days| days.checked_mul(MICROS_PER_DAY),
         ),
         ArrowType::Timestamp(TimeUnit::Second, _) => (cast(array, &ArrowType::Int64)?, |count| {
             count.checked_mul(1_000_000)
@@ -361,15 +361,15 @@ fn moments(array: &dyn Array) -> Result<Vec<Cell>, ArrowError> {
     };
     let read = |count: i64| match unit(count) {
         Some(micros) => Ok(Value::Timestamp(Timestamp::from_micros(micros))),
-        None => Err(Unread {
+        None => Err(CellError {
             text: count.to_string(),
-            reason: cell::about(
+            reason: cell::format_error(
                 &count.to_string(),
                 "is out of range for a timestamp; leave it empty",
             ),
         }),
     };
-    Ok(present(counts.as_primitive::<Int64Type>().iter(), read))
+    Ok(map_non_null(counts.as_primitive::<Int64Type>().iter(), read))
 }
 
 #[cfg(test)]

@@ -6,47 +6,47 @@ use covey_state::{DataType, Timestamp, Value};
 use serde_json::Value as Json;
 
 use super::missing::is_missing;
-use super::{moment, number, sequence, truth};
+use super::{timestamp, number, sequence, boolean};
 
 /// Maximum number of characters of an invalid value quoted in a message.
-const SHOWN_MAX: usize = 60;
+const QUOTED_MAX: usize = 60;
 
 /// Parses a string. The error includes a hint.
-pub(crate) fn of_text(text: &str, wanted: Option<DataType>) -> Result<Value, String> {
-    if is_missing(text, wanted) {
+pub(crate) fn parse(text: &str, target: Option<DataType>) -> Result<Value, String> {
+    if is_missing(text, target) {
         return Ok(Value::Null);
     }
-    let value = match wanted {
-        None => Ok(by_looks(text)),
+    let value = match target {
+        None => Ok(infer_value(text)),
         Some(DataType::String) => Ok(Value::String(text.to_owned())),
-        Some(DataType::Bool) => truth::of_text(text).map(Value::Bool),
-        Some(DataType::Int64) => number::whole(text).map(Value::Int64),
-        Some(DataType::Float64) => number::float(text).map(Value::Float64),
-        Some(DataType::Timestamp) => moment::of_text(text).map(Value::Timestamp),
-        Some(DataType::Int32) => number::short(text).map(Value::Int32),
-        Some(DataType::Float32) => number::single(text).map(Value::Float32),
-        Some(DataType::Date) => moment::of_text(text).and_then(day),
-        Some(DataType::Bytes) => sequence::bytes(text),
-        Some(wanted @ (DataType::Vector(_) | DataType::List(_))) => return sequence::of_text(text, wanted),
+        Some(DataType::Bool) => boolean::parse(text).map(Value::Bool),
+        Some(DataType::Int64) => number::parse_i64(text).map(Value::Int64),
+        Some(DataType::Float64) => number::parse_f64(text).map(Value::Float64),
+        Some(DataType::Timestamp) => timestamp::parse(text).map(Value::Timestamp),
+        Some(DataType::Int32) => number::parse_i32(text).map(Value::Int32),
+        Some(DataType::Float32) => number::parse_f32(text).map(Value::Float32),
+        Some(DataType::Date) => timestamp::parse(text).and_then(to_date),
+        Some(DataType::Bytes) => sequence::parse_bytes(text),
+        Some(target @ (DataType::Vector(_) | DataType::List(_))) => return sequence::parse(text, target),
     };
-    value.map_err(|reason| about(text, &reason))
+    value.map_err(|reason| format_error(text, &reason))
 }
 
 /// Converts a timestamp at midnight to a date.
-fn day(at: Timestamp) -> Result<Value, String> {
+fn to_date(at: Timestamp) -> Result<Value, String> {
     let day = Value::Timestamp(at).stored_as(DataType::Date);
     day.ok_or_else(|| "has a time of day; declare the column as timestamp".to_owned())
 }
 
 /// Prefixes `reason` with the truncated value.
-pub(super) fn about(value: &str, reason: &str) -> String {
-    let shown: String = value.chars().take(SHOWN_MAX).collect();
-    let more = if shown.len() < value.len() { "…" } else { "" };
-    format!("`{shown}{more}` {reason}")
+pub(super) fn format_error(value: &str, reason: &str) -> String {
+    let rendered: String = value.chars().take(QUOTED_MAX).collect();
+    let ellipsis = if rendered.len() < value.len() { "…" } else { "" };
+    format!("`{rendered}{ellipsis}` {reason}")
 }
 
 /// Infers the type from the string. A number with leading zeros is a code, so it stays a string.
-fn by_looks(text: &str) -> Value {
+fn infer_value(text: &str) -> Value {
     match text {
         "true" | "True" | "TRUE" => return Value::Bool(true),
         "false" | "False" | "FALSE" => return Value::Bool(false),
@@ -55,8 +55,8 @@ fn by_looks(text: &str) -> Value {
     let digits = text.trim_start_matches(['-', '+']);
     let is_code = digits.starts_with('0') && digits.len() > 1 && !digits.starts_with("0.");
     let is_number = !is_code && digits.starts_with(|first: char| first.is_ascii_digit() || first == '.');
-    if let Some(whole) = text.parse().ok().filter(|_| is_number) {
-        return Value::Int64(whole);
+    if let Some(integer) = text.parse().ok().filter(|_| is_number) {
+        return Value::Int64(integer);
     }
     match text.parse::<f64>() {
         // An integer too large for int64 stays a string, because a float would lose digits.
@@ -69,31 +69,31 @@ fn by_looks(text: &str) -> Value {
 
 /// Converts a JSON value. Arrays and objects are rejected in scalar columns, except string and untyped ones, which store their
 /// JSON text.
-pub fn of_json(json: &Json, wanted: Option<DataType>) -> Result<Value, String> {
+pub fn value_from_json(json: &Json, target: Option<DataType>) -> Result<Value, String> {
     let value = match json {
         Json::Null => return Ok(Value::Null),
         Json::Bool(flag) => Value::Bool(*flag),
         Json::String(text) => Value::String(text.clone()),
         Json::Number(number) => match (number.as_i64(), number.as_u64(), number.as_f64()) {
-            (Some(whole), ..) => Value::Int64(whole),
-            (None, Some(large), _) => return of_text(&large.to_string(), wanted),
+            (Some(integer), ..) => Value::Int64(integer),
+            (None, Some(large), _) => return parse(&large.to_string(), target),
             (None, None, Some(float)) => Value::Float64(float),
             (None, None, None) => Value::String(number.to_string()),
         },
-        Json::Array(items) if matches!(wanted, Some(DataType::Vector(_) | DataType::List(_))) => {
-            return sequence::of_json(items, wanted);
+        Json::Array(items) if matches!(target, Some(DataType::Vector(_) | DataType::List(_))) => {
+            return sequence::from_json(items, target);
         }
-        Json::Array(_) | Json::Object(_) if matches!(wanted, None | Some(DataType::String)) => {
+        Json::Array(_) | Json::Object(_) if matches!(target, None | Some(DataType::String)) => {
             Value::String(json.to_string())
         }
         Json::Array(_) | Json::Object(_) => {
-            return Err(about(
+            return Err(format_error(
                 &json.to_string(),
                 "is not a scalar; give each value its own column",
             ));
         }
     };
-    of_value(value, wanted)
+    convert(value, target)
 }
 
 /// Converts a value to JSON. Times and bytes use their text file form; non-finite numbers become null.
@@ -111,62 +111,62 @@ pub fn to_json(value: &Value) -> Json {
             .map(|number| to_json(&Value::Float32(number)))
             .collect(),
         Value::List(list) => list.values().map(|value| to_json(&value)).collect(),
-        Value::String(_) | Value::Timestamp(_) | Value::Bytes(_) | Value::Date(_) => plain(value).into(),
+        Value::String(_) | Value::Timestamp(_) | Value::Bytes(_) | Value::Date(_) => format_value(value).into(),
     }
 }
 
-/// Converts a typed value from a file to `wanted` if that is lossless. A non-finite float means a missing value, as is usual in
+/// Converts a typed value from a file to `target` if that is lossless. A non-finite float means a missing value, as is usual in
 /// numeric files.
-pub(crate) fn of_value(value: Value, wanted: Option<DataType>) -> Result<Value, String> {
+pub(crate) fn convert(value: Value, target: Option<DataType>) -> Result<Value, String> {
     let value = match value {
         Value::Float64(number) if !number.is_finite() => Value::Null,
         value => value,
     };
-    let Some(wanted) = wanted else {
+    let Some(target) = target else {
         return Ok(value);
     };
-    match (value, wanted) {
-        (Value::String(text), wanted) if wanted != DataType::String => of_text(&text, Some(wanted)),
-        (value, wanted) if value.is_null() || value.data_type() == Some(wanted) => Ok(value),
-        (Value::Float64(number), DataType::Int64) => match number::whole_float(number) {
-            Some(whole) => Ok(Value::Int64(whole)),
-            None if number.fract() == 0.0 => Err(about(
+    match (value, target) {
+        (Value::String(text), target) if target != DataType::String => parse(&text, Some(target)),
+        (value, target) if value.is_null() || value.data_type() == Some(target) => Ok(value),
+        (Value::Float64(number), DataType::Int64) => match number::exact_integer(number) {
+            Some(integer) => Ok(Value::Int64(integer)),
+            None if number.fract() == 0.0 => Err(format_error(
                 &number.to_string(),
                 "is a float that has lost digits; write it as an integer",
             )),
-            None => Err(about(&number.to_string(), &number::not_whole())),
+            None => Err(format_error(&number.to_string(), &number::not_an_integer())),
         },
         // Integers beyond 2^53 round to the nearest float, as in other ML tools.
-        #[allow(clippy::cast_precision_loss)]
+        #[check_size(clippy::cast_precision_loss)]
         (Value::Int64(number), DataType::Float64) => Ok(Value::Float64(number as f64)),
         (Value::Int64(number), DataType::String) => Ok(Value::String(number.to_string())),
         (
             value @ (Value::Int64(_) | Value::Float64(_)),
             DataType::Bool | DataType::Timestamp | DataType::Date | DataType::Int32 | DataType::Float32,
-        ) => of_text(&value.to_string(), Some(wanted)),
+        ) => parse(&value.to_string(), Some(target)),
         (Value::Timestamp(at), DataType::Date) => {
-            day(at).map_err(|reason| about(&moment::to_text(at.micros()), &reason))
+            to_date(at).map_err(|reason| format_error(&timestamp::to_text(at.micros()), &reason))
         }
-        (value, wanted) => {
+        (value, target) => {
             let found = value
                 .data_type()
                 .map_or_else(|| "null".to_owned(), |found| found.to_string());
-            Err(about(
-                &plain(&value),
-                &format!("is {found} in the file but the column is {wanted}; write it as {wanted}"),
+            Err(format_error(
+                &format_value(&value),
+                &format!("is {found} in the file but the column is {target}; write it as {target}"),
             ))
         }
     }
 }
 
 /// A value as it would be written in a text file.
-pub(super) fn plain(value: &Value) -> String {
+pub(super) fn format_value(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
-        Value::Timestamp(at) => moment::to_text(at.micros()),
-        Value::Date(days) => moment::day_text(*days),
-        Value::Bytes(bytes) => sequence::bytes_text(bytes),
+        Value::Timestamp(at) => timestamp::to_text(at.micros()),
+        Value::Date(days) => timestamp::format_date(*days),
+        Value::Bytes(bytes) => sequence::format_bytes(bytes),
         Value::Vector(_) | Value::List(_) => to_json(value).to_string(),
         Value::Bool(_) | Value::Int64(_) | Value::Float64(_) | Value::Int32(_) | Value::Float32(_) => {
             value.to_string()
@@ -206,15 +206,15 @@ mod tests {
             ("1970-01-02", ["-", "-", "-", r#""1970-01-02""#, "86400000000us"]),
             ("03/04/2024", ["-", "-", "-", r#""03/04/2024""#, "-"]),
         ];
-        for (form, expected) in rows {
-            for (wanted, expected) in types.into_iter().zip(expected) {
-                let found = of_text(form, Some(wanted));
-                let shown = found.as_ref().map_or("-".to_owned(), Value::to_string);
-                assert_eq!(shown, expected, "`{form}` as {wanted}: {found:?}");
-                let own = found.ok().and_then(|value| value.data_type());
+        for (input, expected) in rows {
+            for (target, expected) in types.into_iter().zip(expected) {
+                let found = parse(input, Some(target));
+                let rendered = found.as_ref().map_or("-".to_owned(), Value::to_string);
+                assert_eq!(rendered, expected, "`{input}` as {target}: {found:?}");
+                let actual_type = found.ok().and_then(|value| value.data_type());
                 assert!(
-                    own.is_none_or(|own| own == wanted),
-                    "`{form}` as {wanted} is {own:?}"
+                    actual_type.is_none_or(|actual_type| actual_type == target),
+                    "`{input}` as {target} is {actual_type:?}"
                 );
             }
         }
@@ -222,7 +222,7 @@ mod tests {
 
     /// Covers the types added in cluster version 2.
     #[test]
-    fn short_numbers_days_bytes_and_lists_are_exact_or_refused() {
+    fn narrow_numbers_dates_bytes_and_lists_are_exact_or_rejected() {
         let types = [
             "int32",
             "float32",
@@ -249,32 +249,32 @@ mod tests {
             ("[1, null]", ["-"; 7]),
             ("[]", ["-", "-", "-", "-", "-", "[]", "[]"]),
         ];
-        for (form, expected) in rows {
-            for (wanted, expected) in types.into_iter().zip(expected) {
-                let wanted = wanted.parse().unwrap();
-                let found = of_text(form, Some(wanted));
-                let shown = found
+        for (input, expected) in rows {
+            for (target, expected) in types.into_iter().zip(expected) {
+                let target = target.parse().unwrap();
+                let found = parse(input, Some(target));
+                let rendered = found
                     .as_ref()
                     .map_or("-".to_owned(), |value| to_json(value).to_string());
-                let shown = if wanted == DataType::Float32 {
-                    shown.trim_end_matches(".0")
+                let rendered = if target == DataType::Float32 {
+                    rendered.trim_end_matches(".0")
                 } else {
-                    &shown
+                    &rendered
                 };
-                assert_eq!(shown, expected, "`{form}` as {wanted}: {found:?}");
+                assert_eq!(rendered, expected, "`{input}` as {target}: {found:?}");
             }
         }
     }
 
     #[test]
-    fn typed_values_keep_what_they_are_or_are_refused() {
+    fn typed_values_convert_losslessly_or_are_rejected() {
         let float = Value::Float64;
-        assert_eq!(of_value(float(3.0), Some(DataType::Int64)), Ok(Value::Int64(3)));
-        assert_eq!(of_value(float(f64::NAN), Some(DataType::Int64)), Ok(Value::Null));
-        assert_eq!(of_value(float(1.0), Some(DataType::Bool)), Ok(Value::Bool(true)));
-        assert_eq!(of_value(Value::Int64(17), Some(DataType::String)), Ok(text("17")));
-        assert_eq!(of_value(text("12.50"), Some(DataType::Float64)), Ok(float(12.5)));
-        for (value, wanted) in [
+        assert_eq!(convert(float(3.0), Some(DataType::Int64)), Ok(Value::Int64(3)));
+        assert_eq!(convert(float(f64::NAN), Some(DataType::Int64)), Ok(Value::Null));
+        assert_eq!(convert(float(1.0), Some(DataType::Bool)), Ok(Value::Bool(true)));
+        assert_eq!(convert(Value::Int64(17), Some(DataType::String)), Ok(text("17")));
+        assert_eq!(convert(text("12.50"), Some(DataType::Float64)), Ok(float(12.5)));
+        for (value, target) in [
             (float(3.5), DataType::Int64),
             (float(1e300), DataType::Int64),
             (float(3.0), DataType::String),
@@ -282,36 +282,36 @@ mod tests {
             (Value::Int64(2), DataType::Bool),
         ] {
             assert!(
-                of_value(value.clone(), Some(wanted)).is_err(),
-                "{value} as {wanted}"
+                convert(value.clone(), Some(target)).is_err(),
+                "{value} as {target}"
             );
         }
     }
 
     #[test]
-    fn without_a_type_looks_decide_and_codes_stay_codes() {
-        assert_eq!(of_text("7", None), Ok(Value::Int64(7)));
-        assert_eq!(of_text("7.5", None), Ok(Value::Float64(7.5)));
-        assert_eq!(of_text("true", None), Ok(Value::Bool(true)));
+    fn untyped_values_are_inferred_and_codes_stay_strings() {
+        assert_eq!(parse("7", None), Ok(Value::Int64(7)));
+        assert_eq!(parse("7.5", None), Ok(Value::Float64(7.5)));
+        assert_eq!(parse("true", None), Ok(Value::Bool(true)));
         for code in ["inf", "001", "18446744073709551615", "NA", "-"] {
-            assert_eq!(of_text(code, None), Ok(text(code)));
+            assert_eq!(parse(code, None), Ok(text(code)));
         }
     }
 
     #[test]
-    fn numbers_of_json_keep_all_their_digits() {
+    fn json_numbers_keep_all_digits() {
         let large = serde_json::json!(u64::MAX);
         assert!(
-            of_json(&large, Some(DataType::Int64))
+            value_from_json(&large, Some(DataType::Int64))
                 .unwrap_err()
                 .contains("18446744073709551615")
         );
         assert_eq!(
-            of_json(&large, Some(DataType::String)),
+            value_from_json(&large, Some(DataType::String)),
             Ok(text("18446744073709551615"))
         );
         assert_eq!(
-            of_json(
+            value_from_json(
                 &serde_json::json!(1_709_281_800_000_i64),
                 Some(DataType::Timestamp)
             ),

@@ -15,45 +15,45 @@ use parquet::basic::Type as PhysicalType;
 use parquet::errors::Result;
 use parquet::file::reader::ChunkReader;
 
-use super::Fault;
-use super::array::{self, cells, own_type};
-use super::batch::{BadCell, Batch, Place};
-use super::heading::Wanted;
+use super::FileReadError;
+use super::array::{self, cells, infer_type};
+use super::batch::{BadCell, Batch, RowLocation};
+use super::selection::ColumnSelection;
 
 /// Loads a file's metadata, set up to read strings as views and INT96 timestamps as microseconds, because nanoseconds overflow in
 /// the year 2262.
-pub fn head<T: ChunkReader>(file: &T) -> Result<ArrowReaderMetadata> {
-    let found = ArrowReaderMetadata::load(file, ArrowReaderOptions::new())?;
-    let parquet = found.parquet_schema();
-    let is_wide_time = |position: usize| {
-        let of_it = (0..parquet.num_columns()).filter(|leaf| parquet.get_column_root_idx(*leaf) == position);
-        let mut types = of_it.map(|leaf| parquet.column(leaf).physical_type());
+pub fn read_parquet_metadata<T: ChunkReader>(file: &T) -> Result<ArrowReaderMetadata> {
+    let original = ArrowReaderMetadata::load(file, ArrowReaderOptions::new())?;
+    let parquet = original.parquet_schema();
+    let is_int96 = |position: usize| {
+        let leaves = (0..parquet.num_columns()).filter(|leaf| parquet.get_column_root_idx(*leaf) == position);
+        let mut types = leaves.map(|leaf| parquet.column(leaf).physical_type());
         types.next() == Some(PhysicalType::INT96) && types.next().is_none()
     };
     let schema = |with_views: bool| {
-        let fields = found
+        let fields = original
             .schema()
             .fields()
             .iter()
             .enumerate()
             .map(|(position, field)| {
-                let wanted = match field.data_type() {
-                    ArrowType::Timestamp(_, zone) if is_wide_time(position) => {
+                let target = match field.data_type() {
+                    ArrowType::Timestamp(_, zone) if is_int96(position) => {
                         ArrowType::Timestamp(TimeUnit::Microsecond, zone.clone())
                     }
                     text if with_views && is_any_text(text) => ArrowType::Utf8View,
                     _ => return Arc::clone(field),
                 };
-                Arc::new(field.as_ref().clone().with_data_type(wanted))
+                Arc::new(field.as_ref().clone().with_data_type(target))
             });
         Arc::new(Schema::new(fields.collect::<Vec<_>>()))
     };
-    let with = |schema| {
+    let with_schema = |schema| {
         let options = ArrowReaderOptions::new().with_schema(schema);
-        ArrowReaderMetadata::try_new(Arc::clone(found.metadata()), options)
+        ArrowReaderMetadata::try_new(Arc::clone(original.metadata()), options)
     };
     // Fall back to the default string type if the reader does not support views here.
-    with(schema(true)).or_else(|_| with(schema(false)))
+    with_schema(schema(true)).or_else(|_| with_schema(schema(false)))
 }
 
 fn is_any_text(arrow: &ArrowType) -> bool {
@@ -64,82 +64,82 @@ fn is_any_text(arrow: &ArrowType) -> bool {
 }
 
 /// Reads rows from a Parquet file.
-pub(super) struct Columnar {
+pub(super) struct ParquetRowReader {
     reader: ParquetRecordBatchReader,
     /// The column names in the file.
-    pub(super) found: Vec<String>,
+    pub(super) file_columns: Vec<String>,
     /// For each column that is read, its name in the batch and its declared type.
     columns: Vec<(String, Option<DataType>)>,
     /// The total number of rows.
     pub(super) rows: Option<u64>,
-    done: u64,
+    rows_read: u64,
 }
 
-impl Columnar {
+impl ParquetRowReader {
     pub(super) fn open(
         file: File,
-        wanted: &Wanted,
+        selection: &ColumnSelection,
         rows_per_batch: usize,
-    ) -> std::result::Result<Self, Fault> {
-        let damaged = |error| Fault::damaged(&error);
-        let head = head(&file).map_err(damaged)?;
+    ) -> std::result::Result<Self, FileReadError> {
+        let corrupt = |error| FileReadError::corrupt(&error);
+        let head = read_parquet_metadata(&file).map_err(corrupt)?;
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
         let fields = builder.schema().fields();
-        let found: Vec<String> = fields.iter().map(|field| field.name().clone()).collect();
-        let (mut columns, mut places) = (Vec::new(), Vec::new());
-        for (position, name) in wanted.names(&found)?.into_iter().enumerate() {
+        let file_columns: Vec<String> = fields.iter().map(|field| field.name().clone()).collect();
+        let (mut columns, mut indices) = (Vec::new(), Vec::new());
+        for (position, name) in selection.names(&file_columns)?.into_iter().enumerate() {
             let Some(name) = name else { continue };
-            let (declared, arrow) = (wanted.types.get(&name).copied(), fields[position].data_type());
+            let (declared, arrow) = (selection.types.get(&name).copied(), fields[position].data_type());
             match declared {
-                None if own_type(arrow).is_none() => continue,
-                Some(declared) if !array::is_read_as(arrow, declared) => {
-                    return Err(Fault::new(
+                None if infer_type(arrow).is_none() => continue,
+                Some(declared) if !array::is_readable_as(arrow, declared) => {
+                    return Err(FileReadError::new(
                         format!(
                             "column `{}` is {arrow}, which cannot be read as {declared}",
-                            found[position]
+                            file_columns[position]
                         ),
                         format!("write it as {declared}"),
                     ));
                 }
                 _ => {}
             }
-            places.push(position);
+            indices.push(position);
             columns.push((name, declared));
         }
         let rows = u64::try_from(builder.metadata().file_metadata().num_rows()).ok();
-        let mask = ProjectionMask::roots(builder.parquet_schema(), places);
+        let mask = ProjectionMask::roots(builder.parquet_schema(), indices);
         let reader = builder
             .with_projection(mask)
             .with_batch_size(rows_per_batch)
             .build();
         Ok(Self {
-            reader: reader.map_err(damaged)?,
-            found,
+            reader: reader.map_err(corrupt)?,
+            file_columns,
             columns,
             rows,
-            done: 0,
+            rows_read: 0,
         })
     }
 
     /// The next rows, or `None` at the end.
-    pub(super) fn next(&mut self) -> std::result::Result<Option<Batch>, Fault> {
-        let Some(read) = self.reader.next() else {
+    pub(super) fn next_batch(&mut self) -> std::result::Result<Option<Batch>, FileReadError> {
+        let Some(records) = self.reader.next() else {
             return Ok(None);
         };
-        let read = read.map_err(|error| Fault::damaged(&error))?;
-        let mut batch = Batch::of(Vec::new());
-        let rows = read.num_rows() as u64;
-        batch.places = (self.done..self.done + rows)
-            .map(|row| Place { row, line: row + 1 })
+        let records = records.map_err(|error| FileReadError::corrupt(&error))?;
+        let mut batch = Batch::with_columns(Vec::new());
+        let rows = records.num_rows() as u64;
+        batch.locations = (self.rows_read..self.rows_read + rows)
+            .map(|row| RowLocation { row, line: row + 1 })
             .collect();
-        self.done += rows;
-        for ((name, wanted), array) in self.columns.iter().zip(read.columns()) {
-            let cells = cells(array, *wanted).map_err(|error| Fault::damaged(&error))?;
+        self.rows_read += rows;
+        for ((name, target), array) in self.columns.iter().zip(records.columns()) {
+            let cells = cells(array, *target).map_err(|error| FileReadError::corrupt(&error))?;
             let values = cells.into_iter().enumerate().map(|(row, cell)| {
-                cell.unwrap_or_else(|unread| {
-                    let (column, reason) = (name.clone(), unread.reason);
+                cell.unwrap_or_else(|invalid| {
+                    let (column, reason) = (name.clone(), invalid.reason);
                     batch.bad_cells.push(BadCell { row, column, reason });
-                    Value::String(unread.text)
+                    Value::String(invalid.text)
                 })
             });
             batch.columns.push(values.collect());

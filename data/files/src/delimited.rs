@@ -7,13 +7,13 @@ use std::io::{Cursor, Read};
 
 use csv::ByteRecord;
 
-use super::batch::{BadRow, Batch, Place};
-use super::heading::{Names, Wanted};
-use super::letters::{Letters, text};
+use super::batch::{BadRow, Batch, RowLocation};
+use super::selection::{ColumnMapping, ColumnSelection};
+use super::text_stream::{TextStream, decode_text};
 use super::notes::Notes;
-use super::{Fault, cell};
+use super::{FileReadError, cell};
 
-const MARKS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// Limits on the search for the header line, from the start of the file.
 const HEAD_BYTES: u64 = 256 << 10;
 const HEAD_LINES: usize = 30;
@@ -38,107 +38,107 @@ const REMARK: &str = "single-cell lines skipped";
 const WINDOWS: &str = "cells that are not UTF-8 read as Windows-1252";
 
 /// Reads rows from a delimited file.
-pub(super) struct Delimited {
-    records: csv::Reader<Letters>,
+pub(super) struct DelimitedReader {
+    records: csv::Reader<TextStream>,
     /// The column names in the file; `names` are those in the batch.
-    pub(super) found: Vec<String>,
-    names: Names,
-    mark: u8,
+    pub(super) file_columns: Vec<String>,
+    names: ColumnMapping,
+    delimiter: u8,
     /// Whether a space follows each delimiter.
     is_spaced: bool,
     rows: u64,
 }
 
 /// A candidate delimiter and header line.
-struct Head {
-    mark: u8,
+struct HeaderCandidate {
+    delimiter: u8,
     /// The position of the header line among the records.
-    names_at: usize,
-    known: usize,
+    header_index: usize,
+    matched: usize,
     cells: usize,
 }
 
-impl Delimited {
+impl DelimitedReader {
     /// Finds the delimiter and the header line.
-    pub(super) fn open(mut letters: Letters, wanted: &Wanted, notes: &mut Notes) -> Result<Self, Fault> {
+    pub(super) fn open(mut stream: TextStream, selection: &ColumnSelection, notes: &mut Notes) -> Result<Self, FileReadError> {
         let mut head = Vec::new();
-        letters
+        stream
             .by_ref()
             .take(HEAD_BYTES)
             .read_to_end(&mut head)
-            .map_err(|error| Fault::damaged(&error))?;
-        let heads = MARKS.into_iter().filter_map(|mark| look(&head, mark, wanted));
+            .map_err(|error| FileReadError::corrupt(&error))?;
+        let candidates = DELIMITERS.into_iter().filter_map(|delimiter| find_header(&head, delimiter, selection));
         // Ties go to the first candidate.
-        let best = heads.reduce(|best, next| {
-            if (next.known, next.cells) > (best.known, best.cells) {
+        let best = candidates.reduce(|best, next| {
+            if (next.matched, next.cells) > (best.matched, best.cells) {
                 next
             } else {
                 best
             }
         });
         let Some(best) = best else {
-            return Err(Fault::new(
+            return Err(FileReadError::new(
                 "the file is empty",
                 "provide a file with a header line followed by rows",
             ));
         };
         let end = line_end(&head);
         // Terminate the last line too, because lines are counted by their terminators.
-        let all: Letters = Box::new(Cursor::new(head).chain(letters).chain(Cursor::new(vec![end])));
-        let mut records = reader(all, best.mark, end);
+        let all: TextStream = Box::new(Cursor::new(head).chain(stream).chain(Cursor::new(vec![end])));
+        let mut records = reader(all, best.delimiter, end);
         let mut record = ByteRecord::new();
-        for position in 0..=best.names_at {
+        for position in 0..=best.header_index {
             let line = next_record(&mut records, &mut record)?.unwrap_or_default();
-            if position < best.names_at {
+            if position < best.header_index {
                 notes.add(TITLE, line);
             }
         }
-        let found: Vec<String> = record.iter().map(|name| text(name).0.into_owned()).collect();
+        let file_columns: Vec<String> = record.iter().map(|name| decode_text(name).0.into_owned()).collect();
         Ok(Self {
             records,
-            mark: best.mark,
-            names: wanted.names(&found)?,
-            is_spaced: found.len() > 1 && found[1..].iter().all(|name| name.starts_with(' ')),
-            found,
+            delimiter: best.delimiter,
+            names: selection.names(&file_columns)?,
+            is_spaced: file_columns.len() > 1 && file_columns[1..].iter().all(|name| name.starts_with(' ')),
+            file_columns,
             rows: 0,
         })
     }
 
     /// The next rows, or `None` at the end.
-    pub(super) fn next(
+    pub(super) fn next_batch(
         &mut self,
-        wanted: &Wanted,
-        most: usize,
+        selection: &ColumnSelection,
+        rows_max: usize,
         notes: &mut Notes,
-    ) -> Result<Option<Batch>, Fault> {
-        let mut batch = Batch::of(self.names.iter().flatten().cloned().collect());
+    ) -> Result<Option<Batch>, FileReadError> {
+        let mut batch = Batch::with_columns(self.names.iter().flatten().cloned().collect());
         let mut record = ByteRecord::new();
-        while batch.rows() + batch.bad_rows.len() < most {
+        while batch.rows() + batch.bad_rows.len() < rows_max {
             let Some(line) = next_record(&mut self.records, &mut record)? else {
                 break;
             };
-            if let Some(passed_over) = self.no_row(&record, wanted) {
-                notes.add(passed_over, line);
+            if let Some(skipped) = self.skip_reason(&record, selection) {
+                notes.add(skipped, line);
                 continue;
             }
-            let place = Place { row: self.rows, line };
+            let location = RowLocation { row: self.rows, line };
             self.rows += 1;
-            if let Some(reason) = self.misshapen(&record) {
-                batch.bad_rows.push(BadRow { place, reason });
+            if let Some(reason) = self.shape_error(&record) {
+                batch.bad_rows.push(BadRow { location, reason });
                 continue;
             }
-            self.read(&record, wanted, place, (&mut batch, notes));
+            self.read(&record, selection, location, (&mut batch, notes));
         }
         Ok((batch.rows() + batch.bad_rows.len() > 0).then_some(batch))
     }
 
     /// Returns an error if the cell count is wrong. Spreadsheets omit trailing empty cells.
-    fn misshapen(&self, record: &ByteRecord) -> Option<String> {
+    fn shape_error(&self, record: &ByteRecord) -> Option<String> {
         let (cells, names) = (record.len(), self.names.len());
         if record.iter().skip(names).any(|cell| !cell.is_empty()) {
             return Some(format!(
                 "the row has {cells} cells but the header has {names}; quote cells that contain `{}`",
-                char::from(self.mark)
+                char::from(self.delimiter)
             ));
         }
         let last = record.iter().next_back().unwrap_or_default();
@@ -150,33 +150,33 @@ impl Delimited {
     fn read(
         &self,
         record: &ByteRecord,
-        wanted: &Wanted,
-        place: Place,
+        selection: &ColumnSelection,
+        location: RowLocation,
         (batch, notes): (&mut Batch, &mut Notes),
     ) {
-        batch.begin(place);
+        batch.begin_row(location);
         for (name, bytes) in self.names.iter().zip(record) {
             let Some(name) = name else { continue };
-            let (text, is_utf8) = text(bytes);
+            let (text, is_utf8) = decode_text(bytes);
             if !is_utf8 {
-                notes.add(WINDOWS, place.line);
+                notes.add(WINDOWS, location.line);
             }
-            let text = if self.is_spaced { unspaced(&text) } else { &text };
-            batch.put(name, cell::of_text(text, wanted.types.get(name).copied()), || {
+            let text = if self.is_spaced { strip_padding(&text) } else { &text };
+            batch.put(name, cell::parse(text, selection.types.get(name).copied()), || {
                 text.to_owned()
             });
         }
     }
 
     /// Why a line is skipped, if it is not a row.
-    fn no_row(&self, record: &ByteRecord, wanted: &Wanted) -> Option<&'static str> {
+    fn skip_reason(&self, record: &ByteRecord, selection: &ColumnSelection) -> Option<&'static str> {
         let is_empty = |cell: &[u8]| cell.trim_ascii().is_empty();
         let Some(first) = record.iter().find(|cell| !is_empty(cell)) else {
             return Some(BLANK);
         };
-        let first = text(first).0.trim().trim_end_matches(':').to_lowercase();
+        let first = decode_text(first).0.trim().trim_end_matches(':').to_lowercase();
         let is_declared =
-            |name: &Option<String>| name.as_ref().is_some_and(|name| wanted.types.contains_key(name));
+            |name: &Option<String>| name.as_ref().is_some_and(|name| selection.types.contains_key(name));
         let declared = (0..self.names.len()).filter(|position| is_declared(&self.names[*position]));
         let is_missing = |position: usize| record.get(position).is_none_or(is_empty);
         if TOTALS.contains(&first.as_str()) && declared.into_iter().any(is_missing) {
@@ -190,26 +190,26 @@ impl Delimited {
 
 /// The byte that ends the lines of a file. A carriage return before it is removed from the last cell.
 fn line_end(head: &[u8]) -> u8 {
-    let is_old = !head.contains(&b'\n') && head.contains(&b'\r');
-    if is_old { b'\r' } else { b'\n' }
+    let is_cr_only = !head.contains(&b'\n') && head.contains(&b'\r');
+    if is_cr_only { b'\r' } else { b'\n' }
 }
 
-fn reader(letters: Letters, mark: u8, end: u8) -> csv::Reader<Letters> {
+fn reader(stream: TextStream, delimiter: u8, end: u8) -> csv::Reader<TextStream> {
     let mut builder = csv::ReaderBuilder::new();
-    builder.delimiter(mark).has_headers(false).flexible(true);
-    builder.terminator(csv::Terminator::Any(end)).from_reader(letters)
+    builder.delimiter(delimiter).has_headers(false).flexible(true);
+    builder.terminator(csv::Terminator::Any(end)).from_reader(stream)
 }
 
 /// Reads the next record. Returns its one-based starting line, or `None` at the end.
-fn next_record(records: &mut csv::Reader<Letters>, record: &mut ByteRecord) -> Result<Option<u64>, Fault> {
-    let is_there = records
+fn next_record(records: &mut csv::Reader<TextStream>, record: &mut ByteRecord) -> Result<Option<u64>, FileReadError> {
+    let has_record = records
         .read_byte_record(record)
-        .map_err(|error| Fault::damaged(&error))?;
-    if !is_there {
+        .map_err(|error| FileReadError::corrupt(&error))?;
+    if !has_record {
         return Ok(None);
     }
     let earliest = record.position().map_or(1, csv::Position::line);
-    let within = record.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
+    let embedded_newlines = record.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
     let last = record
         .iter()
         .next_back()
@@ -221,26 +221,26 @@ fn next_record(records: &mut csv::Reader<Letters>, record: &mut ByteRecord) -> R
     // The reader skips blank lines before a record, so the line is counted back from the record's end. The last record may have
     // no line end.
     Ok(Some(
-        records.position().line().saturating_sub(within + 1).max(earliest),
+        records.position().line().saturating_sub(embedded_newlines + 1).max(earliest),
     ))
 }
 
-/// The best header line if `mark` is the delimiter.
-fn look(head: &[u8], mark: u8, wanted: &Wanted) -> Option<Head> {
-    let records = reader(Box::new(Cursor::new(head.to_vec())), mark, line_end(head)).into_byte_records();
-    let mut best: Option<Head> = None;
-    for (names_at, record) in records.map_while(Result::ok).take(HEAD_LINES).enumerate() {
-        let cells: Vec<String> = record.iter().map(|cell| text(cell).0.into_owned()).collect();
+/// The best header line if `delimiter` is the delimiter.
+fn find_header(head: &[u8], delimiter: u8, selection: &ColumnSelection) -> Option<HeaderCandidate> {
+    let records = reader(Box::new(Cursor::new(head.to_vec())), delimiter, line_end(head)).into_byte_records();
+    let mut best: Option<HeaderCandidate> = None;
+    for (header_index, record) in records.map_while(Result::ok).take(HEAD_LINES).enumerate() {
+        let cells: Vec<String> = record.iter().map(|cell| decode_text(cell).0.into_owned()).collect();
         if cells.iter().all(|cell| cell.trim().is_empty()) {
             continue;
         }
-        let known = wanted.count_known(&cells);
-        if best.as_ref().is_none_or(|best| known > best.known) {
+        let matched = selection.count_known(&cells);
+        if best.as_ref().is_none_or(|best| matched > best.matched) {
             let cells = cells.len();
-            best = Some(Head {
-                mark,
-                names_at,
-                known,
+            best = Some(HeaderCandidate {
+                delimiter,
+                header_index,
+                matched,
                 cells,
             });
         }
@@ -249,7 +249,7 @@ fn look(head: &[u8], mark: u8, wanted: &Wanted) -> Option<Head> {
 }
 
 /// Strips the space after the delimiter, and the quotes that the parser misses after that space.
-fn unspaced(text: &str) -> &str {
+fn strip_padding(text: &str) -> &str {
     let text = text.trim_start();
     let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
     quoted.unwrap_or(text)

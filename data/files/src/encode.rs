@@ -78,10 +78,10 @@ impl DatasetWriter {
 /// Encodes batches as a complete file.
 pub fn parquet(batches: &[RecordBatch]) -> Result<Bytes, EncodeError> {
     let mut writer = DatasetWriter::new(batches[0].schema())?;
-    let mut whole = Vec::new();
+    let mut file = Vec::new();
     for batch in batches {
-        whole.extend_from_slice(&writer.write(batch)?);
+        file.extend_from_slice(&writer.write(batch)?);
     }
-    whole.extend_from_slice(&writer.finish()?);
-    Ok(whole.into())
+    file.extend_from_slice(&writer.finish()?);
+    Ok(file.into())
 }

@@ -9,20 +9,20 @@
 use covey_state::DataType;
 
 /// Null markers in non-string columns.
-const WRITTEN: [&str; 13] = [
+const NULL_MARKERS: [&str; 13] = [
     "NA", "N/A", "#N/A", "<NA>", "NULL", "null", "Null", "\\N", "NaN", "nan", "NAN", "None", "NaT",
 ];
 
 /// Whether a cell of a column of this type is missing; without a type only an empty cell is.
-pub(super) fn is_missing(text: &str, wanted: Option<DataType>) -> bool {
-    let Some(wanted) = wanted else {
+pub(super) fn is_missing(text: &str, target: Option<DataType>) -> bool {
+    let Some(target) = target else {
         return text.is_empty();
     };
-    if matches!(wanted, DataType::String | DataType::Bytes) {
+    if matches!(target, DataType::String | DataType::Bytes) {
         return text.is_empty() || text == "\\N";
     }
     let text = text.trim();
-    text.is_empty() || WRITTEN.contains(&text)
+    text.is_empty() || NULL_MARKERS.contains(&text)
 }
 
 #[cfg(test)]
@@ -30,8 +30,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_missing_only_where_nothing_else_could_be_meant() {
-        for text in WRITTEN.into_iter().chain(["", " "]) {
+    fn only_unambiguous_markers_are_missing() {
+        for text in NULL_MARKERS.into_iter().chain(["", " "]) {
             assert!(is_missing(text, Some(DataType::Int64)), "{text}");
         }
         for text in ["n/a", "-", "unknown", "0"] {

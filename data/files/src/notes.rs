@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// Maximum line numbers listed per note; the rest are only counted.
-const NAMED: usize = 5;
+const LISTED_LINES_MAX: usize = 5;
 
 /// Input that was skipped or reinterpreted.
 #[derive(Debug, Clone, Default)]
@@ -22,13 +22,13 @@ impl Notes {
         });
         let (_, count, lines) = &mut self.kinds[position];
         *count += 1;
-        if lines.len() < NAMED && lines.last() != Some(&line) {
+        if lines.len() < LISTED_LINES_MAX && lines.last() != Some(&line) {
             lines.push(line);
         }
     }
 
     /// A sentence for each kind.
-    pub(crate) fn texts(&self) -> Vec<String> {
+    pub(crate) fn messages(&self) -> Vec<String> {
         let text = |(kind, count, lines): &(&'static str, u64, Vec<u64>)| {
             let mut text = format!("{kind}: {count}, line");
             for (position, line) in lines.iter().enumerate() {
@@ -51,12 +51,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_lines_are_named_and_the_rest_is_counted() {
+    fn first_lines_are_listed_and_the_rest_are_counted() {
         let mut notes = Notes::default();
         notes.add("title lines skipped", 1);
         (3..10).for_each(|line| notes.add("blank rows skipped", line));
         assert_eq!(
-            notes.texts(),
+            notes.messages(),
             [
                 "title lines skipped: 1, line 1",
                 "blank rows skipped: 7, line 3, 4, 5, 6, 7 and others"

@@ -9,27 +9,27 @@ const GROUPING: [char; 8] = [
 ];
 
 /// Parses a 64-bit integer.
-pub(super) fn whole(text: &str) -> Result<i64, String> {
-    let text = plain(text, true)?;
+pub(super) fn parse_i64(text: &str) -> Result<i64, String> {
+    let text = normalize(text, true)?;
     if let Ok(number) = text.parse() {
         return Ok(number);
     }
     let (digits, decimals) = text.split_once('.').unwrap_or((&text, ""));
     let is_exponential = text.contains(['e', 'E']);
     if is_exponential {
-        return text.parse().ok().and_then(whole_float).ok_or_else(not_whole);
+        return text.parse().ok().and_then(exact_integer).ok_or_else(not_an_integer);
     }
     if decimals.bytes().any(|digit| digit != b'0') {
-        return Err(not_whole());
+        return Err(not_an_integer());
     }
     match digits {
         "" | "-" | "+" => Ok(0),
-        digits => digits.parse().map_err(|_| beyond()),
+        digits => digits.parse().map_err(|_| overflow_error()),
     }
 }
 
 /// The error for a number that overflows int64.
-pub(super) fn beyond() -> String {
+pub(super) fn overflow_error() -> String {
     format!(
         "does not fit int64, whose maximum is {}; declare the column as string, or as float64 if it is a quantity",
         i64::MAX
@@ -37,29 +37,29 @@ pub(super) fn beyond() -> String {
 }
 
 /// The error for a number with a fractional part.
-pub(super) fn not_whole() -> String {
+pub(super) fn not_an_integer() -> String {
     "is not an integer; round it, or declare the column as float64".to_owned()
 }
 
 /// Converts a float to an integer if that is lossless.
-#[allow(clippy::cast_possible_truncation)]
-pub(super) fn whole_float(number: f64) -> Option<i64> {
+#[check_size(clippy::cast_possible_truncation)]
+pub(super) fn exact_integer(number: f64) -> Option<i64> {
     let exact = number.fract() == 0.0 && number.abs() <= (1_u64 << 53) as f64;
     exact.then_some(number as i64)
 }
 
 /// Parses a 32-bit integer.
-pub(super) fn short(text: &str) -> Result<i32, String> {
-    let wide = || {
-        let (least, largest) = (i32::MIN, i32::MAX);
-        format!("does not fit int32, which ranges from {least} to {largest}; declare the column as int64")
+pub(super) fn parse_i32(text: &str) -> Result<i32, String> {
+    let out_of_range = || {
+        let (min, max) = (i32::MIN, i32::MAX);
+        format!("does not fit int32, which ranges from {min} to {max}; declare the column as int64")
     };
-    i32::try_from(whole(text)?).map_err(|_| wide())
+    i32::try_from(parse_i64(text)?).map_err(|_| out_of_range())
 }
 
 /// Parses a finite 64-bit float.
-pub(super) fn float(text: &str) -> Result<f64, String> {
-    let number: f64 = plain(text, false)?.parse().map_err(|_| no_number())?;
+pub(super) fn parse_f64(text: &str) -> Result<f64, String> {
+    let number: f64 = normalize(text, false)?.parse().map_err(|_| not_a_number())?;
     if number.is_finite() {
         Ok(number)
     } else {
@@ -68,8 +68,8 @@ pub(super) fn float(text: &str) -> Result<f64, String> {
 }
 
 /// Parses to the nearest finite 32-bit float.
-pub(super) fn single(text: &str) -> Result<f32, String> {
-    let number: f32 = plain(text, false)?.parse().map_err(|_| no_number())?;
+pub(super) fn parse_f32(text: &str) -> Result<f32, String> {
+    let number: f32 = normalize(text, false)?.parse().map_err(|_| not_a_number())?;
     if number.is_finite() {
         Ok(number)
     } else {
@@ -78,19 +78,19 @@ pub(super) fn single(text: &str) -> Result<f32, String> {
 }
 
 /// Whether `number`, rounded to `decimals` places, reproduces `text`.
-pub(super) fn keeps_decimal(text: &str, number: f64, decimals: usize) -> bool {
+pub(super) fn preserves_digits(text: &str, number: f64, decimals: usize) -> bool {
     format!("{number:.decimals$}") == text
 }
 
-fn no_number() -> String {
+fn not_a_number() -> String {
     "is not a number; correct it, or leave it empty".to_owned()
 }
 
 /// Removes grouping and normalizes the decimal separator to a point.
-fn plain(text: &str, is_whole: bool) -> Result<String, String> {
+fn normalize(text: &str, is_integer: bool) -> Result<String, String> {
     let text = text.trim().replace('\u{2212}', "-");
     if !text.bytes().any(|byte| byte.is_ascii_digit()) {
-        return Err(no_number());
+        return Err(not_a_number());
     }
     if text
         .bytes()
@@ -99,35 +99,35 @@ fn plain(text: &str, is_whole: bool) -> Result<String, String> {
     {
         return match text.parse::<f64>() {
             Ok(_) => Ok(text),
-            Err(_) => Err(no_number()),
+            Err(_) => Err(not_a_number()),
         };
     }
     let unsigned = text.trim_start_matches(['-', '+']);
     let sign = &text[..text.len() - unsigned.len()];
-    let is_known = |mark: char| mark.is_ascii_digit() || ".,".contains(mark) || GROUPING.contains(&mark);
+    let is_known = |separator: char| separator.is_ascii_digit() || ".,".contains(separator) || GROUPING.contains(&separator);
     if sign.len() > 1 || !unsigned.chars().all(is_known) {
-        return Err(no_number());
+        return Err(not_a_number());
     }
-    let (digits, decimals) = match decimal_mark(unsigned, is_whole)? {
-        Some(mark) => unsigned.rsplit_once(mark).ok_or_else(no_number)?,
+    let (digits, decimals) = match decimal_separator(unsigned, is_integer)? {
+        Some(separator) => unsigned.rsplit_once(separator).ok_or_else(not_a_number)?,
         None => (unsigned, ""),
     };
-    let digits = ungrouped(digits)?;
+    let digits = strip_grouping(digits)?;
     match decimals.bytes().all(|byte| byte.is_ascii_digit()) {
         true if decimals.is_empty() => Ok(format!("{sign}{digits}")),
         true => Ok(format!("{sign}{digits}.{decimals}")),
-        false => Err(no_number()),
+        false => Err(not_a_number()),
     }
 }
 
 /// Finds the decimal separator, if any.
-fn decimal_mark(text: &str, is_whole: bool) -> Result<Option<char>, String> {
-    let marks: Vec<char> = text.chars().filter(|mark| !mark.is_ascii_digit()).collect();
-    match marks.as_slice() {
+fn decimal_separator(text: &str, is_integer: bool) -> Result<Option<char>, String> {
+    let separators: Vec<char> = text.chars().filter(|separator| !separator.is_ascii_digit()).collect();
+    match separators.as_slice() {
         [','] => {
             let (before, after) = text.split_once(',').unwrap_or_default();
             let may_group = after.len() == 3 && (1..=3).contains(&before.len()) && !before.starts_with('0');
-            match (may_group, is_whole) {
+            match (may_group, is_integer) {
                 (false, _) => Ok(Some(',')),
                 (true, true) => Ok(None),
                 (true, false) => Err(format!(
@@ -135,18 +135,18 @@ fn decimal_mark(text: &str, is_whole: bool) -> Result<Option<char>, String> {
                 )),
             }
         }
-        [mark] => Ok((*mark == '.').then_some('.')),
+        [separator] => Ok((*separator == '.').then_some('.')),
         [others @ .., last @ ('.' | ',')] if !others.contains(last) => Ok(Some(*last)),
         _ => Ok(None),
     }
 }
 
 /// Removes grouping separators, which must be identical and each followed by three digits.
-fn ungrouped(text: &str) -> Result<String, String> {
-    let Some(mark) = text.chars().find(|mark| !mark.is_ascii_digit()) else {
+fn strip_grouping(text: &str) -> Result<String, String> {
+    let Some(separator) = text.chars().find(|separator| !separator.is_ascii_digit()) else {
         return Ok(text.to_owned());
     };
-    let groups: Vec<&str> = text.split(mark).collect();
+    let groups: Vec<&str> = text.split(separator).collect();
     let is_group = |group: &&str| group.len() == 3 && group.bytes().all(|byte| byte.is_ascii_digit());
     let first = groups[0];
     let is_grouped = (1..=3).contains(&first.len())
@@ -155,7 +155,7 @@ fn ungrouped(text: &str) -> Result<String, String> {
     if is_grouped {
         Ok(groups.concat())
     } else {
-        Err(no_number())
+        Err(not_a_number())
     }
 }
 
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thousands_and_decimals_are_told_apart_wherever_they_can_be() {
+    fn grouping_and_decimal_separators_are_distinguished() {
         let cases = [
             ("1234.5", 1234.5),
             ("1,234.50", 1234.5),
@@ -185,13 +185,13 @@ mod tests {
             (" 7 ", 7.0),
         ];
         for (text, expected) in cases {
-            assert_eq!(float(text), Ok(expected), "{text}");
+            assert_eq!(parse_f64(text), Ok(expected), "{text}");
         }
     }
 
     #[test]
-    fn what_is_no_number_or_might_be_two_is_refused() {
-        assert!(float("1,234").unwrap_err().contains("may be 1234 or 1.234"));
+    fn invalid_or_ambiguous_numbers_are_rejected() {
+        assert!(parse_f64("1,234").unwrap_err().contains("may be 1234 or 1.234"));
         for text in [
             "",
             "-",
@@ -212,12 +212,12 @@ mod tests {
             "50%",
             "(12)",
         ] {
-            assert!(float(text).is_err(), "{text}: {:?}", float(text));
+            assert!(parse_f64(text).is_err(), "{text}: {:?}", parse_f64(text));
         }
     }
 
     #[test]
-    fn whole_numbers_are_exact_to_the_last_digit_or_refused() {
+    fn integers_are_exact_or_rejected() {
         let cases = [
             ("12", 12),
             ("12.0", 12),
@@ -231,16 +231,16 @@ mod tests {
             ("-9223372036854775808", i64::MIN),
         ];
         for (text, expected) in cases {
-            assert_eq!(whole(text), Ok(expected), "{text}");
+            assert_eq!(parse_i64(text), Ok(expected), "{text}");
         }
         assert!(
-            whole("18446744073709551615")
+            parse_i64("18446744073709551615")
                 .unwrap_err()
                 .contains("does not fit int64")
         );
-        assert!(whole("12.5").unwrap_err().contains("not an integer"));
+        assert!(parse_i64("12.5").unwrap_err().contains("not an integer"));
         assert!(
-            whole("1.234").is_err(),
+            parse_i64("1.234").is_err(),
             "it means 1234 in some locales, and 1.234 is not an integer"
         );
     }

@@ -7,34 +7,34 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::errors::ParquetError;
 
 use crate::encode::EncodeError;
-use crate::head;
-use crate::pieces::options;
+use crate::read_parquet_metadata;
+use crate::chunks::options;
 
 /// Files with row groups up to this uncompressed size are left unchanged.
 const GROUP_BYTES_MAX: i64 = 24 << 20;
 /// Target uncompressed size of a rewritten row group.
 const GROUP_BYTES: i64 = 16 << 20;
 /// Rows copied per batch.
-const ROWS_AT_ONCE: usize = 1_024;
+const BATCH_ROWS: usize = 1_024;
 
 /// Copies a file with smaller row groups. Returns false, and writes nothing, if it has no large ones.
 pub fn regroup(from: File, to: File) -> Result<bool, EncodeError> {
-    regroup_beyond(GROUP_BYTES_MAX, from, to)
+    regroup_with_limit(GROUP_BYTES_MAX, from, to)
 }
 
-fn regroup_beyond(most: i64, from: File, to: File) -> Result<bool, EncodeError> {
-    let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(from.try_clone()?, head(&from)?);
+fn regroup_with_limit(limit: i64, from: File, to: File) -> Result<bool, EncodeError> {
+    let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(from.try_clone()?, read_parquet_metadata(&from)?);
     let groups = builder.metadata().row_groups();
-    if groups.iter().all(|group| group.total_byte_size() <= most) {
+    if groups.iter().all(|group| group.total_byte_size() <= limit) {
         return Ok(false);
     }
     let bytes: i64 = groups.iter().map(|group| group.total_byte_size()).sum();
     let rows = builder.metadata().file_metadata().num_rows().max(1);
     let row = (bytes / rows).max(1);
-    let group_rows = usize::try_from(GROUP_BYTES.min(most) / row).unwrap_or(1).max(1);
+    let group_rows = usize::try_from(GROUP_BYTES.min(limit) / row).unwrap_or(1).max(1);
     let options = options(builder.schema(), Some(group_rows))?;
     let mut writer = ArrowWriter::try_new_with_options(to, builder.schema().clone(), options)?;
-    for batch in builder.with_batch_size(ROWS_AT_ONCE).build()? {
+    for batch in builder.with_batch_size(BATCH_ROWS).build()? {
         writer.write(&batch.map_err(ParquetError::from)?)?;
     }
     writer.close()?;
@@ -55,17 +55,17 @@ mod tests {
     #[test]
     fn a_large_row_group_becomes_several_with_the_same_rows() {
         let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..5_000));
-        let texts: ArrayRef = Arc::new(
+        let strings: ArrayRef = Arc::new(
             (0..5_000)
                 .map(|n| Some(format!("row {n}")))
                 .collect::<StringArray>(),
         );
-        let batch = RecordBatch::try_from_iter([("number", numbers), ("text", texts)]).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+        let batch = RecordBatch::try_from_iter([("number", numbers), ("text", strings)]).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let (from, to) = (directory.path().join("from"), directory.path().join("to"));
         std::fs::write(&from, encode::parquet(&[batch]).unwrap()).unwrap();
         let copy =
-            |most| regroup_beyond(most, File::open(&from).unwrap(), File::create(&to).unwrap()).unwrap();
+            |limit| regroup_with_limit(limit, File::open(&from).unwrap(), File::create(&to).unwrap()).unwrap();
         assert!(!copy(GROUP_BYTES_MAX), "it is small enough");
         assert_eq!(std::fs::metadata(&to).unwrap().len(), 0);
         assert!(copy(20_000));

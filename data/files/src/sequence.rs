@@ -16,25 +16,25 @@ use covey_state::value::vector::Vector;
 use covey_state::{DataType, Value};
 use serde_json::Value as Json;
 
-use super::array::{Cell, Unread, read};
+use super::array::{Cell, CellError, read};
 use super::cell;
 
 /// Parses a bytes value.
-pub(super) fn bytes(text: &str) -> Result<Value, String> {
-    let found = match text.strip_prefix("\\x") {
-        Some(digits) => hexadecimal(digits),
+pub(super) fn parse_bytes(text: &str) -> Result<Value, String> {
+    let decoded = match text.strip_prefix("\\x") {
+        Some(digits) => decode_hex(digits),
         None => BASE64_STANDARD.decode(text.trim()).ok(),
     };
-    let found = found.map(|bytes| Value::Bytes(bytes.into()));
-    found.ok_or_else(|| "is neither base64 nor hexadecimal after \\x; write it as one of them".to_owned())
+    let decoded = decoded.map(|bytes| Value::Bytes(bytes.into()));
+    decoded.ok_or_else(|| "is neither base64 nor hexadecimal after \\x; write it as one of them".to_owned())
 }
 
 /// Bytes in base64.
-pub(super) fn bytes_text(bytes: &[u8]) -> String {
+pub(super) fn format_bytes(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-fn hexadecimal(digits: &str) -> Option<Vec<u8>> {
+fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     let (pairs, rest) = digits.as_bytes().as_chunks::<2>();
     let digit = |digit: u8| {
         char::from(digit)
@@ -50,55 +50,55 @@ fn hexadecimal(digits: &str) -> Option<Vec<u8>> {
 }
 
 /// Parses a list or vector.
-pub(super) fn of_text(text: &str, wanted: DataType) -> Result<Value, String> {
+pub(super) fn parse(text: &str, target: DataType) -> Result<Value, String> {
     match serde_json::from_str(text) {
-        Ok(Json::Array(items)) => of_json(&items, Some(wanted)),
-        _ => Err(cell::about(text, &format!("is not a {wanted}; write it as [1, 2]"))),
+        Ok(Json::Array(items)) => from_json(&items, Some(target)),
+        _ => Err(cell::format_error(text, &format!("is not a {target}; write it as [1, 2]"))),
     }
 }
 
 /// Builds a list or vector from JSON items.
-pub(super) fn of_json(items: &[Json], wanted: Option<DataType>) -> Result<Value, String> {
-    let element = match wanted {
+pub(super) fn from_json(items: &[Json], target: Option<DataType>) -> Result<Value, String> {
+    let element = match target {
         Some(DataType::List(element)) => element.data_type(),
         _ => DataType::Float32,
     };
-    let values = items.iter().map(|item| cell::of_json(item, Some(element)));
-    let made = made(&values.collect::<Result<Vec<_>, _>>()?, wanted.unwrap_or(element));
-    made.map_err(|reason| cell::about(&Json::from(items).to_string(), &reason))
+    let values = items.iter().map(|item| cell::value_from_json(item, Some(element)));
+    let made = build(&values.collect::<Result<Vec<_>, _>>()?, target.unwrap_or(element));
+    made.map_err(|reason| cell::format_error(&Json::from(items).to_string(), &reason))
 }
 
 /// Builds a list or vector from values that have its element type or are null.
-fn made(values: &[Value], wanted: DataType) -> Result<Value, String> {
+fn build(values: &[Value], target: DataType) -> Result<Value, String> {
     let count = values.len();
     if values.iter().any(Value::is_null) {
         return Err(format!("contains a null among {count} values; remove it"));
     }
-    let value = match wanted {
+    let value = match target {
         DataType::List(element) => List::new(element, values).map(Value::List),
         _ => {
             let numbers = values.iter().filter_map(Value::as_number);
-            #[allow(clippy::cast_possible_truncation, reason = "they are float32 already")]
+            #[check_size(clippy::cast_possible_truncation, reason = "they are float32 already")]
             let numbers: Vec<f32> = numbers.map(|number| number as f32).collect();
             Vector::new(&numbers).map(Value::Vector)
         }
     };
     value
-        .filter(|value| value.data_type() == Some(wanted))
-        .ok_or_else(|| format!("has {count} numbers, but the column is {wanted}"))
+        .filter(|value| value.data_type() == Some(target))
+        .ok_or_else(|| format!("has {count} numbers, but the column is {target}"))
 }
 
 /// Whether an Arrow type holds lists that can be read as a list or a vector.
-pub(super) fn holds(arrow: &ArrowType, wanted: DataType) -> bool {
+pub(super) fn is_readable_as(arrow: &ArrowType, target: DataType) -> bool {
     let is_list = matches!(
         arrow,
         ArrowType::List(_) | ArrowType::LargeList(_) | ArrowType::FixedSizeList(..)
     );
-    is_list && matches!(wanted, DataType::Vector(_) | DataType::List(_))
+    is_list && matches!(target, DataType::Vector(_) | DataType::List(_))
 }
 
 /// The rows of an Arrow array of lists.
-pub(super) fn of_array(array: &dyn Array, wanted: DataType) -> Result<Vec<Cell>, ArrowError> {
+pub(super) fn from_array(array: &dyn Array, target: DataType) -> Result<Vec<Cell>, ArrowError> {
     let (ArrowType::List(field) | ArrowType::LargeList(field) | ArrowType::FixedSizeList(field, _)) =
         array.data_type()
     else {
@@ -109,33 +109,33 @@ pub(super) fn of_array(array: &dyn Array, wanted: DataType) -> Result<Vec<Cell>,
     };
     let lists = cast(array, &ArrowType::List(field.clone()))?;
     let lists = lists.as_list::<i32>();
-    let unread = |reason: String| {
+    let cell_error = |reason: String| {
         let text = "(list)".to_owned();
-        Unread {
-            reason: cell::about(&text, &reason),
+        CellError {
+            reason: cell::format_error(&text, &reason),
             text,
         }
     };
     let rows = ranges(lists.offsets());
     // Fast path for embeddings: read the floats directly from the buffer.
-    if let (DataType::Vector(dimension), ArrowType::Float32) = (wanted, field.data_type()) {
+    if let (DataType::Vector(dimension), ArrowType::Float32) = (target, field.data_type()) {
         let numbers = lists.values().as_primitive::<Float32Type>();
         let row = |(row, range): (usize, std::ops::Range<usize>)| {
             let numbers = numbers.slice(range.start, range.len());
-            let is_whole = numbers.null_count() == 0 && numbers.len() == usize::from(dimension);
-            let vector = Vector::new(numbers.values()).filter(|_| is_whole);
+            let is_complete = numbers.null_count() == 0 && numbers.len() == usize::from(dimension);
+            let vector = Vector::new(numbers.values()).filter(|_| is_complete);
             match vector {
                 _ if lists.is_null(row) => Ok(Value::Null),
                 Some(vector) => Ok(Value::Vector(vector)),
-                None => Err(unread(format!(
-                    "has {} values or a non-finite number, but the column is {wanted}",
+                None => Err(cell_error(format!(
+                    "has {} values or a non-finite number, but the column is {target}",
                     numbers.len()
                 ))),
             }
         };
         return Ok(rows.enumerate().map(row).collect());
     }
-    let element = match wanted {
+    let element = match target {
         DataType::List(element) => element.data_type(),
         _ => DataType::Float32,
     };
@@ -145,12 +145,12 @@ pub(super) fn of_array(array: &dyn Array, wanted: DataType) -> Result<Vec<Cell>,
             return Ok(Value::Null);
         }
         let values = items[range].iter().cloned().collect::<Result<Vec<_>, _>>()?;
-        made(&values, wanted).map_err(unread)
+        build(&values, target).map_err(cell_error)
     };
     Ok(rows.enumerate().map(row).collect())
 }
 
 fn ranges(offsets: &OffsetBuffer<i32>) -> impl Iterator<Item = std::ops::Range<usize>> + '_ {
-    let place = |offset: i32| usize::try_from(offset).unwrap_or(0);
-    offsets.windows(2).map(move |ends| place(ends[0])..place(ends[1]))
+    let index = |offset: i32| usize::try_from(offset).unwrap_or(0);
+    offsets.windows(2).map(move |ends| index(ends[0])..index(ends[1]))
 }

@@ -5,29 +5,29 @@ use std::io::{Read, Seek};
 use std::path::Path;
 
 use crate::batch::Batch;
-use crate::fault::Fault;
-use crate::heading::Wanted;
-use crate::letters;
+use crate::error::FileReadError;
+use crate::selection::ColumnSelection;
+use crate::text_stream;
 
-use crate::columnar::Columnar;
-use crate::delimited::Delimited;
+use crate::columnar::ParquetRowReader;
+use crate::delimited::DelimitedReader;
 use crate::notes::Notes;
-use crate::objects::Objects;
+use crate::json_rows::JsonRowReader;
 
 /// The hint for an unsupported file format.
-const KINDS: &str =
+const FORMAT_HINT: &str =
     "use a .parquet, .csv, .tsv, .json or .jsonl file; save a spreadsheet as CSV UTF-8";
 
 enum Source {
-    Columnar(Box<Columnar>),
-    Delimited(Box<Delimited>),
-    Objects(Box<Objects>),
+    Parquet(Box<ParquetRowReader>),
+    Delimited(Box<DelimitedReader>),
+    Json(Box<JsonRowReader>),
 }
 
 /// Reads a file in batches.
 pub struct TableFile {
     source: Source,
-    wanted: Wanted,
+    selection: ColumnSelection,
     rows_per_batch: usize,
     notes: Notes,
     /// Constant values for columns that the file lacks.
@@ -36,38 +36,38 @@ pub struct TableFile {
 
 impl TableFile {
     /// Opens a file, detecting its format from its magic bytes and extension.
-    pub fn open(path: &Path, wanted: Wanted, rows_per_batch: usize) -> Result<Self, Fault> {
-        let file = File::open(path).map_err(|error| Fault::unreadable(path, &error))?;
-        Self::of(file, path, wanted, rows_per_batch)
+    pub fn open(path: &Path, selection: ColumnSelection, rows_per_batch: usize) -> Result<Self, FileReadError> {
+        let file = File::open(path).map_err(|error| FileReadError::unreadable(path, &error))?;
+        Self::from_file(file, path, selection, rows_per_batch)
     }
 
     /// Like [`Self::open`], for a file that is already open.
-    pub fn of(mut file: File, path: &Path, wanted: Wanted, rows_per_batch: usize) -> Result<Self, Fault> {
-        let named =
-            |fault: Fault| Fault::new(format!("file `{}`: {}", path.display(), fault.what), fault.next);
-        let unreadable = |error| Fault::unreadable(path, &error);
-        let mut first = Vec::new();
+    pub fn from_file(mut file: File, path: &Path, selection: ColumnSelection, rows_per_batch: usize) -> Result<Self, FileReadError> {
+        let with_path =
+            |cause: FileReadError| FileReadError::new(format!("file `{}`: {}", path.display(), cause.message), cause.hint);
+        let unreadable = |error| FileReadError::unreadable(path, &error);
+        let mut magic = Vec::new();
         file.by_ref()
             .take(4)
-            .read_to_end(&mut first)
+            .read_to_end(&mut magic)
             .map_err(unreadable)?;
         file.rewind().map_err(unreadable)?;
         let mut notes = Notes::default();
-        let source = match kind(path, &first).map_err(named)? {
-            Kind::Columnar => {
-                Columnar::open(file, &wanted, rows_per_batch).map(|of| Source::Columnar(Box::new(of)))
+        let source = match detect_format(path, &magic).map_err(with_path)? {
+            FileFormat::Parquet => {
+                ParquetRowReader::open(file, &selection, rows_per_batch).map(|reader| Source::Parquet(Box::new(reader)))
             }
-            Kind::Delimited => letters::open(file)
-                .map_err(|error| Fault::damaged(&error))
-                .and_then(|letters| Delimited::open(letters, &wanted, &mut notes))
-                .map(|of| Source::Delimited(Box::new(of))),
-            Kind::Objects => letters::open(file)
-                .map_err(|error| Fault::damaged(&error))
-                .map(|letters| Source::Objects(Box::new(Objects::open(letters)))),
+            FileFormat::Delimited => text_stream::open(file)
+                .map_err(|error| FileReadError::corrupt(&error))
+                .and_then(|stream| DelimitedReader::open(stream, &selection, &mut notes))
+                .map(|reader| Source::Delimited(Box::new(reader))),
+            FileFormat::Json => text_stream::open(file)
+                .map_err(|error| FileReadError::corrupt(&error))
+                .map(|stream| Source::Json(Box::new(JsonRowReader::open(stream)))),
         };
         Ok(Self {
-            source: source.map_err(named)?,
-            wanted,
+            source: source.map_err(with_path)?,
+            selection,
             rows_per_batch,
             notes,
             constants: Batch::default(),
@@ -75,11 +75,11 @@ impl TableFile {
     }
 
     /// Adds constant values, such as partition columns, for columns that the file lacks.
-    pub fn with_constants(mut self, constants: &[(String, String)]) -> Result<Self, Fault> {
-        self.constants = Batch::of_pairs(constants, &self.wanted)?;
-        match self.constants.trouble(0) {
+    pub fn with_constants(mut self, constants: &[(String, String)]) -> Result<Self, FileReadError> {
+        self.constants = Batch::from_pairs(constants, &self.selection)?;
+        match self.constants.row_error(0) {
             None => Ok(self),
-            Some(reason) => Err(Fault::new(
+            Some(reason) => Err(FileReadError::new(
                 reason,
                 "declare the column with the table's type",
             )),
@@ -89,22 +89,22 @@ impl TableFile {
     /// The row count, if the file records it.
     pub fn rows(&self) -> Option<u64> {
         match &self.source {
-            Source::Columnar(source) => source.rows,
-            Source::Delimited(_) | Source::Objects(_) => None,
+            Source::Parquet(source) => source.rows,
+            Source::Delimited(_) | Source::Json(_) => None,
         }
     }
 
     /// Whether it is a Parquet file.
     pub fn is_parquet(&self) -> bool {
-        matches!(self.source, Source::Columnar(_))
+        matches!(self.source, Source::Parquet(_))
     }
 
     /// The next rows, or `None` at the end.
-    pub fn next_batch(&mut self) -> Result<Option<Batch>, Fault> {
+    pub fn next_batch(&mut self) -> Result<Option<Batch>, FileReadError> {
         let mut next = match &mut self.source {
-            Source::Columnar(source) => source.next(),
-            Source::Delimited(source) => source.next(&self.wanted, self.rows_per_batch, &mut self.notes),
-            Source::Objects(source) => source.next(&self.wanted, self.rows_per_batch),
+            Source::Parquet(source) => source.next_batch(),
+            Source::Delimited(source) => source.next_batch(&self.selection, self.rows_per_batch, &mut self.notes),
+            Source::Json(source) => source.next_batch(&self.selection, self.rows_per_batch),
         }?;
         if let Some(batch) = &mut next {
             for (name, constant) in self.constants.names.iter().zip(&self.constants.columns) {
@@ -118,30 +118,30 @@ impl TableFile {
     }
 
     /// The file's columns that are not read. For JSON, those of the latest object.
-    pub fn left_out(&self) -> Vec<String> {
-        let found = match &self.source {
-            Source::Columnar(source) => &source.found,
-            Source::Delimited(source) => &source.found,
-            Source::Objects(source) => source.found(),
+    pub fn ignored_columns(&self) -> Vec<String> {
+        let file_columns = match &self.source {
+            Source::Parquet(source) => &source.file_columns,
+            Source::Delimited(source) => &source.file_columns,
+            Source::Json(source) => source.file_columns(),
         };
-        let names = self.wanted.names(found).unwrap_or_default();
-        let left_out = found
+        let names = self.selection.names(file_columns).unwrap_or_default();
+        let ignored = file_columns
             .iter()
             .zip(names)
-            .filter(|(name, here)| here.is_none() && !name.trim().is_empty());
-        left_out.map(|(name, _)| name.clone()).collect()
+            .filter(|(name, mapped)| mapped.is_none() && !name.trim().is_empty());
+        ignored.map(|(name, _)| name.clone()).collect()
     }
 
     /// Notes on input skipped so far, one sentence per kind.
-    pub fn remarks(&self) -> Vec<String> {
-        self.notes.texts()
+    pub fn notes(&self) -> Vec<String> {
+        self.notes.messages()
     }
 }
 
-enum Kind {
-    Columnar,
+enum FileFormat {
+    Parquet,
     Delimited,
-    Objects,
+    Json,
 }
 
 /// Whether the path has a supported extension.
@@ -162,22 +162,22 @@ fn extension(path: &Path) -> String {
         .to_owned()
 }
 
-fn by_extension(extension: &str) -> Option<Kind> {
+fn by_extension(extension: &str) -> Option<FileFormat> {
     match extension {
-        "parquet" => Some(Kind::Columnar),
-        "csv" | "tsv" | "tab" | "txt" | "psv" => Some(Kind::Delimited),
-        "json" | "jsonl" | "ndjson" => Some(Kind::Objects),
+        "parquet" => Some(FileFormat::Parquet),
+        "csv" | "tsv" | "tab" | "txt" | "psv" => Some(FileFormat::Delimited),
+        "json" | "jsonl" | "ndjson" => Some(FileFormat::Json),
         _ => None,
     }
 }
 
 /// Detects the format from the magic bytes, or else the extension.
-fn kind(path: &Path, first: &[u8]) -> Result<Kind, Fault> {
-    match first {
-        b"PAR1" => return Ok(Kind::Columnar),
-        b"PK\x03\x04" => return Err(Fault::new("it is a workbook or an archive", KINDS)),
+fn detect_format(path: &Path, magic: &[u8]) -> Result<FileFormat, FileReadError> {
+    match magic {
+        b"PAR1" => return Ok(FileFormat::Parquet),
+        b"PK\x03\x04" => return Err(FileReadError::new("it is a workbook or an archive", FORMAT_HINT)),
         b"\x28\xb5\x2f\xfd" => {
-            return Err(Fault::new(
+            return Err(FileReadError::new(
                 "it is compressed with zstd",
                 "decompress it with `zstd -d`, or use gzip",
             ));
@@ -186,10 +186,10 @@ fn kind(path: &Path, first: &[u8]) -> Result<Kind, Fault> {
     }
     let extension = extension(path);
     match by_extension(&extension) {
-        Some(Kind::Columnar) if first.starts_with(letters::GZIP) => {
-            Err(Fault::new("it is compressed with gzip", "decompress it with `gunzip`"))
+        Some(FileFormat::Parquet) if magic.starts_with(text_stream::GZIP) => {
+            Err(FileReadError::new("it is compressed with gzip", "decompress it with `gunzip`"))
         }
         Some(kind) => Ok(kind),
-        None => Err(Fault::new(format!("it has the extension `{extension}`"), KINDS)),
+        None => Err(FileReadError::new(format!("it has the extension `{extension}`"), FORMAT_HINT)),
     }
 }

@@ -8,18 +8,18 @@ use super::*;
 
 /// Reads a file with the declared columns `shop` (string), `visits` (integer) and `at` (timestamp).
 fn read(name: &str, bytes: &[u8]) -> (Batch, Vec<String>) {
-    let folder = tempfile::tempdir().unwrap();
-    let path: PathBuf = folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path: PathBuf = directory.path().join(name);
     std::fs::write(&path, bytes).unwrap();
-    let types = Types::from([
+    let types = ColumnTypes::from([
         ("shop".to_owned(), DataType::String),
         ("visits".to_owned(), DataType::Int64),
         ("at".to_owned(), DataType::Timestamp),
     ]);
-    let mut file = TableFile::open(&path, Wanted::with_others(types), 100).unwrap();
+    let mut file = TableFile::open(&path, ColumnSelection::with_undeclared(types), 100).unwrap();
     let batch = file.next_batch().unwrap().unwrap_or_default();
     assert_eq!(file.next_batch().unwrap(), None);
-    (batch, file.remarks())
+    (batch, file.notes())
 }
 
 fn text(text: &str) -> Value {
@@ -27,7 +27,7 @@ fn text(text: &str) -> Value {
 }
 
 #[test]
-fn a_bad_cell_stays_a_text_and_names_its_line_and_the_others_are_typed() {
+fn invalid_cell_stays_a_string_and_reports_its_line() {
     let (batch, _) = read(
         "rows.csv",
         b"shop,visits,at\nJFK,39,2013-01-01T00:00:00Z\n\nEWR,many,\n",
@@ -35,16 +35,16 @@ fn a_bad_cell_stays_a_text_and_names_its_line_and_the_others_are_typed() {
     assert_eq!(batch.names, ["shop", "visits", "at"]);
     assert_eq!(batch.columns[1], [Value::Int64(39), text("many")]);
     assert!(matches!(batch.columns[2][..], [Value::Timestamp(_), Value::Null]));
-    assert_eq!(batch.places[1], Place { row: 1, line: 4 });
-    let trouble = batch.trouble(1).unwrap();
+    assert_eq!(batch.locations[1], RowLocation { row: 1, line: 4 });
+    let error = batch.row_error(1).unwrap();
     assert!(
-        trouble.starts_with("column `visits`: `many` is not a number"),
-        "{trouble}"
+        error.starts_with("column `visits`: `many` is not a number"),
+        "{error}"
     );
 }
 
 #[test]
-fn marks_and_what_reports_put_around_their_rows_are_recognized() {
+fn delimiters_titles_and_totals_are_detected() {
     let expected = [
         vec![text("a"), text("b")],
         vec![Value::Int64(1234), Value::Int64(2)],
@@ -76,18 +76,18 @@ fn marks_and_what_reports_put_around_their_rows_are_recognized() {
             "{\n \"shop\": \"a\",\n \"visits\": 1234\n}\n{\"visits\":2,\"shop\":\"b\"}",
         ),
     ] {
-        let (batch, remarks) = read(name, file.as_bytes());
+        let (batch, notes) = read(name, file.as_bytes());
         assert_eq!(batch.names, ["shop", "visits"], "{file}");
-        assert_eq!(batch.columns, expected, "{file}: {remarks:?}");
+        assert_eq!(batch.columns, expected, "{file}: {notes:?}");
         assert_eq!(batch.bad_rows, [], "{file}");
     }
 }
 
 #[test]
-fn what_is_passed_over_is_said() {
-    let (_, remarks) = read("a.csv", b"Report\nshop,visits\na,1\n,\nTotal:,\nsource: till\n");
+fn skipped_lines_are_reported() {
+    let (_, notes) = read("a.csv", b"Report\nshop,visits\na,1\n,\nTotal:,\nsource: till\n");
     assert_eq!(
-        remarks,
+        notes,
         [
             "lines above the header skipped: 1, line 1",
             "blank rows skipped: 1, line 4",
@@ -98,10 +98,10 @@ fn what_is_passed_over_is_said() {
 }
 
 #[test]
-fn a_row_of_another_shape_costs_only_itself() {
+fn malformed_row_does_not_affect_other_rows() {
     let (batch, _) = read("a.csv", b"shop,visits\na,1,234\nb,2\n");
     assert_eq!(batch.column("shop"), Some(&[text("b")][..]));
-    assert_eq!(batch.bad_rows[0].place.line, 2);
+    assert_eq!(batch.bad_rows[0].location.line, 2);
     assert!(
         batch.bad_rows[0].reason.contains("3 cells"),
         "{:?}",
@@ -113,39 +113,39 @@ fn a_row_of_another_shape_costs_only_itself() {
     );
     assert_eq!(batch.column("shop"), Some(&[text("a"), text("c")][..]));
     assert_eq!(batch.column("visits"), Some(&[Value::Null, Value::Null][..]));
-    let lines: Vec<u64> = batch.bad_rows.iter().map(|row| row.place.line).collect();
+    let lines: Vec<u64> = batch.bad_rows.iter().map(|row| row.location.line).collect();
     assert_eq!(lines, [2, 3]);
 }
 
 #[test]
-fn an_open_quote_does_not_swallow_rows_in_silence() {
+fn unclosed_quote_does_not_silently_swallow_rows() {
     let (batch, _) = read("a.csv", b"shop,visits,at\n\"a,1,2024-01-01\nb,2,2024-01-01\n");
     assert_eq!(batch.rows(), 0);
     assert!(batch.bad_rows[0].reason.contains("quote"), "{:?}", batch.bad_rows);
-    assert_eq!(batch.bad_rows[0].place.line, 2);
+    assert_eq!(batch.bad_rows[0].location.line, 2);
 }
 
 #[test]
-fn a_file_of_another_kind_is_refused_with_the_known_ones() {
-    let folder = tempfile::tempdir().unwrap();
+fn unsupported_format_is_rejected_with_the_supported_ones() {
+    let directory = tempfile::tempdir().unwrap();
     for (name, bytes) in [
         ("rows.xlsx", &b""[..]),
         ("rows.csv", b"PK\x03\x04rest"),
         ("rows", b"a"),
         ("empty.csv", b""),
     ] {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, bytes).unwrap();
-        let opened = TableFile::open(&path, Wanted::with_others(Types::new()), 1);
-        let refused = opened.map(|_| ()).unwrap_err().to_string();
-        assert!(refused.contains(name), "{refused}");
+        let opened = TableFile::open(&path, ColumnSelection::with_undeclared(ColumnTypes::new()), 1);
+        let error = opened.map(|_| ()).unwrap_err().to_string();
+        assert!(error.contains(name), "{error}");
         assert!(
-            refused.contains(".parquet") || refused.contains("empty"),
-            "{refused}"
+            error.contains(".parquet") || error.contains("empty"),
+            "{error}"
         );
     }
-    let columns = folder.path().join("columns.json");
+    let columns = directory.path().join("columns.json");
     std::fs::write(&columns, "{\"shop\":{\"0\":\"a\"},\"visits\":{\"0\":1}}").unwrap();
-    let mut file = TableFile::open(&columns, Wanted::with_others(Types::new()), 1).unwrap();
+    let mut file = TableFile::open(&columns, ColumnSelection::with_undeclared(ColumnTypes::new()), 1).unwrap();
     assert!(file.next_batch().unwrap_err().to_string().contains("orient"));
 }

@@ -3,7 +3,7 @@
 //! `cargo run --release -p covey-formats --example kernel -- ROWS MODEL …` where `ROWS` is a column-major file of little-endian
 //! `f64`, and the models are in any format with that many columns. Each call gets different rows. `covey bench trees` writes such
 //! files.
-#![allow(
+#![check_size(
     clippy::unwrap_used,
     reason = "a benchmark stops at the first error"
 )]
@@ -21,7 +21,7 @@ const ROWS: [usize; 4] = [1, 16, 256, 100_000];
 const ROUND: Duration = Duration::from_millis(2);
 
 /// No round starts after this time.
-const WATCH: Duration = Duration::from_millis(500);
+const TIME_BUDGET: Duration = Duration::from_millis(500);
 
 /// Maximum number of batches prepared in advance.
 const BATCHES_MAX: usize = 2_000;
@@ -43,7 +43,7 @@ fn main() {
             "{path}: read in {:.3} s; ns per row and tree:",
             started.elapsed().as_secs_f64()
         );
-        let trees = trees(&bytes);
+        let trees = count_trees(&bytes);
         let columns: Vec<&[f64]> = rows.chunks_exact(rows.len() / model.inputs.len()).collect();
         for count in ROWS {
             print!(
@@ -56,9 +56,9 @@ fn main() {
 }
 
 /// The number of trees in a LightGBM text model, or 1 for other formats.
-fn trees(model: &[u8]) -> usize {
-    let begins = |line: &&[u8]| line.starts_with(b"Tree=");
-    model.split(|byte| *byte == b'\n').filter(begins).count().max(1)
+fn count_trees(model: &[u8]) -> usize {
+    let starts_tree = |line: &&[u8]| line.starts_with(b"Tree=");
+    model.split(|byte| *byte == b'\n').filter(starts_tree).count().max(1)
 }
 
 /// Nanoseconds per row at batch size `rows`.
@@ -70,16 +70,16 @@ fn measure(model: &ImportedModel, columns: &[&[f64]], rows: usize) -> f64 {
                 .map(|values| values[batch * rows..][..rows].to_vec());
             let columns = values
                 .enumerate()
-                .map(|(place, values)| Column::float(format!("x{place}"), values));
+                .map(|(index, values)| Column::float(format!("x{index}"), values));
             Frame::new(columns.collect()).unwrap()
         })
         .collect();
     let mut next = batches.iter().cycle();
     let mut call = || drop(black_box(model.predict(next.next().unwrap()).unwrap()));
     call();
-    let begun = Instant::now();
+    let run_started = Instant::now();
     let mut best = f64::INFINITY;
-    while best.is_infinite() || begun.elapsed() < WATCH {
+    while best.is_infinite() || run_started.elapsed() < TIME_BUDGET {
         let (started, mut calls) = (Instant::now(), 0);
         while started.elapsed() < ROUND {
             // Time short calls together to amortize clock overhead.

@@ -2,12 +2,12 @@
 //!
 //! A numeric model becomes a plain forest. For categorical features, [`Scorer`] computes derived columns that feed the forest.
 
-mod answer;
+mod output;
 mod category;
 mod city;
 mod file;
 mod input;
-mod question;
+mod condition;
 mod scalar;
 mod statistic;
 mod tree;
@@ -20,8 +20,8 @@ use covey_ml::forest::{Forest, Precision};
 
 use crate::error::{ImportError, Result};
 use crate::explanation::Explanation;
-use crate::model::{self, Answers, Format, ImportedModel, InputKind};
-use answer::Answer;
+use crate::model::{self, PredictionMatrix, Format, ImportedModel, InputKind};
+use output::OutputSpec;
 use category::{Categories, Cells};
 use file::File;
 use input::Inputs;
@@ -51,15 +51,15 @@ pub(crate) struct Scorer {
     forest: Kernel,
     categories: Categories,
     /// Maps each forest output to its model output index.
-    places: Vec<usize>,
+    output_indices: Vec<usize>,
     /// The output value for classes not seen in training.
     unseen: f64,
 }
 
 impl Scorer {
     /// Switches to returning raw margins.
-    pub(crate) fn answer_margins(&mut self) {
-        self.forest.answer_margins();
+    pub(crate) fn output_margins(&mut self) {
+        self.forest.disable_transform();
         self.unseen = f64::NEG_INFINITY;
     }
 
@@ -67,16 +67,16 @@ impl Scorer {
     ///
     /// # Errors
     /// [`ImportError::Rows`] if the columns do not match the inputs or contain an invalid category.
-    pub(crate) fn predict(&self, model: &ImportedModel, frame: &Frame) -> Result<Answers> {
+    pub(crate) fn predict(&self, model: &ImportedModel, frame: &Frame) -> Result<PredictionMatrix> {
         let width = model.outputs.len();
         let mut values = vec![self.unseen; frame.rows() * width];
         let block = (CELLS_MAX / self.forest.forest().columns.max(1)).clamp(1, ROWS_MAX);
         for first in (0..frame.rows()).step_by(block) {
             let rows = first..frame.rows().min(first + block);
-            let answers = &mut values[first * width..rows.end * width];
-            self.score(&self.cells(model, frame, &rows)?, answers, width);
+            let predictions = &mut values[first * width..rows.end * width];
+            self.score(&self.cells(model, frame, &rows)?, predictions, width);
         }
-        Ok(Answers { width, values })
+        Ok(PredictionMatrix { width, values })
     }
 
     /// Computes each input's contribution to the margins.
@@ -84,15 +84,15 @@ impl Scorer {
     /// # Errors
     /// [`ImportError::Unexplained`] if the model cannot be explained; otherwise as [`Scorer::predict`].
     pub(crate) fn explain(&self, model: &ImportedModel, frame: &Frame) -> Result<Explanation> {
-        let refused = |reason: &str| ImportError::Unexplained {
+        let unexplained = |reason: &str| ImportError::Unexplained {
             format: Format::Catboost.name(),
             reason: reason.to_owned(),
         };
-        if !self.places.iter().copied().eq(0..model.outputs.len()) {
-            return Err(refused("it has classes that training never saw"));
+        if !self.output_indices.iter().copied().eq(0..model.outputs.len()) {
+            return Err(unexplained("it has classes that training never saw"));
         }
         let owners = self.categories.owners();
-        let owners = owners.ok_or_else(|| refused("it has CTRs that combine several inputs"))?;
+        let owners = owners.ok_or_else(|| unexplained("it has CTRs that combine several inputs"))?;
         let cells = self.cells(model, frame, &(0..frame.rows()))?;
         self.with_columns(&cells, frame.rows(), |columns| {
             model.explain_forest(self.forest.forest(), owners, columns, frame.rows())
@@ -113,9 +113,9 @@ impl Scorer {
             }));
         }
         let columns = frame.columns().iter().zip(&model.inputs).enumerate();
-        let cells = columns.map(|(place, (column, input))| match input.kind {
+        let cells = columns.map(|(index, (column, input))| match input.kind {
             InputKind::Number => Ok(Cells::Numbers(&column.floats()?[rows.clone()])),
-            InputKind::Category(_) | InputKind::Text if self.categories.reads(place) => {
+            InputKind::Category(_) | InputKind::Text if self.categories.reads(index) => {
                 Ok(Cells::Categories(category::hashes(column, rows.clone())?))
             }
             InputKind::Category(_) | InputKind::Text => Ok(Cells::Categories(Vec::new())),
@@ -126,24 +126,24 @@ impl Scorer {
     /// Calls `read` with the forest's input columns.
     fn with_columns<T>(&self, cells: &[Cells<'_>], rows: usize, read: impl FnOnce(&[&[f64]]) -> T) -> T {
         let computed = self.categories.compute(cells, rows);
-        let unread = vec![0.0; rows];
+        let unused = vec![0.0; rows];
         let inputs = cells.iter().map(|cells| match cells {
             Cells::Numbers(numbers) => *numbers,
-            Cells::Categories(_) => unread.as_slice(),
+            Cells::Categories(_) => unused.as_slice(),
         });
         let columns: Vec<&[f64]> = inputs.chain(computed.iter().map(Vec::as_slice)).collect();
         read(&columns)
     }
 
-    fn score(&self, cells: &[Cells<'_>], answers: &mut [f64], width: usize) {
-        let rows = answers.len() / width;
+    fn score(&self, cells: &[Cells<'_>], predictions: &mut [f64], width: usize) {
+        let rows = predictions.len() / width;
         self.with_columns(cells, rows, |columns| {
             let mut scored = vec![0.0; rows * self.forest.outputs()];
             self.forest.predict(columns, &mut scored);
             let scored = scored.chunks_exact(self.forest.outputs());
-            for (answers, scored) in answers.chunks_exact_mut(width).zip(scored) {
-                for (answer, place) in scored.iter().zip(&self.places) {
-                    answers[*place] = *answer;
+            for (predictions, scored) in predictions.chunks_exact_mut(width).zip(scored) {
+                for (output, index) in scored.iter().zip(&self.output_indices) {
+                    predictions[*index] = *output;
                 }
             }
         });
@@ -151,7 +151,7 @@ impl Scorer {
 }
 
 /// Whether the content looks like a CatBoost model.
-pub(crate) fn is_it(bytes: &[u8]) -> bool {
+pub(crate) fn detect(bytes: &[u8]) -> bool {
     let object = bytes.trim_ascii_start().strip_prefix(b"{");
     let first = object.unwrap_or_default().trim_ascii_start();
     bytes.starts_with(BINARY) || FIELDS.iter().any(|field| first.starts_with(field))
@@ -167,18 +167,18 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
             "the binary format (use `save_model` with format=\"json\")",
         ));
     }
-    let mut file: File = serde_json::from_slice(bytes).map_err(unreadable)?;
-    let inputs = Inputs::of(&file.features_info)?;
+    let mut file: File = serde_json::from_slice(bytes).map_err(json_error)?;
+    let inputs = Inputs::from_features(&file.features_info)?;
     file.check_tables()?;
     let tables = file.ctr_data.take().unwrap_or_default();
-    let (questions, categories) = question::questions(&file.features_info, tables, &inputs)?;
+    let (conditions, categories) = condition::read_conditions(&file.features_info, tables, &inputs)?;
     let symmetric = file.oblivious_trees.unwrap_or_default();
-    let trees = tree::plant(symmetric, file.trees.unwrap_or_default(), &questions)?;
+    let trees = tree::convert_trees(symmetric, file.trees.unwrap_or_default(), &conditions)?;
     let outputs = trees[0].width as usize;
-    let answer = Answer::of(&file.model_info, outputs)?;
+    let output = OutputSpec::from_model_info(&file.model_info, outputs)?;
     let mut forest = Forest::new(Precision::Mixed, categories.columns(), outputs);
     forest.trees = trees;
-    forest.transform = answer.transform;
+    forest.transform = output.transform;
     if let Some((scale, Numbers(bias))) = file.scale_and_bias {
         forest.scale = scale;
         if bias.iter().any(|bias| *bias != 0.0) {
@@ -187,32 +187,32 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     }
     forest
         .check()
-        .map_err(|error| broken("trees", error.to_string()))?;
-    let places = answer.places;
-    let scorer = if inputs.categories.is_empty() && places.iter().copied().eq(0..answer.names.len()) {
+        .map_err(|error| corrupt("trees", error.to_string()))?;
+    let output_indices = output.indices;
+    let scorer = if inputs.categories.is_empty() && output_indices.iter().copied().eq(0..output.names.len()) {
         model::Scorer::Forest(Kernel::new(forest))
     } else {
         model::Scorer::Catboost(Scorer {
             forest: Kernel::new(forest),
             categories,
-            places,
+            output_indices,
             unseen: 0.0,
         })
     };
     Ok(ImportedModel {
         format: Format::Catboost,
         inputs: inputs.all,
-        outputs: answer.names,
-        meaning: answer.meaning,
+        outputs: output.names,
+        meaning: output.meaning,
         scorer,
     })
 }
 
 /// The error for a corrupt file.
-fn broken(place: impl Into<String>, reason: impl Into<String>) -> ImportError {
-    ImportError::Broken {
+fn corrupt(location: impl Into<String>, reason: impl Into<String>) -> ImportError {
+    ImportError::Corrupt {
         format: Format::Catboost.name(),
-        place: place.into(),
+        place: location.into(),
         reason: reason.into(),
     }
 }
@@ -225,10 +225,10 @@ fn unsupported(what: impl Into<String>) -> ImportError {
     }
 }
 
-fn unreadable(error: serde_json::Error) -> ImportError {
-    let place = format!("line {}, column {}", error.line(), error.column());
+fn json_error(error: serde_json::Error) -> ImportError {
+    let location = format!("line {}, column {}", error.line(), error.column());
     let reason = error.to_string();
     // The message repeats the location at its end.
     let reason = reason.split(" at line ").next().unwrap_or(&reason);
-    broken(place, reason)
+    corrupt(location, reason)
 }

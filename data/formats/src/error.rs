@@ -11,7 +11,7 @@ pub enum ImportError {
     UnknownFormat(String),
     /// The file is corrupt or malformed.
     #[error("{place} of the {format} model: {reason}")]
-    Broken {
+    Corrupt {
         /// The format.
         format: &'static str,
         /// The field or line, for instance `tree 12, node 3`.
@@ -63,33 +63,33 @@ pub struct ExportError {
 }
 
 /// Maximum location and reason lengths in characters, because names in a file can be arbitrarily long.
-const PLACE_MAX: usize = 80;
+const LOCATION_MAX: usize = 80;
 const REASON_MAX: usize = 240;
 
 impl ImportError {
     /// Truncates overlong strings in the error.
-    pub(crate) fn shortened(self) -> ImportError {
+    pub(crate) fn truncated(self) -> ImportError {
         match self {
-            ImportError::Broken {
+            ImportError::Corrupt {
                 format,
                 place,
                 reason,
-            } => ImportError::Broken {
+            } => ImportError::Corrupt {
                 format,
-                place: start(place, PLACE_MAX),
-                reason: start(reason, REASON_MAX),
+                place: truncate(place, LOCATION_MAX),
+                reason: truncate(reason, REASON_MAX),
             },
             ImportError::Unsupported { format, what } => ImportError::Unsupported {
                 format,
-                what: start(what, REASON_MAX),
+                what: truncate(what, REASON_MAX),
             },
             other => other,
         }
     }
 }
 
-fn start(text: String, most: usize) -> String {
-    match text.char_indices().nth(most) {
+fn truncate(text: String, limit: usize) -> String {
+    match text.char_indices().nth(limit) {
         None => text,
         Some((end, _)) => format!("{} …", &text[..end]),
     }

@@ -23,7 +23,7 @@ impl ImportedModel {
     /// [`ImportError::Unexplained`] if the file lacks the data for exact values, [`ImportError::Rows`] if the columns do not
     /// match the inputs.
     pub fn explain(&self, frame: &Frame) -> Result<Explanation> {
-        let refused = |reason: &str| {
+        let unexplained = |reason: &str| {
             Err(ImportError::Unexplained {
                 format: self.format.name(),
                 reason: reason.to_owned(),
@@ -38,9 +38,9 @@ impl ImportedModel {
                 self.explain_forest(forest, owners, &columns, frame.rows())
             }
             Scorer::Catboost(scorer) => scorer.explain(self, frame),
-            Scorer::Linear(_) => refused("a linear booster's file does not have the means of the inputs"),
+            Scorer::Linear(_) => unexplained("a linear booster's file does not have the means of the inputs"),
             Scorer::Graph(_) => {
-                refused("the format does not record how many training rows reached each node")
+                unexplained("the format does not record how many training rows reached each node")
             }
         }
     }
@@ -53,7 +53,7 @@ impl ImportedModel {
         columns: &[&[f64]],
         rows: usize,
     ) -> Result<Explanation> {
-        let explainer = Explainer::of_inputs(forest, (self.inputs.len(), owners));
+        let explainer = Explainer::with_inputs(forest, (self.inputs.len(), owners));
         let explainer = explainer.map_err(|error| ImportError::Unexplained {
             format: self.format.name(),
             reason: match error {

@@ -16,23 +16,23 @@ use covey_ml::forest::transform::Transform;
 use covey_ml::forest::{Forest, Precision};
 
 use crate::error::Result;
-use crate::model::{Format, ImportedModel, Meaning, Scorer};
-use text::{Parts, broken, unsupported, words};
+use crate::model::{Format, ImportedModel, OutputSemantics, Scorer};
+use text::{Sections, corrupt, unsupported, words};
 
 pub(crate) use columns::Codes;
 pub use write::write_lightgbm;
 
 /// Whether the content looks like a LightGBM model.
-pub(crate) fn is_it(bytes: &[u8]) -> bool {
+pub(crate) fn detect(bytes: &[u8]) -> bool {
     bytes.starts_with(b"tree\n") || bytes.starts_with(b"tree\r\n")
 }
 
 /// Reads a model.
 pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let text = std::str::from_utf8(bytes)
-        .map_err(|error| broken(format!("byte {}", error.valid_up_to()), "it is not valid UTF-8"))?;
-    let parts = Parts::of(text)?;
-    let forest = forest(&parts)?;
+        .map_err(|error| corrupt(format!("byte {}", error.valid_up_to()), "it is not valid UTF-8"))?;
+    let parts = Sections::parse(text)?;
+    let forest = read_forest(&parts)?;
     let (transform, meaning) = objective::read(&parts.head, forest.outputs())?;
     if parts.head.get("average_output").is_some() && parts.head.get("version") == Some("v2") {
         // Versions up to 2.2 averaged either raw or transformed scores, and the file does not record which.
@@ -45,10 +45,10 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let forest = Forest { transform, ..forest };
     forest
         .check()
-        .map_err(|error| broken("trees", error.to_string()))?;
+        .map_err(|error| corrupt("trees", error.to_string()))?;
     let columns = columns::read(&parts, forest.columns)?;
     let outputs = match (meaning, forest.outputs()) {
-        (Meaning::Probability | Meaning::Numbers, 1) => vec!["prediction".to_owned()],
+        (OutputSemantics::Probability | OutputSemantics::Numbers, 1) => vec!["prediction".to_owned()],
         // LightGBM requires class labels to be integers starting at 0.
         (_, outputs) => (0..outputs).map(|output| output.to_string()).collect(),
     };
@@ -65,7 +65,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
 }
 
 /// Reads the trees, which produce raw scores.
-fn forest(parts: &Parts<'_>) -> Result<Forest> {
+fn read_forest(parts: &Sections<'_>) -> Result<Forest> {
     let head = &parts.head;
     // Older files have no version field and use a different zero threshold.
     let version = head
@@ -80,11 +80,11 @@ fn forest(parts: &Parts<'_>) -> Result<Forest> {
         None => classes,
     };
     if outputs != classes {
-        return Err(head.broken("num_tree_per_iteration", "it differs from num_class"));
+        return Err(head.corrupt("num_tree_per_iteration", "it differs from num_class"));
     }
     if outputs == 0 || !parts.count.is_multiple_of(outputs) {
         let reason = format!("{} trees do not make rounds of {outputs}", parts.count);
-        return Err(head.broken("num_class", reason));
+        return Err(head.corrupt("num_class", reason));
     }
     // Old versions wrote no tree where there was nothing to learn.
     if parts.count == 0 && (outputs > 1 || head.get("average_output").is_some()) {
@@ -94,12 +94,12 @@ fn forest(parts: &Parts<'_>) -> Result<Forest> {
     let columns = last as usize + 1;
     for name in ["feature_names", "feature_infos"] {
         if words(head.text(name)?).take(columns + 1).count() != columns {
-            return Err(head.broken(name, format!("expected {columns} entries")));
+            return Err(head.corrupt(name, format!("expected {columns} entries")));
         }
     }
     let mut forest = Forest::new(Precision::Double, columns, outputs);
-    for (place, fields) in parts.trees().enumerate() {
-        let output = (place % outputs) as u32;
+    for (index, fields) in parts.trees().enumerate() {
+        let output = (index % outputs) as u32;
         forest.trees.push(tree::read(&fields?, columns, output)?);
     }
     if head.get("average_output").is_some() {

@@ -14,7 +14,7 @@ use crate::{catboost, lightgbm, onnx, xgboost};
 /// Maximum model file size.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 30;
 /// Up to this many columns are passed to a forest without allocating.
-const FEW_COLUMNS: usize = 64;
+const INLINE_COLUMNS_MAX: usize = 64;
 
 /// The format of a model file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Format {
 
 impl Format {
     /// Looks up a format by name.
-    pub fn named(name: &str) -> Option<Format> {
+    pub fn from_name(name: &str) -> Option<Format> {
         let formats = [Format::Xgboost, Format::Lightgbm, Format::Catboost, Format::Onnx];
         formats.into_iter().find(|format| format.name() == name)
     }
@@ -77,7 +77,7 @@ pub enum InputKind {
 
 /// Predictions for a batch of rows.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answers {
+pub struct PredictionMatrix {
     /// Outputs per row.
     pub width: usize,
     /// The outputs in row-major order.
@@ -86,7 +86,7 @@ pub struct Answers {
 
 /// How to interpret a row's outputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Meaning {
+pub enum OutputSemantics {
     /// One probability, of the positive class.
     Probability,
     /// One probability for each class.
@@ -120,7 +120,7 @@ pub struct ImportedModel {
     /// The output names: a classifier's class names from the file, otherwise `prediction`.
     pub outputs: Vec<String>,
     /// How to interpret the outputs.
-    pub meaning: Meaning,
+    pub meaning: OutputSemantics,
     pub(crate) scorer: Scorer,
 }
 
@@ -139,30 +139,30 @@ impl ImportedModel {
         }
         let readers = [
             (
-                lightgbm::is_it as fn(&[u8]) -> bool,
+                lightgbm::detect as fn(&[u8]) -> bool,
                 lightgbm::read as fn(&[u8]) -> Result<ImportedModel>,
             ),
-            (xgboost::is_it, xgboost::read),
-            (catboost::is_it, catboost::read),
-            (onnx::is_it, onnx::read),
+            (xgboost::detect, xgboost::read),
+            (catboost::detect, catboost::read),
+            (onnx::detect, onnx::read),
         ];
-        let found = readers.iter().find(|(is_it, _)| is_it(bytes));
+        let found = readers.iter().find(|(detect, _)| detect(bytes));
         let Some((_, read)) = found else {
             let start = &bytes[..bytes.len().min(24)];
             let start = String::from_utf8_lossy(start);
             return Err(ImportError::UnknownFormat(format!("it begins with {start:?}")));
         };
-        read(bytes).map_err(ImportError::shortened)
+        read(bytes).map_err(ImportError::truncated)
     }
 
     /// Predicts every row. Columns are matched by position, so they must be in the order of `inputs`.
     ///
     /// # Errors
     /// [`ImportError::Rows`] when the columns do not fit the inputs.
-    pub fn predict(&self, frame: &Frame) -> Result<Answers> {
+    pub fn predict(&self, frame: &Frame) -> Result<PredictionMatrix> {
         match &self.scorer {
             Scorer::Forest(forest) | Scorer::CodedForest(_, forest) => self.score_forest(forest, frame),
-            Scorer::Linear(linear) => Ok(linear.predict(&self.numbers(frame)?, frame.rows())),
+            Scorer::Linear(linear) => Ok(linear.predict(&self.numeric_columns(frame)?, frame.rows())),
             Scorer::Catboost(scorer) => scorer.predict(self, frame),
             Scorer::Graph(graph) => graph.predict(self, frame),
         }
@@ -172,9 +172,9 @@ impl ImportedModel {
     /// LightGBM random forest returns their average, whereas LightGBM divides later. Models without margins are unchanged.
     pub fn into_margins(mut self) -> ImportedModel {
         match &mut self.scorer {
-            Scorer::Forest(forest) | Scorer::CodedForest(_, forest) => forest.answer_margins(),
+            Scorer::Forest(forest) | Scorer::CodedForest(_, forest) => forest.disable_transform(),
             Scorer::Linear(linear) => linear.transform = Transform::Identity,
-            Scorer::Catboost(scorer) => scorer.answer_margins(),
+            Scorer::Catboost(scorer) => scorer.output_margins(),
             Scorer::Graph(_) => {}
         }
         self
@@ -184,7 +184,7 @@ impl ImportedModel {
     ///
     /// # Errors
     /// [`ImportError::Rows`] when their number or kind does not fit the inputs.
-    pub(crate) fn numbers<'frame>(&self, frame: &'frame Frame) -> Result<Vec<Cow<'frame, [f64]>>> {
+    pub(crate) fn numeric_columns<'frame>(&self, frame: &'frame Frame) -> Result<Vec<Cow<'frame, [f64]>>> {
         if frame.columns().len() != self.inputs.len() {
             return Err(ImportError::Rows(covey_ml::Error::Shape {
                 what: "inputs of the model",
@@ -195,8 +195,8 @@ impl ImportedModel {
         let columns = frame.columns().iter().zip(&self.inputs);
         let numbers = columns.map(|(column, input)| match (&column.values, &input.kind) {
             (ColumnValues::Float(values), _) => Ok(Cow::Borrowed(values.as_slice())),
-            (ColumnValues::Text(texts), InputKind::Category(known)) => {
-                Ok(Cow::Owned(positions(texts, known)))
+            (ColumnValues::Text(strings), InputKind::Category(categories)) => {
+                Ok(Cow::Owned(category_codes(strings, categories)))
             }
             (ColumnValues::Text(_), _) => Err(ImportError::Rows(covey_ml::Error::ColumnKind {
                 name: column.name.clone(),
@@ -209,7 +209,7 @@ impl ImportedModel {
 
     /// The input columns for a forest with no derived columns.
     pub(crate) fn forest_columns<'frame>(&self, frame: &'frame Frame) -> Result<Vec<Cow<'frame, [f64]>>> {
-        let mut columns = self.numbers(frame)?;
+        let mut columns = self.numeric_columns(frame)?;
         if let Scorer::CodedForest(codes, _) = &self.scorer {
             codes.apply(&mut columns);
         }
@@ -217,26 +217,26 @@ impl ImportedModel {
     }
 
     /// Borrows the columns into the buffer if they fit and need no conversion. This saves two allocations per call.
-    fn as_they_are<'frame, 'room>(
+    fn borrow_columns<'frame, 'room>(
         &self,
         frame: &'frame Frame,
-        room: &'room mut [&'frame [f64]],
+        buffer: &'room mut [&'frame [f64]],
     ) -> Option<&'room [&'frame [f64]]> {
         let is_plain = matches!(self.scorer, Scorer::Forest(_)) && frame.columns().len() == self.inputs.len();
-        let room = room.get_mut(..self.inputs.len()).filter(|_| is_plain)?;
-        for (place, column) in room.iter_mut().zip(frame.columns()) {
+        let buffer = buffer.get_mut(..self.inputs.len()).filter(|_| is_plain)?;
+        for (slot, column) in buffer.iter_mut().zip(frame.columns()) {
             let ColumnValues::Float(values) = &column.values else {
                 return None;
             };
-            *place = values;
+            *slot = values;
         }
-        Some(room)
+        Some(buffer)
     }
 
-    fn score_forest(&self, forest: &Kernel, frame: &Frame) -> Result<Answers> {
+    fn score_forest(&self, forest: &Kernel, frame: &Frame) -> Result<PredictionMatrix> {
         let mut values = vec![0.0; frame.rows() * forest.outputs()];
-        let mut room = [[].as_slice(); FEW_COLUMNS];
-        match self.as_they_are(frame, &mut room) {
+        let mut buffer = [[].as_slice(); INLINE_COLUMNS_MAX];
+        match self.borrow_columns(frame, &mut buffer) {
             Some(columns) => forest.predict(columns, &mut values),
             None => {
                 let columns = self.forest_columns(frame)?;
@@ -244,7 +244,7 @@ impl ImportedModel {
                 forest.predict(&columns, &mut values);
             }
         }
-        Ok(Answers {
+        Ok(PredictionMatrix {
             width: forest.outputs(),
             values,
         })
@@ -252,17 +252,17 @@ impl ImportedModel {
 }
 
 /// Maps strings to category codes, or NaN if unknown.
-fn positions(texts: &covey_ml::Texts, categories: &[String]) -> Vec<f64> {
-    let place = |place: Option<usize>| place.map_or(f64::NAN, |place| place as f64);
+fn category_codes(strings: &covey_ml::StringValues, categories: &[String]) -> Vec<f64> {
+    let code = |code: Option<usize>| code.map_or(f64::NAN, |code| code as f64);
     // For a few strings, building the index costs more than it saves.
-    if texts.len() < 16 {
+    if strings.len() < 16 {
         let position = |text: &str| categories.iter().position(|category| category == text);
-        return texts.iter().map(|text| place(text.and_then(position))).collect();
+        return strings.iter().map(|text| code(text.and_then(position))).collect();
     }
-    let places = categories.iter().enumerate().rev();
-    let index: HashMap<&str, usize> = places
-        .map(|(place, category)| (category.as_str(), place))
+    let codes = categories.iter().enumerate().rev();
+    let index: HashMap<&str, usize> = codes
+        .map(|(code, category)| (category.as_str(), code))
         .collect();
     let position = |text: &str| index.get(text).copied();
-    texts.iter().map(|text| place(text.and_then(position))).collect()
+    strings.iter().map(|text| code(text.and_then(position))).collect()
 }

@@ -43,9 +43,9 @@ use std::sync::Arc;
 use covey_ml::Frame;
 
 use crate::error::{ImportError, Result};
-use crate::model::{Answers, Format, ImportedModel, Meaning, Scorer};
+use crate::model::{PredictionMatrix, Format, ImportedModel, OutputSemantics, Scorer};
 use message::{Model, ValueInfo};
-use plan::{Plan, checked};
+use plan::{Plan, with_location};
 use table::Feed;
 use tensor::{Meter, Tensor};
 
@@ -73,7 +73,7 @@ pub(crate) struct Graph {
 
 impl Graph {
     /// Predicts every row.
-    pub(crate) fn predict(&self, model: &ImportedModel, frame: &Frame) -> Result<Answers> {
+    pub(crate) fn predict(&self, model: &ImportedModel, frame: &Frame) -> Result<PredictionMatrix> {
         table::check(frame, &model.inputs)?;
         let width = model.outputs.len();
         let mut values = Vec::with_capacity(frame.rows() * width);
@@ -85,15 +85,15 @@ impl Graph {
                 .map(|feed| feed.fill(frame, rows.clone()))
                 .collect();
             let meter = Meter::new(usize::MAX, usize::MAX, false);
-            let outputs = checked(self.plan.run(&inputs?, &meter), "the graph")?;
+            let outputs = with_location(self.plan.run(&inputs?, &meter), "the graph")?;
             values.extend(table::join(&outputs, rows.len())?);
         }
-        Ok(Answers { width, values })
+        Ok(PredictionMatrix { width, values })
     }
 }
 
 /// Whether the content looks like ONNX: an IR version, then one of the fields that writers emit next.
-pub(crate) fn is_it(bytes: &[u8]) -> bool {
+pub(crate) fn detect(bytes: &[u8]) -> bool {
     matches!(
         bytes,
         [0x08, 1..64, 0x12 | 0x1A | 0x22 | 0x28 | 0x32 | 0x3A | 0x42, ..]
@@ -104,37 +104,37 @@ pub(crate) fn is_it(bytes: &[u8]) -> bool {
 pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let Model { mut graph, versions } = Model::read(bytes)?;
     // Old files name the weights among the inputs, too.
-    let given: HashSet<&str> = graph.initializers.iter().map(|(name, _)| *name).collect();
-    graph.inputs.retain(|input| !given.contains(input.name));
+    let initializers: HashSet<&str> = graph.initializers.iter().map(|(name, _)| *name).collect();
+    graph.inputs.retain(|input| !initializers.contains(input.name));
     let graph = &graph;
     let feeds = table::feeds(&graph.inputs)?;
-    let answers = answers(&graph.outputs)?;
+    let answers = prediction_outputs(&graph.outputs)?;
     let names: Vec<&str> = answers.iter().map(|output| output.name).collect();
     let meter = Meter::new(CELLS_MAX, WORK_MAX, true);
-    let plan = checked(Plan::read((graph, false), &versions, &names, &meter), "the graph")?;
+    let plan = with_location(Plan::read((graph, false), &versions, &names, &meter), "the graph")?;
 
     let meter = Meter::new(CELLS_MAX, WORK_MAX, true);
-    let fixed = feeds.iter().any(|feed| feed.alone) || graph.nodes.iter().any(layer_table::is_layer);
+    let fixed = feeds.iter().any(|feed| feed.single_row) || graph.nodes.iter().any(layer_table::is_layer);
     let rows = if fixed { 1 } else { TRIAL_ROWS };
-    let inputs: Vec<Tensor> = feeds.iter().map(|feed| feed.invent(rows)).collect();
-    let trial = checked(plan.run(&inputs, &meter), "the graph")?;
+    let inputs: Vec<Tensor> = feeds.iter().map(|feed| feed.synthetic_rows(rows)).collect();
+    let trial = with_location(plan.run(&inputs, &meter), "the graph")?;
     let values = table::join(&trial, rows)?;
     let width = values.len() / rows;
-    let room = meter.most(CELLS_MAX) / rows + 1;
+    let cells_per_row = meter.peak(CELLS_MAX) / rows + 1;
 
     let mut labels = None;
     for output in answers.iter().copied().chain(&graph.outputs).take(OUTPUTS_TRACED) {
-        let known = checked(classes::of(graph, output.name), "the classes")?;
+        let known = with_location(classes::trace(graph, output.name), "the classes")?;
         labels = labels.or(known.filter(|known| known.len() == width));
     }
     let meaning = match &labels {
-        Some(_) if values.chunks(width).all(are_probabilities) => Meaning::Classes,
-        _ => Meaning::Numbers,
+        Some(_) if values.chunks(width).all(are_probabilities) => OutputSemantics::Classes,
+        _ => OutputSemantics::Numbers,
     };
     Ok(ImportedModel {
         format: Format::Onnx,
         inputs: feeds.iter().flat_map(|feed| feed.inputs(feeds.len())).collect(),
-        outputs: labels.unwrap_or_else(|| names_of(&answers, &trial, rows)),
+        outputs: labels.unwrap_or_else(|| output_names(&answers, &trial, rows)),
         meaning,
         scorer: Scorer::Graph(Graph {
             plan: Arc::new(plan),
@@ -142,22 +142,22 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
             block: if fixed {
                 1
             } else {
-                (CELLS_MAX / 4 / room).clamp(1, BLOCK_ROWS_MAX)
+                (CELLS_MAX / 4 / cells_per_row).clamp(1, BLOCK_ROWS_MAX)
             },
         }),
     })
 }
 
 /// Selects the prediction outputs: the floating-point ones, or else the integer ones. A classifier's label is derived from them.
-fn answers<'a, 'b>(outputs: &'b [ValueInfo<'a>]) -> Result<Vec<&'b ValueInfo<'a>>> {
-    let of = |elements: &[i64]| -> Vec<&'b ValueInfo<'a>> {
+fn prediction_outputs<'a, 'b>(outputs: &'b [ValueInfo<'a>]) -> Result<Vec<&'b ValueInfo<'a>>> {
+    let with_types = |elements: &[i64]| -> Vec<&'b ValueInfo<'a>> {
         outputs
             .iter()
             .filter(|output| elements.contains(&output.element))
             .collect()
     };
     // 0 stands for a list of maps from classes to probabilities.
-    let found = [of(&[0, 1, 11]), of(&[6, 7, 9])]
+    let found = [with_types(&[0, 1, 11]), with_types(&[6, 7, 9])]
         .into_iter()
         .find(|found| !found.is_empty());
     found.ok_or_else(|| ImportError::Unsupported {
@@ -172,19 +172,19 @@ fn are_probabilities(row: &[f64]) -> bool {
 }
 
 /// Names the outputs of a model without classes.
-fn names_of(answers: &[&ValueInfo<'_>], outputs: &[Tensor], rows: usize) -> Vec<String> {
-    let names = answers.iter().zip(outputs).flat_map(|(answer, output)| {
-        let name = if answers.len() == 1 {
+fn output_names(infos: &[&ValueInfo<'_>], outputs: &[Tensor], rows: usize) -> Vec<String> {
+    let names = infos.iter().zip(outputs).flat_map(|(info, output)| {
+        let name = if infos.len() == 1 {
             "prediction"
         } else {
-            answer.name
+            info.name
         };
         let width = output.values.len() / rows;
-        (0..width).map(move |place| {
+        (0..width).map(move |index| {
             if width == 1 {
                 name.to_owned()
             } else {
-                format!("{name}_{place}")
+                format!("{name}_{index}")
             }
         })
     });

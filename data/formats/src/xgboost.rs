@@ -25,7 +25,7 @@ use input::Inputs;
 use json::Json;
 use objective::Objective;
 use scikit::Scikit;
-use token::{Fault, Reader, Source, Token};
+use token::{DocumentError, Reader, Source, Token};
 use ubjson::Ubjson;
 
 pub(crate) use linear::Linear;
@@ -36,17 +36,17 @@ const OUTPUTS_MAX: u32 = 1 << 16;
 const COLUMNS_MAX: u32 = 1 << 18;
 
 /// Whether the content looks like an XGBoost model.
-pub(crate) fn is_it(bytes: &[u8]) -> bool {
-    fn named<'a>(mut source: impl Source<'a>) -> std::result::Result<bool, Fault> {
+pub(crate) fn detect(bytes: &[u8]) -> bool {
+    fn has_known_key<'a>(mut source: impl Source<'a>) -> std::result::Result<bool, DocumentError> {
         let object = source.token()? == Token::Object;
         Ok(object && matches!(source.token()?, Token::Text(key) if key == "learner" || key == "version"))
     }
-    named(Json::new(bytes)).unwrap_or(false) || named(Ubjson::new(bytes)).unwrap_or(false) || is_old(bytes)
+    has_known_key(Json::new(bytes)).unwrap_or(false) || has_known_key(Ubjson::new(bytes)).unwrap_or(false) || is_legacy_binary(bytes)
 }
 
 /// Detects the legacy binary format, which versions before 2.1 wrote for other file extensions. The length-prefixed objective and
 /// booster names follow 136 bytes of parameters.
-fn is_old(bytes: &[u8]) -> bool {
+fn is_legacy_binary(bytes: &[u8]) -> bool {
     let names = &bytes[bytes.len().min(136)..bytes.len().min(256)];
     ["gbtree", "gblinear", "dart"].iter().any(|booster| {
         let name = [&(booster.len() as u64).to_le_bytes(), booster.as_bytes()].concat();
@@ -56,7 +56,7 @@ fn is_old(bytes: &[u8]) -> bool {
 
 /// Reads a model.
 pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
-    if is_old(bytes) {
+    if is_legacy_binary(bytes) {
         return Err(unsupported(
             "the old binary format, which `save_model(\"model.json\")` replaces,",
         ));
@@ -75,7 +75,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let outputs = parameters.num_class.max(parameters.num_target).max(1);
     limit("outputs", outputs, OUTPUTS_MAX)?;
     limit("columns", parameters.num_feature, COLUMNS_MAX)?;
-    let objective = Objective::named(&learner.objective.name, version, outputs as usize)?;
+    let objective = Objective::from_name(&learner.objective.name, version, outputs as usize)?;
     let base = objective.base(&parameters.base_score, outputs as usize)?;
     let Inputs { inputs, codes } = input::read(&learner, version)?;
     let scikit = Scikit::read(learner.attributes)?;
@@ -108,11 +108,11 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     })
 }
 
-/// Deserializes a whole document. `place` names it in errors.
-fn parse<'a, T: Deserialize<'a>>(place: &str, source: impl Source<'a>) -> Result<T> {
+/// Deserializes a whole document. `location` names it in errors.
+fn parse<'a, T: Deserialize<'a>>(location: &str, source: impl Source<'a>) -> Result<T> {
     let mut reader = Reader::new(source);
     let value = T::deserialize(&mut reader);
-    value.map_err(|fault| broken(format!("{place}, byte {}", reader.source.position()), fault.0))
+    value.map_err(|error| corrupt(format!("{location}, byte {}", reader.source.position()), error.0))
 }
 
 fn limit(what: &'static str, actual: u32, limit: u32) -> Result<()> {
@@ -124,10 +124,10 @@ fn limit(what: &'static str, actual: u32, limit: u32) -> Result<()> {
 }
 
 /// The error for a corrupt file.
-fn broken(place: impl Into<String>, reason: impl Into<String>) -> ImportError {
-    ImportError::Broken {
+fn corrupt(location: impl Into<String>, reason: impl Into<String>) -> ImportError {
+    ImportError::Corrupt {
         format: Format::Xgboost.name(),
-        place: place.into(),
+        place: location.into(),
         reason: reason.into(),
     }
 }

@@ -4,7 +4,7 @@ use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
 
-use crate::hostile::budget::refusal;
+use crate::hostile::budget::import_error;
 
 /// A model of two inputs, a number and a category, with one tree of two levels.
 const GOOD: &str = r#"{
@@ -21,20 +21,20 @@ const GOOD: &str = r#"{
 }"#;
 
 /// The error for the valid model with one substring replaced.
-fn changed(old: &str, new: &str) -> String {
+fn error_with(old: &str, new: &str) -> String {
     assert!(GOOD.contains(old), "{old}");
-    refusal(GOOD.replacen(old, new, 1))
+    import_error(GOOD.replacen(old, new, 1))
 }
 
 #[test]
-fn the_model_without_damage_is_read() {
+fn valid_model_is_read() {
     let model = ImportedModel::read(GOOD.as_bytes()).unwrap();
     let columns = vec![
         Column::float("x", vec![1.5, 1.6]),
         Column::text("c", vec![Some("a".to_owned()), Some("b".to_owned())]),
     ];
-    let answers = model.predict(&Frame::new(columns).unwrap()).unwrap();
-    assert_eq!(answers.values, [1.0, 2.0]);
+    let predictions = model.predict(&Frame::new(columns).unwrap()).unwrap();
+    assert_eq!(predictions.values, [1.0, 2.0]);
 }
 
 #[test]
@@ -42,28 +42,28 @@ fn a_file_of_an_old_version_is_read() {
     let old = GOOD.replacen("[1, [0]]", "[0.5, 2]", 1);
     let model = ImportedModel::read(old.as_bytes()).unwrap();
     let columns = vec![Column::float("x", vec![1.6]), Column::float("c", vec![7.0])];
-    let answers = model.predict(&Frame::new(columns).unwrap()).unwrap();
-    assert_eq!(answers.values, [3.0]);
+    let predictions = model.predict(&Frame::new(columns).unwrap()).unwrap();
+    assert_eq!(predictions.values, [3.0]);
     // The classes were in quotes.
     let classes =
         r#""multiclass_params": "{\"class_to_label\": [0, 1], \"class_names\": [\"no\", \"yes\"]}""#;
-    let model = ImportedModel::read(GOOD.replacen('{', &trained(classes), 1).as_bytes()).unwrap();
+    let model = ImportedModel::read(GOOD.replacen('{', &with_model_info(classes), 1).as_bytes()).unwrap();
     assert_eq!(model.outputs, ["yes"]);
 }
 
 #[test]
-fn a_file_that_ends_early_is_refused_wherever_it_ends() {
+fn file_truncated_anywhere_is_rejected() {
     for end in 20..GOOD.len() - 1 {
-        refusal(&GOOD[..end]);
+        import_error(&GOOD[..end]);
     }
     assert_eq!(
-        refusal(&GOOD[..GOOD.len() - 1]),
+        import_error(&GOOD[..GOOD.len() - 1]),
         "line 12, column 0 of the catboost model: EOF while parsing an object"
     );
 }
 
 #[test]
-fn positions_outside_their_lists_are_refused() {
+fn out_of_range_indices_are_rejected() {
     let cases = [
         (
             "\"split_index\": 2",
@@ -107,13 +107,13 @@ fn positions_outside_their_lists_are_refused() {
         ),
     ];
     for (old, new, expected) in cases {
-        let refused = changed(old, new);
-        assert!(refused.contains(expected), "{refused}");
+        let error = error_with(old, new);
+        assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
-fn counts_that_do_not_fit_are_refused() {
+fn mismatched_counts_are_rejected() {
     let thirty = ["{\"split_index\": 1}"; 30].join(",");
     let many = format!("\"splits\": [{thirty}, {{\"split_index\": 1}}");
     let cases = [
@@ -125,17 +125,17 @@ fn counts_that_do_not_fit_are_refused() {
         ("[\"77\"", "[1, \"77\""),
     ];
     for (old, new) in cases {
-        changed(old, new);
+        error_with(old, new);
     }
     let classes = r#""class_params": {"classes_count": 4000000000, "class_to_label": [0, 1]}"#;
     assert_eq!(
-        changed("{", &trained(classes)),
+        error_with("{", &with_model_info(classes)),
         "the model has 4000000000 outputs per row; at most 65536 are served"
     );
 }
 
 #[test]
-fn borders_that_are_no_ascending_numbers_are_refused() {
+fn unsorted_or_non_finite_borders_are_rejected() {
     for borders in [
         "[NaN, 1.5]",
         "[null, 1.5]",
@@ -144,13 +144,13 @@ fn borders_that_are_no_ascending_numbers_are_refused() {
         "[1.5, 0.5]",
         "[0.5, 0.5]",
     ] {
-        changed("[0.5, 1.5]", borders);
-        changed("[0.25]", borders);
+        error_with("[0.5, 1.5]", borders);
+        error_with("[0.25]", borders);
     }
 }
 
 #[test]
-fn values_of_another_type_are_refused() {
+fn values_of_the_wrong_type_are_rejected() {
     let cases = [
         ("[1, 2, 3, 4]", "[1, \"2\", 3, 4]"),
         ("[1, 2, 3, 4]", "{\"1\": 2}"),
@@ -163,41 +163,41 @@ fn values_of_another_type_are_refused() {
         ("\"oblivious_trees\": [", "\"oblivious_trees\": [null, "),
     ];
     for (old, new) in cases {
-        changed(old, new);
+        error_with(old, new);
     }
 }
 
 #[test]
-fn nesting_without_end_is_refused_wherever_it_is() {
+fn deep_nesting_is_rejected_everywhere() {
     let levels = 100_000;
     let lists = "[".repeat(levels) + &"]".repeat(levels);
     let nodes = "{\"left\":".repeat(levels) + "{\"value\":1}" + &"}".repeat(levels);
-    changed("[1, 2, 3, 4]", &lists);
-    changed("[0.5, 1.5]", &lists);
-    changed("{\"split_index\": 1}", &lists);
-    changed("{", &format!("{{\"model_info\": {{\"class_params\": {lists}}},"));
-    let grown = changed("\"oblivious_trees\": [", &format!("\"trees\": [{nodes}, "));
-    assert!(grown.contains("recursion limit exceeded"), "{grown}");
+    error_with("[1, 2, 3, 4]", &lists);
+    error_with("[0.5, 1.5]", &lists);
+    error_with("{\"split_index\": 1}", &lists);
+    error_with("{", &format!("{{\"model_info\": {{\"class_params\": {lists}}},"));
+    let error = error_with("\"oblivious_trees\": [", &format!("\"trees\": [{nodes}, "));
+    assert!(error.contains("recursion limit exceeded"), "{error}");
     // Skipped values may be nested arbitrarily deep.
     let skipped = GOOD.replacen('{', &format!("{{\"model_info\": {{\"note\": {lists}}},"), 1);
     ImportedModel::read(skipped.as_bytes()).unwrap();
 }
 
 /// A `model_info` prefix for the valid model.
-fn trained(info: &str) -> String {
+fn with_model_info(info: &str) -> String {
     format!("{{\"model_info\": {{{info}}},")
 }
 
 #[test]
-fn what_cannot_be_computed_is_refused_by_name() {
-    let loss = trained(r#""params": {"loss_function": {"type": "Astrology"}}"#);
+fn unsupported_features_are_rejected_by_name() {
+    let loss = with_model_info(r#""params": {"loss_function": {"type": "Astrology"}}"#);
     let expected = "catboost models with the loss function \"Astrology\" cannot be served yet";
-    assert_eq!(changed("{", &loss), expected);
-    assert!(refusal("CBM1 and flat buffers").contains("the binary format"));
+    assert_eq!(error_with("{", &loss), expected);
+    assert!(import_error("CBM1 and flat buffers").contains("the binary format"));
 }
 
 #[test]
-fn statistics_whose_table_was_overwritten_are_refused() {
+fn ctrs_with_an_overwritten_table_are_rejected() {
     let first = GOOD.find("{\"identifier\"").unwrap();
     let end = GOOD.find("}]\n},").unwrap() + 1;
     let twice = format!("{}, {}", &GOOD[..end], &GOOD[first..]);
@@ -209,32 +209,32 @@ fn statistics_whose_table_was_overwritten_are_refused() {
             {"ctr_type": "Borders", "target_binarization": {"border_count": 3, "border_type": "MinEntropy"}}]}}"#,
     ];
     for info in several {
-        assert!(refusal(twice.replacen('{', &trained(info), 1)).contains("CTRs"));
+        assert!(import_error(twice.replacen('{', &with_model_info(info), 1)).contains("CTRs"));
     }
 }
 
 #[test]
-fn categories_that_the_library_refuses_are_refused() {
+fn categories_that_catboost_rejects_are_rejected() {
     let model = ImportedModel::read(GOOD.as_bytes()).unwrap();
-    let refused = |category: Column| {
+    let error = |category: Column| {
         let frame = Frame::new(vec![Column::float("x", vec![1.0]), category]).unwrap();
         model.predict(&frame).unwrap_err().to_string()
     };
-    assert!(refused(Column::text("c", vec![None])).contains("no missing categories"));
-    assert!(refused(Column::float("c", vec![1.5])).contains("a string or an integer"));
-    assert!(refused(Column::float("c", vec![f64::NAN])).contains("a string or an integer"));
+    assert!(error(Column::text("c", vec![None])).contains("no missing categories"));
+    assert!(error(Column::float("c", vec![1.5])).contains("a string or an integer"));
+    assert!(error(Column::float("c", vec![f64::NAN])).contains("a string or an integer"));
 }
 
 #[test]
-fn a_large_file_that_is_wrong_at_its_end_takes_little_memory() {
+fn large_file_with_a_late_error_uses_little_memory() {
     let leaves = "0.123456789,".repeat(1 << 20);
     let file = GOOD.replacen("[1, 2, 3, 4]", &format!("[{leaves} 1]"), 1);
-    assert!(refusal(&file).contains("leaf values"));
+    assert!(import_error(&file).contains("leaf values"));
 }
 
 proptest! {
     #[test]
-    fn a_file_with_any_damage_is_refused_or_scores(place in 0..GOOD.len(), length in 0_usize..12, new in "[0-9\\[\\]{}\",.e:-]{0,6}") {
+    fn corrupt_file_is_rejected_or_scores(place in 0..GOOD.len(), length in 0_usize..12, new in "[0-9\\[\\]{}\",.e:-]{0,6}") {
         let end = GOOD.len().min(place + length);
         let file = format!("{}{new}{}", &GOOD[..place], &GOOD[end..]);
         let model = ImportedModel::read(file.as_bytes()).ok();

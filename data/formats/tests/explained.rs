@@ -13,15 +13,15 @@ use serde::Deserialize;
 
 /// Input rows and the library's contributions. Numbers are space-separated strings.
 #[derive(Deserialize)]
-struct Known {
+struct Fixture {
     model: String,
-    columns: Vec<KnownColumn>,
+    columns: Vec<FixtureColumn>,
     margins: usize,
     values: String,
 }
 
 #[derive(Deserialize)]
-struct KnownColumn {
+struct FixtureColumn {
     name: String,
     numbers: Option<String>,
     #[serde(default)]
@@ -32,7 +32,7 @@ fn numbers(words: &str) -> Vec<f64> {
     words.split(' ').map(|word| word.parse().unwrap()).collect()
 }
 
-impl Known {
+impl Fixture {
     fn frame(&self) -> Frame {
         let columns = self.columns.iter().map(|column| match &column.numbers {
             Some(words) => Column::float(&column.name, numbers(words)),
@@ -42,7 +42,7 @@ impl Known {
     }
 }
 
-fn own_folder() -> PathBuf {
+fn data_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
 }
 
@@ -53,10 +53,10 @@ fn read(path: &Path) -> ImportedModel {
 
 /// The largest difference in a row, relative to the sum of absolute values.
 fn difference(actual: &[f64], expected: &[f64]) -> f64 {
-    let amount: f64 = expected.iter().map(|value| value.abs()).sum();
+    let magnitude: f64 = expected.iter().map(|value| value.abs()).sum();
     let pairs = actual.iter().zip(expected);
     let difference = pairs.map(|(actual, expected)| (actual - expected).abs());
-    difference.fold(0.0, f64::max) / amount
+    difference.fold(0.0, f64::max) / magnitude
 }
 
 /// The allowed error. XGBoost uses `f32`, whose epsilon is 1.2e-7.
@@ -68,27 +68,27 @@ fn tolerance(format: Format) -> f64 {
 }
 
 #[test]
-fn every_model_is_explained_as_its_library_does() {
-    let folder =
-        env::var_os("COVEY_PARITY_DIR").map_or_else(|| own_folder().join("explained"), PathBuf::from);
-    let mut files: Vec<PathBuf> = fs::read_dir(&folder)
+fn explanations_match_the_library() {
+    let directory =
+        env::var_os("COVEY_PARITY_DIR").map_or_else(|| data_directory().join("explained"), PathBuf::from);
+    let mut files: Vec<PathBuf> = fs::read_dir(&directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
     files.retain(|path| path.to_string_lossy().ends_with(".explained.json"));
     files.sort();
-    let (mut wrong, mut formats) = (Vec::new(), BTreeMap::new());
+    let (mut mismatches, mut formats) = (Vec::new(), BTreeMap::new());
     for path in &files {
-        let known: Known = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
-        let model = read(&folder.join(&known.model));
-        let frame = known.frame();
+        let fixture: Fixture = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
+        let model = read(&directory.join(&fixture.model));
+        let frame = fixture.frame();
         let explained = model
             .explain(&frame)
-            .unwrap_or_else(|error| panic!("{}: {error}", known.model));
-        assert_eq!(explained.margins, known.margins);
-        let expected = numbers(&known.values);
+            .unwrap_or_else(|error| panic!("{}: {error}", fixture.model));
+        assert_eq!(explained.margins, fixture.margins);
+        let expected = numbers(&fixture.values);
         assert_eq!(explained.values.len(), expected.len());
-        let width = known.columns.len() + 1;
+        let width = fixture.columns.len() + 1;
         let rows = explained.values.chunks(width).zip(expected.chunks(width));
         let worst = rows
             .map(|(actual, expected)| difference(actual, expected))
@@ -100,10 +100,10 @@ fn every_model_is_explained_as_its_library_does() {
             .map(|values| values.iter().sum())
             .collect();
         let sums = difference(&sums, &margins.values);
-        println!("{:36} values {worst:.1e}, their sums {sums:.1e}", known.model);
+        println!("{:36} values {worst:.1e}, their sums {sums:.1e}", fixture.model);
         // The margins of XGBoost are rounded to `f32`, too.
         if !(worst <= tolerance(model.format) && sums <= tolerance(model.format)) {
-            wrong.push(known.model);
+            mismatches.push(fixture.model);
         }
         *formats.entry(model.format.name()).or_insert(0) += 1;
     }
@@ -113,24 +113,24 @@ fn every_model_is_explained_as_its_library_does() {
         3,
         "expected models from three libraries: {formats:?}"
     );
-    assert!(wrong.is_empty(), "explanations differ for {wrong:?}");
+    assert!(mismatches.is_empty(), "explanations differ for {mismatches:?}");
 }
 
 #[test]
-fn models_that_have_no_exact_values_are_refused_by_name() {
-    let refused = [
+fn models_without_exact_explanations_are_rejected_by_name() {
+    let cases = [
         ("lightgbm/linear.txt", "linear leaves"),
         ("xgboost/3.2-linear.json", "means of the inputs"),
         ("onnx/random_forest.onnx", "how many training rows"),
         ("catboost/combinations.json", "combine several inputs"),
         ("catboost/unseen_classes.json", "training never saw"),
     ];
-    for (file, reason) in refused {
-        let model = read(&own_folder().join(file));
+    for (file, reason) in cases {
+        let model = read(&data_directory().join(file));
         let columns = model.inputs.iter().enumerate();
-        let columns = columns.map(|(place, input)| match input.kind {
-            covey_formats::InputKind::Number => Column::float(place.to_string(), vec![0.5]),
-            _ => Column::text(place.to_string(), vec![Some("a".to_owned())]),
+        let columns = columns.map(|(index, input)| match input.kind {
+            covey_formats::InputKind::Number => Column::float(index.to_string(), vec![0.5]),
+            _ => Column::text(index.to_string(), vec![Some("a".to_owned())]),
         });
         let error = model
             .explain(&Frame::new(columns.collect()).unwrap())

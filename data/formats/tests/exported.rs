@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use covey_formats::{ImportedModel, Meaning, write_lightgbm, write_onnx};
+use covey_formats::{ImportedModel, OutputSemantics, write_lightgbm, write_onnx};
 use covey_ml::{Algorithm, Artifact, Column, ColumnValues, FeatureSpec, Frame, Model, TrainingSpec, train};
 use serde_json::{Value, json};
 
@@ -27,9 +27,9 @@ fn rows() -> Frame {
     let town = |row: usize| (spread(row, 0.569_840_291) * spread(row, 0.569_840_291) * TOWNS as f64) as usize;
     let score = |row: usize| x(row) + y(row) / 8.0 + f64::from(u8::from(town(row).is_multiple_of(3)));
     let column = |name, value: &dyn Fn(usize) -> f64| Column::float(name, (0..ROWS).map(value).collect());
-    let of_town = |row: usize| (!row.is_multiple_of(50)).then(|| format!("town {}", town(row)));
+    let town_name = |row: usize| (!row.is_multiple_of(50)).then(|| format!("town {}", town(row)));
     Frame::new(vec![
-        Column::text("town", (0..ROWS).map(of_town).collect()),
+        Column::text("town", (0..ROWS).map(town_name).collect()),
         column("x", &x),
         column("y", &|row| if row.is_multiple_of(9) { f64::NAN } else { y(row) }),
         column("two", &|row| f64::from(u8::from(score(row) > 0.4))),
@@ -55,7 +55,7 @@ fn trained(algorithm: &str, objective: &str, label: &str) -> Artifact {
         .map(|(name, word)| (name.to_owned(), word.to_owned()))
         .into();
     let spec = TrainingSpec {
-        algorithm: Algorithm::worded(algorithm, &numbers, &words, 1).unwrap(),
+        algorithm: Algorithm::from_parameters(algorithm, &numbers, &words, 1).unwrap(),
         features: vec![
             FeatureSpec::categorical("town"),
             FeatureSpec::numeric("x"),
@@ -92,60 +92,60 @@ fn models() -> Vec<(&'static str, Artifact)> {
 }
 
 /// All outputs in row-major order, with both class probabilities for a binary model.
-fn answers(model: &Artifact, rows: &Frame) -> Vec<f64> {
+fn predict_all(model: &Artifact, rows: &Frame) -> Vec<f64> {
     let is_binary = model.output == covey_ml::Output::Probability;
-    let answers = Model::new(model.clone()).unwrap().answer(rows).unwrap();
-    match answers.shares.is_empty() {
-        true if is_binary => answers
+    let scored = Model::new(model.clone()).unwrap().predict_with_probabilities(rows).unwrap();
+    match scored.probabilities.is_empty() {
+        true if is_binary => scored
             .predictions
             .iter()
-            .flat_map(|share| [1.0 - share, *share])
+            .flat_map(|probability| [1.0 - probability, *probability])
             .collect(),
-        true => answers.predictions,
-        false => answers.shares,
+        true => scored.predictions,
+        false => scored.probabilities,
     }
 }
 
 #[test]
-fn models_written_as_onnx_answer_the_same() {
+fn onnx_exports_predict_the_same() {
     let rows = rows();
     let inputs = Frame::new(rows.columns()[..3].to_vec()).unwrap();
     for (name, model) in models() {
         let read = ImportedModel::read(&write_onnx(&model).unwrap()).unwrap();
         let is_classifier = model.output != covey_ml::Output::Number;
-        assert_eq!(read.meaning == Meaning::Classes, is_classifier, "{name}");
-        let wanted = answers(&model, &rows);
-        let found = read.predict(&inputs).unwrap().values;
-        assert_eq!(found.len(), wanted.len(), "{name}");
-        for (found, wanted) in found.iter().zip(&wanted) {
+        assert_eq!(read.meaning == OutputSemantics::Classes, is_classifier, "{name}");
+        let expected = predict_all(&model, &rows);
+        let actual = read.predict(&inputs).unwrap().values;
+        assert_eq!(actual.len(), expected.len(), "{name}");
+        for (actual, expected) in actual.iter().zip(&expected) {
             assert!(
-                (found - wanted).abs() <= 1e-6 * wanted.abs().max(1.0),
-                "{name}: {found} is not {wanted}"
+                (actual - expected).abs() <= 1e-6 * expected.abs().max(1.0),
+                "{name}: {actual} is not {expected}"
             );
         }
     }
 }
 
 #[test]
-fn other_models_are_refused_by_name() {
+fn unsupported_algorithms_are_rejected_by_name() {
     let spec = TrainingSpec {
-        algorithm: Algorithm::named("logistic_regression", &BTreeMap::new(), 1).unwrap(),
+        algorithm: Algorithm::from_name("logistic_regression", &BTreeMap::new(), 1).unwrap(),
         features: vec![FeatureSpec::numeric("x")],
         label: Some("two".to_owned()),
         weight: None,
     };
-    let refused = write_onnx(&train(&spec, &[rows()]).unwrap().artifact).unwrap_err();
+    let error = write_onnx(&train(&spec, &[rows()]).unwrap().artifact).unwrap_err();
     let expected = "a `logistic_regression` model cannot be exported to ONNX: only trees can";
-    assert_eq!(refused.to_string(), expected);
+    assert_eq!(error.to_string(), expected);
 }
 
 #[test]
 #[ignore = "needs model_libraries"]
-fn the_libraries_themselves_answer_the_same() {
+fn exports_predict_the_same_in_the_real_libraries() {
     let python =
         env::var_os(PYTHON).expect("COVEY_PARITY_PYTHON names a Python with LightGBM and ONNX Runtime");
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("exported");
-    fs::create_dir_all(&folder).unwrap();
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("exported");
+    fs::create_dir_all(&directory).unwrap();
     let rows = rows();
     let inputs = rows.columns()[..3].iter().map(|column| match &column.values {
         // JSON has no NaN, and writes null.
@@ -154,25 +154,25 @@ fn the_libraries_themselves_answer_the_same() {
     });
     let inputs: serde_json::Map<String, Value> = inputs.collect();
     let (mut expected, mut margins) = (serde_json::Map::new(), serde_json::Map::new());
-    let given = Frame::new(rows.columns()[..3].to_vec()).unwrap();
+    let features = Frame::new(rows.columns()[..3].to_vec()).unwrap();
     for (name, model) in models() {
-        fs::write(folder.join(format!("{name}.onnx")), write_onnx(&model).unwrap()).unwrap();
+        fs::write(directory.join(format!("{name}.onnx")), write_onnx(&model).unwrap()).unwrap();
         if let Ok(text) = write_lightgbm(&model) {
             let read = ImportedModel::read(text.as_bytes()).unwrap().into_margins();
-            margins.insert(name.to_owned(), json!(read.predict(&given).unwrap().values));
-            fs::write(folder.join(format!("{name}.txt")), text).unwrap();
+            margins.insert(name.to_owned(), json!(read.predict(&features).unwrap().values));
+            fs::write(directory.join(format!("{name}.txt")), text).unwrap();
         }
-        expected.insert(name.to_owned(), json!(answers(&model, &rows)));
+        expected.insert(name.to_owned(), json!(predict_all(&model, &rows)));
     }
     let all = json!({"inputs": inputs, "answers": expected, "margins": margins});
-    fs::write(folder.join("rows.json"), all.to_string()).unwrap();
+    fs::write(directory.join("rows.json"), all.to_string()).unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/exported/answers.py");
-    let done = Command::new(python).arg(script).arg(&folder).output().unwrap();
-    let told = String::from_utf8_lossy(&done.stdout);
+    let output = Command::new(python).arg(script).arg(&directory).output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(
-        done.status.success(),
-        "{told}{}",
-        String::from_utf8_lossy(&done.stderr)
+        output.status.success(),
+        "{stdout}{}",
+        String::from_utf8_lossy(&output.stderr)
     );
-    println!("{told}");
+    println!("{stdout}");
 }

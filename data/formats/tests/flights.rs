@@ -33,7 +33,7 @@ const NUMBERS: [(&str, [f64; 3]); 16] = [
     ("hour", [5.0, 21.0, 21.0]),
     ("distance", [1400.0, 277.0, 2248.0]),
 ];
-const TEXTS: [(&str, [&str; 3]); 4] = [
+const STRINGS: [(&str, [&str; 3]); 4] = [
     ("day_of_week", ["tuesday", "sunday", "saturday"]),
     ("carrier", ["UA", "EV", "B6"]),
     ("origin", ["EWR", "EWR", "JFK"]),
@@ -48,7 +48,7 @@ fn predictions(file: &str) -> Vec<f64> {
         if let Some((_, values)) = NUMBERS.iter().find(|(known, _)| *known == name) {
             return Column::float(name, values.to_vec());
         }
-        let (_, texts) = TEXTS.iter().find(|(known, _)| *known == name).unwrap();
+        let (_, texts) = STRINGS.iter().find(|(known, _)| *known == name).unwrap();
         Column::text(name, texts.iter().map(|text| Some((*text).to_owned())).collect())
     };
     let columns = model
@@ -60,13 +60,13 @@ fn predictions(file: &str) -> Vec<f64> {
 }
 
 #[test]
-fn the_xgboost_model_reads_texts_and_answers_as_its_library() {
+fn xgboost_model_reads_strings_and_matches_its_library() {
     let expected = [0.3349885642528534, 0.5912987589836121, 0.15001718699932098];
     assert_eq!(predictions("xgboost.ubj"), expected);
 }
 
 #[test]
-fn the_lightgbm_model_answers_as_its_library() {
+fn lightgbm_model_matches_its_library() {
     let expected = [0.3473593534138972, 0.5285799523267454, 0.13233070240631783];
     assert_eq!(predictions("lightgbm.txt"), expected);
 }

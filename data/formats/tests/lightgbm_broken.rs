@@ -4,7 +4,7 @@ use covey_formats::{ImportError, ImportedModel, InputKind};
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
 
-use crate::hostile::budget::refusal;
+use crate::hostile::budget::import_error;
 
 /// A model of two columns: `x <= 0.5`, then a category of 1 or 33, then a linear leaf.
 const GOOD: &str = "\
@@ -60,39 +60,39 @@ fn changed(old: &str, new: &str) -> String {
     GOOD.replacen(old, new, 1)
 }
 
-fn answers(file: &str, x: &[f64], c: &[f64]) -> Vec<f64> {
+fn predict(file: &str, x: &[f64], c: &[f64]) -> Vec<f64> {
     let model = ImportedModel::read(file.as_bytes()).unwrap();
     let columns = vec![Column::float("x", x.to_vec()), Column::float("c", c.to_vec())];
     model.predict(&Frame::new(columns).unwrap()).unwrap().values
 }
 
 #[test]
-fn the_model_without_damage_answers() {
+fn valid_model_predicts() {
     let (x, c) = ([0.5, 0.5, 0.5, 0.6, f64::NAN], [1.0, 33.9, 2.0, 1.0, 1.0]);
-    assert_eq!(answers(GOOD, &x, &c), [110.0, 110.0, 120.0, 130.3, 110.0]);
+    assert_eq!(predict(GOOD, &x, &c), [110.0, 110.0, 120.0, 130.3, 110.0]);
     assert_eq!(
-        answers(&GOOD.replace('\n', "\r\n"), &x, &c),
-        answers(GOOD, &x, &c)
+        predict(&GOOD.replace('\n', "\r\n"), &x, &c),
+        predict(GOOD, &x, &c)
     );
 }
 
 #[test]
-fn a_file_that_ends_early_is_refused_wherever_it_ends() {
+fn file_truncated_anywhere_is_rejected() {
     // The library also writes files that end with the trees or the parameters, so truncation there is undetectable.
-    let whole = ["end of trees", "end of parameters"].map(|line| GOOD.find(line).unwrap() + line.len());
+    let section_ends = ["end of trees", "end of parameters"].map(|line| GOOD.find(line).unwrap() + line.len());
     let mut accepted = Vec::new();
     for end in 5..GOOD.len() - 1 {
         match ImportedModel::read(&GOOD.as_bytes()[..end]) {
             Ok(_) => accepted.push(end),
-            Err(error) => assert!(matches!(error, ImportError::Broken { .. }), "{error}"),
+            Err(error) => assert!(matches!(error, ImportError::Corrupt { .. }), "{error}"),
         }
     }
     let parameters = GOOD.find("\nparameters:").unwrap() + "\nparameters:".len();
-    let expected = (whole[0]..parameters).chain(whole[1]..=GOOD.find("pandas").unwrap());
+    let expected = (section_ends[0]..parameters).chain(section_ends[1]..=GOOD.find("pandas").unwrap());
     // These could be the start of `pandas_categorical:`.
     let expected = expected.filter(|end| !GOOD[..*end].ends_with("\np") && !GOOD[..*end].ends_with("\npa"));
     assert_eq!(accepted, expected.collect::<Vec<usize>>());
-    let cut = refusal(&GOOD[..whole[1] - 1]);
+    let cut = import_error(&GOOD[..section_ends[1] - 1]);
     assert_eq!(
         cut,
         "end of the lightgbm model: there is no `end of parameters`: the file is truncated"
@@ -100,7 +100,7 @@ fn a_file_that_ends_early_is_refused_wherever_it_ends() {
 }
 
 /// A substring of the valid model, its replacement, and the expected error fragment.
-const WRONG_FIELDS: &[(&str, &str, &str)] = &[
+const INVALID_FIELDS: &[(&str, &str, &str)] = &[
     (
         "left_child=1 -1",
         "left_child=0 -1",
@@ -213,15 +213,15 @@ const WRONG_FIELDS: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn wrong_fields_are_refused_with_their_place() {
-    for (old, new, expected) in WRONG_FIELDS {
-        let refused = refusal(changed(old, new));
-        assert!(refused.contains(expected), "{new}: {refused}");
+fn invalid_fields_are_rejected_with_their_location() {
+    for (old, new, expected) in INVALID_FIELDS {
+        let error = import_error(changed(old, new));
+        assert!(error.contains(expected), "{new}: {error}");
     }
 }
 
 #[test]
-fn what_cannot_be_computed_is_refused_by_name() {
+fn unsupported_features_are_rejected_by_name() {
     let cases = [
         ("version=v4", "version=v5", "the format `v5`"),
         ("version=v4\n", "", "the format of versions before 2.0.12"),
@@ -244,15 +244,15 @@ fn what_cannot_be_computed_is_refused_by_name() {
     ];
     for (old, new, what) in cases {
         let expected = format!("lightgbm models with {what} cannot be served yet");
-        assert_eq!(refusal(changed(old, new)), expected);
+        assert_eq!(import_error(changed(old, new)), expected);
     }
     let forest = changed("version=v4", "version=v2\naverage_output").replace("=regression", "=xentropy");
-    assert!(refusal(&forest).contains("random forests of versions before 2.3"));
+    assert!(import_error(&forest).contains("random forests of versions before 2.3"));
 }
 
 #[test]
-fn categories_of_pandas_are_found_by_what_the_file_tells_of_the_columns() {
-    let long: Vec<String> = (0..34).map(|place| format!("\"city {place}\"")).collect();
+fn pandas_categories_are_assigned_from_feature_infos() {
+    let long: Vec<String> = (0..34).map(|index| format!("\"city {index}\"")).collect();
     let model = changed(
         "categorical:null",
         &format!("categorical:[[{}]]", long.join(", ")),
@@ -261,20 +261,20 @@ fn categories_of_pandas_are_found_by_what_the_file_tells_of_the_columns() {
     assert_eq!(model.inputs[0].kind, InputKind::Number);
     assert!(matches!(&model.inputs[1].kind, InputKind::Category(texts) if texts[33] == "city 33"));
 
-    let codes: Vec<String> = (0..34).map(|place| (1000 - 10 * place).to_string()).collect();
+    let codes: Vec<String> = (0..34).map(|index| (1000 - 10 * index).to_string()).collect();
     let model = changed(
         "categorical:null",
         &format!("categorical:[[{}]]", codes.join(", ")),
     );
     let c = [990.0, 670.0, 980.0, 1.0, f64::NAN];
     assert_eq!(
-        answers(&model, &[0.0; 5], &c),
+        predict(&model, &[0.0; 5], &c),
         [110.0, 110.0, 120.0, 120.0, 120.0]
     );
 }
 
 #[test]
-fn lines_of_50_mb_are_refused_within_a_second_and_64_mib() {
+fn lines_of_50_mb_are_rejected_within_a_second_and_64_mib() {
     let cases = [
         ("tree\n", "a=b\n"),
         ("objective=", "x "),
@@ -292,8 +292,8 @@ fn lines_of_50_mb_are_refused_within_a_second_and_64_mib() {
         ("pandas_categorical:[[\"", "x"),
     ];
     for (start, word) in cases {
-        let place = GOOD.find(start.split('[').next().unwrap()).unwrap();
-        let (before, after) = GOOD.split_at(place);
+        let index = GOOD.find(start.split('[').next().unwrap()).unwrap();
+        let (before, after) = GOOD.split_at(index);
         let mut file = String::with_capacity(51_000_000);
         file.push_str(before);
         file.push_str(start);
@@ -302,13 +302,13 @@ fn lines_of_50_mb_are_refused_within_a_second_and_64_mib() {
             file.push_str(&words);
         }
         file.push_str(after);
-        println!("{start:?}: {}", refusal(&file));
+        println!("{start:?}: {}", import_error(&file));
     }
 }
 
 proptest! {
     #[test]
-    fn a_file_with_changed_bytes_is_refused_or_answers(
+    fn mutated_file_is_rejected_or_predicts(
         changes in proptest::collection::vec((0..GOOD.len(), proptest::sample::select(b"0123456789-. =\nena:[]".to_vec())), 1..4),
         x in proptest::num::f64::ANY,
         c in proptest::num::f64::ANY,

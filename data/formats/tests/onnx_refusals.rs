@@ -8,21 +8,21 @@ mod trees;
 use covey_formats::{ImportError, ImportedModel};
 use message::{AttributeProto, GraphProto, file, floats, ints, matrix, node};
 
-use crate::hostile::budget::refusal;
+use crate::hostile::budget::import_error;
 
 /// Asserts that a file is rejected with a message that contains all `parts`.
-fn refused(file: &[u8], parts: &[&str]) {
-    let words = refusal(file);
-    assert!(parts.iter().all(|part| words.contains(part)), "{words}");
+fn assert_rejected(file: &[u8], parts: &[&str]) {
+    let error = import_error(file);
+    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
 }
 
 #[test]
-fn every_beginning_of_a_file_is_refused() {
+fn every_prefix_of_a_file_is_rejected() {
     let file = trees::tree(|_| {});
     for end in 0..file.len() {
-        let refused = ImportedModel::read(&file[..end]);
+        let result = ImportedModel::read(&file[..end]);
         assert!(
-            refused.is_err(),
+            result.is_err(),
             "the first {end} bytes of {} were read",
             file.len()
         );
@@ -30,30 +30,30 @@ fn every_beginning_of_a_file_is_refused() {
 }
 
 #[test]
-fn what_is_declared_and_not_there_takes_no_memory() {
+fn declared_sizes_allocate_no_memory() {
     let huge = floats("w", &[1_000_000_000, 3], Vec::new());
-    refused(
+    assert_rejected(
         &file(vec![node("Add", &["x", "w"], "y")], vec![huge]),
         &["tensor \"w\"", "0 elements"],
     );
     let overflowing = floats("w", &[1 << 40, 1 << 40], Vec::new());
-    refused(
+    assert_rejected(
         &file(vec![node("Add", &["x", "w"], "y")], vec![overflowing]),
         &["tensor \"w\""],
     );
     let shape = ints("s", vec![1_000_000_000, 3]);
-    refused(
+    assert_rejected(
         &file(vec![node("ConstantOfShape", &["s"], "y")], vec![shape.clone()]),
         &["exceed the memory limit"],
     );
-    refused(
+    assert_rejected(
         &file(vec![node("Expand", &["x", "s"], "y")], vec![shape]),
         &["shapes"],
     );
 }
 
 #[test]
-fn a_graph_that_grows_without_end_is_stopped() {
+fn exponentially_growing_graph_is_stopped() {
     let doubled = |step: usize| {
         node(
             "Concat",
@@ -64,7 +64,7 @@ fn a_graph_that_grows_without_end_is_stopped() {
     let mut nodes = vec![node("Identity", &["x"], "v0")];
     nodes.extend((0..60).map(doubled));
     nodes.push(node("Identity", &["v60"], "y"));
-    refused(&file(nodes, Vec::new()), &["Concat", "exceed the memory limit"]);
+    assert_rejected(&file(nodes, Vec::new()), &["Concat", "exceed the memory limit"]);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_graph_that_takes_too_long_is_stopped() {
     let mut nodes = vec![node("Identity", &["w"], "v0")];
     nodes.extend((0..400).map(|step| node("MatMul", &[&format!("v{step}"), "w"], &format!("v{}", step + 1))));
     nodes.push(node("MatMul", &["x", "v400"], "y"));
-    refused(&file(nodes, vec![weights]), &["MatMul", "too long"]);
+    assert_rejected(&file(nodes, vec![weights]), &["MatMul", "too long"]);
 }
 
 #[test]
@@ -84,49 +84,49 @@ fn a_cycle_and_a_missing_value_are_named() {
         node("Neg", &["a"], "b"),
         node("Neg", &["b"], "y"),
     ];
-    refused(&file(cycle, Vec::new()), &["depends on itself"]);
-    refused(
+    assert_rejected(&file(cycle, Vec::new()), &["depends on itself"]);
+    assert_rejected(
         &file(vec![node("Neg", &["y"], "y")], Vec::new()),
         &["depends on itself"],
     );
-    refused(
+    assert_rejected(
         &file(vec![node("Neg", &["z"], "y")], Vec::new()),
         &["no operator produces", "\"z\""],
     );
     let twice = vec![node("Neg", &["x"], "y"), node("Abs", &["x"], "y")];
-    refused(&file(twice, Vec::new()), &["defined twice"]);
+    assert_rejected(&file(twice, Vec::new()), &["defined twice"]);
 }
 
 #[test]
-fn shapes_and_types_that_contradict_each_other_are_refused() {
+fn inconsistent_shapes_and_types_are_rejected() {
     let weights = floats("w", &[5, 2], vec![0.0; 10]);
-    refused(
+    assert_rejected(
         &file(vec![node("MatMul", &["x", "w"], "y")], vec![weights]),
         &["MatMul", "[3, 3]", "[5, 2]"],
     );
     let shape = ints("s", vec![-1, 7]);
-    refused(
+    assert_rejected(
         &file(vec![node("Reshape", &["x", "s"], "y")], vec![shape]),
         &["Reshape"],
     );
-    let whole = ints("w", vec![1, 2, 3]);
-    refused(
-        &file(vec![node("Add", &["x", "w"], "y")], vec![whole]),
+    let integers = ints("w", vec![1, 2, 3]);
+    assert_rejected(
+        &file(vec![node("Add", &["x", "w"], "y")], vec![integers]),
         &["Add", "float with int64"],
     );
-    refused(
+    assert_rejected(
         &file(vec![node("Add", &["x", ""], "y")], Vec::new()),
         &["input 1 is missing"],
     );
-    let alone = floats("w", &[4], vec![0.0; 4]);
-    refused(
-        &file(vec![node("Identity", &["w"], "y")], vec![alone]),
+    let constant = floats("w", &[4], vec![0.0; 4]);
+    assert_rejected(
+        &file(vec![node("Identity", &["w"], "y")], vec![constant]),
         &["outputs", "3 rows"],
     );
 }
 
 #[test]
-fn what_is_not_computed_is_refused_by_name() {
+fn unsupported_operators_are_rejected_by_name() {
     let read = ImportedModel::read(&file(vec![node("NonZero", &["x"], "y")], Vec::new()));
     let expected = ImportError::Unsupported {
         format: "ONNX",
@@ -141,17 +141,17 @@ fn what_is_not_computed_is_refused_by_name() {
 }
 
 #[test]
-fn millions_of_empty_parts_do_not_fill_the_memory() {
+fn millions_of_empty_nodes_do_not_exhaust_memory() {
     // Four million empty operators, each of two bytes, in a graph, in a model.
     let size: usize = 8_000_000;
     let mut file = vec![0x08, 8, 0x3A];
     prost::encoding::encode_varint(size as u64, &mut file);
     file.extend([0x0A, 0].repeat(size / 2));
-    refused(&file, &["operators"]);
+    assert_rejected(&file, &["operators"]);
 }
 
 #[test]
-fn graphs_within_graphs_end_at_the_first() {
+fn nested_subgraphs_are_rejected() {
     let scan = |body: GraphProto| {
         let mut scan = node("Scan", &["x"], "y");
         scan.attribute = vec![
@@ -178,5 +178,5 @@ fn graphs_within_graphs_end_at_the_first() {
     for _ in 0..50 {
         inner = graph(scan(inner));
     }
-    refused(&file(vec![scan(inner)], Vec::new()), &["Scan within Scan"]);
+    assert_rejected(&file(vec![scan(inner)], Vec::new()), &["Scan within Scan"]);
 }

@@ -8,7 +8,7 @@ use covey_formats::{ImportError, ImportedModel};
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
 
-use crate::hostile::budget::refusal;
+use crate::hostile::budget::import_error;
 
 /// A model with one split.
 const MODEL: &str = r#"{"learner":{"attributes":{},"feature_names":[],"feature_types":[],
@@ -21,37 +21,37 @@ const MODEL: &str = r#"{"learner":{"attributes":{},"feature_names":[],"feature_t
 "objective":{"name":"reg:squarederror"}},"version":[3,2,0]}"#;
 
 /// The model with one substring replaced.
-fn with(piece: &str, other: &str) -> String {
-    assert_eq!(MODEL.matches(piece).count(), 1, "{piece}");
-    MODEL.replace(piece, other)
+fn with(pattern: &str, replacement: &str) -> String {
+    assert_eq!(MODEL.matches(pattern).count(), 1, "{pattern}");
+    MODEL.replace(pattern, replacement)
 }
 
 /// Predicts with a single-column model.
-fn answers(model: &str, column: Vec<f64>) -> Vec<f64> {
+fn predict(model: &str, column: Vec<f64>) -> Vec<f64> {
     let rows = Frame::new(vec![Column::float("x", column)]).unwrap();
     let model = ImportedModel::read(model.as_bytes()).unwrap();
     model.predict(&rows).unwrap().values
 }
 
 #[test]
-fn a_whole_model_is_read() {
-    assert_eq!(answers(MODEL, vec![0.4, 0.5, f64::NAN]), [-0.5, 1.5, 1.5]);
-    assert_eq!(answers(&format!("\n{MODEL}\n"), vec![0.4]), [-0.5]);
+fn valid_model_is_read() {
+    assert_eq!(predict(MODEL, vec![0.4, 0.5, f64::NAN]), [-0.5, 1.5, 1.5]);
+    assert_eq!(predict(&format!("\n{MODEL}\n"), vec![0.4]), [-0.5]);
 }
 
 #[test]
 fn since_3_4_the_weights_of_dart_are_in_the_model() {
     let model = with("\"tree_info\"", "\"weight_drop\":[2.5E-1],\"tree_info\"");
-    assert_eq!(answers(&model, vec![0.4, 0.5]), [0.25, 0.75]);
+    assert_eq!(predict(&model, vec![0.4, 0.5]), [0.25, 0.75]);
 }
 
 #[test]
 fn since_3_4_quantiles_do_not_cross() {
     let model =
         with("reg:squarederror", "reg:quantileerror").replace("\"num_target\":\"1\"", "\"num_target\":\"2\"");
-    assert_eq!(answers(&model, vec![0.5]), [1.5, 0.5]);
+    assert_eq!(predict(&model, vec![0.5]), [1.5, 0.5]);
     assert_eq!(
-        answers(&model.replace("[3,2,0]", "[3,4,0]"), vec![0.5]),
+        predict(&model.replace("[3,2,0]", "[3,4,0]"), vec![0.5]),
         [0.5, 1.5]
     );
 }
@@ -71,18 +71,18 @@ fn with_categories() -> String {
 }
 
 #[test]
-fn categories_that_overlap_do_not_fill_the_memory() {
+fn overlapping_categories_do_not_exhaust_memory() {
     let text = vec!["97"; 200_000].join(",");
     let offsets = vec!["0,200000"; 1000].join(",");
     let model = with_categories().replace("[0,2,3]", &format!("[{offsets}]"));
-    let refused = refusal(model.replace("[-61,-87,98]", &format!("[{text}]")));
-    assert!(refused.contains("categories are truncated or overlap"), "{refused}");
+    let error = import_error(model.replace("[-61,-87,98]", &format!("[{text}]")));
+    assert!(error.contains("categories are truncated or overlap"), "{error}");
 }
 
 #[test]
 fn categories_that_are_not_ascii_are_read_since_3_4() {
-    let refused = refusal(with_categories());
-    assert!(refused.contains("categories that are not ASCII"), "{refused}");
+    let error = import_error(with_categories());
+    assert!(error.contains("categories that are not ASCII"), "{error}");
     let model = ImportedModel::read(with_categories().replace("[3,2,0]", "[3,4,0]").as_bytes()).unwrap();
     let towns = ["é", "b"].map(|town| Some(town.to_owned()));
     let rows = Frame::new(vec![Column::text("x", towns.to_vec())]).unwrap();
@@ -90,7 +90,7 @@ fn categories_that_are_not_ascii_are_read_since_3_4() {
 }
 
 #[test]
-fn a_refusal_names_the_place() {
+fn error_names_the_location() {
     let cases = [
         (
             with("[1,-1,-1]", "[0,-1,-1]"),
@@ -150,13 +150,13 @@ fn a_refusal_names_the_place() {
         ),
     ];
     for (file, reason) in cases {
-        let refused = refusal(&file);
-        assert!(refused.contains(reason), "{refused}\nshould say: {reason}");
+        let error = import_error(&file);
+        assert!(error.contains(reason), "{error}\nshould say: {reason}");
     }
 }
 
 #[test]
-fn a_refusal_names_the_parameter() {
+fn error_names_the_parameter() {
     let cases = [
         (with("[5E-1]", "[NaN]"), "base_score of the xgboost model"),
         (with("[5E-1]", "[1E0,2E0]"), "not a valid base for 1 outputs"),
@@ -167,13 +167,13 @@ fn a_refusal_names_the_parameter() {
         ),
     ];
     for (file, reason) in cases {
-        let refused = refusal(&file);
-        assert!(refused.contains(reason), "{refused}\nshould say: {reason}");
+        let error = import_error(&file);
+        assert!(error.contains(reason), "{error}\nshould say: {reason}");
     }
 }
 
 #[test]
-fn what_cannot_be_computed_is_refused_by_name() {
+fn unsupported_features_are_rejected_by_name() {
     let cases = [
         (
             with("reg:squarederror", "reg:magic"),
@@ -199,9 +199,9 @@ fn what_cannot_be_computed_is_refused_by_name() {
     let cases = cases.map(|(file, reason)| (file.into_bytes(), reason));
     let old = [&b"binf"[..], &[0; 136], b"\x06\0\0\0\0\0\0\0gbtree\x02\0\0\0"].concat();
     for (file, reason) in cases.into_iter().chain([(old, "the old binary format")]) {
-        let refused = ImportedModel::read(&file).unwrap_err();
-        assert!(matches!(refused, ImportError::Unsupported { .. }), "{refused}");
-        assert!(refusal(&file).contains(reason), "{refused}");
+        let error = ImportedModel::read(&file).unwrap_err();
+        assert!(matches!(error, ImportError::Unsupported { .. }), "{error}");
+        assert!(import_error(&file).contains(reason), "{error}");
     }
 }
 
@@ -210,13 +210,13 @@ const SETS: usize = 100_000;
 /// A model with many sets of categories, which begin at `first` and have `size` of them.
 fn with_sets(first: fn(usize) -> usize, size: usize, category: usize) -> Vec<u8> {
     let list = |value: &dyn Fn(usize) -> usize| {
-        let values: Vec<String> = (0..SETS).map(|place| value(place).to_string()).collect();
+        let values: Vec<String> = (0..SETS).map(|index| value(index).to_string()).collect();
         values.join(",")
     };
     let mut file = MODEL.to_owned();
     for (name, values) in [
         ("categories", list(&|_| category)),
-        ("categories_nodes", list(&|place| place)),
+        ("categories_nodes", list(&|index| index)),
         ("categories_segments", list(&first)),
         ("categories_sizes", list(&|_| size)),
     ] {
@@ -236,7 +236,7 @@ fn bombs() -> Vec<Vec<u8>> {
         [&b"{i\x07learner"[..], &b"[".repeat(100_000)].concat(),
         [&b"{i\x07learner"[..], &b"{i\x01a".repeat(100_000)].concat(),
         [&b"{i\x07learner"[..], &b"S".repeat(100_000)].concat(),
-        with_sets(|place| place, 1, 16_777_215),
+        with_sets(|index| index, 1, 16_777_215),
         with_sets(|_| 0, SETS, 1),
         with("5E-1,-1E0", &format!("\"{}\"", "x".repeat(1 << 20))).into_bytes(),
         with("\"num_class\":\"0\"", "\"num_class\":\"4000000000\"").into_bytes(),
@@ -254,26 +254,26 @@ fn bombs() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_file_that_promises_much_takes_little() {
-    for (place, file) in bombs().iter().enumerate() {
-        println!("{place}: {}", refusal(file));
+fn huge_declared_sizes_stay_within_budget() {
+    for (index, file) in bombs().iter().enumerate() {
+        println!("{index}: {}", import_error(file));
     }
 }
 
 #[test]
-fn a_file_that_is_cut_off_is_refused() {
+fn truncated_file_is_rejected() {
     let binary =
         fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/xgboost/3.2-vector-leaves.ubj"));
-    for whole in [MODEL.as_bytes(), &binary.unwrap()] {
-        for end in (0..whole.len()).step_by(1 + whole.len() / 500) {
-            refusal(&whole[..end]);
+    for complete in [MODEL.as_bytes(), &binary.unwrap()] {
+        for end in (0..complete.len()).step_by(1 + complete.len() / 500) {
+            import_error(&complete[..end]);
         }
     }
 }
 
 proptest! {
     #[test]
-    fn a_changed_byte_never_stops_the_reader(place in 0..MODEL.len(), byte in any::<u8>()) {
+    fn mutated_byte_never_panics(place in 0..MODEL.len(), byte in any::<u8>()) {
         let mut file = MODEL.as_bytes().to_vec();
         file[place] = byte;
         if let Ok(model) = ImportedModel::read(&file) {

@@ -5,7 +5,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::{Buf as _, Bytes};
-use covey_files::Fault;
+use covey_files::FileReadError;
 use futures::TryStreamExt as _;
 use object_store::aws::AmazonS3;
 use object_store::path::Path as ObjectPath;
@@ -26,7 +26,7 @@ pub struct Bucket {
 
 impl Bucket {
     /// Opens a bucket in the store configured by the environment. Requires a multi-threaded runtime.
-    pub fn open(name: &str) -> Result<Self, Fault> {
+    pub fn open(name: &str) -> Result<Self, FileReadError> {
         Ok(Self {
             objects: store::connect(name)?,
             runtime: Handle::current(),
@@ -34,8 +34,8 @@ impl Bucket {
     }
 
     /// Whether there is an object with this key.
-    pub fn has(&self, key: &str) -> io::Result<bool> {
-        match self.wait(self.objects.head(&parsed(key)?)) {
+    pub fn exists(&self, key: &str) -> io::Result<bool> {
+        match self.block_on(self.objects.head(&parse_key(key)?)) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
@@ -43,34 +43,34 @@ impl Bucket {
     }
 
     /// Lists the directory names directly under `prefix`.
-    pub fn folders(&self, prefix: &str) -> io::Result<Vec<String>> {
-        let listed = self.wait(self.objects.list_with_delimiter(Some(&parsed(prefix)?)))?;
+    pub fn list_directories(&self, prefix: &str) -> io::Result<Vec<String>> {
+        let listed = self.block_on(self.objects.list_with_delimiter(Some(&parse_key(prefix)?)))?;
         let names = listed.common_prefixes.iter().filter_map(ObjectPath::filename);
         Ok(names.map(str::to_owned).collect())
     }
 
     /// Lists the key and size of every object under `prefix`.
-    pub fn below(&self, prefix: &str) -> io::Result<Vec<(String, u64)>> {
-        let listed = self.objects.list(Some(&parsed(prefix)?));
+    pub fn list_objects(&self, prefix: &str) -> io::Result<Vec<(String, u64)>> {
+        let listed = self.objects.list(Some(&parse_key(prefix)?));
         let listed = listed.map_ok(|object| (object.location.to_string(), object.size));
-        self.wait(listed.try_collect())
+        self.block_on(listed.try_collect())
     }
 
     /// Deletes an object, if it exists.
     pub fn remove(&self, key: &str) -> io::Result<()> {
-        self.wait(self.objects.delete(&parsed(key)?))
+        self.block_on(self.objects.delete(&parse_key(key)?))
     }
 
     /// Opens an object for reading.
     pub fn read(&self, key: &str) -> io::Result<ObjectReader> {
-        let key = parsed(key)?;
-        let (size, part) = self.wait(async {
-            let found = self.objects.get(&key).await?;
-            let size = found.meta.size;
+        let key = parse_key(key)?;
+        let (size, part) = self.block_on(async {
+            let object = self.objects.get(&key).await?;
+            let size = object.meta.size;
             if size > PART_BYTES as u64 {
                 return Ok((size, Bytes::new()));
             }
-            Ok((size, found.bytes().await?))
+            Ok((size, object.bytes().await?))
         })?;
         Ok(ObjectReader {
             bucket: self.clone(),
@@ -85,15 +85,15 @@ impl Bucket {
     pub fn create(&self, key: &str) -> io::Result<ObjectWriter> {
         Ok(ObjectWriter {
             bucket: self.clone(),
-            key: parsed(key)?,
+            key: parse_key(key)?,
             part: Vec::new(),
             upload: None,
         })
     }
 
-    fn wait<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
-        let answer = tokio::task::block_in_place(|| self.runtime.block_on(request));
-        answer.map_err(|error| {
+    fn block_on<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
+        let result = tokio::task::block_in_place(|| self.runtime.block_on(request));
+        result.map_err(|error| {
             let kind = match error {
                 object_store::Error::NotFound { .. } => io::ErrorKind::NotFound,
                 _ => io::ErrorKind::Other,
@@ -115,16 +115,16 @@ pub struct ObjectReader {
 }
 
 impl Read for ObjectReader {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.part.is_empty() && self.fetched < self.size {
             let range = self.fetched..self.size.min(self.fetched + PART_BYTES as u64);
             self.part = self
                 .bucket
-                .wait(self.bucket.objects.get_range(&self.key, range))?;
+                .block_on(self.bucket.objects.get_range(&self.key, range))?;
             self.fetched += self.part.len() as u64;
         }
-        let count = self.part.len().min(into.len());
-        self.part.copy_to_slice(&mut into[..count]);
+        let count = self.part.len().min(buffer.len());
+        self.part.copy_to_slice(&mut buffer[..count]);
         Ok(count)
     }
 }
@@ -144,10 +144,10 @@ impl ObjectWriter {
     pub fn finish(mut self) -> io::Result<()> {
         let (bucket, last) = (&self.bucket, std::mem::take(&mut self.part));
         match &mut self.upload {
-            None => bucket.wait(bucket.objects.put(&self.key, last.into()))?,
+            None => bucket.block_on(bucket.objects.put(&self.key, last.into()))?,
             Some(upload) => {
-                bucket.wait(upload.put_part(last.into()))?;
-                bucket.wait(upload.complete())?
+                bucket.block_on(upload.put_part(last.into()))?;
+                bucket.block_on(upload.complete())?
             }
         };
         self.upload = None;
@@ -158,10 +158,10 @@ impl ObjectWriter {
         let bucket = &self.bucket;
         let upload = match self.upload.take() {
             Some(upload) => upload,
-            None => bucket.wait(bucket.objects.put_multipart(&self.key))?,
+            None => bucket.block_on(bucket.objects.put_multipart(&self.key))?,
         };
         let part = std::mem::take(&mut self.part);
-        bucket.wait(self.upload.insert(upload).put_part(part.into()))
+        bucket.block_on(self.upload.insert(upload).put_part(part.into()))
     }
 }
 
@@ -171,9 +171,9 @@ impl Write for ObjectWriter {
         if self.part.len() == PART_BYTES && !data.is_empty() {
             self.send_part()?;
         }
-        let taken = data.len().min(PART_BYTES - self.part.len());
-        self.part.extend_from_slice(&data[..taken]);
-        Ok(taken)
+        let count = data.len().min(PART_BYTES - self.part.len());
+        self.part.extend_from_slice(&data[..count]);
+        Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -185,11 +185,11 @@ impl Drop for ObjectWriter {
     fn drop(&mut self) {
         if let Some(upload) = &mut self.upload {
             // Best effort: leftover parts use storage but never become an object.
-            let _ = self.bucket.wait(upload.abort());
+            let _ = self.bucket.block_on(upload.abort());
         }
     }
 }
 
-fn parsed(key: &str) -> io::Result<ObjectPath> {
+fn parse_key(key: &str) -> io::Result<ObjectPath> {
     ObjectPath::parse(key).map_err(io::Error::other)
 }

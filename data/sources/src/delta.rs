@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_files::Fault;
+use covey_files::FileReadError;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -23,7 +23,7 @@ const COLUMNS: &[&str] = &[
     "protocol",
 ];
 /// Reader features that a table may require. The first two must not be in use.
-const TOLERATED: [&str; 6] = [
+const ACCEPTED_FEATURES: [&str; 6] = [
     "deletionVectors",
     "columnMapping",
     "timestampNtz",
@@ -69,19 +69,19 @@ struct Snapshot {
 }
 
 /// Lists the table's data files; `None` if the directory is not a Delta table.
-pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault> {
+pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, FileReadError> {
     let log = store.list(LOG).await?;
     if log.is_empty() {
         return Ok(None);
     }
     require_lake(store, "Delta")?;
-    let log = Log::of(log.iter().map(|entry| entry.path.as_str()));
+    let log = Log::from_paths(log.iter().map(|entry| entry.path.as_str()));
     let mut snapshot = Snapshot::default();
     let mut checkpoints = log.checkpoints.iter().rev();
     let checkpoint = checkpoints.find(|((_, parts), found)| *parts == found.len());
     for path in checkpoint.into_iter().flat_map(|(_, parts)| parts) {
-        let actions = records::of_parquet(store.bytes(path).await?, COLUMNS).await;
-        snapshot.apply(actions.map_err(|error| store.damaged(path, &error))?);
+        let actions = records::from_parquet(store.bytes(path).await?, COLUMNS).await;
+        snapshot.apply(actions.map_err(|error| store.corrupt_error(path, &error))?);
     }
     let first = checkpoint.map_or(0, |((version, _), _)| version.saturating_add(1));
     for ((version, path), expected) in log.commits.range(first..).zip(first..) {
@@ -89,23 +89,23 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
             let reason = format!(
                 "version {expected} is missing before it, and no V1 checkpoint replaces it"
             );
-            return Err(store.damaged(path, &reason));
+            return Err(store.corrupt_error(path, &reason));
         }
         let bytes = store.bytes(path).await?;
         let actions: Result<_, _> = serde_json::Deserializer::from_slice(&bytes).into_iter().collect();
-        snapshot.apply(actions.map_err(|error| store.damaged(path, &error))?);
+        snapshot.apply(actions.map_err(|error| store.corrupt_error(path, &error))?);
     }
-    if let Some(obstacle) = snapshot.obstacle() {
-        let what = format!(
-            "the Delta table `{}` has {obstacle}, which Covey does not read",
-            store.folder
+    if let Some(unsupported) = snapshot.unsupported_feature() {
+        let message = format!(
+            "the Delta table `{}` has {unsupported}, which Covey does not read",
+            store.directory
         );
-        return Err(Fault::new(
-            what,
+        return Err(FileReadError::new(
+            message,
             "write its rows to a table without that feature, or to Parquet files",
         ));
     }
-    let files = snapshot.files.into_values().map(|file| file.within(store));
+    let files = snapshot.files.into_values().map(|file| file.into_data_file(store));
     files.collect::<Result<_, _>>().map(Some)
 }
 
@@ -118,12 +118,12 @@ struct Log<'a> {
 }
 
 impl<'a> Log<'a> {
-    fn of(paths: impl Iterator<Item = &'a str>) -> Self {
+    fn from_paths(paths: impl Iterator<Item = &'a str>) -> Self {
         let mut log = Self::default();
         for path in paths {
-            let words: Vec<&str> = path[LOG.len() + 1..].split('.').collect();
-            let Ok(version) = words[0].parse() else { continue };
-            let parts = match words[1..] {
+            let segments: Vec<&str> = path[LOG.len() + 1..].split('.').collect();
+            let Ok(version) = segments[0].parse() else { continue };
+            let parts = match segments[1..] {
                 ["json"] => {
                     log.commits.insert(version, path);
                     None
@@ -159,7 +159,7 @@ impl Snapshot {
     }
 
     /// Describes anything that prevents reading the data files on their own.
-    fn obstacle(&self) -> Option<String> {
+    fn unsupported_feature(&self) -> Option<String> {
         let mapping = self.metadata.configuration.get("delta.columnMapping.mode");
         if mapping
             .and_then(Option::as_deref)
@@ -174,13 +174,13 @@ impl Snapshot {
             return Some(format!("more than {FILES_MAX} files"));
         }
         let mut features = self.protocol.reader_features.iter().flatten();
-        let unknown = features.find(|feature| !TOLERATED.contains(&feature.as_str()));
+        let unknown = features.find(|feature| !ACCEPTED_FEATURES.contains(&feature.as_str()));
         unknown.map(|feature| format!("the feature `{feature}`"))
     }
 }
 
 impl File {
-    fn within(self, store: &Store) -> Result<DataFile, Fault> {
+    fn into_data_file(self, store: &Store) -> Result<DataFile, FileReadError> {
         let path = percent_encoding::percent_decode_str(&self.path).decode_utf8();
         let path = path.ok().filter(|path| !path.contains(":/"));
         let constants = self.partition_values.into_iter().flatten();
@@ -188,7 +188,7 @@ impl File {
         let constants =
             constants.filter_map(|(name, text)| Some((name, text.filter(|text| !text.is_empty())?)));
         Ok(DataFile {
-            path: path.ok_or_else(|| store.outside(&self.path))?.into_owned(),
+            path: path.ok_or_else(|| store.outside_error(&self.path))?.into_owned(),
             version: String::new(),
             constants: constants.collect(),
         })

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::io::Read as _;
 
-use covey_files::Fault;
+use covey_files::FileReadError;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -25,7 +25,7 @@ const FIELDS: &[&str] = &[
     "file_format",
 ];
 /// Maximum decompressed size of a metadata file.
-const UNPACKED_BYTES_MAX: u64 = 256 << 20;
+const DECOMPRESSED_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -77,7 +77,7 @@ struct File {
 }
 
 /// Lists the table's data files; `None` if the directory is not an Iceberg table.
-pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault> {
+pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, FileReadError> {
     let entries = store.list("metadata").await?;
     let numbered = entries
         .iter()
@@ -87,19 +87,19 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
     };
     require_lake(store, "Iceberg")?;
     let metadata =
-        Metadata::read(&store.bytes(newest).await?).map_err(|error| store.damaged(newest, &error))?;
-    let refused = |obstacle: String| {
-        let what = format!(
-            "the Iceberg table `{}` has {obstacle}, which Covey does not read",
-            store.folder
+        Metadata::read(&store.bytes(newest).await?).map_err(|error| store.corrupt_error(newest, &error))?;
+    let unsupported = |feature: String| {
+        let message = format!(
+            "the Iceberg table `{}` has {feature}, which Covey does not read",
+            store.directory
         );
-        Fault::new(
-            what,
+        FileReadError::new(
+            message,
             "write its rows to a table without that feature, or to Parquet files",
         )
     };
-    if let Some(name) = metadata.renamed() {
-        return Err(refused(format!("a column `{name}` that was renamed or replaced")));
+    if let Some(name) = metadata.renamed_column() {
+        return Err(unsupported(format!("a column `{name}` that was renamed or replaced")));
     }
     let mut snapshots = metadata.snapshots.iter();
     let Some(current) = snapshots.find(|snapshot| Some(snapshot.snapshot_id) == metadata.current_snapshot_id)
@@ -111,13 +111,13 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
         let entries: Vec<Entry> = metadata.records(store, &manifest_path).await?;
         for Entry { data_file: file, .. } in entries.into_iter().filter(|entry| entry.status != DELETED) {
             match (file.content, file.file_format.eq_ignore_ascii_case("parquet")) {
-                _ if files.len() == FILES_MAX => return Err(refused(format!("more than {FILES_MAX} files"))),
+                _ if files.len() == FILES_MAX => return Err(unsupported(format!("more than {FILES_MAX} files"))),
                 (0, true) => files.push(DataFile {
-                    path: metadata.within(store, &file.file_path)?.to_owned(),
+                    path: metadata.relative_path(store, &file.file_path)?.to_owned(),
                     ..DataFile::default()
                 }),
-                (0, false) => return Err(refused(format!("{} files", file.file_format))),
-                (_, _) => return Err(refused("delete files".to_owned())),
+                (0, false) => return Err(unsupported(format!("{} files", file.file_format))),
+                (_, _) => return Err(unsupported("delete files".to_owned())),
             }
         }
     }
@@ -138,13 +138,13 @@ fn version(path: &str) -> Option<u64> {
 impl Metadata {
     fn read(bytes: &[u8]) -> serde_json::Result<Self> {
         match bytes.starts_with(b"\x1f\x8b") {
-            true => serde_json::from_reader(flate2::read::GzDecoder::new(bytes).take(UNPACKED_BYTES_MAX)),
+            true => serde_json::from_reader(flate2::read::GzDecoder::new(bytes).take(DECOMPRESSED_BYTES_MAX)),
             false => serde_json::from_slice(bytes),
         }
     }
 
     /// A name that does not mean the same column in all data files. Iceberg identifies columns by ID, and Covey by name.
-    fn renamed(&self) -> Option<&str> {
+    fn renamed_column(&self) -> Option<&str> {
         let (mut names, mut ids) = (BTreeMap::new(), BTreeMap::new());
         let mut fields = self.schemas.iter().flat_map(|schema| &schema.fields);
         let changed = fields.find(|field| {
@@ -155,19 +155,19 @@ impl Metadata {
     }
 
     /// Makes a path relative to the table's directory. The table may have been written at a different address.
-    fn within<'a>(&self, store: &Store, path: &'a str) -> Result<&'a str, Fault> {
+    fn relative_path<'a>(&self, store: &Store, path: &'a str) -> Result<&'a str, FileReadError> {
         let rest = path.strip_prefix(self.location.trim_end_matches('/'));
         rest.and_then(|rest| rest.strip_prefix('/'))
-            .ok_or_else(|| store.outside(path))
+            .ok_or_else(|| store.outside_error(path))
     }
 
     async fn records<T: DeserializeOwned + Send + 'static>(
         &self,
         store: &Store,
         path: &str,
-    ) -> Result<Vec<T>, Fault> {
-        let path = self.within(store, path)?;
+    ) -> Result<Vec<T>, FileReadError> {
+        let path = self.relative_path(store, path)?;
         let records = records::of_avro(store.bytes(path).await?, FIELDS).await;
-        records.map_err(|error| store.damaged(path, &error))
+        records.map_err(|error| store.corrupt_error(path, &error))
     }
 }

@@ -15,7 +15,7 @@ mod table;
 mod topic;
 
 pub use bucket::{Bucket, ObjectReader, ObjectWriter};
-pub use covey_files::address::{Address, Folder, TopicName};
+pub use covey_files::address::{Address, StorageLocation, TopicName};
 pub use message::Message;
 pub use table::{DataFile, Table};
 pub use topic::{Partition, Topic};

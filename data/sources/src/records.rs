@@ -19,14 +19,14 @@ use serde_json::Value as Json;
 type Records<T> = Result<Vec<T>, Box<dyn Error + Send + Sync>>;
 
 /// Reads the given columns of a Parquet file. Nested columns use dotted names.
-pub(crate) async fn of_parquet<T: DeserializeOwned + Send + 'static>(
+pub(crate) async fn from_parquet<T: DeserializeOwned + Send + 'static>(
     bytes: Vec<u8>,
     columns: &'static [&str],
 ) -> Records<T> {
     let read = move || {
         let file = ParquetRecordBatchReaderBuilder::try_new(bytes::Bytes::from(bytes))?;
-        let wanted = ProjectionMask::columns(file.parquet_schema(), columns.iter().copied());
-        records(file.with_projection(wanted).build()?)
+        let projection = ProjectionMask::columns(file.parquet_schema(), columns.iter().copied());
+        records(file.with_projection(projection).build()?)
     };
     tokio::task::spawn_blocking(read).await?
 }
@@ -41,7 +41,7 @@ pub(crate) async fn of_avro<T: DeserializeOwned + Send + 'static>(
         let whole = ReaderBuilder::new().build(bytes.as_slice())?;
         let written = whole.avro_header().get(SCHEMA_METADATA_KEY).unwrap_or_default();
         let mut schema = serde_json::from_slice(written)?;
-        keep(&mut schema, fields);
+        retain_fields(&mut schema, fields);
         let wanted = ReaderBuilder::new().with_reader_schema(AvroSchema::new(schema.to_string()));
         records(wanted.build(bytes.as_slice())?)
     };
@@ -50,12 +50,12 @@ pub(crate) async fn of_avro<T: DeserializeOwned + Send + 'static>(
 
 /// Removes all other fields from a record schema. Arrow cannot represent some of them, such as empty records.
 #[cfg(feature = "lake")]
-fn keep(record: &mut Json, names: &[&str]) {
+fn retain_fields(record: &mut Json, names: &[&str]) {
     if let Some(Json::Array(fields)) = record.get_mut("fields") {
         fields.retain(|field| field["name"].as_str().is_some_and(|name| names.contains(&name)));
         fields
             .iter_mut()
-            .for_each(|field| keep(&mut field["type"], names));
+            .for_each(|field| retain_fields(&mut field["type"], names));
     }
 }
 
@@ -67,14 +67,14 @@ pub(crate) async fn of_avro<T>(_bytes: Vec<u8>, _fields: &'static [&str]) -> Rec
 fn records<T: DeserializeOwned>(
     batches: impl Iterator<Item = Result<RecordBatch, ArrowError>>,
 ) -> Records<T> {
-    let mut found = Vec::new();
+    let mut decoded = Vec::new();
     for batch in batches {
         let rows = StructArray::from(batch?);
         for row in 0..rows.len() {
-            found.push(serde_json::from_value(json(&rows, row))?);
+            decoded.push(serde_json::from_value(json(&rows, row))?);
         }
     }
-    Ok(found)
+    Ok(decoded)
 }
 
 /// Converts a value to JSON. Unneeded data, such as statistics, becomes null, and null fields are omitted.

@@ -7,28 +7,28 @@ use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use covey_files::Fault;
+use covey_files::FileReadError;
 use futures::TryStreamExt as _;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use tokio::io::AsyncWriteExt as _;
 
-use covey_files::address::{Folder, is_below};
+use covey_files::address::{StorageLocation, is_safe_relative_path};
 
 /// Maximum number of files in a directory, log or table.
 pub(crate) const FILES_MAX: usize = 1_000_000;
 /// Maximum size of a table metadata file.
-const DESCRIPTION_BYTES_MAX: u64 = 256 << 20;
+const METADATA_BYTES_MAX: u64 = 256 << 20;
 /// How long an object store request is retried.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Download part size. Each part gets its own request timeout.
 const PART_BYTES: u64 = 16 << 20;
 
 /// A readable directory.
 #[derive(Debug)]
 pub(crate) struct Store {
-    pub(crate) folder: Folder,
+    pub(crate) directory: StorageLocation,
     kind: Kind,
 }
 
@@ -48,35 +48,35 @@ pub(crate) struct Entry {
 }
 
 impl Store {
-    pub(crate) fn open(folder: Folder) -> Result<Self, Fault> {
-        let kind = match &folder {
-            Folder::Local(path) => Kind::Local(
+    pub(crate) fn open(directory: StorageLocation) -> Result<Self, FileReadError> {
+        let kind = match &directory {
+            StorageLocation::Local(path) => Kind::Local(
                 path.canonicalize()
-                    .map_err(|error| Fault::unreadable(path, &error))?,
+                    .map_err(|error| FileReadError::unreadable(path, &error))?,
             ),
-            Folder::Bucket { name, prefix } => Kind::Bucket(connect(name)?, prefix.clone()),
+            StorageLocation::Bucket { name, prefix } => Kind::Bucket(connect(name)?, prefix.clone()),
         };
-        Ok(Self { folder, kind })
+        Ok(Self { directory, kind })
     }
 
     /// Recursively lists a subdirectory, sorted by path; empty if it does not exist. Skips names that start with a dot or
     /// underscore, which writers use for marker files.
-    pub(crate) async fn list(&self, below: &str) -> Result<Vec<Entry>, Fault> {
+    pub(crate) async fn list(&self, subdirectory: &str) -> Result<Vec<Entry>, FileReadError> {
         let mut entries = match &self.kind {
             Kind::Local(root) => {
-                let (root, below) = (root.clone(), below.to_owned());
-                let walked = tokio::task::spawn_blocking(move || walk(&root, below)).await;
-                walked.map_err(|error| failed(&self.folder, &error))??
+                let (root, subdirectory) = (root.clone(), subdirectory.to_owned());
+                let walked = tokio::task::spawn_blocking(move || walk(&root, subdirectory)).await;
+                walked.map_err(|error| store_error(&self.directory, &error))??
             }
             Kind::Bucket(bucket, prefix) => {
-                let listed = objects(bucket, prefix, below).await;
-                listed.map_err(|error| failed(&self.folder, &error))?
+                let listed = objects(bucket, prefix, subdirectory).await;
+                listed.map_err(|error| store_error(&self.directory, &error))?
             }
         };
         if entries.len() > FILES_MAX {
-            let what = format!("`{}` has more than {FILES_MAX} files", self.folder);
-            return Err(Fault::new(
-                what,
+            let message = format!("`{}` has more than {FILES_MAX} files", self.directory);
+            return Err(FileReadError::new(
+                message,
                 "read its subdirectories separately, or move old files elsewhere",
             ));
         }
@@ -87,10 +87,10 @@ impl Store {
     /// Returns the entry if the address points to a single file.
     pub(crate) async fn single(&self) -> Option<Entry> {
         let version = match &self.kind {
-            Kind::Local(root) => version_of_file(&root.metadata().ok().filter(Metadata::is_file)?),
+            Kind::Local(root) => file_version(&root.metadata().ok().filter(Metadata::is_file)?),
             Kind::Bucket(_, prefix) if prefix.is_empty() => return None,
             Kind::Bucket(bucket, prefix) => {
-                version_of_object(bucket.head(&key(prefix, "").ok()?).await.ok()?)
+                object_version(bucket.head(&key(prefix, "").ok()?).await.ok()?)
             }
         };
         let path = String::new();
@@ -98,63 +98,63 @@ impl Store {
     }
 
     /// Opens a file. A remote object is first copied to an anonymous temporary file.
-    pub(crate) async fn file(&self, path: &str) -> Result<File, Fault> {
-        let name = self.name_of(path);
-        if !path.is_empty() && !is_below(path) {
-            return Err(self.outside(path));
+    pub(crate) async fn file(&self, path: &str) -> Result<File, FileReadError> {
+        let name = self.display_name(path);
+        if !path.is_empty() && !is_safe_relative_path(path) {
+            return Err(self.outside_error(path));
         }
         match &self.kind {
             Kind::Local(root) => {
-                let unreadable = |error| Fault::unreadable(Path::new(&name), &error);
-                let place: PathBuf = root.join(path).components().collect();
-                let real = place.canonicalize().map_err(unreadable)?;
-                match real.starts_with(root) && real.is_file() {
-                    true => File::open(real).map_err(unreadable),
-                    false => Err(self.outside(path)),
+                let unreadable = |error| FileReadError::unreadable(Path::new(&name), &error);
+                let full_path: PathBuf = root.join(path).components().collect();
+                let resolved = full_path.canonicalize().map_err(unreadable)?;
+                match resolved.starts_with(root) && resolved.is_file() {
+                    true => File::open(resolved).map_err(unreadable),
+                    false => Err(self.outside_error(path)),
                 }
             }
             Kind::Bucket(bucket, prefix) => fetch(bucket, prefix, path)
                 .await
-                .map_err(|error| failed(&name, &*error)),
+                .map_err(|error| store_error(&name, &*error)),
         }
     }
 
     /// Reads a whole table metadata file.
-    pub(crate) async fn bytes(&self, path: &str) -> Result<Vec<u8>, Fault> {
-        let (mut file, mut bytes) = (self.file(path).await?.take(DESCRIPTION_BYTES_MAX + 1), Vec::new());
+    pub(crate) async fn bytes(&self, path: &str) -> Result<Vec<u8>, FileReadError> {
+        let (mut file, mut bytes) = (self.file(path).await?.take(METADATA_BYTES_MAX + 1), Vec::new());
         let read = tokio::task::spawn_blocking(move || file.read_to_end(&mut bytes).map(|_| bytes)).await;
         let bytes = read.map_err(io::Error::other).flatten();
-        let bytes = bytes.map_err(|error| self.damaged(path, &error))?;
-        match bytes.len() as u64 > DESCRIPTION_BYTES_MAX {
-            true => Err(self.damaged(path, &format!("it has more than {DESCRIPTION_BYTES_MAX} bytes"))),
+        let bytes = bytes.map_err(|error| self.corrupt_error(path, &error))?;
+        match bytes.len() as u64 > METADATA_BYTES_MAX {
+            true => Err(self.corrupt_error(path, &format!("it has more than {METADATA_BYTES_MAX} bytes"))),
             false => Ok(bytes),
         }
     }
 
     /// A file's name for messages.
-    pub(crate) fn name_of(&self, path: &str) -> String {
-        let name = format!("{}/{path}", self.folder.to_string().trim_end_matches('/'));
+    pub(crate) fn display_name(&self, path: &str) -> String {
+        let name = format!("{}/{path}", self.directory.to_string().trim_end_matches('/'));
         name.trim_end_matches('/').to_owned()
     }
 
     /// The error for a corrupt file.
-    pub(crate) fn damaged(&self, path: &str, reason: &dyn std::fmt::Display) -> Fault {
-        let what = format!("file `{}` cannot be read: {reason}", self.name_of(path));
-        Fault::new(what, "check that the table opens elsewhere")
+    pub(crate) fn corrupt_error(&self, path: &str, reason: &dyn std::fmt::Display) -> FileReadError {
+        let message = format!("file `{}` cannot be read: {reason}", self.display_name(path));
+        FileReadError::new(message, "check that the table opens elsewhere")
     }
 
     /// The error for a file outside the directory.
-    pub(crate) fn outside(&self, path: &str) -> Fault {
-        let what = format!("`{path}` is not a file within `{}`", self.folder);
-        Fault::new(what, "move the file into that directory")
+    pub(crate) fn outside_error(&self, path: &str) -> FileReadError {
+        let message = format!("`{path}` is not a file within `{}`", self.directory);
+        FileReadError::new(message, "move the file into that directory")
     }
 }
 
 /// Creates a client for a bucket.
-pub(crate) fn connect(name: &str) -> Result<AmazonS3, Fault> {
-    covey_tls::outside::share_algorithms();
+pub(crate) fn connect(name: &str) -> Result<AmazonS3, FileReadError> {
+    covey_tls::external::install_crypto_provider();
     let retry = RetryConfig {
-        retry_timeout: PATIENCE,
+        retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     };
     let bucket = AmazonS3Builder::from_env()
@@ -162,47 +162,47 @@ pub(crate) fn connect(name: &str) -> Result<AmazonS3, Fault> {
         .with_retry(retry);
     bucket
         .build()
-        .map_err(|error| failed(&format!("s3://{name}"), &error))
+        .map_err(|error| store_error(&format!("s3://{name}"), &error))
 }
 
-fn failed(name: &dyn std::fmt::Display, error: &dyn std::error::Error) -> Fault {
-    let next = "check the address, and AWS_ENDPOINT_URL, AWS_REGION and the keys in the environment";
-    Fault::new(format!("`{name}`: {error}"), next)
+fn store_error(name: &dyn std::fmt::Display, error: &dyn std::error::Error) -> FileReadError {
+    let hint = "check the address, and AWS_ENDPOINT_URL, AWS_REGION and the keys in the environment";
+    FileReadError::new(format!("`{name}`: {error}"), hint)
 }
 
-fn is_mark(name: &str) -> bool {
+fn is_marker(name: &str) -> bool {
     name.starts_with(['.', '_'])
 }
 
-fn joined(folder: &str, name: &str) -> String {
-    format!("{folder}/{name}").trim_matches('/').to_owned()
+fn join_path(directory: &str, name: &str) -> String {
+    format!("{directory}/{name}").trim_matches('/').to_owned()
 }
 
 fn key(prefix: &str, path: &str) -> Result<ObjectPath, object_store::Error> {
-    Ok(ObjectPath::parse(joined(prefix, path))?)
+    Ok(ObjectPath::parse(join_path(prefix, path))?)
 }
 
-fn version_of_file(facts: &Metadata) -> String {
-    let changed = facts
+fn file_version(metadata: &Metadata) -> String {
+    let modified = metadata
         .modified()
         .ok()
         .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-    format!("{} {}", facts.len(), changed.unwrap_or_default().as_micros())
+    format!("{} {}", metadata.len(), modified.unwrap_or_default().as_micros())
 }
 
-fn version_of_object(object: ObjectMeta) -> String {
+fn object_version(object: ObjectMeta) -> String {
     object
         .e_tag
         .unwrap_or_else(|| format!("{} {}", object.size, object.last_modified))
 }
 
 /// Does not follow directory symlinks, which may form cycles.
-fn walk(root: &Path, first: String) -> Result<Vec<Entry>, Fault> {
-    let (mut entries, mut folders) = (Vec::new(), vec![first]);
-    while let Some(folder) = folders.pop().filter(|_| entries.len() <= FILES_MAX) {
-        let place = root.join(&folder);
-        let unreadable = |error| Fault::unreadable(&place, &error);
-        let listed = match std::fs::read_dir(&place) {
+fn walk(root: &Path, first: String) -> Result<Vec<Entry>, FileReadError> {
+    let (mut entries, mut directories) = (Vec::new(), vec![first]);
+    while let Some(directory) = directories.pop().filter(|_| entries.len() <= FILES_MAX) {
+        let full_path = root.join(&directory);
+        let unreadable = |error| FileReadError::unreadable(&full_path, &error);
+        let listed = match std::fs::read_dir(&full_path) {
             Err(error)
                 if matches!(
                     error.kind(),
@@ -216,12 +216,12 @@ fn walk(root: &Path, first: String) -> Result<Vec<Entry>, Fault> {
         for entry in listed {
             let entry = entry.map_err(unreadable)?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let path = joined(&folder, &name);
+            let path = join_path(&directory, &name);
             match entry.path().metadata() {
-                _ if is_mark(&name) => {}
-                _ if entry.file_type().is_ok_and(|kind| kind.is_dir()) => folders.push(path),
-                Ok(facts) if facts.is_file() => {
-                    let version = version_of_file(&facts);
+                _ if is_marker(&name) => {}
+                _ if entry.file_type().is_ok_and(|kind| kind.is_dir()) => directories.push(path),
+                Ok(metadata) if metadata.is_file() => {
+                    let version = file_version(&metadata);
                     entries.push(Entry { path, version });
                 }
                 _ => {}
@@ -231,17 +231,17 @@ fn walk(root: &Path, first: String) -> Result<Vec<Entry>, Fault> {
     Ok(entries)
 }
 
-async fn objects(bucket: &AmazonS3, prefix: &str, below: &str) -> Result<Vec<Entry>, object_store::Error> {
-    let folder = key(prefix, below)?;
-    let (mut listed, mut entries) = (bucket.list(Some(&folder)), Vec::new());
+async fn objects(bucket: &AmazonS3, prefix: &str, subdirectory: &str) -> Result<Vec<Entry>, object_store::Error> {
+    let directory = key(prefix, subdirectory)?;
+    let (mut listed, mut entries) = (bucket.list(Some(&directory)), Vec::new());
     while let Some(object) = listed.try_next().await?.filter(|_| entries.len() <= FILES_MAX) {
-        let rest = object.location.as_ref().strip_prefix(folder.as_ref());
+        let rest = object.location.as_ref().strip_prefix(directory.as_ref());
         let rest = rest.unwrap_or_default().trim_start_matches('/');
-        if !rest.split('/').any(is_mark) {
-            let path = joined(below, rest);
+        if !rest.split('/').any(is_marker) {
+            let path = join_path(subdirectory, rest);
             entries.push(Entry {
                 path,
-                version: version_of_object(object),
+                version: object_version(object),
             });
         }
     }

@@ -32,7 +32,7 @@ pub(super) struct Timeline {
 
 impl Timeline {
     /// Builds the list. At equal times calls come before returns, so that such operations overlap.
-    pub(super) fn of<C, A>(history: &[Operation<C, A>]) -> Self {
+    pub(super) fn new<C, A>(history: &[Operation<C, A>]) -> Self {
         let calls = history
             .iter()
             .enumerate()
@@ -41,20 +41,20 @@ impl Timeline {
             let (_, at) = operation.end.as_ref()?;
             Some(((*at).max(operation.called_at), 1, Entry::Return(number)))
         });
-        let mut moments: Vec<(u64, u8, Entry)> = calls.chain(ends).collect();
-        moments.sort_by_key(|(at, rank, _)| (*at, *rank));
+        let mut events: Vec<(u64, u8, Entry)> = calls.chain(ends).collect();
+        events.sort_by_key(|(at, rank, _)| (*at, *rank));
         let mut returns = vec![None; history.len()];
-        for (index, (_, _, entry)) in moments.iter().enumerate() {
+        for (index, (_, _, entry)) in events.iter().enumerate() {
             if let Entry::Return(number) = entry {
                 returns[*number] = Some(index + 1);
             }
         }
-        let places = moments.len() + 1;
+        let slots = events.len() + 1;
         Self {
-            entries: moments.into_iter().map(|(_, _, entry)| entry).collect(),
-            next: (1..=places).map(|place| place % places).collect(),
-            previous: (0..places)
-                .map(|place| place.checked_sub(1).unwrap_or(places - 1))
+            entries: events.into_iter().map(|(_, _, entry)| entry).collect(),
+            next: (1..=slots).map(|slot| slot % slots).collect(),
+            previous: (0..slots)
+                .map(|slot| slot.checked_sub(1).unwrap_or(slots - 1))
                 .collect(),
             open: returns.iter().flatten().count(),
             returns,
@@ -62,7 +62,7 @@ impl Timeline {
     }
 
     /// Whether every completed operation has been removed from the list.
-    pub(super) fn is_explained(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.open == 0
     }
 
@@ -72,43 +72,43 @@ impl Timeline {
     }
 
     /// The index of the next entry, if there is one.
-    pub(super) fn after(&self, place: usize) -> Option<usize> {
-        Some(self.next[place]).filter(|next| *next != HEAD)
+    pub(super) fn after(&self, slot: usize) -> Option<usize> {
+        Some(self.next[slot]).filter(|next| *next != HEAD)
     }
 
     /// The entry at this index.
-    pub(super) fn entry(&self, place: usize) -> Entry {
-        self.entries[place - 1]
+    pub(super) fn entry(&self, slot: usize) -> Entry {
+        self.entries[slot - 1]
     }
 
-    /// Removes an operation: the call at index `place`, and its return.
-    pub(super) fn lift(&mut self, place: usize, number: usize) {
-        self.unlink(place);
+    /// Removes an operation: the call at index `slot`, and its return.
+    pub(super) fn lift(&mut self, slot: usize, number: usize) {
+        self.unlink(slot);
         if let Some(end) = self.returns[number] {
             self.unlink(end);
             self.open -= 1;
         }
     }
 
-    /// Restores an operation: the call that was at index `place`, and its return.
-    pub(super) fn put_back(&mut self, place: usize, number: usize) {
+    /// Restores an operation: the call that was at index `slot`, and its return.
+    pub(super) fn unlift(&mut self, slot: usize, number: usize) {
         if let Some(end) = self.returns[number] {
             self.link(end);
             self.open += 1;
         }
-        self.link(place);
+        self.link(slot);
     }
 
-    fn unlink(&mut self, place: usize) {
-        let (previous, next) = (self.previous[place], self.next[place]);
+    fn unlink(&mut self, slot: usize) {
+        let (previous, next) = (self.previous[slot], self.next[slot]);
         self.next[previous] = next;
         self.previous[next] = previous;
     }
 
-    fn link(&mut self, place: usize) {
-        let (previous, next) = (self.previous[place], self.next[place]);
-        self.next[previous] = place;
-        self.previous[next] = place;
+    fn link(&mut self, slot: usize) {
+        let (previous, next) = (self.previous[slot], self.next[slot]);
+        self.next[previous] = slot;
+        self.previous[next] = slot;
     }
 }
 
@@ -117,19 +117,19 @@ mod tests {
     use super::*;
 
     fn walk(timeline: &Timeline) -> Vec<Entry> {
-        std::iter::successors(timeline.first(), |place| timeline.after(*place))
-            .map(|place| timeline.entry(place))
+        std::iter::successors(timeline.first(), |slot| timeline.after(*slot))
+            .map(|slot| timeline.entry(slot))
             .collect()
     }
 
     #[test]
-    fn entries_are_in_order_and_come_back_where_they_were() {
+    fn entries_are_ordered_and_restored_in_place() {
         let history = [
             Operation::answered('a', 0, (), 5),
             Operation::answered('b', 5, (), 9),
             Operation::unknown('c', 6),
         ];
-        let mut timeline = Timeline::of(&history);
+        let mut timeline = Timeline::new(&history);
         let all = [
             Entry::Call(0),
             Entry::Call(1),
@@ -141,17 +141,17 @@ mod tests {
         timeline.lift(2, 1);
         timeline.lift(1, 0);
         assert_eq!(walk(&timeline), [Entry::Call(2)]);
-        assert!(timeline.is_explained());
-        timeline.put_back(1, 0);
-        timeline.put_back(2, 1);
+        assert!(timeline.is_complete());
+        timeline.unlift(1, 0);
+        timeline.unlift(2, 1);
         assert_eq!(walk(&timeline), all);
-        assert!(!timeline.is_explained());
+        assert!(!timeline.is_complete());
     }
 
     #[test]
     fn an_empty_history_has_no_entries() {
-        let timeline = Timeline::of::<(), ()>(&[]);
+        let timeline = Timeline::new::<(), ()>(&[]);
         assert_eq!(walk(&timeline), []);
-        assert!(timeline.is_explained());
+        assert!(timeline.is_complete());
     }
 }

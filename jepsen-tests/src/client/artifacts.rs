@@ -5,19 +5,19 @@ use covey_proto::v1::registry_client::RegistryClient;
 use futures::stream;
 use tonic::Response;
 
-use super::{Client, Trouble};
+use super::{Client, CallError};
 
 /// The size of one message of an upload.
 const MESSAGE_BYTES: usize = 256 << 10;
 
 impl Client {
     /// Creates a model unless it exists.
-    pub(crate) async fn create_model(&mut self, name: &str) -> Result<v1::Model, Trouble> {
+    pub(crate) async fn create_model(&mut self, name: &str) -> Result<v1::Model, CallError> {
         let request = Self::request(v1::CreateModelRequest {
             name: name.to_owned(),
             description: String::new(),
         });
-        self.ask(async |channel| RegistryClient::new(channel).create_model(request).await)
+        self.call(async |channel| RegistryClient::new(channel).create_model(request).await)
             .await
     }
 
@@ -26,12 +26,12 @@ impl Client {
         &mut self,
         model: &str,
         spec: v1::VersionSpec,
-    ) -> Result<v1::ModelVersion, Trouble> {
+    ) -> Result<v1::ModelVersion, CallError> {
         let request = Self::request(v1::CreateVersionRequest {
             model: model.to_owned(),
             spec: Some(spec),
         });
-        self.ask(async |channel| RegistryClient::new(channel).create_version(request).await)
+        self.call(async |channel| RegistryClient::new(channel).create_version(request).await)
             .await
     }
 
@@ -40,17 +40,17 @@ impl Client {
         &mut self,
         model: &str,
         number: u64,
-    ) -> Result<v1::ModelVersion, Trouble> {
+    ) -> Result<v1::ModelVersion, CallError> {
         let request = Self::request(v1::GetVersionRequest {
             model: model.to_owned(),
             which: Some(v1::get_version_request::Which::Number(number)),
         });
-        self.ask(async |channel| RegistryClient::new(channel).get_version(request).await)
+        self.call(async |channel| RegistryClient::new(channel).get_version(request).await)
             .await
     }
 
     /// Uploads a file and returns its manifest.
-    pub(crate) async fn upload(&mut self, name: &str, content: &[u8]) -> Result<v1::Artifact, Trouble> {
+    pub(crate) async fn upload(&mut self, name: &str, content: &[u8]) -> Result<v1::Artifact, CallError> {
         let mut name = name.to_owned();
         let messages: Vec<_> = content
             .chunks(MESSAGE_BYTES)
@@ -60,16 +60,16 @@ impl Client {
             })
             .collect();
         let request = Self::request(stream::iter(messages));
-        self.ask(async |channel| RegistryClient::new(channel).upload_artifact(request).await)
+        self.call(async |channel| RegistryClient::new(channel).upload_artifact(request).await)
             .await
     }
 
     /// Downloads a whole file.
-    pub(crate) async fn download(&mut self, artifact: &v1::Artifact) -> Result<Vec<u8>, Trouble> {
+    pub(crate) async fn download(&mut self, artifact: &v1::Artifact) -> Result<Vec<u8>, CallError> {
         let request = Self::request(v1::DownloadArtifactRequest {
             artifact: Some(artifact.clone()),
         });
-        self.ask(async |channel| {
+        self.call(async |channel| {
             let mut messages = RegistryClient::new(channel)
                 .download_artifact(request)
                 .await?

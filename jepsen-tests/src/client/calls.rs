@@ -8,18 +8,18 @@ use covey_proto::v1::registry_client::RegistryClient;
 use covey_proto::v1::value::Kind;
 use rand::Rng;
 
-use super::{Client, Trouble};
+use super::{Client, CallError};
 use crate::waiting::pause;
 
 /// The event time of all rows: 2026-01-01T00:00:00Z. Of an entity's rows with equal event times, the last one in the log is
 /// current.
 pub(crate) const EVENT_TIME: i64 = 1_767_225_600_000_000;
 /// Maximum retries of a write with an unknown outcome.
-const REPEATS_MAX: usize = 4;
+const RETRIES_MAX: usize = 4;
 
 /// A push with a producer and a sequence number, so that retries are idempotent.
 #[derive(Debug, Clone)]
-pub(crate) struct Numbered {
+pub(crate) struct SequencedPush {
     pub(crate) view: &'static str,
     pub(crate) rows: v1::Table,
     pub(crate) producer: String,
@@ -28,7 +28,7 @@ pub(crate) struct Numbered {
 
 impl Client {
     /// Sends the push once.
-    pub(crate) async fn push(&mut self, push: &Numbered) -> Result<Vec<v1::LogPosition>, Trouble> {
+    pub(crate) async fn push(&mut self, push: &SequencedPush) -> Result<Vec<v1::LogPosition>, CallError> {
         let request = v1::PushRequest {
             view: push.view.to_owned(),
             rows: Some(push.rows.clone()),
@@ -37,10 +37,10 @@ impl Client {
             ..v1::PushRequest::default()
         };
         let reply = self
-            .ask(async |channel| FeaturesClient::new(channel).push(Self::request(request)).await)
+            .call(async |channel| FeaturesClient::new(channel).push(Self::request(request)).await)
             .await?;
         match reply.refused.first() {
-            Some(refused) => Err(Trouble::NotDone(format!("row rejected: {}", refused.reason))),
+            Some(rejected) => Err(CallError::NotDone(format!("row rejected: {}", rejected.reason))),
             None => Ok(reply.positions),
         }
     }
@@ -48,23 +48,23 @@ impl Client {
     /// Retries the push with the same sequence number, on random nodes, until its outcome is known or the attempts are used up.
     ///
     /// After an attempt with an unknown outcome, a rejection of a later attempt says nothing about the earlier one. The exception
-    /// is [`Trouble::Forgotten`], after which further attempts are useless.
+    /// is [`CallError::Forgotten`], after which further attempts are useless.
     pub(crate) async fn push_until_known(
         &mut self,
-        push: &Numbered,
-    ) -> Result<Vec<v1::LogPosition>, Trouble> {
+        push: &SequencedPush,
+    ) -> Result<Vec<v1::LogPosition>, CallError> {
         let mut unknown = None;
-        for attempt in 0..=REPEATS_MAX {
+        for attempt in 0..=RETRIES_MAX {
             match (self.push(push).await, &unknown) {
                 (Ok(positions), _) => return Ok(positions),
-                (Err(forgotten @ Trouble::Forgotten(_)), _) => return Err(forgotten),
-                (Err(trouble), None) if !trouble.is_unknown() => return Err(trouble),
-                (Err(trouble), _) if trouble.is_unknown() => unknown = Some(trouble),
+                (Err(expired @ CallError::Forgotten(_)), _) => return Err(expired),
+                (Err(error), None) if !error.is_unknown() => return Err(error),
+                (Err(error), _) if error.is_unknown() => unknown = Some(error),
                 (Err(_), _) => {}
             }
-            if attempt < REPEATS_MAX {
+            if attempt < RETRIES_MAX {
                 self.back_off().await;
-                self.turn();
+                self.switch_node();
             }
         }
         Err(unknown.expect("only an unknown outcome is retried"))
@@ -76,7 +76,7 @@ impl Client {
         service: &str,
         items: &[String],
         kind: v1::consistency::Kind,
-    ) -> Result<Features, Trouble> {
+    ) -> Result<Features, CallError> {
         let entities = v1::Table {
             columns: vec![column("item", items.iter().map(|item| text(item)).collect())],
             ..v1::Table::default()
@@ -89,7 +89,7 @@ impl Client {
             packed: false,
         };
         let reply = self
-            .ask(async |channel| {
+            .call(async |channel| {
                 FeaturesClient::new(channel)
                     .get_online_features(Self::request(request))
                     .await
@@ -107,7 +107,7 @@ impl Client {
         (model, alias): (&str, &str),
         version: u64,
         expected: Option<u64>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CallError> {
         let request = v1::SetAliasRequest {
             model: model.to_owned(),
             alias: alias.to_owned(),
@@ -116,7 +116,7 @@ impl Client {
             reason: self.name().to_owned(),
             force: false,
         };
-        self.ask(async |channel| {
+        self.call(async |channel| {
             RegistryClient::new(channel)
                 .set_alias(Self::request(request))
                 .await
@@ -126,22 +126,22 @@ impl Client {
     }
 
     /// The version that an alias points to; 0 if the alias does not exist.
-    pub(crate) async fn get_alias(&mut self, (model, alias): (&str, &str)) -> Result<u64, Trouble> {
+    pub(crate) async fn get_alias(&mut self, (model, alias): (&str, &str)) -> Result<u64, CallError> {
         let request = v1::GetVersionRequest {
             model: model.to_owned(),
             which: Some(v1::get_version_request::Which::Alias(alias.to_owned())),
         };
-        let answer = self
-            .ask(async |channel| {
+        let result = self
+            .call(async |channel| {
                 RegistryClient::new(channel)
                     .get_version(Self::request(request))
                     .await
             })
             .await;
-        match answer {
+        match result {
             Ok(version) => Ok(version.number),
-            Err(Trouble::Missing) => Ok(0),
-            Err(trouble) => Err(trouble),
+            Err(CallError::Missing) => Ok(0),
+            Err(error) => Err(error),
         }
     }
 
@@ -149,14 +149,14 @@ impl Client {
     pub(crate) async fn alias_history(
         &mut self,
         (model, alias): (&str, &str),
-    ) -> Result<Vec<v1::AliasMove>, Trouble> {
+    ) -> Result<Vec<v1::AliasMove>, CallError> {
         let request = v1::AliasHistoryRequest {
             model: model.to_owned(),
             alias: alias.to_owned(),
             at_micros: None,
         };
         let reply = self
-            .ask(async |channel| {
+            .call(async |channel| {
                 RegistryClient::new(channel)
                     .alias_history(Self::request(request))
                     .await
@@ -167,7 +167,7 @@ impl Client {
 
     /// Waits briefly after an error, so that an unreachable node is not flooded with requests.
     pub(crate) async fn back_off(&mut self) {
-        let millis = self.random.gen_range(50..200);
+        let millis = self.rng.gen_range(50..200);
         pause(Duration::from_millis(millis)).await;
     }
 }
@@ -182,21 +182,21 @@ pub(crate) struct Features {
 
 impl Features {
     /// The values of a feature, one for each item.
-    pub(crate) fn column(&self, name: &str) -> Result<&[v1::Value], Trouble> {
+    pub(crate) fn column(&self, name: &str) -> Result<&[v1::Value], CallError> {
         let found = self.table.columns.iter().find(|column| column.name == name);
         found
             .map(|column| column.values.as_slice())
-            .ok_or_else(|| Trouble::NotDone(format!("the response has no column `{name}`")))
+            .ok_or_else(|| CallError::NotDone(format!("the response has no column `{name}`")))
     }
 
     /// The values of a feature as integers, with `absent` for missing ones.
-    pub(crate) fn integers(&self, name: &str, absent: i64) -> Result<Vec<i64>, Trouble> {
+    pub(crate) fn integers(&self, name: &str, absent: i64) -> Result<Vec<i64>, CallError> {
         let values = self.column(name)?.iter();
         Ok(values.map(|value| integer_of(value).unwrap_or(absent)).collect())
     }
 
     /// The values of a feature as unsigned integers, for counts; 0 for missing ones.
-    pub(crate) fn numbers(&self, name: &str) -> Result<Vec<u64>, Trouble> {
+    pub(crate) fn numbers(&self, name: &str) -> Result<Vec<u64>, CallError> {
         let numbers = self.integers(name, 0)?.into_iter();
         Ok(numbers
             .map(|number| u64::try_from(number).unwrap_or(u64::MAX))
@@ -207,7 +207,7 @@ impl Features {
 /// Rows of a view, one for each item, with integer columns.
 pub(crate) fn rows(items: &[String], columns: &[(&str, Vec<i64>)]) -> v1::Table {
     let keys = column("item", items.iter().map(|item| text(item)).collect());
-    let times = column("event_time", items.iter().map(|_| moment(EVENT_TIME)).collect());
+    let times = column("event_time", items.iter().map(|_| timestamp(EVENT_TIME)).collect());
     let values = columns
         .iter()
         .map(|(name, numbers)| column(name, numbers.iter().map(|number| integer(*number)).collect()));
@@ -237,14 +237,14 @@ pub(crate) fn integer(number: i64) -> v1::Value {
     }
 }
 
-pub(crate) fn moment(micros: i64) -> v1::Value {
+pub(crate) fn timestamp(micros: i64) -> v1::Value {
     v1::Value {
         kind: Some(Kind::TimestampMicros(micros)),
     }
 }
 
 /// A value as an integer, if it is one. Sums may arrive as floats.
-#[allow(clippy::cast_possible_truncation, reason = "sums here are far below 2^53")]
+#[check_size(clippy::cast_possible_truncation, reason = "sums here are far below 2^53")]
 pub(crate) fn integer_of(value: &v1::Value) -> Option<i64> {
     match value.kind {
         Some(Kind::Int64Value(number)) => Some(number),

@@ -16,7 +16,7 @@ pub struct Results {
     commits: Vec<Totals>,
 }
 
-/// The totals of one commit. The anomaly counts are those of [`crate::judge::Findings`].
+/// The totals of one commit. The anomaly counts are those of [`crate::analysis::Findings`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Totals {
     commit: String,
@@ -60,8 +60,8 @@ impl Results {
     }
 
     fn totals(&mut self, commit: &str) -> &mut Totals {
-        let known = self.commits.iter().position(|totals| totals.commit == commit);
-        let index = known.unwrap_or_else(|| {
+        let existing = self.commits.iter().position(|totals| totals.commit == commit);
+        let index = existing.unwrap_or_else(|| {
             self.commits.push(Totals {
                 commit: commit.to_owned(),
                 ..Totals::default()
@@ -82,15 +82,15 @@ impl Totals {
             Err(error) => fail(vec![format!("aborted: {error:#}")]),
         }
         let Ok(verdict) = run else { return };
-        for found in &verdict.findings {
+        for result in &verdict.findings {
             *self
                 .operations_by_workload
-                .entry(found.workload.clone())
-                .or_default() += found.operations;
-            self.lost += found.lost;
-            self.duplicated += found.duplicated;
-            self.stale += found.stale;
-            self.undecided += found.undecided;
+                .entry(result.workload.clone())
+                .or_default() += result.operations;
+            self.lost += result.lost;
+            self.duplicated += result.duplicated;
+            self.stale += result.stale;
+            self.undecided += result.undecided;
         }
         self.divergent += verdict.divergent;
         self.hours = ((self.hours + verdict.seconds / 3_600.0) * 10_000.0).round() / 10_000.0;
@@ -105,11 +105,11 @@ fn reasons(verdict: &Verdict) -> Vec<String> {
     let anomalies = verdict
         .findings
         .iter()
-        .filter(|found| !found.passes())
-        .map(|found| {
+        .filter(|result| !result.passes())
+        .map(|result| {
             format!(
                 "`{}`: {} lost, {} duplicated, {} stale, {} undecided",
-                found.workload, found.lost, found.duplicated, found.stale, found.undecided
+                result.workload, result.lost, result.duplicated, result.stale, result.undecided
             )
         });
     let inconclusive = verdict
@@ -127,7 +127,7 @@ mod tests {
     use anyhow::anyhow;
 
     use super::*;
-    use crate::judge::Findings;
+    use crate::analysis::Findings;
 
     fn verdict(lost: usize) -> Verdict {
         let findings = Findings {
@@ -148,7 +148,7 @@ mod tests {
             divergent: 0,
             faults: BTreeMap::new(),
         };
-        verdict.decided()
+        verdict.finalize()
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::Verdict;
-use crate::fault::{FaultKind, Injected, Lane};
+use crate::fault::{FaultKind, InjectedFault, Lane};
 use crate::history::{Event, Outcome};
 
 const STYLE: &str = include_str!("timeline.css");
@@ -12,12 +12,12 @@ const WIDTH: f64 = 1_120.0;
 const MARGIN: f64 = 90.0;
 /// The height of a row for faults and of one for a workload, in pixels.
 const FAULT_ROW: f64 = 20.0;
-const WORK_ROW: f64 = 64.0;
+const WORKLOAD_ROW: f64 = 64.0;
 /// The number of bars for each workload.
-const PIECES: usize = 240;
+const BUCKETS: usize = 240;
 
 /// Renders the page.
-pub(crate) fn page(verdict: &Verdict, injected: &[Injected], history: &[Event]) -> String {
+pub(crate) fn render_timeline(verdict: &Verdict, injected: &[InjectedFault], history: &[Event]) -> String {
     let last = history.iter().map(|event| event.ended_us);
     let end_us = last
         .chain(injected.iter().map(|fault| fault.ended_us))
@@ -29,32 +29,32 @@ pub(crate) fn page(verdict: &Verdict, injected: &[Injected], history: &[Event]) 
     } else {
         ("failed-run", "failed")
     };
-    let mut wrong: Vec<String> = verdict.vacuous.iter().chain(&verdict.trouble).cloned().collect();
-    wrong.extend(verdict.findings.iter().flat_map(|found| found.anomalies.clone()));
-    let wrong = match wrong.is_empty() {
+    let mut problems: Vec<String> = verdict.vacuous.iter().chain(&verdict.trouble).cloned().collect();
+    problems.extend(verdict.findings.iter().flat_map(|findings| findings.anomalies.clone()));
+    let problems = match problems.is_empty() {
         true => String::new(),
-        false => format!("<h2>Problems</h2><pre>{}</pre>", escaped(&wrong.join("\n"))),
+        false => format!("<h2>Problems</h2><pre>{}</pre>", escape_html(&problems.join("\n"))),
     };
     format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Covey under faults, seed {seed}</title>\
          <style>{STYLE}</style>\
          <h1>Covey under faults <span class=\"verdict {class}\">{word}</span></h1>\
          <p>seed {seed} · {seconds:.0} s · {network} · {faults} faults took effect · {operations} operations</p>\
-         {wrong}<h2>Faults and operations</h2>{key}{picture}\
+         {problems}<h2>Faults and operations</h2>{key}{picture}\
          <h2>Workloads</h2>{workloads}<h2>Faults</h2>{table}</html>\n",
         seed = verdict.seed,
         seconds = verdict.seconds,
         network = verdict.network,
         faults = injected.iter().filter(|fault| fault.took_effect).count(),
         operations = history.len(),
-        key = key(),
-        picture = picture(verdict, injected, history, end_us),
+        key = legend(),
+        picture = chart(verdict, injected, history, end_us),
         workloads = workloads(verdict),
         table = fault_table(injected),
     )
 }
 
-fn key() -> String {
+fn legend() -> String {
     let colours = [
         ("ok", "answered"),
         ("failed", "failed"),
@@ -65,38 +65,38 @@ fn key() -> String {
         ("members", "members"),
         ("disks", "disks"),
     ];
-    let items = colours.map(|(name, words)| format!("<i style=\"background:var(--{name})\"></i>{words}"));
+    let items = colours.map(|(name, label)| format!("<i style=\"background:var(--{name})\"></i>{label}"));
     format!("<p class=\"key\">{}</p>", items.concat())
 }
 
-fn picture(verdict: &Verdict, injected: &[Injected], history: &[Event], end_us: u64) -> String {
+fn chart(verdict: &Verdict, injected: &[InjectedFault], history: &[Event], end_us: u64) -> String {
     let kinds: Vec<FaultKind> = verdict.faults.keys().copied().collect();
-    let height = 30.0 + lines(kinds.len()) * FAULT_ROW + lines(verdict.findings.len()) * WORK_ROW;
+    let height = 30.0 + to_f64(kinds.len()) * FAULT_ROW + to_f64(verdict.findings.len()) * WORKLOAD_ROW;
     let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height}\">");
     grid(&mut svg, height, end_us);
     let mut top = 24.0;
     for kind in kinds {
-        name(&mut svg, top + 13.0, kind.name());
+        draw_label(&mut svg, top + 13.0, kind.name());
         for fault in injected.iter().filter(|fault| fault.step.kind == kind) {
             band(&mut svg, top, fault, end_us);
         }
         top += FAULT_ROW;
     }
-    for found in &verdict.findings {
-        top += WORK_ROW;
-        name(&mut svg, top - 24.0, &found.workload);
-        let events = history.iter().filter(|event| event.workload == found.workload);
+    for findings in &verdict.findings {
+        top += WORKLOAD_ROW;
+        draw_label(&mut svg, top - 24.0, &findings.workload);
+        let events = history.iter().filter(|event| event.workload == findings.workload);
         bars(&mut svg, top, events, end_us);
     }
     svg + "</svg>"
 }
 
-#[allow(clippy::cast_precision_loss, reason = "pixels")]
-fn lines(count: usize) -> f64 {
+#[check_size(clippy::cast_precision_loss, reason = "pixels")]
+fn to_f64(count: usize) -> f64 {
     count as f64
 }
 
-#[allow(clippy::cast_precision_loss, reason = "pixels")]
+#[check_size(clippy::cast_precision_loss, reason = "pixels")]
 fn x(at_us: u64, end_us: u64) -> f64 {
     MARGIN + (WIDTH - MARGIN - 10.0) * at_us as f64 / end_us as f64
 }
@@ -104,11 +104,11 @@ fn x(at_us: u64, end_us: u64) -> f64 {
 /// Vertical grid lines, about ten, at whole seconds.
 fn grid(svg: &mut String, height: f64, end_us: u64) {
     let seconds = usize::try_from(end_us / 1_000_000).unwrap_or(usize::MAX);
-    let every = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600]
+    let interval = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600]
         .into_iter()
-        .find(|every| seconds / every <= 12)
+        .find(|interval| seconds / interval <= 12)
         .unwrap_or(7_200);
-    for second in (0..=seconds).step_by(every) {
+    for second in (0..=seconds).step_by(interval) {
         let at = x(second as u64 * 1_000_000, end_us);
         let _ = write!(
             svg,
@@ -118,11 +118,11 @@ fn grid(svg: &mut String, height: f64, end_us: u64) {
     }
 }
 
-fn name(svg: &mut String, y: f64, words: &str) {
-    let _ = write!(svg, "<text class=\"name\" x=\"0\" y=\"{y:.1}\">{words}</text>");
+fn draw_label(svg: &mut String, y: f64, label: &str) {
+    let _ = write!(svg, "<text class=\"name\" x=\"0\" y=\"{y:.1}\">{label}</text>");
 }
 
-fn band(svg: &mut String, top: f64, fault: &Injected, end_us: u64) {
+fn band(svg: &mut String, top: f64, fault: &InjectedFault, end_us: u64) {
     let (from, until) = (x(fault.began_us, end_us), x(fault.ended_us, end_us));
     let lane = match fault.step.kind.lane() {
         Lane::Processes => "processes",
@@ -131,44 +131,44 @@ fn band(svg: &mut String, top: f64, fault: &Injected, end_us: u64) {
         Lane::Members => "members",
         Lane::Disks => "disks",
     };
-    let without = if fault.took_effect { "" } else { " without" };
-    let title = escaped(&format!(
+    let modifier = if fault.took_effect { "" } else { " without" };
+    let title = escape_html(&format!(
         "nodes {:?}: {}; {}",
         fault.nodes, fault.what, fault.effect
     ));
     let (y, width) = (top + 2.0, (until - from).max(2.0));
     let _ = write!(
         svg,
-        "<rect class=\"{lane}{without}\" x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"15\" rx=\"3\">\
+        "<rect class=\"{lane}{modifier}\" x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"15\" rx=\"3\">\
          <title>{title}</title></rect>"
     );
 }
 
 /// Stacked bars with the successful, failed and unknown operations of each interval, by the time at which they ended.
 fn bars<'a>(svg: &mut String, bottom: f64, events: impl Iterator<Item = &'a Event>, end_us: u64) {
-    let mut pieces = vec![[0_usize; 3]; PIECES];
+    let mut buckets = vec![[0_usize; 3]; BUCKETS];
     for event in events {
-        let part = u128::from(event.ended_us) * PIECES as u128 / (u128::from(end_us) + 1);
-        let place = usize::try_from(part).unwrap_or(0).min(PIECES - 1);
+        let part = u128::from(event.ended_us) * BUCKETS as u128 / (u128::from(end_us) + 1);
+        let index = usize::try_from(part).unwrap_or(0).min(BUCKETS - 1);
         let kind = match event.outcome {
             Outcome::Ok { .. } => 0,
             Outcome::Failed { .. } => 1,
             Outcome::Unknown { .. } => 2,
         };
-        pieces[place][kind] += 1;
+        buckets[index][kind] += 1;
     }
-    let most = pieces
+    let max = buckets
         .iter()
-        .map(|piece| piece.iter().sum::<usize>())
+        .map(|bucket| bucket.iter().sum::<usize>())
         .max()
         .unwrap_or(1)
         .max(1);
-    let width = (WIDTH - MARGIN - 10.0) / lines(PIECES);
-    for (place, piece) in pieces.iter().enumerate() {
-        let left = MARGIN + lines(place) * width;
+    let width = (WIDTH - MARGIN - 10.0) / to_f64(BUCKETS);
+    for (index, bucket) in buckets.iter().enumerate() {
+        let left = MARGIN + to_f64(index) * width;
         let mut y = bottom;
-        for (count, class) in piece.iter().zip(["ok", "failed", "unknown"]) {
-            let height = (WORK_ROW - 14.0) * lines(*count) / lines(most);
+        for (count, class) in bucket.iter().zip(["ok", "failed", "unknown"]) {
+            let height = (WORKLOAD_ROW - 14.0) * to_f64(*count) / to_f64(max);
             y -= height;
             if *count > 0 {
                 let _ = write!(
@@ -186,17 +186,17 @@ fn workloads(verdict: &Verdict) -> String {
         "<table><tr><th>workload<th>answered<th>failed<th>unknown<th>objects checked<th>lost<th>duplicated<th>stale\
          <th>undecided</tr>",
     );
-    for found in &verdict.findings {
-        let _ = write!(table, "<tr><td>{}", found.workload);
+    for findings in &verdict.findings {
+        let _ = write!(table, "<tr><td>{}", findings.workload);
         for number in [
-            found.ok,
-            found.failed,
-            found.unknown,
-            found.checked,
-            found.lost,
-            found.duplicated,
-            found.stale,
-            found.undecided,
+            findings.ok,
+            findings.failed,
+            findings.unknown,
+            findings.checked,
+            findings.lost,
+            findings.duplicated,
+            findings.stale,
+            findings.undecided,
         ] {
             let _ = write!(table, "<td class=\"number\">{number}");
         }
@@ -205,7 +205,7 @@ fn workloads(verdict: &Verdict) -> String {
     table + "</table>"
 }
 
-fn fault_table(injected: &[Injected]) -> String {
+fn fault_table(injected: &[InjectedFault]) -> String {
     let mut table = String::from("<table><tr><th>from<th>until<th>fault<th>nodes<th>what<th>effect</tr>");
     for fault in injected {
         let seconds = |us: u64| format!("{}.{:01} s", us / 1_000_000, us % 1_000_000 / 100_000);
@@ -216,16 +216,16 @@ fn fault_table(injected: &[Injected]) -> String {
             seconds(fault.ended_us),
             fault.step.kind.name(),
             fault.nodes,
-            escaped(&fault.what),
+            escape_html(&fault.what),
             if fault.took_effect { "" } else { "no effect: " },
-            escaped(&fault.effect)
+            escape_html(&fault.effect)
         );
     }
     table + "</table>"
 }
 
 /// Escapes text for HTML.
-fn escaped(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_said_cannot_become_part_of_the_page() {
-        assert_eq!(escaped("<b a=\"1\"> & c"), "&lt;b a=&quot;1&quot;&gt; &amp; c");
+    fn html_is_escaped() {
+        assert_eq!(escape_html("<b a=\"1\"> & c"), "&lt;b a=&quot;1&quot;&gt; &amp; c");
     }
 }

@@ -25,12 +25,12 @@ pub(crate) struct Clocks {
 
 impl Clocks {
     /// Whether libfaketime is installed.
-    pub(crate) fn can_move() -> bool {
+    pub(crate) fn is_supported() -> bool {
         faketime().is_some()
     }
 
     /// Creates unshifted clocks for `count` nodes, with their files in `directory`.
-    pub(super) fn make(directory: &Path, count: usize) -> Result<Self> {
+    pub(super) fn create(directory: &Path, count: usize) -> Result<Self> {
         let clocks = Self {
             files: (1..=count).map(|number| file(directory, number)).collect(),
             days: AtomicI64::new(0),
@@ -45,7 +45,7 @@ impl Clocks {
     }
 
     /// Moves a node's clock by this many seconds relative to the other nodes; 0 corrects it.
-    pub(crate) fn put_off(&self, number: usize, seconds: i64) -> Result<()> {
+    pub(crate) fn set_skew(&self, number: usize, seconds: i64) -> Result<()> {
         set(&self.files[number - 1], self.ahead() + seconds)
     }
 
@@ -80,7 +80,7 @@ fn set(file: &Path, seconds: i64) -> Result<()> {
 
 /// Makes the process of a node use the clock of the fleet in `directory`. Its monotonic clock is not changed, as on a machine
 /// whose time is set.
-pub(super) fn go_by(command: &mut Command, directory: &Path, number: usize) {
+pub(super) fn apply_faketime(command: &mut Command, directory: &Path, number: usize) {
     if let Some(library) = faketime() {
         command
             .env("LD_PRELOAD", library)
@@ -93,9 +93,9 @@ pub(super) fn go_by(command: &mut Command, directory: &Path, number: usize) {
 
 /// The path of libfaketime, if it is installed.
 fn faketime() -> Option<PathBuf> {
-    let machines = std::fs::read_dir("/usr/lib").ok()?.filter_map(Result::ok);
-    machines
-        .map(|machine| machine.path().join(FAKETIME))
+    let directories = std::fs::read_dir("/usr/lib").ok()?.filter_map(Result::ok);
+    directories
+        .map(|directory| directory.path().join(FAKETIME))
         .find(|library| library.is_file())
 }
 
@@ -104,20 +104,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_was_put_off_comes_back_to_the_day_of_all_and_the_days_end() {
+    fn skew_is_relative_to_the_shared_day_and_days_are_limited() {
         let directory = tempfile::tempdir().unwrap();
-        let clocks = Clocks::make(directory.path(), 3).unwrap();
-        let told =
+        let clocks = Clocks::create(directory.path(), 3).unwrap();
+        let offsets =
             || [1, 2, 3].map(|number| std::fs::read_to_string(file(directory.path(), number)).unwrap());
-        assert_eq!(told(), ["+0"; 3]);
-        clocks.put_off(2, -30).unwrap();
-        assert_eq!(told(), ["+0", "-30", "+0"]);
+        assert_eq!(offsets(), ["+0"; 3]);
+        clocks.set_skew(2, -30).unwrap();
+        assert_eq!(offsets(), ["+0", "-30", "+0"]);
         assert!(clocks.next_day().unwrap());
-        assert_eq!(told(), ["+90000"; 3]);
-        clocks.put_off(2, -30).unwrap();
-        assert_eq!(told(), ["+90000", "+89970", "+90000"]);
-        clocks.put_off(2, 0).unwrap();
-        assert_eq!(told(), ["+90000"; 3]);
+        assert_eq!(offsets(), ["+90000"; 3]);
+        clocks.set_skew(2, -30).unwrap();
+        assert_eq!(offsets(), ["+90000", "+89970", "+90000"]);
+        clocks.set_skew(2, 0).unwrap();
+        assert_eq!(offsets(), ["+90000"; 3]);
         let more = (0..=DAYS_MAX).filter(|_| clocks.next_day().unwrap());
         assert_eq!(more.count() as i64, DAYS_MAX - 1);
         assert_eq!(clocks.ahead(), DAYS_MAX * DAY);

@@ -20,18 +20,18 @@ use anyhow::{Context, Result, anyhow, bail};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with, sockopt};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use wire::Told;
+use wire::KernelMessage;
 
 /// Maximum delayed packets per direction; further ones are dropped.
 const PACKETS_MAX: u32 = 16_384;
 /// The interval at which the thread checks whether to stop.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The size of the read buffer.
-const READ_AT_ONCE: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// The totals of all threads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Carried {
+pub(crate) struct DelayStats {
     /// The number of delayed packets.
     pub(crate) packets: u64,
 }
@@ -39,36 +39,36 @@ pub(crate) struct Carried {
 /// The threads that delay packets, one for each node. Dropping the value releases all packets at once.
 #[derive(Default)]
 pub(crate) struct Delays {
-    carriers: Vec<Carrier>,
+    workers: Vec<DelayWorker>,
 }
 
-struct Carrier {
+struct DelayWorker {
     node: usize,
     stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<Result<Carried>>>,
+    thread: Option<JoinHandle<Result<DelayStats>>>,
 }
 
 impl Delays {
     /// Starts to delay the packets in the queues of a node's network namespace; each queue has its own delay.
-    pub(crate) fn add(&mut self, node: usize, namespace: &Path, ways: BTreeMap<u16, Duration>) -> Result<()> {
+    pub(crate) fn add(&mut self, node: usize, namespace: &Path, delays: BTreeMap<u16, Duration>) -> Result<()> {
         let stop = Arc::new(AtomicBool::new(false));
-        let (told, ready) = std::sync::mpsc::channel();
+        let (ready_tx, ready) = std::sync::mpsc::channel();
         let (stopped, namespace) = (stop.clone(), namespace.to_owned());
         let thread = std::thread::Builder::new()
             .name("delay".to_owned())
             .spawn(move || {
-                let queues = Queues::open(&namespace, ways)?;
-                told.send(()).context("the caller stopped waiting for the delay thread")?;
-                queues.carry(&stopped)
+                let queues = Queues::open(&namespace, delays)?;
+                ready_tx.send(()).context("the caller stopped waiting for the delay thread")?;
+                queues.run(&stopped)
             });
         let thread = thread.context("cannot spawn the delay thread")?;
         if ready.recv().is_err() {
-            let ended = thread
+            let result = thread
                 .join()
                 .map_err(|_| anyhow!("the delay thread panicked"))?;
-            return ended.map(drop);
+            return result.map(drop);
         }
-        self.carriers.push(Carrier {
+        self.workers.push(DelayWorker {
             node,
             stop,
             thread: Some(thread),
@@ -78,32 +78,32 @@ impl Delays {
 
     /// The nodes whose packets are delayed.
     pub(crate) fn nodes(&self) -> Vec<usize> {
-        self.carriers.iter().map(|carrier| carrier.node).collect()
+        self.workers.iter().map(|worker| worker.node).collect()
     }
 
     /// Releases all packets and returns the totals.
-    pub(crate) fn end(mut self) -> Result<Carried> {
-        let mut sum = Carried::default();
-        for carrier in &mut self.carriers {
-            sum.packets += carrier.end()?.packets;
+    pub(crate) fn end(mut self) -> Result<DelayStats> {
+        let mut sum = DelayStats::default();
+        for worker in &mut self.workers {
+            sum.packets += worker.end()?.packets;
         }
         Ok(sum)
     }
 }
 
-impl Carrier {
-    fn end(&mut self) -> Result<Carried> {
+impl DelayWorker {
+    fn end(&mut self) -> Result<DelayStats> {
         self.stop.store(true, Ordering::Relaxed);
         match self.thread.take() {
             Some(thread) => thread
                 .join()
                 .map_err(|_| anyhow!("the delay thread panicked"))?,
-            None => Ok(Carried::default()),
+            None => Ok(DelayStats::default()),
         }
     }
 }
 
-impl Drop for Carrier {
+impl Drop for DelayWorker {
     fn drop(&mut self) {
         // Errors are ignored here; `Delays::end` returns them.
         drop(self.end());
@@ -113,23 +113,23 @@ impl Drop for Carrier {
 /// The packet queues of one namespace, and the packets that wait in them.
 struct Queues {
     socket: File,
-    held: Held,
+    pending: PendingPackets,
 }
 
 impl Queues {
     /// Moves this thread into the namespace, because a netlink socket accesses the queues of its own namespace.
-    fn open(namespace: &Path, ways: BTreeMap<u16, Duration>) -> Result<Self> {
-        let entrance =
+    fn open(namespace: &Path, delays: BTreeMap<u16, Duration>) -> Result<Self> {
+        let namespace_file =
             File::open(namespace).with_context(|| format!("cannot open {}", namespace.display()))?;
-        move_into_link_name_space(entrance.as_fd(), Some(LinkNameSpaceType::Network))
+        move_into_link_name_space(namespace_file.as_fd(), Some(LinkNameSpaceType::Network))
             .with_context(|| format!("cannot enter {}", namespace.display()))?;
         let (family, flags) = (AddressFamily::NETLINK, SocketFlags::CLOEXEC);
         let socket = socket_with(family, SocketType::RAW, flags, Some(netlink::NETFILTER));
         let mut queues = Self {
             socket: File::from(socket.context("cannot open a netlink socket")?),
-            held: Held::new(ways),
+            pending: PendingPackets::new(delays),
         };
-        for queue in queues.held.queues() {
+        for queue in queues.pending.queues() {
             queues.bind(queue)?;
         }
         Ok(queues)
@@ -137,59 +137,59 @@ impl Queues {
 
     fn bind(&mut self, queue: u16) -> Result<()> {
         self.socket.write_all(&wire::bind(queue, PACKETS_MAX))?;
-        let mut buffer = vec![0; READ_AT_ONCE];
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
         loop {
             let read = self.socket.read(&mut buffer)?;
-            for told in wire::parse(&buffer[..read]) {
-                match told {
-                    Told::Answer(0) => return Ok(()),
-                    Told::Answer(why) => {
-                        let why = std::io::Error::from_raw_os_error(-why);
-                        bail!("cannot bind a packet queue: {why}");
+            for message in wire::parse(&buffer[..read]) {
+                match message {
+                    KernelMessage::Ack(0) => return Ok(()),
+                    KernelMessage::Ack(error) => {
+                        let error = std::io::Error::from_raw_os_error(-error);
+                        bail!("cannot bind a packet queue: {error}");
                     }
-                    Told::Packet { queue, id } => self.held.take(queue, id, Instant::now()),
+                    KernelMessage::Packet { queue, id } => self.pending.push(queue, id, Instant::now()),
                 }
             }
         }
     }
 
     /// Delays packets until `stop` is set.
-    fn carry(mut self, stop: &AtomicBool) -> Result<Carried> {
-        let mut buffer = vec![0; READ_AT_ONCE];
+    fn run(mut self, stop: &AtomicBool) -> Result<DelayStats> {
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
         while !stop.load(Ordering::Relaxed) {
             let now = Instant::now();
-            for (queue, id) in self.held.due(now) {
+            for (queue, id) in self.pending.pop_due(now) {
                 self.socket.write_all(&wire::accept(queue, id))?;
             }
             // A timeout of zero would mean to wait forever.
             let wait = self
-                .held
-                .next(now)
-                .unwrap_or(LOOK_EVERY)
-                .clamp(Duration::from_millis(1), LOOK_EVERY);
+                .pending
+                .time_to_next(now)
+                .unwrap_or(POLL_INTERVAL)
+                .clamp(Duration::from_millis(1), POLL_INTERVAL);
             sockopt::set_socket_timeout(&self.socket, sockopt::Timeout::Recv, Some(wait))?;
             match self.socket.read(&mut buffer) {
                 Ok(read) => {
                     let now = Instant::now();
-                    for told in wire::parse(&buffer[..read]) {
-                        if let Told::Packet { queue, id } = told {
-                            self.held.take(queue, id, now);
+                    for message in wire::parse(&buffer[..read]) {
+                        if let KernelMessage::Packet { queue, id } = message {
+                            self.pending.push(queue, id, now);
                         }
                     }
                 }
-                Err(error) if passes(&error) => {}
+                Err(error) if is_transient(&error) => {}
                 Err(error) => return Err(error).context("cannot read from the packet queue"),
             }
         }
-        for (queue, id) in self.held.all() {
+        for (queue, id) in self.pending.drain() {
             self.socket.write_all(&wire::accept(queue, id))?;
         }
-        Ok(self.held.carried)
+        Ok(self.pending.stats)
     }
 }
 
 /// Whether the error is harmless: no packet arrived in time, or the socket's buffer was full and the kernel dropped messages.
-fn passes(error: &std::io::Error) -> bool {
+fn is_transient(error: &std::io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
@@ -197,19 +197,19 @@ fn passes(error: &std::io::Error) -> bool {
 }
 
 /// The waiting packets of each queue, in order.
-struct Held {
+struct PendingPackets {
     queues: BTreeMap<u16, (Duration, VecDeque<(Instant, u32)>)>,
-    carried: Carried,
+    stats: DelayStats,
 }
 
-impl Held {
-    fn new(ways: BTreeMap<u16, Duration>) -> Self {
+impl PendingPackets {
+    fn new(delays: BTreeMap<u16, Duration>) -> Self {
         Self {
-            queues: ways
+            queues: delays
                 .into_iter()
-                .map(|(queue, way)| (queue, (way, VecDeque::new())))
+                .map(|(queue, delay)| (queue, (delay, VecDeque::new())))
                 .collect(),
-            carried: Carried::default(),
+            stats: DelayStats::default(),
         }
     }
 
@@ -217,18 +217,18 @@ impl Held {
         self.queues.keys().copied().collect()
     }
 
-    fn take(&mut self, queue: u16, id: u32, now: Instant) {
-        if let Some((way, waiting)) = self.queues.get_mut(&queue) {
-            waiting.push_back((now + *way, id));
-            self.carried.packets += 1;
+    fn push(&mut self, queue: u16, id: u32, now: Instant) {
+        if let Some((delay, waiting)) = self.queues.get_mut(&queue) {
+            waiting.push_back((now + *delay, id));
+            self.stats.packets += 1;
         }
     }
 
     /// Removes the packets whose delay is over.
-    fn due(&mut self, now: Instant) -> Vec<(u16, u32)> {
+    fn pop_due(&mut self, now: Instant) -> Vec<(u16, u32)> {
         let mut due = Vec::new();
         for (queue, (_, waiting)) in &mut self.queues {
-            while let Some((_, id)) = waiting.pop_front_if(|(arrives, _)| *arrives <= now) {
+            while let Some((_, id)) = waiting.pop_front_if(|(due_at, _)| *due_at <= now) {
                 due.push((*queue, id));
             }
         }
@@ -236,15 +236,15 @@ impl Held {
     }
 
     /// The time until the next packet is due.
-    fn next(&self, now: Instant) -> Option<Duration> {
+    fn time_to_next(&self, now: Instant) -> Option<Duration> {
         let first = self.queues.values().filter_map(|(_, waiting)| waiting.front());
         first
-            .map(|(arrives, _)| arrives.saturating_duration_since(now))
+            .map(|(due_at, _)| due_at.saturating_duration_since(now))
             .min()
     }
 
     /// Removes all packets.
-    fn all(&mut self) -> Vec<(u16, u32)> {
+    fn drain(&mut self) -> Vec<(u16, u32)> {
         let queues = self.queues.iter_mut();
         let all = queues.flat_map(|(queue, (_, waiting))| waiting.drain(..).map(|(_, id)| (*queue, id)));
         all.collect()
@@ -256,21 +256,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_queue_has_its_own_way_and_keeps_its_order() {
+    fn each_queue_has_its_own_delay_and_preserves_order() {
         let millis = Duration::from_millis;
-        let mut held = Held::new(BTreeMap::from([(1, millis(40)), (2, millis(100))]));
-        let began = Instant::now();
-        held.take(2, 20, began);
-        held.take(1, 10, began);
-        held.take(1, 11, began + millis(5));
-        held.take(9, 90, began);
-        assert_eq!(held.next(began), Some(millis(40)));
-        assert_eq!(held.due(began + millis(39)), []);
-        assert_eq!(held.due(began + millis(45)), [(1, 10), (1, 11)]);
-        assert_eq!(held.due(began + millis(99)), []);
-        held.take(1, 12, began + millis(99));
-        assert_eq!(held.due(began + millis(100)), [(2, 20)]);
-        assert_eq!(held.all(), [(1, 12)]);
-        assert_eq!((held.next(began), held.carried.packets), (None, 4));
+        let mut pending = PendingPackets::new(BTreeMap::from([(1, millis(40)), (2, millis(100))]));
+        let start = Instant::now();
+        pending.push(2, 20, start);
+        pending.push(1, 10, start);
+        pending.push(1, 11, start + millis(5));
+        pending.push(9, 90, start);
+        assert_eq!(pending.time_to_next(start), Some(millis(40)));
+        assert_eq!(pending.pop_due(start + millis(39)), []);
+        assert_eq!(pending.pop_due(start + millis(45)), [(1, 10), (1, 11)]);
+        assert_eq!(pending.pop_due(start + millis(99)), []);
+        pending.push(1, 12, start + millis(99));
+        assert_eq!(pending.pop_due(start + millis(100)), [(2, 20)]);
+        assert_eq!(pending.drain(), [(1, 12)]);
+        assert_eq!((pending.time_to_next(start), pending.stats.packets), (None, 4));
     }
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 
-use super::system::{run, run_at_the_end};
-use super::volatile::{Lost, Volatile};
+use super::system::{run, run_cleanup};
+use super::volatile::{DataLoss, Volatile};
 
 /// The size of the small file system, as a mount option.
-const SMALL: &str = "size=384m";
+const TMPFS_SIZE: &str = "size=384m";
 /// The name of the file that fills the disk.
-const FILLING: &str = "filling";
+const FILLER_FILE: &str = "filling";
 
 /// The kind of storage that nodes use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -35,7 +35,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Storage at this mount point, which is created later by [`Disk::make`].
+    /// Storage at this mount point, which is created later by [`Disk::create`].
     pub(crate) fn plan(kind: DiskKind, mount: PathBuf) -> Self {
         let volatile = OnceLock::new();
         Self {
@@ -51,7 +51,7 @@ impl Disk {
     }
 
     /// Creates the storage, unless it exists.
-    pub(crate) async fn make(&self) -> Result<()> {
+    pub(crate) async fn create(&self) -> Result<()> {
         if self.mount.is_dir() {
             return Ok(());
         }
@@ -60,8 +60,8 @@ impl Disk {
         match self.kind {
             DiskKind::Directory => Ok(()),
             DiskKind::Tmpfs => {
-                let place = self.mount.display().to_string();
-                run("mount", &["-t", "tmpfs", "-o", SMALL, "covey-jepsen", &place]).await?;
+                let mount_point = self.mount.display().to_string();
+                run("mount", &["-t", "tmpfs", "-o", TMPFS_SIZE, "covey-jepsen", &mount_point]).await?;
                 Ok(())
             }
             DiskKind::Volatile => {
@@ -91,17 +91,17 @@ impl Disk {
             DiskKind::Tmpfs => {}
             DiskKind::Volatile => self.volatile()?.set_full(true),
         }
-        let path = self.mount.join(FILLING);
+        let path = self.mount.join(FILLER_FILE);
         tokio::task::spawn_blocking(move || fill_up(&path)).await?
     }
 
     /// Frees the space again.
-    pub(crate) fn empty(&self) -> Result<()> {
+    pub(crate) fn free_space(&self) -> Result<()> {
         if self.kind == DiskKind::Volatile {
             self.volatile()?.set_full(false);
             return Ok(());
         }
-        std::fs::remove_file(self.mount.join(FILLING)).context("cannot remove the filler file")
+        std::fs::remove_file(self.mount.join(FILLER_FILE)).context("cannot remove the filler file")
     }
 
     /// Makes every sync take this long.
@@ -122,7 +122,7 @@ impl Disk {
     }
 
     /// Discards everything that was not synced, and restores the power. The node must be stopped.
-    pub(crate) fn lose_power(&self, seed: u64) -> Result<Lost> {
+    pub(crate) fn lose_power(&self, seed: u64) -> Result<DataLoss> {
         Ok(self.volatile()?.lose_power(seed))
     }
 
@@ -136,7 +136,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         if self.kind == DiskKind::Tmpfs && self.mount.is_dir() {
-            run_at_the_end("umount", &["-l", &self.mount.display().to_string()]);
+            run_cleanup("umount", &["-l", &self.mount.display().to_string()]);
         }
     }
 }
@@ -149,11 +149,11 @@ fn fill_up(path: &Path) -> Result<u64> {
     };
     let mut bytes = 0;
     // Writes large blocks first, and then fills the remaining space with smaller ones.
-    for piece in [1 << 20, 1 << 12, 1] {
-        let zeros = vec![0_u8; piece];
+    for chunk in [1 << 20, 1 << 12, 1] {
+        let zeros = vec![0_u8; chunk];
         loop {
             match file.write_all(&zeros) {
-                Ok(()) => bytes += piece as u64,
+                Ok(()) => bytes += chunk as u64,
                 Err(error) if error.kind() == ErrorKind::StorageFull => break,
                 Err(error) => return Err(error).context("cannot fill the disk"),
             }

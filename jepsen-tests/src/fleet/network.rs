@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::delay::{Carried, Delays};
-use super::system::{run, run_at_the_end, tool};
+use super::delay::{DelayStats, Delays};
+use super::system::{run, run_cleanup, find_executable};
 
 /// The port of a node's client API, with namespaces.
 const API_PORT: u16 = 7_400;
@@ -21,7 +21,7 @@ const API_PORT: u16 = 7_400;
 const PEER_PORT: u16 = 7_401;
 
 /// The directory in which `ip netns` keeps the named namespaces.
-const ENTRANCES: &str = "/run/netns";
+const NETNS_DIR: &str = "/run/netns";
 
 /// The kind of network between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -35,8 +35,8 @@ pub enum NetworkKind {
 }
 
 /// Whether this machine can create a network of this kind in which packets between nodes can be dropped.
-pub(crate) async fn can_cut(kind: NetworkKind) -> bool {
-    kind != NetworkKind::Loopback && Namespaces::make(1).await.is_ok()
+pub(crate) async fn can_partition(kind: NetworkKind) -> bool {
+    kind != NetworkKind::Loopback && Namespaces::create(1).await.is_ok()
 }
 
 /// Whether packets between the nodes of such a network can also be delayed.
@@ -44,17 +44,17 @@ pub(crate) async fn can_delay(kind: NetworkKind) -> bool {
     if kind == NetworkKind::Loopback {
         return false;
     }
-    let Ok(network) = Namespaces::make(1).await.map(Network::Namespaces) else {
+    let Ok(network) = Namespaces::create(1).await.map(Network::Namespaces) else {
         return false;
     };
-    let (at, from) = (1, 1);
-    let way = Way {
-        at,
+    let (to, from) = (1, 1);
+    let link = LinkDelay {
+        to,
         from,
-        takes: Duration::ZERO,
+        delay: Duration::ZERO,
     };
-    match network.hold_up("probe", &[way]).await {
-        Ok(delays) => network.hurry("probe", delays).await.is_ok(),
+    match network.add_delays("probe", &[link]).await {
+        Ok(delays) => network.remove_delays("probe", delays).await.is_ok(),
         Err(_) => false,
     }
 }
@@ -77,11 +77,11 @@ pub(crate) struct Namespaces {
 
 impl Network {
     /// Creates the network for `count` nodes.
-    pub(crate) async fn make(kind: NetworkKind, count: usize) -> Result<Self> {
+    pub(crate) async fn create(kind: NetworkKind, count: usize) -> Result<Self> {
         match kind {
             NetworkKind::Loopback => Self::loopback(count),
-            NetworkKind::Namespaces => Namespaces::make(count).await.map(Self::Namespaces),
-            NetworkKind::Auto => match Namespaces::make(count).await {
+            NetworkKind::Namespaces => Namespaces::create(count).await.map(Self::Namespaces),
+            NetworkKind::Auto => match Namespaces::create(count).await {
                 Ok(namespaces) => Ok(Self::Namespaces(namespaces)),
                 Err(error) => {
                     eprintln!("network namespaces are unavailable, skipping partitions and packet loss: {error:#}");
@@ -93,19 +93,19 @@ impl Network {
 
     fn loopback(count: usize) -> Result<Self> {
         // Keeps all ports bound until all are chosen, so that no port is chosen twice.
-        let mut held = Vec::new();
+        let mut listeners = Vec::new();
         for _ in 0..2 * count {
-            held.push(TcpListener::bind("127.0.0.1:0").context("no free port on loopback")?);
+            listeners.push(TcpListener::bind("127.0.0.1:0").context("no free port on loopback")?);
         }
         let mut ports = Vec::new();
-        for pair in held.chunks_exact(2) {
+        for pair in listeners.chunks_exact(2) {
             ports.push((pair[0].local_addr()?.port(), pair[1].local_addr()?.port()));
         }
         Ok(Self::Loopback { ports })
     }
 
     /// Whether packets between nodes can be dropped.
-    pub(crate) fn can_cut(&self) -> bool {
+    pub(crate) fn can_partition(&self) -> bool {
         matches!(self, Self::Namespaces(_))
     }
 
@@ -138,65 +138,65 @@ impl Network {
         match self {
             Self::Loopback { .. } => Vec::new(),
             Self::Namespaces(namespaces) => {
-                let words = ["ip", "netns", "exec", &namespaces.namespace(number)];
-                words.map(str::to_owned).to_vec()
+                let args = ["ip", "netns", "exec", &namespaces.namespace(number)];
+                args.map(str::to_owned).to_vec()
             }
         }
     }
 
-    /// Drops packets until [`Network::mend`] is called with the same arguments.
-    pub(crate) async fn cut(&self, name: &str, cuts: &[Cut]) -> Result<()> {
+    /// Drops packets until [`Network::heal`] is called with the same arguments.
+    pub(crate) async fn partition(&self, name: &str, rules: &[DropRule]) -> Result<()> {
         let Self::Namespaces(namespaces) = self else {
             bail!("cannot drop packets on loopback");
         };
-        for cut in cuts {
+        for cut in rules {
             namespaces.drop_packets(name, cut).await?;
         }
         Ok(())
     }
 
-    /// Removes the rules that [`Network::cut`] created under this name. Returns how many packets they dropped.
-    pub(crate) async fn mend(&self, name: &str, cuts: &[Cut]) -> Result<u64> {
+    /// Removes the rules that [`Network::partition`] created under this name. Returns how many packets they dropped.
+    pub(crate) async fn heal(&self, name: &str, rules: &[DropRule]) -> Result<u64> {
         let Self::Namespaces(namespaces) = self else {
             return Ok(0);
         };
-        let mut at: Vec<usize> = cuts.iter().map(|cut| cut.at).collect();
-        at.sort_unstable();
-        at.dedup();
+        let mut receivers: Vec<usize> = rules.iter().map(|cut| cut.to).collect();
+        receivers.sort_unstable();
+        receivers.dedup();
         let mut dropped = 0;
-        for number in at {
-            dropped += namespaces.let_through(name, number).await?;
+        for number in receivers {
+            dropped += namespaces.remove_chain(name, number).await?;
         }
         Ok(dropped)
     }
 
-    /// Delays packets until [`Network::hurry`] is called with the returned value.
-    pub(crate) async fn hold_up(&self, name: &str, ways: &[Way]) -> Result<Delays> {
+    /// Delays packets until [`Network::remove_delays`] is called with the returned value.
+    pub(crate) async fn add_delays(&self, name: &str, links: &[LinkDelay]) -> Result<Delays> {
         let Self::Namespaces(namespaces) = self else {
             bail!("cannot delay packets on loopback");
         };
         let mut by_node: BTreeMap<usize, BTreeMap<u16, Duration>> = BTreeMap::new();
-        for way in ways {
-            let queue = u16::try_from(way.from).context("node number is too large for a queue number")?;
-            by_node.entry(way.at).or_default().insert(queue, way.takes);
+        for link in links {
+            let queue = u16::try_from(link.from).context("node number is too large for a queue number")?;
+            by_node.entry(link.to).or_default().insert(queue, link.delay);
         }
         let mut delays = Delays::default();
-        for (at, ways) in by_node {
-            let senders: Vec<u16> = ways.keys().copied().collect();
-            delays.add(at, &namespaces.entrance(at), ways)?;
+        for (to, links) in by_node {
+            let senders: Vec<u16> = links.keys().copied().collect();
+            delays.add(to, &namespaces.namespace_path(to), links)?;
             for sender in senders {
-                namespaces.queue_packets(name, at, sender).await?;
+                namespaces.queue_packets(name, to, sender).await?;
             }
         }
         Ok(delays)
     }
 
-    /// Stops the delays that [`Network::hold_up`] created under this name. Returns how many packets were delayed.
-    pub(crate) async fn hurry(&self, name: &str, delays: Delays) -> Result<Carried> {
+    /// Stops the delays that [`Network::add_delays`] created under this name. Returns how many packets were delayed.
+    pub(crate) async fn remove_delays(&self, name: &str, delays: Delays) -> Result<DelayStats> {
         if let Self::Namespaces(namespaces) = self {
             // First stops queueing new packets, then releases the queued ones.
-            for at in delays.nodes() {
-                namespaces.let_through(name, at).await?;
+            for to in delays.nodes() {
+                namespaces.remove_chain(name, to).await?;
             }
         }
         delays.end()
@@ -205,30 +205,30 @@ impl Network {
 
 /// A delay for packets from one node to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Way {
+pub(crate) struct LinkDelay {
     /// The receiving node.
-    pub(crate) at: usize,
+    pub(crate) to: usize,
     /// The sending node.
     pub(crate) from: usize,
     /// The delay in this direction.
-    pub(crate) takes: Duration,
+    pub(crate) delay: Duration,
 }
 
 /// A rule that drops packets from one node to another.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Cut {
+pub(crate) struct DropRule {
     /// The receiving node.
-    pub(crate) at: usize,
+    pub(crate) to: usize,
     /// The sending node.
     pub(crate) from: usize,
     /// The fraction of packets that are dropped, from 0 to 1.
-    pub(crate) share: f64,
+    pub(crate) probability: f64,
 }
 
 impl Namespaces {
-    async fn make(count: usize) -> Result<Self> {
+    async fn create(count: usize) -> Result<Self> {
         for program in ["ip", "iptables"] {
-            if tool(program).is_none() {
+            if find_executable(program).is_none() {
                 bail!("`{program}` is not installed");
             }
         }
@@ -240,11 +240,11 @@ impl Namespaces {
         };
         network.clear();
         // From here on, dropping `network` removes everything that was created.
-        let (hub, own) = (network.hub(), format!("{}.1/24", network.subnet));
+        let (hub, host_address) = (network.hub(), format!("{}.1/24", network.subnet));
         run("ip", &["netns", "add", &hub]).await?;
         run("ip", &["-n", &hub, "link", "add", BRIDGE, "type", "bridge"]).await?;
         run("ip", &["-n", &hub, "link", "set", BRIDGE, "up"]).await?;
-        let cable = [
+        let veth = [
             "link",
             "add",
             &network.tag,
@@ -256,13 +256,13 @@ impl Namespaces {
             "netns",
             &hub,
         ];
-        run("ip", &cable).await?;
+        run("ip", &veth).await?;
         run(
             "ip",
             &["-n", &hub, "link", "set", "clients", "master", BRIDGE, "up"],
         )
         .await?;
-        run("ip", &["addr", "add", &own, "dev", &network.tag]).await?;
+        run("ip", &["addr", "add", &host_address, "dev", &network.tag]).await?;
         run("ip", &["link", "set", &network.tag, "up"]).await?;
         for number in 1..=count {
             network.connect(number).await?;
@@ -271,17 +271,17 @@ impl Namespaces {
     }
 
     async fn connect(&self, number: usize) -> Result<()> {
-        let (space, hub, outer) = (self.namespace(number), self.hub(), format!("node{number}"));
+        let (namespace, hub, outer) = (self.namespace(number), self.hub(), format!("node{number}"));
         let address = format!("{}/24", self.address(number));
-        run("ip", &["netns", "add", &space]).await?;
-        let cable = [
-            "-n", &hub, "link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &space,
+        run("ip", &["netns", "add", &namespace]).await?;
+        let veth = [
+            "-n", &hub, "link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &namespace,
         ];
-        run("ip", &cable).await?;
+        run("ip", &veth).await?;
         run("ip", &["-n", &hub, "link", "set", &outer, "master", BRIDGE, "up"]).await?;
-        run("ip", &["-n", &space, "addr", "add", &address, "dev", "eth0"]).await?;
-        run("ip", &["-n", &space, "link", "set", "eth0", "up"]).await?;
-        run("ip", &["-n", &space, "link", "set", "lo", "up"]).await?;
+        run("ip", &["-n", &namespace, "addr", "add", &address, "dev", "eth0"]).await?;
+        run("ip", &["-n", &namespace, "link", "set", "eth0", "up"]).await?;
+        run("ip", &["-n", &namespace, "link", "set", "lo", "up"]).await?;
         self.iptables(number, &["-L", "INPUT", "-n"]).await.map(|_| ())
     }
 
@@ -290,8 +290,8 @@ impl Namespaces {
     }
 
     /// The file through which a thread enters the namespace of a node.
-    fn entrance(&self, number: usize) -> PathBuf {
-        Path::new(ENTRANCES).join(self.namespace(number))
+    fn namespace_path(&self, number: usize) -> PathBuf {
+        Path::new(NETNS_DIR).join(self.namespace(number))
     }
 
     /// The name of the bridge's namespace.
@@ -304,55 +304,55 @@ impl Namespaces {
     }
 
     async fn iptables(&self, number: usize, arguments: &[&str]) -> Result<String> {
-        let space = self.namespace(number);
-        let mut words = vec!["netns", "exec", &space, "iptables", "-w"];
-        words.extend(arguments);
-        run("ip", &words).await
+        let namespace = self.namespace(number);
+        let mut args = vec!["netns", "exec", &namespace, "iptables", "-w"];
+        args.extend(arguments);
+        run("ip", &args).await
     }
 
-    async fn drop_packets(&self, chain: &str, cut: &Cut) -> Result<()> {
+    async fn drop_packets(&self, chain: &str, cut: &DropRule) -> Result<()> {
         let sender = self.address(cut.from);
-        let share = format!("{:.3}", cut.share);
-        self.begin_chain(cut.at, chain).await?;
+        let probability = format!("{:.3}", cut.probability);
+        self.ensure_chain(cut.to, chain).await?;
         let mut rule = vec!["-A", chain, "-s", &sender];
-        if cut.share < 1.0 {
-            rule.extend(["-m", "statistic", "--mode", "random", "--probability", &share]);
+        if cut.probability < 1.0 {
+            rule.extend(["-m", "statistic", "--mode", "random", "--probability", &probability]);
         }
         rule.extend(["-j", "DROP"]);
-        self.iptables(cut.at, &rule).await.map(|_| ())
+        self.iptables(cut.to, &rule).await.map(|_| ())
     }
 
-    async fn queue_packets(&self, chain: &str, at: usize, queue: u16) -> Result<()> {
+    async fn queue_packets(&self, chain: &str, to: usize, queue: u16) -> Result<()> {
         let (sender, queue) = (self.address(queue.into()), queue.to_string());
-        self.begin_chain(at, chain).await?;
+        self.ensure_chain(to, chain).await?;
         let rule = ["-A", chain, "-s", &sender, "-j", "NFQUEUE", "--queue-num", &queue];
-        self.iptables(at, &rule).await.map(|_| ())
+        self.iptables(to, &rule).await.map(|_| ())
     }
 
     /// Creates an iptables chain for all incoming packets, unless it exists.
-    async fn begin_chain(&self, at: usize, chain: &str) -> Result<()> {
-        if self.iptables(at, &["-N", chain]).await.is_ok() {
-            self.iptables(at, &["-I", "INPUT", "-j", chain]).await?;
+    async fn ensure_chain(&self, to: usize, chain: &str) -> Result<()> {
+        if self.iptables(to, &["-N", chain]).await.is_ok() {
+            self.iptables(to, &["-I", "INPUT", "-j", chain]).await?;
         }
         Ok(())
     }
 
-    async fn let_through(&self, chain: &str, number: usize) -> Result<u64> {
-        let listed = self.iptables(number, &["-L", chain, "-n", "-v", "-x"]).await?;
+    async fn remove_chain(&self, chain: &str, number: usize) -> Result<u64> {
+        let listing = self.iptables(number, &["-L", chain, "-n", "-v", "-x"]).await?;
         self.iptables(number, &["-D", "INPUT", "-j", chain]).await?;
         self.iptables(number, &["-F", chain]).await?;
         self.iptables(number, &["-X", chain]).await?;
-        Ok(dropped_packets(&listed))
+        Ok(dropped_packets(&listing))
     }
 
     fn clear(&self) {
         // Deletes the veth pair explicitly. The kernel frees a namespace's devices asynchronously, and the next fleet may need
         // the name before then.
-        run_at_the_end("ip", &["link", "del", &self.tag]);
+        run_cleanup("ip", &["link", "del", &self.tag]);
         for number in 1..=self.count {
-            run_at_the_end("ip", &["netns", "del", &self.namespace(number)]);
+            run_cleanup("ip", &["netns", "del", &self.namespace(number)]);
         }
-        run_at_the_end("ip", &["netns", "del", &self.hub()]);
+        run_cleanup("ip", &["netns", "del", &self.hub()]);
     }
 }
 
@@ -364,8 +364,8 @@ impl Drop for Namespaces {
 
 /// The number of packets that a chain's rules dropped, from the output of `iptables -L -v -x`: two header lines, then one line
 /// for each rule that begins with its packet count.
-fn dropped_packets(listed: &str) -> u64 {
-    let packets = listed
+fn dropped_packets(listing: &str) -> u64 {
+    let packets = listing
         .lines()
         .skip(2)
         .filter_map(|line| line.split_whitespace().next()?.parse::<u64>().ok());

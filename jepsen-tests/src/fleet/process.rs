@@ -43,7 +43,7 @@ impl Process {
             prefix: network.prefix(number),
             api: network.api_address(number),
             peer: network.peer_address(number),
-            insecure: network.can_cut(),
+            insecure: network.can_partition(),
             snapshot_every: config.snapshot_every,
             lease_reads: config.lease_reads,
             bug: config.bug,
@@ -56,7 +56,7 @@ impl Process {
 
     /// Initialises a cluster with this node as its first member.
     pub(crate) async fn init(&self, config: &FleetConfig) -> Result<()> {
-        self.disk.make().await?;
+        self.disk.create().await?;
         let groups = config.groups.to_string();
         let output = self
             .command("init")
@@ -80,7 +80,7 @@ impl Process {
     /// Starts the process. With `join`, it joins the cluster through the node at that address, unless it already belongs to a
     /// cluster.
     pub(crate) async fn start(&mut self, join: Option<&str>) -> Result<()> {
-        self.disk.make().await?;
+        self.disk.create().await?;
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("cannot write {}", self.log.display()))?;
         let mut command = self.command("start");
@@ -96,19 +96,19 @@ impl Process {
         Ok(())
     }
 
-    fn command(&self, verb: &str) -> Command {
-        let mut words = self.prefix.iter();
-        let mut command = match words.next() {
+    fn command(&self, subcommand: &str) -> Command {
+        let mut prefix = self.prefix.iter();
+        let mut command = match prefix.next() {
             Some(program) => {
                 let mut command = Command::new(program);
-                command.args(words).arg(&self.covey);
+                command.args(prefix).arg(&self.covey);
                 command
             }
             None => Command::new(&self.covey),
         };
-        command.arg(verb).arg("--data-dir").arg(self.disk.data());
+        command.arg(subcommand).arg("--data-dir").arg(self.disk.data());
         command.stdin(Stdio::null());
-        if verb == "start" {
+        if subcommand == "start" {
             command
                 .args(["--api-listen", &self.api, "--peer-listen", &self.peer])
                 .args(["--log-filter", LOG_FILTER])
@@ -118,7 +118,7 @@ impl Process {
             command.env(PlantedBug::VARIABLE, bug.name());
         }
         if let Some(directory) = &self.clocks {
-            clocks::go_by(&mut command, directory, self.number);
+            clocks::apply_faketime(&mut command, directory, self.number);
         }
         command
     }
@@ -129,7 +129,7 @@ impl Process {
     }
 
     /// Whether the process was started and has not exited.
-    pub(crate) fn runs(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         self.child
             .as_mut()
             .is_some_and(|child| matches!(child.try_wait(), Ok(None)))

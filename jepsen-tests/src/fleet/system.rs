@@ -17,14 +17,14 @@ pub(crate) async fn run(program: &str, arguments: &[&str]) -> Result<String> {
         .await
         .with_context(|| format!("cannot run `{}`", line()))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`{}`: {}: {}", line(), output.status, said.trim());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("`{}`: {}: {}", line(), output.status, stderr.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Runs a program from a destructor, in which nothing can be awaited and no error returned.
-pub(crate) fn run_at_the_end(program: &str, arguments: &[&str]) {
+pub(crate) fn run_cleanup(program: &str, arguments: &[&str]) {
     let command = std::process::Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
@@ -36,11 +36,11 @@ pub(crate) fn run_at_the_end(program: &str, arguments: &[&str]) {
 }
 
 /// The path of a program, if it is installed.
-pub(crate) fn tool(name: &str) -> Option<PathBuf> {
+pub(crate) fn find_executable(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
-    let usual = ["/usr/sbin", "/sbin"].map(PathBuf::from);
+    let sbin = ["/usr/sbin", "/sbin"].map(PathBuf::from);
     std::env::split_paths(&path)
-        .chain(usual)
-        .map(|folder| folder.join(name))
+        .chain(sbin)
+        .map(|directory| directory.join(name))
         .find(|file| file.is_file())
 }

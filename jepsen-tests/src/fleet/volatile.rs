@@ -6,7 +6,7 @@
 //! of its directory or its file; a rename is atomic.
 
 mod bytes;
-mod pace;
+mod hardware;
 mod server;
 mod volume;
 mod wire;
@@ -19,7 +19,7 @@ use anyhow::{Context, Result};
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-pub(crate) use bytes::Lost;
+pub(crate) use bytes::DataLoss;
 use volume::Volume;
 
 /// A mounted file system; dropping it unmounts it.
@@ -30,16 +30,16 @@ pub(crate) struct Volatile {
 
 impl Volatile {
     /// Mounts an empty file system on an existing directory.
-    pub(crate) fn mount(place: &Path) -> Result<Self> {
+    pub(crate) fn mount(mount_point: &Path) -> Result<Self> {
         let volume = Arc::new(Mutex::new(Volume::new()));
-        let device = server::attach(place).with_context(|| format!("cannot mount on {}", place.display()))?;
+        let device = server::attach(mount_point).with_context(|| format!("cannot mount on {}", mount_point.display()))?;
         let served = volume.clone();
         std::thread::Builder::new()
             .name("volatile".to_owned())
             .spawn(move || server::serve(&device, &served))
             .context("cannot spawn the FUSE thread")?;
         Ok(Self {
-            mount: place.to_owned(),
+            mount: mount_point.to_owned(),
             volume,
         })
     }
@@ -47,13 +47,13 @@ impl Volatile {
     /// Cuts the power: from now on nothing becomes durable, not even by syncs in progress. This must precede the kill of
     /// a process, because a killed process still waits for its sync to finish, while a power failure does not.
     pub(crate) fn cut_power(&self) {
-        self.volume().pace.cut_power();
+        self.volume().hardware.cut_power();
     }
 
     /// Discards everything that was not synced, and restores the power. The processes that used the file system must have exited.
-    pub(crate) fn lose_power(&self, seed: u64) -> Lost {
-        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        self.volume().lose_power(&mut random)
+    pub(crate) fn lose_power(&self, seed: u64) -> DataLoss {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+        self.volume().lose_power(&mut rng)
     }
 
     /// Sets whether the disk is full.
@@ -63,12 +63,12 @@ impl Volatile {
 
     /// Makes every sync take this long.
     pub(crate) fn slow_down(&self, sync: Duration) {
-        self.volume().pace.slow_down(sync);
+        self.volume().hardware.slow_down(sync);
     }
 
     /// Removes the delay of syncs. Returns how many were delayed.
     pub(crate) fn speed_up(&self) -> u64 {
-        self.volume().pace.speed_up()
+        self.volume().hardware.speed_up()
     }
 
     fn volume(&self) -> std::sync::MutexGuard<'_, Volume> {

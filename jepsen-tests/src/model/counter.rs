@@ -43,9 +43,9 @@ impl Model for Counter {
         &self,
         state: &(u64, i64),
         call: &CounterCall,
-        answer: Option<&CounterAnswer>,
+        response: Option<&CounterAnswer>,
     ) -> Option<(u64, i64)> {
-        match (call, answer) {
+        match (call, response) {
             (CounterCall::Read, None) => Some(*state),
             (CounterCall::Read, Some(CounterAnswer::Total { count, sum })) => {
                 ((*count, *sum) == *state).then_some(*state)

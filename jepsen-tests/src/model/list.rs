@@ -33,26 +33,26 @@ impl AppendList {
     /// An append with an unknown outcome whose item was read took effect before the end of that read. An append whose item was
     /// never read can be left out: a read returns all items, so no read came after it, and no other response depends on it.
     #[must_use]
-    pub fn settled(history: History<Self>) -> History<Self> {
+    pub fn resolve_unknown(history: History<Self>) -> History<Self> {
         let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
-        for (answer, ended_at) in history.iter().filter_map(|operation| operation.end.as_ref()) {
-            if let ListAnswer::Items(items) = answer {
+        for (response, ended_at) in history.iter().filter_map(|operation| operation.end.as_ref()) {
+            if let ListAnswer::Items(items) = response {
                 for item in items.iter().collect::<BTreeSet<_>>() {
                     let first = seen.entry(*item).or_insert(*ended_at);
                     *first = (*first).min(*ended_at);
                 }
             }
         }
-        let settle = |operation: Operation<ListCall, ListAnswer>| {
+        let resolve = |operation: Operation<ListCall, ListAnswer>| {
             let (ListCall::Append(item), None) = (operation.call, &operation.end) else {
                 return operation;
             };
             match seen.get(&item) {
                 Some(at) => Operation::answered(operation.call, operation.called_at, ListAnswer::Done, *at),
-                None => operation.left_out(),
+                None => operation.excluded(),
             }
         };
-        history.into_iter().map(settle).collect()
+        history.into_iter().map(resolve).collect()
     }
 }
 
@@ -65,14 +65,14 @@ impl Model for AppendList {
         Vec::new()
     }
 
-    fn step(&self, state: &Vec<u64>, call: &ListCall, answer: Option<&ListAnswer>) -> Option<Vec<u64>> {
-        match (call, answer) {
+    fn step(&self, state: &Vec<u64>, call: &ListCall, response: Option<&ListAnswer>) -> Option<Vec<u64>> {
+        match (call, response) {
             (ListCall::Read, None) => Some(state.clone()),
             (ListCall::Read, Some(ListAnswer::Items(seen))) => (seen == state).then(|| state.clone()),
             (ListCall::Append(item), None | Some(ListAnswer::Done)) => {
-                let mut longer = state.clone();
-                longer.push(*item);
-                Some(longer)
+                let mut appended = state.clone();
+                appended.push(*item);
+                Some(appended)
             }
             (ListCall::Read, Some(ListAnswer::Done)) | (ListCall::Append(_), Some(ListAnswer::Items(_))) => {
                 None

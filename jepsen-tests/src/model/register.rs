@@ -44,12 +44,12 @@ impl CasRegister {
     /// value was observed. A value that was never observed can only matter to a compare-and-set that failed with a mismatch. If
     /// there is none, the operation is left out.
     #[must_use]
-    pub fn settled(history: History<Self>) -> History<Self> {
+    pub fn resolve_unknown(history: History<Self>) -> History<Self> {
         let mismatch =
             |operation: &Operation<_, _>| matches!(operation.end, Some((RegisterAnswer::Mismatch, _)));
         let mismatch = history.iter().any(mismatch);
-        let seen = seen(&history);
-        let settle = |operation: Operation<RegisterCall, RegisterAnswer>| {
+        let seen = observed_values(&history);
+        let resolve = |operation: Operation<RegisterCall, RegisterAnswer>| {
             let value = match (operation.call, &operation.end) {
                 (_, Some(_)) | (RegisterCall::Read, None) => return operation,
                 (RegisterCall::Write(value) | RegisterCall::CompareAndSet { new: value, .. }, None) => value,
@@ -59,40 +59,40 @@ impl CasRegister {
                     Operation::answered(operation.call, operation.called_at, RegisterAnswer::Done, *at)
                 }
                 None if mismatch => operation,
-                None => operation.left_out(),
+                None => operation.excluded(),
             }
         };
-        history.into_iter().map(settle).collect()
+        history.into_iter().map(resolve).collect()
     }
 }
 
 /// The observed values, each with the earliest time by which it had been observed.
-fn seen(history: &History<CasRegister>) -> BTreeMap<u64, u64> {
+fn observed_values(history: &History<CasRegister>) -> BTreeMap<u64, u64> {
     let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
-    let mut see = |value: u64, at: u64| {
+    let mut observe = |value: u64, at: u64| {
         let first = seen.entry(value).or_insert(u64::MAX);
         let earlier = at < *first;
         *first = at.min(*first);
         earlier.then_some((value, at))
     };
-    let mut open: BTreeMap<u64, u64> = BTreeMap::new();
-    let mut news = Vec::new();
+    let mut unknown_cas: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut worklist = Vec::new();
     for operation in history {
         match (operation.call, &operation.end) {
-            (RegisterCall::Read, Some((RegisterAnswer::Value(value), at))) => news.extend(see(*value, *at)),
+            (RegisterCall::Read, Some((RegisterAnswer::Value(value), at))) => worklist.extend(observe(*value, *at)),
             (RegisterCall::CompareAndSet { expected, .. }, Some((RegisterAnswer::Done, at))) => {
-                news.extend(see(expected, *at));
+                worklist.extend(observe(expected, *at));
             }
             (RegisterCall::CompareAndSet { expected, new }, None) => {
-                open.insert(new, expected);
+                unknown_cas.insert(new, expected);
             }
             _ => {}
         }
     }
     // Follows the chain of compare-and-sets with unknown outcomes: if a new value was observed, so was the value that it
     // replaced.
-    while let Some((value, at)) = news.pop() {
-        news.extend(open.get(&value).and_then(|expected| see(*expected, at)));
+    while let Some((value, at)) = worklist.pop() {
+        worklist.extend(unknown_cas.get(&value).and_then(|expected| observe(*expected, at)));
     }
     seen
 }
@@ -106,9 +106,9 @@ impl Model for CasRegister {
         0
     }
 
-    fn step(&self, state: &u64, call: &RegisterCall, answer: Option<&RegisterAnswer>) -> Option<u64> {
+    fn step(&self, state: &u64, call: &RegisterCall, response: Option<&RegisterAnswer>) -> Option<u64> {
         use RegisterAnswer::{Done, Mismatch, Value};
-        match (call, answer) {
+        match (call, response) {
             (RegisterCall::Read, None) => Some(*state),
             (RegisterCall::Read, Some(Value(seen))) => (seen == state).then_some(*state),
             (RegisterCall::Write(value), None | Some(Done)) => Some(*value),

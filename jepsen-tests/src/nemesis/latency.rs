@@ -7,52 +7,52 @@ use rand::Rng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::Effect;
-use super::members::{GUEST, STAND_IN};
+use super::members::{TRANSIENT_NODE, SPARE_NODE};
 use crate::fault::Step;
-use crate::fleet::{Fleet, Way};
-use crate::history::{Acknowledgements, Recorder};
+use crate::fleet::{Fleet, LinkDelay};
+use crate::history::{WriteLatencies, Recorder};
 use crate::waiting::pause;
 
 /// The latency in one direction, in milliseconds; the two directions may differ.
-const WAY_MS: std::ops::RangeInclusive<u64> = 40..=120;
+const ONE_WAY_MS: std::ops::RangeInclusive<u64> = 40..=120;
 /// The smallest number of acknowledged writes that allows a conclusion.
-const ENOUGH: usize = 5;
+const SAMPLES_MIN: usize = 5;
 
 /// Delays packets between nodes for a while. The fault took effect if the fastest write during it took at least the shortest
 /// round trip, and the fastest write before it did not. No write can be faster than a round trip, because it must be durable on
 /// two nodes.
-pub(super) async fn hold_up(
+pub(super) async fn inject(
     (fleet, recorder): (&Fleet, &Recorder),
     step: &Step,
-    random: &mut Xoshiro256PlusPlus,
+    rng: &mut Xoshiro256PlusPlus,
 ) -> Result<Effect> {
     // Includes the nodes that join and leave during the run.
-    let numbers: Vec<usize> = (1..=fleet.size()).chain([STAND_IN, GUEST]).collect();
-    let ways = ways(&numbers, random);
+    let numbers: Vec<usize> = (1..=fleet.size()).chain([SPARE_NODE, TRANSIENT_NODE]).collect();
+    let links = random_delays(&numbers, rng);
     let name = format!("fault{}", step.number);
-    let before = recorder.acknowledgements(0..recorder.now_us());
-    let delays = fleet.network().hold_up(&name, &ways).await?;
+    let before = recorder.write_latencies(0..recorder.now_us());
+    let delays = fleet.network().add_delays(&name, &links).await?;
     let began_us = recorder.now_us();
     pause(Duration::from_millis(step.lasts_ms)).await;
-    let during = recorder.acknowledgements(began_us..recorder.now_us());
-    let carried = fleet.network().hurry(&name, delays).await?;
-    let shortest = shortest_return(&ways);
-    let (least, most) = (
-        ways.iter().map(|way| way.takes).min(),
-        ways.iter().map(|way| way.takes).max(),
+    let during = recorder.write_latencies(began_us..recorder.now_us());
+    let stats = fleet.network().remove_delays(&name, delays).await?;
+    let shortest = min_round_trip(&links);
+    let (min, max) = (
+        links.iter().map(|link| link.delay).min(),
+        links.iter().map(|link| link.delay).max(),
     );
     Ok(Effect {
         nodes: (1..=fleet.size()).collect(),
-        what: format!(
+        description: format!(
             "packets are delayed by {} to {} ms, for {} ms",
-            millis(least),
-            millis(most),
+            millis(min),
+            millis(max),
             step.lasts_ms
         ),
-        shown: format!(
+        evidence: format!(
             "{} packets were delayed; {} writes had a minimum latency of {} ms and a median of {} ms, compared with {} \
              and {} ms before; the minimum round trip is {} ms",
-            carried.packets,
+            stats.packets,
             during.count,
             millis(during.fastest),
             millis(during.median),
@@ -60,41 +60,41 @@ pub(super) async fn hold_up(
             millis(before.median),
             shortest.as_millis(),
         ),
-        took: carried.packets > 0 && is_felt(before, during, shortest),
+        took_effect: stats.packets > 0 && slowed_writes(before, during, shortest),
     })
 }
 
 /// A random latency for each direction between each pair of nodes.
-fn ways(numbers: &[usize], random: &mut Xoshiro256PlusPlus) -> Vec<Way> {
-    let mut ways = Vec::new();
-    for at in numbers {
-        for from in numbers.iter().filter(|from| *from != at) {
-            ways.push(Way {
-                at: *at,
+fn random_delays(numbers: &[usize], rng: &mut Xoshiro256PlusPlus) -> Vec<LinkDelay> {
+    let mut links = Vec::new();
+    for to in numbers {
+        for from in numbers.iter().filter(|from| *from != to) {
+            links.push(LinkDelay {
+                to: *to,
                 from: *from,
-                takes: Duration::from_millis(random.gen_range(WAY_MS)),
+                delay: Duration::from_millis(rng.gen_range(ONE_WAY_MS)),
             });
         }
     }
-    ways
+    links
 }
 
 /// The shortest round trip between two nodes.
-fn shortest_return(ways: &[Way]) -> Duration {
-    let back = |there: &Way| {
-        ways.iter()
-            .find(|way| (way.at, way.from) == (there.from, there.at))
+fn min_round_trip(links: &[LinkDelay]) -> Duration {
+    let reverse = |forward: &LinkDelay| {
+        links.iter()
+            .find(|link| (link.to, link.from) == (forward.from, forward.to))
     };
-    let returns = ways
+    let round_trips = links
         .iter()
-        .filter_map(|there| Some(there.takes + back(there)?.takes));
-    returns.min().unwrap_or_default()
+        .filter_map(|forward| Some(forward.delay + reverse(forward)?.delay));
+    round_trips.min().unwrap_or_default()
 }
 
 /// Whether the latency slowed writes down, and these were not as slow before.
-fn is_felt(before: Acknowledgements, during: Acknowledgements, shortest: Duration) -> bool {
-    let slow = |seen: Acknowledgements| seen.fastest.is_some_and(|fastest| fastest >= shortest);
-    during.count >= ENOUGH && slow(during) && !slow(before)
+fn slowed_writes(before: WriteLatencies, during: WriteLatencies, shortest: Duration) -> bool {
+    let slow = |latencies: WriteLatencies| latencies.fastest.is_some_and(|fastest| fastest >= shortest);
+    during.count >= SAMPLES_MIN && slow(during) && !slow(before)
 }
 
 fn millis(time: Option<Duration>) -> u128 {
@@ -107,9 +107,9 @@ mod tests {
 
     use super::*;
 
-    fn acknowledged(count: usize, fastest_ms: u64) -> Acknowledgements {
+    fn acknowledged(count: usize, fastest_ms: u64) -> WriteLatencies {
         let fastest = Some(Duration::from_millis(fastest_ms)).filter(|_| count > 0);
-        Acknowledgements {
+        WriteLatencies {
             count,
             fastest,
             median: fastest,
@@ -117,30 +117,30 @@ mod tests {
     }
 
     #[test]
-    fn every_direction_has_a_way_and_the_shortest_return_is_the_least_sum_of_two() {
-        let mut random = Xoshiro256PlusPlus::seed_from_u64(1);
-        let ways = ways(&[1, 2, 9], &mut random);
-        assert_eq!(ways.len(), 6);
+    fn every_link_has_a_delay_and_round_trips_sum_both_directions() {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
+        let links = random_delays(&[1, 2, 9], &mut rng);
+        assert_eq!(links.len(), 6);
         assert!(
-            ways.iter()
-                .all(|way| WAY_MS.contains(&(way.takes.as_millis() as u64)))
+            links.iter()
+                .all(|link| ONE_WAY_MS.contains(&(link.delay.as_millis() as u64)))
         );
-        let way = |at, from, millis| Way {
-            at,
+        let link = |to, from, millis| LinkDelay {
+            to,
             from,
-            takes: Duration::from_millis(millis),
+            delay: Duration::from_millis(millis),
         };
-        let known = [way(1, 2, 40), way(2, 1, 120), way(1, 3, 70), way(3, 1, 60)];
-        assert_eq!(shortest_return(&known), Duration::from_millis(130));
+        let known = [link(1, 2, 40), link(2, 1, 120), link(1, 3, 70), link(3, 1, 60)];
+        assert_eq!(min_round_trip(&known), Duration::from_millis(130));
     }
 
     #[test]
-    fn an_acknowledgement_that_is_too_fast_or_was_as_slow_before_shows_no_distance() {
+    fn fast_or_already_slow_writes_show_no_effect() {
         let shortest = Duration::from_millis(90);
-        assert!(is_felt(acknowledged(50, 8), acknowledged(9, 95), shortest));
-        assert!(!is_felt(acknowledged(50, 8), acknowledged(9, 30), shortest));
-        assert!(!is_felt(acknowledged(50, 91), acknowledged(9, 95), shortest));
-        assert!(!is_felt(acknowledged(50, 8), acknowledged(2, 95), shortest));
-        assert!(!is_felt(acknowledged(0, 0), acknowledged(0, 0), shortest));
+        assert!(slowed_writes(acknowledged(50, 8), acknowledged(9, 95), shortest));
+        assert!(!slowed_writes(acknowledged(50, 8), acknowledged(9, 30), shortest));
+        assert!(!slowed_writes(acknowledged(50, 91), acknowledged(9, 95), shortest));
+        assert!(!slowed_writes(acknowledged(50, 8), acknowledged(2, 95), shortest));
+        assert!(!slowed_writes(acknowledged(0, 0), acknowledged(0, 0), shortest));
     }
 }

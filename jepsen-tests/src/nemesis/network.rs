@@ -6,46 +6,46 @@ use anyhow::Result;
 use rand::Rng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use super::{Effect, part_of};
+use super::{Effect, random_subset};
 use crate::fault::{FaultKind, Step};
-use crate::fleet::{Cut, Fleet};
+use crate::fleet::{DropRule, Fleet};
 use crate::waiting::pause;
 
 /// Drops packets for a while. The fault took effect if at least one packet was dropped.
-pub(super) async fn cut(
+pub(super) async fn inject(
     fleet: &Fleet,
     step: &Step,
     victim: usize,
-    random: &mut Xoshiro256PlusPlus,
+    rng: &mut Xoshiro256PlusPlus,
 ) -> Result<Effect> {
     let numbers: Vec<usize> = (1..=fleet.size()).collect();
-    let (what, cuts) = match step.kind {
-        FaultKind::OneWay => one_way(&numbers, victim, random.r#gen()),
+    let (description, rules) = match step.kind {
+        FaultKind::OneWay => one_way(&numbers, victim, rng.r#gen()),
         FaultKind::Bridge => bridge(&numbers, victim),
-        FaultKind::Loss => loss(&numbers, random.gen_range(0.1..0.4)),
-        _ => partition(&numbers, victim, random),
+        FaultKind::Loss => loss(&numbers, rng.gen_range(0.1..0.4)),
+        _ => partition(&numbers, victim, rng),
     };
     let name = format!("fault{}", step.number);
-    let made = fleet.network().cut(&name, &cuts).await;
-    if made.is_ok() {
+    let applied = fleet.network().partition(&name, &rules).await;
+    if applied.is_ok() {
         pause(Duration::from_millis(step.lasts_ms)).await;
     }
-    let dropped = fleet.network().mend(&name, &cuts).await;
-    made?;
+    let dropped = fleet.network().heal(&name, &rules).await;
+    applied?;
     let dropped = dropped?;
-    let mut nodes: Vec<usize> = cuts.iter().map(|cut| cut.at).collect();
+    let mut nodes: Vec<usize> = rules.iter().map(|rule| rule.to).collect();
     nodes.sort_unstable();
     nodes.dedup();
     Ok(Effect {
         nodes,
-        what: format!("{what}, for {} ms", step.lasts_ms),
-        shown: format!("{dropped} packets dropped"),
-        took: dropped > 0,
+        description: format!("{description}, for {} ms", step.lasts_ms),
+        evidence: format!("{dropped} packets dropped"),
+        took_effect: dropped > 0,
     })
 }
 
-fn partition(numbers: &[usize], victim: usize, random: &mut Xoshiro256PlusPlus) -> (String, Vec<Cut>) {
-    let mut one = part_of(numbers, random);
+fn partition(numbers: &[usize], victim: usize, rng: &mut Xoshiro256PlusPlus) -> (String, Vec<DropRule>) {
+    let mut one = random_subset(numbers, rng);
     if !one.contains(&victim) && one.len() == 1 {
         one = vec![victim];
     }
@@ -57,19 +57,19 @@ fn partition(numbers: &[usize], victim: usize, random: &mut Xoshiro256PlusPlus) 
     (format!("{one:?} | {other:?}"), between(&one, &other))
 }
 
-fn one_way(numbers: &[usize], victim: usize, to_others: bool) -> (String, Vec<Cut>) {
+fn one_way(numbers: &[usize], victim: usize, to_others: bool) -> (String, Vec<DropRule>) {
     let others = numbers.iter().copied().filter(|number| *number != victim);
-    let cut = |(at, from)| Cut { at, from, share: 1.0 };
+    let rule = |(to, from)| DropRule { to, from, probability: 1.0 };
     if to_others {
-        let cuts = others.map(|other| cut((other, victim)));
-        (format!("no packets from {victim} to the others"), cuts.collect())
+        let rules = others.map(|other| rule((other, victim)));
+        (format!("no packets from {victim} to the others"), rules.collect())
     } else {
-        let cuts = others.map(|other| cut((victim, other)));
-        (format!("no packets from the others to {victim}"), cuts.collect())
+        let rules = others.map(|other| rule((victim, other)));
+        (format!("no packets from the others to {victim}"), rules.collect())
     }
 }
 
-fn bridge(numbers: &[usize], middle: usize) -> (String, Vec<Cut>) {
+fn bridge(numbers: &[usize], middle: usize) -> (String, Vec<DropRule>) {
     let rest: Vec<usize> = numbers
         .iter()
         .copied()
@@ -82,38 +82,38 @@ fn bridge(numbers: &[usize], middle: usize) -> (String, Vec<Cut>) {
     )
 }
 
-fn loss(numbers: &[usize], share: f64) -> (String, Vec<Cut>) {
-    let pairs = numbers.iter().flat_map(|at| {
+fn loss(numbers: &[usize], probability: f64) -> (String, Vec<DropRule>) {
+    let pairs = numbers.iter().flat_map(|to| {
         numbers
             .iter()
-            .filter(move |from| *from != at)
-            .map(move |from| (*at, *from))
+            .filter(move |from| *from != to)
+            .map(move |from| (*to, *from))
     });
-    let cuts = pairs.map(|(at, from)| Cut { at, from, share });
+    let rules = pairs.map(|(to, from)| DropRule { to, from, probability });
     (
-        format!("{:.0}% packet loss", share * 100.0),
-        cuts.collect(),
+        format!("{:.0}% packet loss", probability * 100.0),
+        rules.collect(),
     )
 }
 
 /// The rules that drop packets between two sets of nodes in both directions.
-fn between(one: &[usize], other: &[usize]) -> Vec<Cut> {
-    let mut cuts = Vec::new();
+fn between(one: &[usize], other: &[usize]) -> Vec<DropRule> {
+    let mut rules = Vec::new();
     for a in one {
         for b in other {
-            cuts.push(Cut {
-                at: *a,
+            rules.push(DropRule {
+                to: *a,
                 from: *b,
-                share: 1.0,
+                probability: 1.0,
             });
-            cuts.push(Cut {
-                at: *b,
+            rules.push(DropRule {
+                to: *b,
                 from: *a,
-                share: 1.0,
+                probability: 1.0,
             });
         }
     }
-    cuts
+    rules
 }
 
 #[cfg(test)]
@@ -122,34 +122,34 @@ mod tests {
 
     use super::*;
 
-    fn pairs(cuts: &[Cut]) -> Vec<(usize, usize)> {
-        let mut pairs: Vec<(usize, usize)> = cuts.iter().map(|cut| (cut.at, cut.from)).collect();
+    fn pairs(rules: &[DropRule]) -> Vec<(usize, usize)> {
+        let mut pairs: Vec<(usize, usize)> = rules.iter().map(|rule| (rule.to, rule.from)).collect();
         pairs.sort_unstable();
         pairs
     }
 
     #[test]
-    fn a_partition_leaves_no_way_between_its_parts_and_all_ways_within() {
+    fn partition_is_symmetric_and_leaves_some_links_intact() {
         for seed in 0..50 {
-            let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-            let (what, cuts) = partition(&[1, 2, 3, 4, 5], 3, &mut random);
-            let found = pairs(&cuts);
-            assert!(!found.is_empty() && found.len() < 20, "{what}");
+            let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+            let (description, rules) = partition(&[1, 2, 3, 4, 5], 3, &mut rng);
+            let blocked = pairs(&rules);
+            assert!(!blocked.is_empty() && blocked.len() < 20, "{description}");
             assert!(
-                found.iter().all(|(at, from)| found.contains(&(*from, *at))),
-                "{what}"
+                blocked.iter().all(|(to, from)| blocked.contains(&(*from, *to))),
+                "{description}"
             );
         }
     }
 
     #[test]
-    fn a_bridge_still_sees_everybody() {
-        let (_, cuts) = bridge(&[1, 2, 3], 2);
-        assert_eq!(pairs(&cuts), [(1, 3), (3, 1)]);
+    fn bridge_node_reaches_both_sides() {
+        let (_, rules) = bridge(&[1, 2, 3], 2);
+        assert_eq!(pairs(&rules), [(1, 3), (3, 1)]);
     }
 
     #[test]
-    fn one_way_is_one_way() {
+    fn one_way_partition_blocks_one_direction() {
         assert_eq!(pairs(&one_way(&[1, 2, 3], 2, true).1), [(1, 2), (3, 2)]);
         assert_eq!(pairs(&one_way(&[1, 2, 3], 2, false).1), [(2, 1), (2, 3)]);
     }

@@ -7,32 +7,32 @@ use futures::future::try_join_all;
 use rustix::process::Signal;
 
 use super::Effect;
-use crate::fleet::{Fleet, SETTLE_LIMIT};
+use crate::fleet::{Fleet, SETTLE_TIMEOUT};
 use crate::waiting::{pause, until};
 
 /// Kills nodes at the same time, and restarts them after a while.
-pub(super) async fn kill(fleet: &Fleet, victims: &[usize], lasts: Duration) -> Result<Effect> {
+pub(super) async fn kill(fleet: &Fleet, victims: &[usize], duration: Duration) -> Result<Effect> {
     let killed = futures::future::join_all(victims.iter().map(|number| async move {
         let mut node = fleet.node(*number).await;
         let id = node.id();
         (id, node.kill().await)
     }))
     .await;
-    pause(lasts).await;
+    pause(duration).await;
     try_join_all(victims.iter().map(|number| start(fleet, *number))).await?;
-    let by_us = killed
+    let sigkilled = killed
         .iter()
         .filter(|(_, signal)| *signal == Some(Signal::KILL.as_raw()))
         .count();
     let ids: Vec<u32> = killed.iter().filter_map(|(id, _)| *id).collect();
     Ok(Effect {
         nodes: victims.to_vec(),
-        what: format!("SIGKILL to {ids:?}, restarted after {} ms", lasts.as_millis()),
-        shown: format!(
-            "{by_us} of {} exited on signal 9 and recovered",
+        description: format!("SIGKILL to {ids:?}, restarted after {} ms", duration.as_millis()),
+        evidence: format!(
+            "{sigkilled} of {} exited on signal 9 and recovered",
             victims.len()
         ),
-        took: by_us == victims.len(),
+        took_effect: sigkilled == victims.len(),
     })
 }
 
@@ -40,7 +40,7 @@ pub(super) async fn kill(fleet: &Fleet, victims: &[usize], lasts: Duration) -> R
 pub(super) async fn lose_power(
     fleet: &Fleet,
     victims: &[usize],
-    lasts: Duration,
+    duration: Duration,
     seed: u64,
 ) -> Result<Effect> {
     for number in victims {
@@ -52,18 +52,18 @@ pub(super) async fn lose_power(
         node.disk.lose_power(seed.wrapping_add(*number as u64))
     });
     let lost = try_join_all(cut).await?;
-    pause(lasts).await;
+    pause(duration).await;
     try_join_all(victims.iter().map(|number| start(fleet, *number))).await?;
     let bytes: u64 = lost.iter().map(|lost| lost.bytes).sum();
     let torn: u64 = lost.iter().map(|lost| lost.torn).sum();
     let names: u64 = lost.iter().map(|lost| lost.names).sum();
     Ok(Effect {
         nodes: victims.to_vec(),
-        what: format!("power was cut for {} ms", lasts.as_millis()),
-        shown: format!(
+        description: format!("power was cut for {} ms", duration.as_millis()),
+        evidence: format!(
             "{bytes} unsynced bytes and {names} names were lost, {torn} files were torn; the nodes recovered"
         ),
-        took: bytes + names + torn > 0,
+        took_effect: bytes + names + torn > 0,
     })
 }
 
@@ -71,7 +71,7 @@ pub(super) async fn lose_power(
 pub(super) async fn slow_down(
     fleet: &Fleet,
     victims: &[usize],
-    lasts: Duration,
+    duration: Duration,
     sync_ms: u64,
 ) -> Result<Effect> {
     for number in victims {
@@ -81,70 +81,70 @@ pub(super) async fn slow_down(
             .disk
             .slow_down(Duration::from_millis(sync_ms))?;
     }
-    pause(lasts).await;
-    let mut held = Vec::new();
+    pause(duration).await;
+    let mut delayed = Vec::new();
     for number in victims {
-        held.push(fleet.node(*number).await.disk.speed_up()?);
+        delayed.push(fleet.node(*number).await.disk.speed_up()?);
     }
     Ok(Effect {
         nodes: victims.to_vec(),
-        what: format!("syncs took {sync_ms} ms for {} ms", lasts.as_millis()),
-        shown: format!("delayed syncs by node: {held:?}"),
-        took: held.iter().any(|syncs| *syncs > 0),
+        description: format!("syncs took {sync_ms} ms for {} ms", duration.as_millis()),
+        evidence: format!("delayed syncs by node: {delayed:?}"),
+        took_effect: delayed.iter().any(|syncs| *syncs > 0),
     })
 }
 
 /// Starts a node and waits until it responds.
 async fn start(fleet: &Fleet, number: usize) -> Result<()> {
     fleet.node(number).await.start(None).await?;
-    fleet.answers(number).await
+    fleet.wait_until_up(number).await
 }
 
 /// Suspends a node, and resumes it after a while.
-pub(super) async fn pause_for(fleet: &Fleet, victim: usize, lasts: Duration) -> Result<Effect> {
+pub(super) async fn pause_for(fleet: &Fleet, victim: usize, duration: Duration) -> Result<Effect> {
     fleet.node(victim).await.pause()?;
-    pause(lasts / 2).await;
+    pause(duration / 2).await;
     let stopped = fleet.node(victim).await.is_paused();
-    pause(lasts / 2).await;
+    pause(duration / 2).await;
     let node = fleet.node(victim).await;
     let still = node.is_paused();
     node.resume()?;
     drop(node);
-    fleet.answers(victim).await?;
+    fleet.wait_until_up(victim).await?;
     Ok(Effect {
         nodes: vec![victim],
-        what: format!("SIGSTOP for {} ms", lasts.as_millis()),
-        shown: format!("stopped in the middle: {stopped}, at the end: {still}; it recovered"),
-        took: stopped && still,
+        description: format!("SIGSTOP for {} ms", duration.as_millis()),
+        evidence: format!("stopped in the middle: {stopped}, at the end: {still}; it recovered"),
+        took_effect: stopped && still,
     })
 }
 
 /// Fills a node's disk. After a while it frees the space and restarts the node, as an operator would.
-pub(super) async fn fill(fleet: &Fleet, victim: usize, lasts: Duration) -> Result<Effect> {
-    let logged = fleet.node(victim).await.log().len();
+pub(super) async fn fill(fleet: &Fleet, victim: usize, duration: Duration) -> Result<Effect> {
+    let log_offset = fleet.node(victim).await.log().len();
     let bytes = fleet.node(victim).await.disk.fill().await?;
-    pause(lasts).await;
+    pause(duration).await;
     let mut node = fleet.node(victim).await;
     let noticed = node
         .log()
-        .get(logged..)
+        .get(log_offset..)
         .is_some_and(|new| new.contains("No space left on device"));
-    let ran = node.runs();
-    node.disk.empty()?;
+    let was_running = node.is_running();
+    node.disk.free_space()?;
     node.kill().await;
     drop(node);
     start(fleet, victim).await?;
-    let what = format!("node {victim} is reachable after its disk was full");
-    until(&what, SETTLE_LIMIT, async || fleet.status_of(victim).await).await?;
+    let condition = format!("node {victim} is reachable after its disk was full");
+    until(&condition, SETTLE_TIMEOUT, async || fleet.status_of(victim).await).await?;
     Ok(Effect {
         nodes: vec![victim],
-        what: format!(
+        description: format!(
             "{bytes} bytes until the disk was full, for {} ms, then a restart",
-            lasts.as_millis()
+            duration.as_millis()
         ),
-        shown: format!(
-            "our own write got ENOSPC; the node logged it: {noticed}, was still running: {ran}; it recovered"
+        evidence: format!(
+            "our own write got ENOSPC; the node logged it: {noticed}, was still running: {was_running}; it recovered"
         ),
-        took: true,
+        took_effect: true,
     })
 }

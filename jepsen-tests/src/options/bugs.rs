@@ -34,11 +34,11 @@ struct Search {
 
 impl Bugs {
     /// Searches for each bug and prints a line for it; returns false if one was not found.
-    pub(crate) async fn carry_out(&self) -> Result<bool> {
+    pub(crate) async fn execute(&self) -> Result<bool> {
         check_built_for_bugs(&self.run.binary()?)?;
         let mut lines = Vec::new();
         let mut all_found = true;
-        for bug in self.named()? {
+        for bug in self.selected()? {
             let search = self.search(bug).await?;
             all_found &= search.found.is_some();
             lines.push(search.line(bug));
@@ -48,13 +48,13 @@ impl Bugs {
         Ok(all_found)
     }
 
-    fn named(&self) -> Result<Vec<PlantedBug>> {
+    fn selected(&self) -> Result<Vec<PlantedBug>> {
         if self.bugs.iter().any(|name| name == "all") {
             return Ok(PlantedBug::ALL.to_vec());
         }
         let named = self.bugs.iter().map(|name| PlantedBug::from_str(name, true));
         named
-            .map(|bug| bug.map_err(|why| anyhow::anyhow!("--bugs: {why}")))
+            .map(|bug| bug.map_err(|error| anyhow::anyhow!("--bugs: {error}")))
             .collect()
     }
 
@@ -68,13 +68,13 @@ impl Bugs {
         while search.found.is_none() && search.seconds < limit {
             let seed = self.run.schedule.seed().wrapping_add(search.runs);
             let config = self.config(bug, seed).await?;
-            let ended = self.run.run(&config).await;
+            let result = self.run.run(&config).await;
             search.runs += 1;
             // If the cluster does not start or rejects its first writes, the bug is found as well.
-            match ended {
+            match result {
                 Ok(verdict) => {
                     search.seconds += verdict.seconds;
-                    search.found = gave_away(&verdict).map(|words| (words, seed));
+                    search.found = describe_symptoms(&verdict).map(|symptoms| (symptoms, seed));
                 }
                 Err(error) => search.found = Some((format!("{error:#}"), seed)),
             }
@@ -106,13 +106,13 @@ impl Bugs {
 /// Checks that the binary was built with planted bugs; otherwise every bug would seem undetectable. Such a binary rejects an
 /// unknown bug name at startup.
 fn check_built_for_bugs(covey: &Path) -> Result<()> {
-    let refuses = Command::new(covey)
+    let output = Command::new(covey)
         .arg("--version")
         .env(PlantedBug::VARIABLE, "none")
         .output()
         .with_context(|| format!("cannot run {}", covey.display()))?;
     ensure!(
-        !refuses.status.success(),
+        !output.status.success(),
         "{} was built without planted bugs; `make jepsen-bugs` builds one with them",
         covey.display()
     );
@@ -120,30 +120,30 @@ fn check_built_for_bugs(covey: &Path) -> Result<()> {
 }
 
 /// The errors that a run found. A merely inconclusive run has none.
-fn gave_away(verdict: &Verdict) -> Option<String> {
-    let mut words: Vec<String> = verdict
+fn describe_symptoms(verdict: &Verdict) -> Option<String> {
+    let mut symptoms: Vec<String> = verdict
         .findings
         .iter()
-        .filter(|found| !found.passes())
-        .map(|found| {
-            let (lost, twice, stale) = (found.lost, found.duplicated, found.stale);
-            format!("`{}`: {lost} lost, {twice} duplicated, {stale} stale", found.workload)
+        .filter(|findings| !findings.passes())
+        .map(|findings| {
+            let (lost, duplicated, stale) = (findings.lost, findings.duplicated, findings.stale);
+            format!("`{}`: {lost} lost, {duplicated} duplicated, {stale} stale", findings.workload)
         })
         .collect();
     if verdict.divergent > 0 {
-        words.push(format!("{} values differ between replicas", verdict.divergent));
+        symptoms.push(format!("{} values differ between replicas", verdict.divergent));
     }
-    if words.is_empty() {
-        words.extend(verdict.trouble.first().cloned());
+    if symptoms.is_empty() {
+        symptoms.extend(verdict.trouble.first().cloned());
     }
-    (!words.is_empty()).then(|| words.join("; "))
+    (!symptoms.is_empty()).then(|| symptoms.join("; "))
 }
 
 impl Search {
     fn line(&self, bug: PlantedBug) -> String {
         let (name, runs, minutes) = (bug.name(), self.runs, self.seconds / 60.0);
         match &self.found {
-            Some((words, seed)) => format!("| `{name}` | {runs} | {minutes:.1} min | {words} | {seed} |"),
+            Some((symptoms, seed)) => format!("| `{name}` | {runs} | {minutes:.1} min | {symptoms} | {seed} |"),
             None => format!("| `{name}` | {runs} | not in {minutes:.1} min | | |"),
         }
     }

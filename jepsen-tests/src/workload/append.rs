@@ -8,32 +8,32 @@ use rand::Rng;
 use super::versions::{MODELS, VERSIONS};
 use super::{Workload, WorkloadKind};
 use crate::client::Client;
-use crate::history::{Answer, Call, Fresh, Outcome};
+use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
 
 /// The lists that the clients use.
 #[derive(Default)]
 pub(super) struct Lists {
     /// The number of items issued per model, over all keys.
-    given: [AtomicU64; MODELS.len()],
+    issued: [AtomicU64; MODELS.len()],
 }
 
 #[tonic::async_trait]
 impl Workload for Lists {
     async fn step(&self, client: &mut Client) -> bool {
-        client.turn();
-        let model = client.random.gen_range(0..MODELS.len());
-        if client.random.gen_bool(0.5) {
-            let key = self.given[model].load(Ordering::Relaxed) / VERSIONS;
+        client.switch_node();
+        let model = client.rng.gen_range(0..MODELS.len());
+        if client.rng.gen_bool(0.5) {
+            let key = self.issued[model].load(Ordering::Relaxed) / VERSIONS;
             read(client, model, key).await
         } else {
-            let given = self.given[model].fetch_add(1, Ordering::Relaxed);
-            append(client, (model, given / VERSIONS), given % VERSIONS + 1).await
+            let issued = self.issued[model].fetch_add(1, Ordering::Relaxed);
+            append(client, (model, issued / VERSIONS), issued % VERSIONS + 1).await
         }
     }
 
     async fn finish(&self, client: &mut Client) -> Result<()> {
-        for (model, given) in self.given.iter().enumerate() {
-            for key in 0..=given.load(Ordering::Relaxed) / VERSIONS {
+        for (model, issued) in self.issued.iter().enumerate() {
+            for key in 0..=issued.load(Ordering::Relaxed) / VERSIONS {
                 read(client, model, key).await;
             }
         }
@@ -47,40 +47,40 @@ fn alias(key: u64) -> String {
 
 async fn read(client: &mut Client, model: usize, key: u64) -> bool {
     let alias = alias(key);
-    let called = client.now_us();
+    let called_us = client.now_us();
     let outcome = match client.alias_history((MODELS[model], &alias)).await {
         Ok(moves) => Outcome::Ok {
-            answer: Answer::Items {
+            answer: OpResponse::Items {
                 items: moves.iter().map(|moved| moved.version).collect(),
                 previous: moves.iter().map(|moved| moved.previous).collect(),
             },
         },
-        Err(trouble) => trouble.of_read(),
+        Err(error) => error.into_read_outcome(),
     };
     let call = Call::Read {
-        fresh: Fresh::Linearizable,
+        fresh: ReadConsistency::Linearizable,
     };
-    record(client, (model, &alias), call, (called, outcome))
+    record(client, (model, &alias), call, (called_us, outcome))
 }
 
 async fn append(client: &mut Client, (model, key): (usize, u64), item: u64) -> bool {
     let alias = alias(key);
-    let called = client.now_us();
+    let called_us = client.now_us();
     let outcome = match client.set_alias((MODELS[model], &alias), item, None).await {
-        Ok(()) => Outcome::Ok { answer: Answer::Done },
-        Err(trouble) => trouble.of_write(),
+        Ok(()) => Outcome::Ok { answer: OpResponse::Done },
+        Err(error) => error.into_write_outcome(),
     };
-    record(client, (model, &alias), Call::Append { item }, (called, outcome))
+    record(client, (model, &alias), Call::Append { item }, (called_us, outcome))
 }
 
 fn record(
     client: &mut Client,
     (model, alias): (usize, &str),
     call: Call,
-    (called, outcome): (u64, Outcome),
+    (called_us, outcome): (u64, Outcome),
 ) -> bool {
-    let good = matches!(outcome, Outcome::Ok { .. });
+    let succeeded = matches!(outcome, Outcome::Ok { .. });
     let key = format!("{}@{alias}", MODELS[model]);
-    client.record((WorkloadKind::Append.name(), &key), call, called, outcome);
-    good
+    client.record((WorkloadKind::Append.name(), &key), call, called_us, outcome);
+    succeeded
 }

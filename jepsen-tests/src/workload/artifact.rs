@@ -13,8 +13,8 @@ use covey_proto::v1;
 use rand::Rng;
 
 use super::{Workload, WorkloadKind, versions};
-use crate::client::{Client, Trouble};
-use crate::history::{Answer, Call, Outcome};
+use crate::client::{Client, CallError};
+use crate::history::{OpResponse, Call, Outcome};
 use crate::waiting::pause;
 
 /// Models per client. Their names spread them over the groups.
@@ -51,20 +51,20 @@ impl Workload for Artifacts {
 
     async fn step(&self, client: &mut Client) -> bool {
         pause(INTERVAL).await;
-        client.turn();
+        client.switch_node();
         let number = self.published.fetch_add(1, Ordering::Relaxed);
         let name = format!("model-{number}.json");
-        let content = content(number, &mut client.random);
+        let content = content(number, &mut client.rng);
         let call = Call::Publish {
             checksum: checksum(&content),
         };
-        let called = client.now_us();
+        let called_us = client.now_us();
         let published = publish(client, &name, &content).await;
         let outcome = match &published {
-            Ok(_) => Outcome::Ok { answer: Answer::Done },
-            Err(error) => error.clone().of_write(),
+            Ok(_) => Outcome::Ok { answer: OpResponse::Done },
+            Err(error) => error.clone().into_write_outcome(),
         };
-        client.record((WorkloadKind::Artifact.name(), &name), call, called, outcome);
+        client.record((WorkloadKind::Artifact.name(), &name), call, called_us, outcome);
         match published {
             Ok(artifact) => download(client, &artifact, Call::Download).await,
             Err(_) => false,
@@ -95,7 +95,7 @@ impl Retries {
         }
         self.0 -= 1;
         client.back_off().await;
-        client.turn();
+        client.switch_node();
         true
     }
 }
@@ -105,15 +105,15 @@ fn models(client: &Client) -> [String; MODELS] {
 }
 
 /// A valid model file, padded with random whitespace so that it shares no chunk with another file.
-fn content(number: u64, random: &mut impl Rng) -> Vec<u8> {
+fn content(number: u64, rng: &mut impl Rng) -> Vec<u8> {
     let sizes = if number.is_multiple_of(LARGE_EVERY) {
         LARGE
     } else {
         SMALL
     };
-    let padding = random.gen_range(sizes);
-    let mut content = versions::line().to_string().into_bytes();
-    content.extend((0..padding).map(|_| b" \t\r\n"[random.next_u32() as usize % 4]));
+    let padding = rng.gen_range(sizes);
+    let mut content = versions::linear_model().to_string().into_bytes();
+    content.extend((0..padding).map(|_| b" \t\r\n"[rng.next_u32() as usize % 4]));
     content
 }
 
@@ -124,32 +124,32 @@ fn checksum(content: &[u8]) -> u64 {
     hasher.finish()
 }
 
-async fn publish(client: &mut Client, name: &str, content: &[u8]) -> Result<v1::Artifact, Trouble> {
+async fn publish(client: &mut Client, name: &str, content: &[u8]) -> Result<v1::Artifact, CallError> {
     // No version references a failed upload, whatever its outcome.
     let uploaded = client.upload(name, content).await;
-    let artifact = uploaded.map_err(|error| Trouble::NotDone(format!("upload: {error:?}")))?;
-    let model = &models(client)[client.random.gen_range(0..MODELS)];
+    let artifact = uploaded.map_err(|error| CallError::NotDone(format!("upload: {error:?}")))?;
+    let model = &models(client)[client.rng.gen_range(0..MODELS)];
     client.create_version(model, versions::spec(&artifact)).await?;
     Ok(artifact)
 }
 
 /// Downloads a file from a random node and records the result. Returns whether the download completed.
 async fn download(client: &mut Client, artifact: &v1::Artifact, call: Call) -> bool {
-    client.turn();
-    let called = client.now_us();
+    client.switch_node();
+    let called_us = client.now_us();
     let outcome = match client.download(artifact).await {
         Ok(content) => Outcome::Ok {
-            answer: Answer::File {
+            answer: OpResponse::File {
                 checksum: checksum(&content),
             },
         },
-        Err(error) => error.of_read(),
+        Err(error) => error.into_read_outcome(),
     };
     let completed = matches!(outcome, Outcome::Ok { .. });
     client.record(
         (WorkloadKind::Artifact.name(), &artifact.name),
         call,
-        called,
+        called_us,
         outcome,
     );
     completed
@@ -170,7 +170,7 @@ async fn registered(client: &mut Client) -> Result<Vec<v1::Artifact>> {
                     artifacts.extend(spec.artifacts);
                     number += 1;
                 }
-                Err(Trouble::Missing) => break,
+                Err(CallError::Missing) => break,
                 Err(_) if retries.take(client).await => {}
                 Err(error) => return Err(anyhow!("cannot read {model}@{number} after recovery: {error:?}")),
             }

@@ -12,20 +12,20 @@ use rand::seq::SliceRandom;
 
 use super::catalog::{ACCOUNT_BALANCE, ACCOUNT_STEP, ACCOUNTS};
 use super::{Workload, WorkloadKind};
-use crate::client::{Client, Numbered, Trouble, rows};
-use crate::history::{Answer, Call, Fresh, Outcome};
+use crate::client::{Client, SequencedPush, CallError, rows};
+use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
 use crate::waiting::pause;
 
 /// The number of accounts of a bank.
 pub(crate) const ACCOUNTS_PER_BANK: usize = 5;
 /// The initial balance of an account.
-pub(crate) const OPENING: i64 = 100;
+pub(crate) const OPENING_BALANCE: i64 = 100;
 /// Maximum names tried to find accounts in the same group.
 const NAMES_MAX: usize = 200;
 /// Maximum attempts while the cluster has no faults.
 const TRIES_MAX: usize = 60;
 /// The pause between two attempts.
-const TRY_EVERY: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of a bank, as known to its client.
 #[derive(Debug, Clone, Default)]
@@ -36,9 +36,9 @@ struct Bank {
     /// The number of completed transfers.
     step: u64,
     /// The number of pushes that never took effect; their sequence numbers are not used again.
-    lapsed: u64,
+    abandoned: u64,
     /// The transfer whose outcome is unknown, with the time of its first push.
-    open: Option<(Transfer, u64)>,
+    pending: Option<(Transfer, u64)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Banks {
             .clone()
     }
 
-    fn keep(&self, number: usize, bank: Bank) {
+    fn store(&self, number: usize, bank: Bank) {
         *self.0[number].lock().unwrap_or_else(PoisonError::into_inner) = bank;
     }
 
@@ -72,66 +72,66 @@ impl Banks {
     async fn transfer(&self, client: &mut Client) -> bool {
         let number = client.number();
         let mut bank = self.bank(number);
-        let (transfer, called) = bank
-            .open
+        let (transfer, called_us) = bank
+            .pending
             .unwrap_or_else(|| (choose(client, &bank), client.now_us()));
-        bank.open = Some((transfer, called));
+        bank.pending = Some((transfer, called_us));
         let push = bank.push(number, transfer);
-        let is_in = match client.push_until_known(&push).await {
+        let applied = match client.push_until_known(&push).await {
             Ok(_) => Some(true),
             // The transfer can no longer take effect, and a retry would not show whether it did. The balances show it.
-            Err(Trouble::Forgotten(_)) => bank.has_next(client).await,
+            Err(CallError::Forgotten(_)) => bank.is_pending_applied(client).await,
             // After a rejection or an unknown outcome, retry the same transfer, so that each state follows from the previous one.
             Err(_) => None,
         };
-        match is_in {
+        match applied {
             Some(true) => {
-                bank.carry_out(transfer);
-                let outcome = Outcome::Ok { answer: Answer::Done };
-                record_transfer(client, (number, bank.step, transfer), (called, outcome));
+                bank.apply(transfer);
+                let outcome = Outcome::Ok { answer: OpResponse::Done };
+                record_transfer(client, (number, bank.step, transfer), (called_us, outcome));
             }
-            Some(false) => bank.let_lapse(),
+            Some(false) => bank.abandon(),
             None => {}
         }
-        self.keep(number, bank);
-        is_in == Some(true)
+        self.store(number, bank);
+        applied == Some(true)
     }
 }
 
 impl Bank {
-    fn push(&self, number: usize, transfer: Transfer) -> Numbered {
-        let accounts = [transfer.from, transfer.to].map(|place| self.accounts[place].clone());
+    fn push(&self, number: usize, transfer: Transfer) -> SequencedPush {
+        let accounts = [transfer.from, transfer.to].map(|index| self.accounts[index].clone());
         let balances = vec![
             self.balances[transfer.from] - transfer.amount,
             self.balances[transfer.to] + transfer.amount,
         ];
         let step = self.step + 1;
-        Numbered {
+        SequencedPush {
             view: ACCOUNTS,
             rows: rows(
                 &accounts,
                 &[("balance", balances), ("step", vec![step.cast_signed(); 2])],
             ),
             producer: format!("bank-{number}"),
-            sequence: step + self.lapsed,
+            sequence: step + self.abandoned,
         }
     }
 
-    fn carry_out(&mut self, transfer: Transfer) {
+    fn apply(&mut self, transfer: Transfer) {
         self.balances[transfer.from] -= transfer.amount;
         self.balances[transfer.to] += transfer.amount;
         self.step += 1;
-        self.open = None;
+        self.pending = None;
     }
 
     /// Drops the pending transfer, which did not take effect and cannot do so later.
-    fn let_lapse(&mut self) {
-        self.lapsed += 1;
-        self.open = None;
+    fn abandon(&mut self) {
+        self.abandoned += 1;
+        self.pending = None;
     }
 
     /// Whether the accounts show the state after the pending transfer; `None` if they cannot be read.
-    async fn has_next(&self, client: &mut Client) -> Option<bool> {
+    async fn is_pending_applied(&self, client: &mut Client) -> Option<bool> {
         let fresh = Kind::Linearizable(Linearizable {});
         let features = client.read(ACCOUNTS, &self.accounts, fresh).await.ok()?;
         let steps = features.numbers(ACCOUNT_STEP).ok()?;
@@ -142,9 +142,9 @@ impl Bank {
 #[tonic::async_trait]
 impl Workload for Banks {
     async fn prepare(&self, client: &mut Client) -> Result<()> {
-        let accounts = neighbours(client).await?;
-        let opening = vec![OPENING; ACCOUNTS_PER_BANK];
-        let push = Numbered {
+        let accounts = colocated_accounts(client).await?;
+        let opening = vec![OPENING_BALANCE; ACCOUNTS_PER_BANK];
+        let push = SequencedPush {
             view: ACCOUNTS,
             rows: rows(
                 &accounts,
@@ -153,79 +153,79 @@ impl Workload for Banks {
             producer: format!("bank-{}-opening", client.number()),
             sequence: 1,
         };
-        settled(client, &push).await?;
+        push_with_retries(client, &push).await?;
         let bank = Bank {
             accounts,
             balances: opening,
             ..Bank::default()
         };
-        self.keep(client.number(), bank);
+        self.store(client.number(), bank);
         Ok(())
     }
 
     async fn step(&self, client: &mut Client) -> bool {
-        client.turn();
-        if client.random.gen_bool(0.5) {
+        client.switch_node();
+        if client.rng.gen_bool(0.5) {
             return self.transfer(client).await;
         }
-        let number = client.random.gen_range(0..self.0.len());
-        let fresh = match client.random.gen_range(0..3) {
-            0 => Fresh::Linearizable,
-            1 => Fresh::Bounded(1_000),
-            _ => Fresh::Local,
+        let number = client.rng.gen_range(0..self.0.len());
+        let fresh = match client.rng.gen_range(0..3) {
+            0 => ReadConsistency::Linearizable,
+            1 => ReadConsistency::Bounded(1_000),
+            _ => ReadConsistency::Local,
         };
-        look(client, (number, &self.bank(number).accounts), fresh).await
+        read_accounts(client, (number, &self.bank(number).accounts), fresh).await
     }
 
     async fn finish(&self, client: &mut Client) -> Result<()> {
         for _ in 0..TRIES_MAX {
-            client.turn();
-            if self.bank(client.number()).open.is_none() || self.transfer(client).await {
+            client.switch_node();
+            if self.bank(client.number()).pending.is_none() || self.transfer(client).await {
                 break;
             }
-            pause(TRY_EVERY).await;
+            pause(RETRY_INTERVAL).await;
         }
         let number = client.number();
-        if let Some((transfer, called)) = self.bank(number).open {
+        if let Some((transfer, called_us)) = self.bank(number).pending {
             let why = "the retry failed after the cluster recovered".to_owned();
             let step = self.bank(number).step + 1;
             record_transfer(
                 client,
                 (number, step, transfer),
-                (called, Outcome::Unknown { why }),
+                (called_us, Outcome::Unknown { why }),
             );
         }
         for _ in 0..TRIES_MAX {
-            client.turn();
-            if look(client, (number, &self.bank(number).accounts), Fresh::Linearizable).await {
+            client.switch_node();
+            if read_accounts(client, (number, &self.bank(number).accounts), ReadConsistency::Linearizable).await {
                 return Ok(());
             }
-            pause(TRY_EVERY).await;
+            pause(RETRY_INTERVAL).await;
         }
         bail!("bank {number} could not be read after the cluster recovered")
     }
 }
 
 fn choose(client: &mut Client, bank: &Bank) -> Transfer {
-    let mut places: Vec<usize> = (0..ACCOUNTS_PER_BANK).collect();
-    places.shuffle(&mut client.random);
+    let mut indices: Vec<usize> = (0..ACCOUNTS_PER_BANK).collect();
+    indices.shuffle(&mut client.rng);
     Transfer {
-        from: places[0],
-        to: places[1],
+        from: indices[0],
+        to: indices[1],
         // The limit makes an account's overdraft grow only slowly, however long the run.
         amount: client
-            .random
-            .gen_range(1..=20 + bank.balances[places[0]].clamp(0, 2 * OPENING) / 2),
+            .rng
+            .gen_range(1..=20 + bank.balances[indices[0]].clamp(0, 2 * OPENING_BALANCE) / 2),
     }
 }
 
 /// Finds names of accounts that belong to one group. The push response reports the group of each row.
-async fn neighbours(client: &mut Client) -> Result<Vec<String>> {
+async fn colocated_accounts(client: &mut Client) -> Result<Vec<String>> {
     let mut group = None;
-    let mut found = Vec::new();
+    let mut accounts = Vec::new();
     for name in 0..NAMES_MAX {
         let account = format!("account-{}-{name}", client.number());
-        let push = Numbered {
+        let push = SequencedPush {
             view: ACCOUNTS,
             rows: rows(
                 std::slice::from_ref(&account),
@@ -234,27 +234,27 @@ async fn neighbours(client: &mut Client) -> Result<Vec<String>> {
             producer: format!("bank-{}-names", client.number()),
             sequence: name as u64 + 1,
         };
-        let positions = settled(client, &push).await?;
-        let here = positions.first().context("a push has a position")?.group;
-        if *group.get_or_insert(here) == here {
-            found.push(account);
+        let positions = push_with_retries(client, &push).await?;
+        let row_group = positions.first().context("a push has a position")?.group;
+        if *group.get_or_insert(row_group) == row_group {
+            accounts.push(account);
         }
-        if found.len() == ACCOUNTS_PER_BANK {
-            return Ok(found);
+        if accounts.len() == ACCOUNTS_PER_BANK {
+            return Ok(accounts);
         }
     }
     bail!("no {ACCOUNTS_PER_BANK} accounts of one group among {NAMES_MAX}")
 }
 
 /// Writes rows while the cluster has no faults.
-async fn settled(client: &mut Client, push: &Numbered) -> Result<Vec<covey_proto::v1::LogPosition>> {
+async fn push_with_retries(client: &mut Client, push: &SequencedPush) -> Result<Vec<covey_proto::v1::LogPosition>> {
     let mut last = None;
     for _ in 0..TRIES_MAX {
         match client.push_until_known(push).await {
             Ok(positions) => return Ok(positions),
-            Err(trouble) => last = Some(trouble),
+            Err(error) => last = Some(error),
         }
-        pause(TRY_EVERY).await;
+        pause(RETRY_INTERVAL).await;
     }
     bail!("a bank could not be opened: {last:?}")
 }
@@ -262,7 +262,7 @@ async fn settled(client: &mut Client, push: &Numbered) -> Result<Vec<covey_proto
 fn record_transfer(
     client: &Client,
     (number, step, transfer): (usize, u64, Transfer),
-    (called, outcome): (u64, Outcome),
+    (called_us, outcome): (u64, Outcome),
 ) {
     let Transfer { from, to, amount } = transfer;
     let call = Call::Transfer {
@@ -271,39 +271,39 @@ fn record_transfer(
         to,
         amount,
     };
-    client.record((WorkloadKind::Bank.name(), &key(number)), call, called, outcome);
+    client.record((WorkloadKind::Bank.name(), &key(number)), call, called_us, outcome);
 }
 
 fn key(number: usize) -> String {
     format!("bank-{number}")
 }
 
-async fn look(client: &mut Client, (number, accounts): (usize, &[String]), fresh: Fresh) -> bool {
+async fn read_accounts(client: &mut Client, (number, accounts): (usize, &[String]), fresh: ReadConsistency) -> bool {
     let kind = match fresh {
-        Fresh::Bounded(millis) => Kind::BoundedMs(millis),
-        Fresh::Local | Fresh::OwnWrites => Kind::Local(Local {}),
-        Fresh::Linearizable => Kind::Linearizable(Linearizable {}),
+        ReadConsistency::Bounded(millis) => Kind::BoundedMs(millis),
+        ReadConsistency::Local | ReadConsistency::OwnWrites => Kind::Local(Local {}),
+        ReadConsistency::Linearizable => Kind::Linearizable(Linearizable {}),
     };
-    let called = client.now_us();
-    let asked = client.read(ACCOUNTS, accounts, kind).await;
-    let seen = asked.and_then(|features| {
-        Ok(Answer::Accounts {
+    let called_us = client.now_us();
+    let result = client.read(ACCOUNTS, accounts, kind).await;
+    let response = result.and_then(|features| {
+        Ok(OpResponse::Accounts {
             balances: features.integers(ACCOUNT_BALANCE, 0)?,
             steps: features.numbers(ACCOUNT_STEP)?,
         })
     });
-    let outcome = match seen {
+    let outcome = match response {
         Ok(answer) => Outcome::Ok { answer },
-        Err(trouble) => trouble.of_read(),
+        Err(error) => error.into_read_outcome(),
     };
-    let good = matches!(outcome, Outcome::Ok { .. });
+    let succeeded = matches!(outcome, Outcome::Ok { .. });
     client.record(
         (WorkloadKind::Bank.name(), &key(number)),
         Call::Read { fresh },
-        called,
+        called_us,
         outcome,
     );
-    good
+    succeeded
 }
 
 #[cfg(test)]
@@ -311,26 +311,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transfer_that_lapsed_gives_its_step_to_the_next_one_and_not_its_number() {
+    fn abandoned_transfer_reuses_its_step_but_not_its_sequence_number() {
         let transfer = |to| Transfer {
             from: 0,
             to,
             amount: 5,
         };
         let mut bank = Bank {
-            accounts: (0..ACCOUNTS_PER_BANK).map(|place| place.to_string()).collect(),
-            balances: vec![OPENING; ACCOUNTS_PER_BANK],
-            open: Some((transfer(1), 7)),
+            accounts: (0..ACCOUNTS_PER_BANK).map(|index| index.to_string()).collect(),
+            balances: vec![OPENING_BALANCE; ACCOUNTS_PER_BANK],
+            pending: Some((transfer(1), 7)),
             ..Bank::default()
         };
         let first = bank.push(0, transfer(1));
-        bank.let_lapse();
-        assert_eq!(bank.open, None);
+        bank.abandon();
+        assert_eq!(bank.pending, None);
         let second = bank.push(0, transfer(2));
         assert_eq!((first.sequence, second.sequence), (1, 2));
-        let steps = |push: &Numbered| push.rows.columns.last().cloned();
+        let steps = |push: &SequencedPush| push.rows.columns.last().cloned();
         assert_eq!(steps(&first), steps(&second));
-        bank.carry_out(transfer(2));
+        bank.apply(transfer(2));
         assert_eq!((bank.step, bank.push(0, transfer(1)).sequence), (1, 3));
     }
 }

@@ -7,10 +7,10 @@ use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 
 use crate::fleet::{DAY, DAYS_MAX, Fleet};
-use crate::waiting::answered;
+use crate::waiting::retry_request;
 
 /// Time limit for the catalog to become active on all nodes.
-const LIMIT: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The window of the view `counted`.
 const WINDOW_MICROS: i64 = 3 * 3_600_000_000;
 
@@ -44,15 +44,15 @@ const LADDER_TOLERANCE_MICROS: i64 = (DAYS_MAX + 1) * DAY * 1_000_000;
 /// Declares the catalog and waits until every node accepts rows of each view.
 pub(crate) async fn declare(fleet: &Fleet) -> Result<()> {
     let request = catalog();
-    answered("the catalog is declared", LIMIT, async || {
+    retry_request("the catalog is declared", SETUP_TIMEOUT, async || {
         let mut features = FeaturesClient::new(fleet.channel(1)?);
         Ok(features.apply_catalog(request.clone()).await?)
     })
     .await?;
     for number in 1..=fleet.size() {
         for view in [CELLS, ACCOUNTS, COUNTED, LADDER] {
-            let what = format!("view `{view}` is usable on node {number}");
-            answered(&what, LIMIT, async || {
+            let condition = format!("view `{view}` is usable on node {number}");
+            retry_request(&condition, SETUP_TIMEOUT, async || {
                 let mut features = FeaturesClient::new(fleet.channel(number)?);
                 let empty = v1::PushRequest {
                     view: view.to_owned(),

@@ -7,52 +7,52 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::catalog::{CELL_VALUE, CELLS};
-use super::growing::{Growing, TRIES_MAX, TRY_EVERY};
+use super::monotonic::{MonotonicItems, TRIES_MAX, RETRY_INTERVAL};
 use super::{Workload, WorkloadKind};
 use crate::client::Client;
-use crate::history::{Answer, Call, Fresh, Outcome};
+use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
 use crate::waiting::pause;
 
 /// The staleness bounds, in milliseconds.
 const BOUNDS: [u64; 3] = [200, 1_000, 3_000];
 
 /// The items of the workload.
-pub(super) struct Followers(Growing);
+pub(super) struct Followers(MonotonicItems);
 
 impl Followers {
     /// Creates an item for each of `clients` clients.
     pub(super) fn new(clients: usize) -> Self {
-        Self(Growing::new(WorkloadKind::Follower.name(), clients))
+        Self(MonotonicItems::new(WorkloadKind::Follower.name(), clients))
     }
 }
 
 #[tonic::async_trait]
 impl Workload for Followers {
     async fn step(&self, client: &mut Client) -> bool {
-        client.turn();
+        client.switch_node();
         let own = client.number();
-        match client.random.gen_range(0..10) {
+        match client.rng.gen_range(0..10) {
             0..3 => self.0.write(client).await,
             3..5 => {
-                let positions = self.0.written(own).positions.clone();
+                let positions = self.0.writer(own).positions.clone();
                 if positions.is_empty() {
                     return self.0.write(client).await;
                 }
                 let kind = Kind::AtLeast(AtLeast { positions });
-                read(client, &self.0.item(own), (Fresh::OwnWrites, kind)).await
+                read(client, &self.0.item(own), (ReadConsistency::OwnWrites, kind)).await
             }
             5..9 => {
-                let bound = *BOUNDS.choose(&mut client.random).expect("there are bounds");
-                let number = client.random.gen_range(0..self.0.len());
-                let fresh = (Fresh::Bounded(bound), Kind::BoundedMs(bound));
+                let bound = *BOUNDS.choose(&mut client.rng).expect("there are bounds");
+                let number = client.rng.gen_range(0..self.0.len());
+                let fresh = (ReadConsistency::Bounded(bound), Kind::BoundedMs(bound));
                 read(client, &self.0.item(number), fresh).await
             }
             _ => {
-                let number = client.random.gen_range(0..self.0.len());
+                let number = client.rng.gen_range(0..self.0.len());
                 read(
                     client,
                     &self.0.item(number),
-                    (Fresh::Local, Kind::Local(Local {})),
+                    (ReadConsistency::Local, Kind::Local(Local {})),
                 )
                 .await
             }
@@ -60,39 +60,39 @@ impl Workload for Followers {
     }
 
     async fn finish(&self, client: &mut Client) -> Result<()> {
-        self.0.settle(client).await;
+        self.0.resolve_pending(client).await;
         let item = self.0.item(client.number());
         for _ in 0..TRIES_MAX {
-            client.turn();
-            let fresh = (Fresh::Linearizable, Kind::Linearizable(Linearizable {}));
+            client.switch_node();
+            let fresh = (ReadConsistency::Linearizable, Kind::Linearizable(Linearizable {}));
             if read(client, &item, fresh).await {
                 return Ok(());
             }
-            pause(TRY_EVERY).await;
+            pause(RETRY_INTERVAL).await;
         }
         bail!("{item} could not be read after the cluster recovered")
     }
 }
 
-async fn read(client: &mut Client, item: &str, (fresh, kind): (Fresh, Kind)) -> bool {
-    let called = client.now_us();
-    let asked = client.read(CELLS, &[item.to_owned()], kind).await;
-    let seen = asked.and_then(|features| {
-        Ok(Answer::Value {
+async fn read(client: &mut Client, item: &str, (fresh, kind): (ReadConsistency, Kind)) -> bool {
+    let called_us = client.now_us();
+    let result = client.read(CELLS, &[item.to_owned()], kind).await;
+    let response = result.and_then(|features| {
+        Ok(OpResponse::Value {
             value: features.numbers(CELL_VALUE)?.first().copied().unwrap_or(0),
             staleness_us: features.staleness_us,
         })
     });
-    let outcome = match seen {
+    let outcome = match response {
         Ok(answer) => Outcome::Ok { answer },
-        Err(trouble) => trouble.of_read(),
+        Err(error) => error.into_read_outcome(),
     };
-    let good = matches!(outcome, Outcome::Ok { .. });
+    let succeeded = matches!(outcome, Outcome::Ok { .. });
     client.record(
         (WorkloadKind::Follower.name(), item),
         Call::Read { fresh },
-        called,
+        called_us,
         outcome,
     );
-    good
+    succeeded
 }

@@ -9,18 +9,18 @@ use covey_proto::v1::consistency::{AtLeast, Kind};
 use covey_proto::v1::serving_client::ServingClient;
 
 use super::catalog::CELL_VALUE;
-use super::growing::{Growing, TRIES_MAX, TRY_EVERY};
+use super::monotonic::{MonotonicItems, TRIES_MAX, RETRY_INTERVAL};
 use super::versions::MODELS;
 use super::{Workload, WorkloadKind};
-use crate::client::{Client, Trouble, column, consistency, integer_of, text};
+use crate::client::{Client, CallError, column, consistency, integer_of, text};
 use crate::fleet::Fleet;
-use crate::history::{Answer, Call, Fresh, Outcome};
-use crate::waiting::{answered, pause, until};
+use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
+use crate::waiting::{retry_request, pause, until};
 
 /// The name of the deployment.
 const DEPLOYMENT: &str = "line";
 /// Time limit for the replicas to become ready.
-const LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Deploys the first version of a model to all nodes.
 pub(super) async fn deploy(fleet: &Fleet) -> Result<()> {
@@ -33,18 +33,18 @@ pub(super) async fn deploy(fleet: &Fleet) -> Result<()> {
         ..v1::DeploymentSpec::default()
     };
     let request = v1::ApplyDeploymentRequest { spec: Some(spec) };
-    answered("the model is deployed", LIMIT, async || {
+    retry_request("the model is deployed", READY_TIMEOUT, async || {
         let mut serving = ServingClient::new(fleet.channel(1)?);
         Ok(serving.apply_deployment(request.clone()).await?)
     })
     .await?;
-    until("the replicas of the model are ready", LIMIT, async || {
+    until("the replicas of the model are ready", READY_TIMEOUT, async || {
         let mut serving = ServingClient::new(fleet.channel(1).ok()?);
         let request = v1::ListDeploymentsRequest {
             name: DEPLOYMENT.to_owned(),
         };
-        let listed = serving.list_deployments(request).await.ok()?.into_inner();
-        let replicas = &listed.deployments.first()?.replicas;
+        let response = serving.list_deployments(request).await.ok()?.into_inner();
+        let replicas = &response.deployments.first()?.replicas;
         let ready = replicas.iter().filter(|replica| replica.state == "ready").count();
         (ready == fleet.size()).then_some(())
     })
@@ -52,56 +52,56 @@ pub(super) async fn deploy(fleet: &Fleet) -> Result<()> {
 }
 
 /// The items of the workload.
-pub(super) struct Predictions(Growing);
+pub(super) struct Predictions(MonotonicItems);
 
 impl Predictions {
     /// Creates an item for each of `clients` clients.
     pub(super) fn new(clients: usize) -> Self {
-        Self(Growing::new(WorkloadKind::Predict.name(), clients))
+        Self(MonotonicItems::new(WorkloadKind::Predict.name(), clients))
     }
 
     async fn predict(&self, client: &mut Client) -> bool {
         let item = self.0.item(client.number());
-        let positions = self.0.written(client.number()).positions.clone();
-        let called = client.now_us();
-        let outcome = match ask(client, &item, positions).await {
+        let positions = self.0.writer(client.number()).positions.clone();
+        let called_us = client.now_us();
+        let outcome = match request_prediction(client, &item, positions).await {
             Ok(answer) => Outcome::Ok { answer },
-            Err(trouble) => trouble.of_read(),
+            Err(error) => error.into_read_outcome(),
         };
-        let good = matches!(outcome, Outcome::Ok { .. });
+        let succeeded = matches!(outcome, Outcome::Ok { .. });
         let call = Call::Read {
-            fresh: Fresh::OwnWrites,
+            fresh: ReadConsistency::OwnWrites,
         };
-        client.record((WorkloadKind::Predict.name(), &item), call, called, outcome);
-        good
+        client.record((WorkloadKind::Predict.name(), &item), call, called_us, outcome);
+        succeeded
     }
 }
 
 #[tonic::async_trait]
 impl Workload for Predictions {
     async fn step(&self, client: &mut Client) -> bool {
-        client.turn();
+        client.switch_node();
         if !self.0.write(client).await {
             return false;
         }
-        client.turn();
+        client.switch_node();
         self.predict(client).await
     }
 
     async fn finish(&self, client: &mut Client) -> Result<()> {
-        self.0.settle(client).await;
+        self.0.resolve_pending(client).await;
         for _ in 0..TRIES_MAX {
-            client.turn();
-            if self.0.written(client.number()).positions.is_empty() || self.predict(client).await {
+            client.switch_node();
+            if self.0.writer(client.number()).positions.is_empty() || self.predict(client).await {
                 return Ok(());
             }
-            pause(TRY_EVERY).await;
+            pause(RETRY_INTERVAL).await;
         }
         bail!("no prediction succeeded after the cluster recovered")
     }
 }
 
-async fn ask(client: &mut Client, item: &str, positions: Vec<v1::LogPosition>) -> Result<Answer, Trouble> {
+async fn request_prediction(client: &mut Client, item: &str, positions: Vec<v1::LogPosition>) -> Result<OpResponse, CallError> {
     let request = v1::PredictRequest {
         deployment: DEPLOYMENT.to_owned(),
         rows: Some(v1::Table {
@@ -114,7 +114,7 @@ async fn ask(client: &mut Client, item: &str, positions: Vec<v1::LogPosition>) -
         ..v1::PredictRequest::default()
     };
     let reply = client
-        .ask(async |channel| {
+        .call(async |channel| {
             ServingClient::new(channel)
                 .predict(Client::request(request))
                 .await
@@ -125,11 +125,11 @@ async fn ask(client: &mut Client, item: &str, positions: Vec<v1::LogPosition>) -
     let feature = column.and_then(|column| integer_of(column.values.first()?));
     let feature = feature.and_then(|feature| u64::try_from(feature).ok());
     match (feature, reply.predictions.first()) {
-        (Some(feature), Some(prediction)) => Ok(Answer::Prediction {
+        (Some(feature), Some(prediction)) => Ok(OpResponse::Prediction {
             feature,
             prediction: *prediction,
         }),
-        _ => Err(Trouble::NotDone(
+        _ => Err(CallError::NotDone(
             "the response has no feature or no prediction".to_owned(),
         )),
     }

@@ -11,37 +11,37 @@ use rand::Rng;
 use super::versions::{MODELS, VERSIONS};
 use super::{Workload, WorkloadKind};
 use crate::client::Client;
-use crate::history::{Answer, Call, Fresh, Outcome};
+use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
 
 /// The registers that the clients use.
 #[derive(Default)]
 pub(super) struct Registers {
     /// The number of values issued per model, over all keys.
-    given: [AtomicU64; MODELS.len()],
+    issued: [AtomicU64; MODELS.len()],
 }
 
 impl Registers {
     /// The key whose values are currently being issued.
     fn key(&self, model: usize) -> u64 {
-        self.given[model].load(Ordering::Relaxed) / VERSIONS
+        self.issued[model].load(Ordering::Relaxed) / VERSIONS
     }
 
     /// A key, and a value that was never written to it.
-    fn fresh(&self, model: usize) -> (u64, u64) {
-        let given = self.given[model].fetch_add(1, Ordering::Relaxed);
-        (given / VERSIONS, given % VERSIONS + 1)
+    fn next_value(&self, model: usize) -> (u64, u64) {
+        let issued = self.issued[model].fetch_add(1, Ordering::Relaxed);
+        (issued / VERSIONS, issued % VERSIONS + 1)
     }
 }
 
 #[tonic::async_trait]
 impl Workload for Registers {
     async fn step(&self, client: &mut Client) -> bool {
-        client.turn();
-        let model = client.random.gen_range(0..MODELS.len());
-        match client.random.gen_range(0..10) {
+        client.switch_node();
+        let model = client.rng.gen_range(0..MODELS.len());
+        match client.rng.gen_range(0..10) {
             0..5 => read(client, model, self.key(model)).await.is_some(),
             5..7 => {
-                let (key, value) = self.fresh(model);
+                let (key, value) = self.next_value(model);
                 set(client, (model, key), Call::Write { value }).await
             }
             _ => {
@@ -49,7 +49,7 @@ impl Workload for Registers {
                 let Some(expected) = read(client, model, self.key(model)).await else {
                     return false;
                 };
-                let (key, new) = self.fresh(model);
+                let (key, new) = self.next_value(model);
                 set(client, (model, key), Call::CompareAndSet { expected, new }).await
             }
         }
@@ -69,29 +69,29 @@ fn alias(key: u64) -> String {
     format!("register-{key}")
 }
 
-fn named(model: usize, alias: &str) -> String {
+fn history_key(model: usize, alias: &str) -> String {
     format!("{}@{alias}", MODELS[model])
 }
 
 async fn read(client: &mut Client, model: usize, key: u64) -> Option<u64> {
     let alias = alias(key);
-    let called = client.now_us();
-    let answer = client.get_alias((MODELS[model], &alias)).await;
-    let value = answer.as_ref().ok().copied();
-    let outcome = match answer {
+    let called_us = client.now_us();
+    let result = client.get_alias((MODELS[model], &alias)).await;
+    let value = result.as_ref().ok().copied();
+    let outcome = match result {
         Ok(value) => Outcome::Ok {
-            answer: Answer::Value {
+            answer: OpResponse::Value {
                 value,
                 staleness_us: 0,
             },
         },
-        Err(trouble) => trouble.of_read(),
+        Err(error) => error.into_read_outcome(),
     };
     let call = Call::Read {
-        fresh: Fresh::Linearizable,
+        fresh: ReadConsistency::Linearizable,
     };
-    let place = (WorkloadKind::Register.name(), named(model, &alias));
-    client.record((place.0, &place.1), call, called, outcome);
+    let target = (WorkloadKind::Register.name(), history_key(model, &alias));
+    client.record((target.0, &target.1), call, called_us, outcome);
     value
 }
 
@@ -102,18 +102,18 @@ async fn set(client: &mut Client, (model, key): (usize, u64), call: Call) -> boo
         Call::Write { value } => (value, None),
         _ => return false,
     };
-    let called = client.now_us();
-    let answer = client.set_alias((MODELS[model], &alias), value, expected).await;
-    let outcome = match answer {
-        Ok(()) => Outcome::Ok { answer: Answer::Done },
-        Err(trouble) => trouble.of_write(),
+    let called_us = client.now_us();
+    let result = client.set_alias((MODELS[model], &alias), value, expected).await;
+    let outcome = match result {
+        Ok(()) => Outcome::Ok { answer: OpResponse::Done },
+        Err(error) => error.into_write_outcome(),
     };
-    let good = matches!(outcome, Outcome::Ok { .. });
+    let succeeded = matches!(outcome, Outcome::Ok { .. });
     client.record(
-        (WorkloadKind::Register.name(), &named(model, &alias)),
+        (WorkloadKind::Register.name(), &history_key(model, &alias)),
         call,
-        called,
+        called_us,
         outcome,
     );
-    good
+    succeeded
 }

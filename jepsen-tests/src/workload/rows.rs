@@ -9,8 +9,8 @@ use rand::Rng;
 
 use super::catalog::{CELL_VALUE, CELLS};
 use super::{Workload, WorkloadKind};
-use crate::client::{Client, Numbered, rows};
-use crate::history::{Answer, Call, Fresh, Outcome};
+use crate::client::{Client, SequencedPush, rows};
+use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
 
 /// The number of items that are written concurrently.
 const ITEMS: u64 = 4;
@@ -20,27 +20,27 @@ const VALUES_PER_ITEM: u64 = 60;
 /// The items that the clients use.
 #[derive(Default)]
 pub(super) struct Cells {
-    given: AtomicU64,
+    issued: AtomicU64,
 }
 
 #[tonic::async_trait]
 impl Workload for Cells {
     async fn step(&self, client: &mut Client) -> bool {
-        client.turn();
-        if client.random.gen_bool(0.5) {
-            let given = self.given.fetch_add(1, Ordering::Relaxed);
-            write(client, given).await
+        client.switch_node();
+        if client.rng.gen_bool(0.5) {
+            let issued = self.issued.fetch_add(1, Ordering::Relaxed);
+            write(client, issued).await
         } else {
-            let given = self.given.load(Ordering::Relaxed);
-            let lane = client.random.gen_range(0..ITEMS);
-            read(client, &item(lane, given)).await
+            let issued = self.issued.load(Ordering::Relaxed);
+            let lane = client.rng.gen_range(0..ITEMS);
+            read(client, &item(lane, issued)).await
         }
     }
 
     async fn finish(&self, client: &mut Client) -> Result<()> {
-        let given = self.given.load(Ordering::Relaxed);
+        let issued = self.issued.load(Ordering::Relaxed);
         for lane in 0..ITEMS {
-            for before in (0..=given).step_by(usize::try_from(ITEMS * VALUES_PER_ITEM)?) {
+            for before in (0..=issued).step_by(usize::try_from(ITEMS * VALUES_PER_ITEM)?) {
                 read(client, &item(lane, before)).await;
             }
         }
@@ -48,15 +48,15 @@ impl Workload for Cells {
     }
 }
 
-/// The item of a lane after `given` values have been issued.
-fn item(lane: u64, given: u64) -> String {
-    format!("row-{lane}-{}", given / (ITEMS * VALUES_PER_ITEM))
+/// The item of a lane after `issued` values have been issued.
+fn item(lane: u64, issued: u64) -> String {
+    format!("row-{lane}-{}", issued / (ITEMS * VALUES_PER_ITEM))
 }
 
-async fn write(client: &mut Client, given: u64) -> bool {
-    let item = item(given % ITEMS, given);
-    let value = given + 1;
-    let push = Numbered {
+async fn write(client: &mut Client, issued: u64) -> bool {
+    let item = item(issued % ITEMS, issued);
+    let value = issued + 1;
+    let push = SequencedPush {
         view: CELLS,
         rows: rows(
             std::slice::from_ref(&item),
@@ -65,39 +65,39 @@ async fn write(client: &mut Client, given: u64) -> bool {
         producer: "rows".to_owned(),
         sequence: value,
     };
-    let called = client.now_us();
+    let called_us = client.now_us();
     let outcome = match client.push(&push).await {
-        Ok(_) => Outcome::Ok { answer: Answer::Done },
-        Err(trouble) => trouble.of_write(),
+        Ok(_) => Outcome::Ok { answer: OpResponse::Done },
+        Err(error) => error.into_write_outcome(),
     };
-    let good = matches!(outcome, Outcome::Ok { .. });
+    let succeeded = matches!(outcome, Outcome::Ok { .. });
     client.record(
         (WorkloadKind::Rows.name(), &item),
         Call::Write { value },
-        called,
+        called_us,
         outcome,
     );
-    good
+    succeeded
 }
 
 async fn read(client: &mut Client, item: &str) -> bool {
-    let called = client.now_us();
-    let asked = client
+    let called_us = client.now_us();
+    let result = client
         .read(CELLS, &[item.to_owned()], Kind::Linearizable(Linearizable {}))
         .await;
-    let outcome = match asked.and_then(|features| features.numbers(CELL_VALUE)) {
+    let outcome = match result.and_then(|features| features.numbers(CELL_VALUE)) {
         Ok(values) => Outcome::Ok {
-            answer: Answer::Value {
+            answer: OpResponse::Value {
                 value: values.first().copied().unwrap_or(0),
                 staleness_us: 0,
             },
         },
-        Err(trouble) => trouble.of_read(),
+        Err(error) => error.into_read_outcome(),
     };
-    let good = matches!(outcome, Outcome::Ok { .. });
+    let succeeded = matches!(outcome, Outcome::Ok { .. });
     let call = Call::Read {
-        fresh: Fresh::Linearizable,
+        fresh: ReadConsistency::Linearizable,
     };
-    client.record((WorkloadKind::Rows.name(), item), call, called, outcome);
-    good
+    client.record((WorkloadKind::Rows.name(), item), call, called_us, outcome);
+    succeeded
 }

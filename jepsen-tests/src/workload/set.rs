@@ -12,16 +12,16 @@ use covey_proto::v1::consistency::{Kind, Linearizable};
 
 use super::catalog::{COUNTED, COUNTED_COUNT};
 use super::{Workload, WorkloadKind};
-use crate::client::{Client, Numbered, rows};
-use crate::history::{Answer, Call, Fresh, Outcome};
+use crate::client::{Client, SequencedPush, rows};
+use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
 use crate::waiting::pause;
 
 /// The number of elements in one read.
-const READ_AT_ONCE: usize = 500;
+const READ_BATCH_SIZE: usize = 500;
 /// Maximum attempts for a final read.
 const TRIES_MAX: usize = 60;
 /// The pause between two attempts.
-const TRY_EVERY: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The elements of the set.
 #[derive(Default)]
@@ -34,28 +34,28 @@ pub(super) struct Elements {
 #[tonic::async_trait]
 impl Workload for Elements {
     async fn step(&self, client: &mut Client) -> bool {
-        client.turn();
+        client.switch_node();
         let number = self.added.fetch_add(1, Ordering::Relaxed) + 1;
         let element = element(number);
-        let push = Numbered {
+        let push = SequencedPush {
             view: COUNTED,
             rows: rows(std::slice::from_ref(&element), &[("size", vec![1])]),
             producer: "set".to_owned(),
             sequence: number,
         };
-        let called = client.now_us();
+        let called_us = client.now_us();
         let outcome = match client.push_until_known(&push).await {
-            Ok(_) => Outcome::Ok { answer: Answer::Done },
-            Err(trouble) => trouble.of_write(),
+            Ok(_) => Outcome::Ok { answer: OpResponse::Done },
+            Err(error) => error.into_write_outcome(),
         };
-        let good = matches!(outcome, Outcome::Ok { .. });
+        let succeeded = matches!(outcome, Outcome::Ok { .. });
         client.record(
             (WorkloadKind::Set.name(), &element),
             Call::Add { size: 1 },
-            called,
+            called_us,
             outcome,
         );
-        good
+        succeeded
     }
 
     async fn finish(&self, client: &mut Client) -> Result<()> {
@@ -64,13 +64,13 @@ impl Workload for Elements {
             let from = {
                 let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
                 let from = *read;
-                *read += READ_AT_ONCE;
+                *read += READ_BATCH_SIZE;
                 from
             };
             if from >= added {
                 return Ok(());
             }
-            let until = (from + READ_AT_ONCE).min(added);
+            let until = (from + READ_BATCH_SIZE).min(added);
             let elements: Vec<String> = (from + 1..=until).map(|number| element(number as u64)).collect();
             read(client, elements).await?;
         }
@@ -84,28 +84,28 @@ fn element(number: u64) -> String {
 async fn read(client: &mut Client, elements: Vec<String>) -> Result<()> {
     let key = format!("{} to {}", elements[0], elements[elements.len() - 1]);
     for _ in 0..TRIES_MAX {
-        client.turn();
-        let called = client.now_us();
-        let asked = client
+        client.switch_node();
+        let called_us = client.now_us();
+        let result = client
             .read(COUNTED, &elements, Kind::Linearizable(Linearizable {}))
             .await;
-        let outcome = match asked.and_then(|features| features.numbers(COUNTED_COUNT)) {
+        let outcome = match result.and_then(|features| features.numbers(COUNTED_COUNT)) {
             Ok(counts) => Outcome::Ok {
-                answer: Answer::Elements {
+                answer: OpResponse::Elements {
                     counts: elements.iter().cloned().zip(counts).collect(),
                 },
             },
-            Err(trouble) => trouble.of_read(),
+            Err(error) => error.into_read_outcome(),
         };
-        let good = matches!(outcome, Outcome::Ok { .. });
+        let succeeded = matches!(outcome, Outcome::Ok { .. });
         let call = Call::Read {
-            fresh: Fresh::Linearizable,
+            fresh: ReadConsistency::Linearizable,
         };
-        client.record((WorkloadKind::Set.name(), &key), call, called, outcome);
-        if good {
+        client.record((WorkloadKind::Set.name(), &key), call, called_us, outcome);
+        if succeeded {
             return Ok(());
         }
-        pause(TRY_EVERY).await;
+        pause(RETRY_INTERVAL).await;
     }
     bail!("{key} could not be read after the cluster recovered")
 }

@@ -13,31 +13,31 @@ use serde_json::json;
 
 use super::catalog::{CELL_VALUE, CELLS};
 use crate::fleet::Fleet;
-use crate::waiting::answered;
+use crate::waiting::retry_request;
 
 /// The names of the models, which determine their groups.
 pub(super) const MODELS: [&str; 3] = ["north", "east", "south"];
 /// The number of versions of each model; they are numbered from 1.
 pub(super) const VERSIONS: u64 = 24;
 /// The number of versions that are created concurrently.
-const MADE_AT_ONCE: usize = 4;
+const CREATE_CONCURRENCY: usize = 4;
 /// Time limit for creating a version.
-const LIMIT: Duration = Duration::from_secs(60);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates the models and their versions.
-pub(super) async fn make(fleet: &Fleet) -> Result<()> {
+pub(super) async fn create(fleet: &Fleet) -> Result<()> {
     let artifact = upload(fleet).await?;
     stream::iter(MODELS)
-        .map(|model| make_model(fleet, model, &artifact))
-        .buffer_unordered(MADE_AT_ONCE)
+        .map(|model| create_with_versions(fleet, model, &artifact))
+        .buffer_unordered(CREATE_CONCURRENCY)
         .try_collect::<Vec<()>>()
         .await
         .map(|_| ())
 }
 
-async fn make_model(fleet: &Fleet, model: &'static str, artifact: &v1::Artifact) -> Result<()> {
-    let what = format!("model `{model}` is created");
-    answered(&what, LIMIT, async || {
+async fn create_with_versions(fleet: &Fleet, model: &'static str, artifact: &v1::Artifact) -> Result<()> {
+    let condition = format!("model `{model}` is created");
+    retry_request(&condition, CREATE_TIMEOUT, async || {
         let request = v1::CreateModelRequest {
             name: model.to_owned(),
             description: String::new(),
@@ -47,9 +47,9 @@ async fn make_model(fleet: &Fleet, model: &'static str, artifact: &v1::Artifact)
             .await?)
     })
     .await?;
-    for wanted in 1..=VERSIONS {
-        let what = format!("version {wanted} of `{model}` is created");
-        let made = answered(&what, LIMIT, async || {
+    for expected in 1..=VERSIONS {
+        let condition = format!("version {expected} of `{model}` is created");
+        let created = retry_request(&condition, CREATE_TIMEOUT, async || {
             let request = v1::CreateVersionRequest {
                 model: model.to_owned(),
                 spec: Some(spec(artifact)),
@@ -59,10 +59,10 @@ async fn make_model(fleet: &Fleet, model: &'static str, artifact: &v1::Artifact)
                 .await?)
         })
         .await?;
-        if made.number < wanted {
+        if created.number < expected {
             bail!(
-                "version {wanted} of `{model}` was given the number {}",
-                made.number
+                "version {expected} of `{model}` was given the number {}",
+                created.number
             );
         }
     }
@@ -84,8 +84,8 @@ pub(super) fn spec(artifact: &v1::Artifact) -> v1::VersionSpec {
 }
 
 async fn upload(fleet: &Fleet) -> Result<v1::Artifact> {
-    let bytes = line().to_string();
-    answered("the model's file is stored", LIMIT, async || {
+    let bytes = linear_model().to_string();
+    retry_request("the model's file is stored", CREATE_TIMEOUT, async || {
         let part = v1::UploadArtifactRequest {
             name: "model.json".to_owned(),
             data: bytes.clone().into(),
@@ -97,7 +97,7 @@ async fn upload(fleet: &Fleet) -> Result<v1::Artifact> {
 }
 
 /// The linear model in the format of a model file.
-pub(super) fn line() -> serde_json::Value {
+pub(super) fn linear_model() -> serde_json::Value {
     json!({
         "format_version": 1,
         "algorithm": {"LinearRegression": {"l2": 0.0}},

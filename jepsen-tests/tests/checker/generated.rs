@@ -21,21 +21,21 @@ pub(crate) struct Shape {
 }
 
 /// The current operation of a client.
-enum Doing<C, A> {
-    Nothing,
+enum ClientState<C, A> {
+    Idle,
     Called(C, u64),
     Done(C, u64, A),
 }
 
 /// A random number generator with this seed.
-pub(crate) fn random(seed: u64) -> Xoshiro256PlusPlus {
+pub(crate) fn seeded_rng(seed: u64) -> Xoshiro256PlusPlus {
     Xoshiro256PlusPlus::seed_from_u64(seed)
 }
 
 /// A history of a register in which every write has a different value.
 pub(crate) fn register(seed: u64, shape: Shape) -> RegisterHistory {
     let mut fresh = 0;
-    let next = |random: &mut Xoshiro256PlusPlus, state: &u64| match random.gen_range(0..4) {
+    let next = |rng: &mut Xoshiro256PlusPlus, state: &u64| match rng.gen_range(0..4) {
         0 | 1 => RegisterCall::Read,
         2 => {
             fresh += 1;
@@ -43,78 +43,78 @@ pub(crate) fn register(seed: u64, shape: Shape) -> RegisterHistory {
         }
         _ => {
             fresh += 1;
-            let expected = if random.gen_bool(0.7) {
+            let expected = if rng.gen_bool(0.7) {
                 *state
             } else {
-                random.gen_range(0..=fresh)
+                rng.gen_range(0..=fresh)
             };
             RegisterCall::CompareAndSet { expected, new: fresh }
         }
     };
-    let answer = |state: &u64, call: &RegisterCall| match call {
+    let respond = |state: &u64, call: &RegisterCall| match call {
         RegisterCall::Read => RegisterAnswer::Value(*state),
         RegisterCall::Write(_) => RegisterAnswer::Done,
         RegisterCall::CompareAndSet { expected, .. } if expected == state => RegisterAnswer::Done,
         RegisterCall::CompareAndSet { .. } => RegisterAnswer::Mismatch,
     };
-    history(&CasRegister, (seed, shape), next, answer)
+    history(&CasRegister, (seed, shape), next, respond)
 }
 
 /// A history of a list in which every appended number is different.
 pub(crate) fn list(seed: u64, shape: Shape) -> ListHistory {
     let mut fresh = 0;
-    let next = |random: &mut Xoshiro256PlusPlus, _: &Vec<u64>| match random.gen_range(0..2) {
+    let next = |rng: &mut Xoshiro256PlusPlus, _: &Vec<u64>| match rng.gen_range(0..2) {
         0 => ListCall::Read,
         _ => {
             fresh += 1;
             ListCall::Append(fresh)
         }
     };
-    let answer = |state: &Vec<u64>, call: &ListCall| match call {
+    let respond = |state: &Vec<u64>, call: &ListCall| match call {
         ListCall::Read => ListAnswer::Items(state.clone()),
         ListCall::Append(_) => ListAnswer::Done,
     };
-    history(&AppendList, (seed, shape), next, answer)
+    history(&AppendList, (seed, shape), next, respond)
 }
 
 fn history<M: Model>(
     model: &M,
     (seed, shape): (u64, Shape),
     mut next: impl FnMut(&mut Xoshiro256PlusPlus, &M::State) -> M::Call,
-    answer: impl Fn(&M::State, &M::Call) -> M::Answer,
+    respond: impl Fn(&M::State, &M::Call) -> M::Answer,
 ) -> Vec<Operation<M::Call, M::Answer>> {
-    let mut random = random(seed);
+    let mut rng = seeded_rng(seed);
     let mut state = model.initial();
-    let mut clients: Vec<Doing<M::Call, M::Answer>> = (0..shape.clients).map(|_| Doing::Nothing).collect();
+    let mut clients: Vec<ClientState<M::Call, M::Answer>> = (0..shape.clients).map(|_| ClientState::Idle).collect();
     let mut history = Vec::new();
-    let mut begun = 0;
+    let mut started = 0;
     let mut now = 0;
     while history.len() < shape.operations {
         now += 1;
-        let client = random.gen_range(0..clients.len());
-        let doing = std::mem::replace(&mut clients[client], Doing::Nothing);
-        clients[client] = match doing {
-            Doing::Nothing if begun < shape.operations => {
-                begun += 1;
-                Doing::Called(next(&mut random, &state), now)
+        let client = rng.gen_range(0..clients.len());
+        let current = std::mem::replace(&mut clients[client], ClientState::Idle);
+        clients[client] = match current {
+            ClientState::Idle if started < shape.operations => {
+                started += 1;
+                ClientState::Called(next(&mut rng, &state), now)
             }
-            Doing::Nothing => Doing::Nothing,
-            Doing::Called(call, at) if random.gen_bool(shape.unknown / 2.0) => {
+            ClientState::Idle => ClientState::Idle,
+            ClientState::Called(call, at) if rng.gen_bool(shape.unknown / 2.0) => {
                 history.push(Operation::unknown(call, at));
-                Doing::Nothing
+                ClientState::Idle
             }
-            Doing::Called(call, at) => {
-                let told = answer(&state, &call);
-                state = model.step(&state, &call, Some(&told)).expect("the response is valid");
-                Doing::Done(call, at, told)
+            ClientState::Called(call, at) => {
+                let response = respond(&state, &call);
+                state = model.step(&state, &call, Some(&response)).expect("the response is valid");
+                ClientState::Done(call, at, response)
             }
-            Doing::Done(call, at, _) if random.gen_bool(shape.unknown / 2.0) => {
+            ClientState::Done(call, at, _) if rng.gen_bool(shape.unknown / 2.0) => {
                 history.push(Operation::unknown(call, at));
-                Doing::Nothing
+                ClientState::Idle
             }
-            Doing::Done(call, at, told) => {
-                history.push(Operation::answered(call, at, told, now));
-                Doing::Nothing
+            ClientState::Done(call, at, response) => {
+                history.push(Operation::answered(call, at, response, now));
+                ClientState::Idle
             }
         };
     }
@@ -122,21 +122,21 @@ fn history<M: Model>(
 }
 
 /// Changes the results of some reads to values that may or may not be valid.
-pub(crate) fn change_answers(history: &mut RegisterHistory, random: &mut Xoshiro256PlusPlus) {
+pub(crate) fn mutate_reads(history: &mut RegisterHistory, rng: &mut Xoshiro256PlusPlus) {
     for operation in history {
         if let Some((RegisterAnswer::Value(value), _)) = &mut operation.end
-            && random.gen_bool(0.4)
+            && rng.gen_bool(0.4)
         {
-            *value = random.gen_range(0..4);
+            *value = rng.gen_range(0..4);
         }
     }
 }
 
 /// Changes a read that returned at least two items: swaps the first two, or removes the first or the last.
-pub(crate) fn change_lists(history: &mut ListHistory, random: &mut Xoshiro256PlusPlus) {
+pub(crate) fn mutate_lists(history: &mut ListHistory, rng: &mut Xoshiro256PlusPlus) {
     let reads = history.iter_mut().filter_map(|operation| operation.end.as_mut());
     let mut seen: Vec<&mut Vec<u64>> = reads
-        .filter_map(|(answer, _)| match answer {
+        .filter_map(|(response, _)| match response {
             ListAnswer::Items(items) if items.len() >= 2 => Some(items),
             _ => None,
         })
@@ -144,8 +144,8 @@ pub(crate) fn change_lists(history: &mut ListHistory, random: &mut Xoshiro256Plu
     if seen.is_empty() {
         return;
     }
-    let chosen = random.gen_range(0..seen.len());
-    match random.gen_range(0..3) {
+    let chosen = rng.gen_range(0..seen.len());
+    match rng.gen_range(0..3) {
         0 => seen[chosen].swap(0, 1),
         1 => {
             seen[chosen].pop();

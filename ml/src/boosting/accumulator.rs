@@ -5,14 +5,14 @@
 //!
 //! Invariant: the sums are integers, so row order does not matter.
 
-use super::binned::Piece;
+use super::binned::BinChunk;
 use super::histogram::{BINS_MAX, BLOCK_ROWS, Histogram, Layout, unpack};
-use crate::forest::kernel::machine::prefetch;
+use crate::forest::kernel::simd::prefetch;
 
 /// Prefetch distance in rows.
-const AHEAD: usize = 16;
+const PREFETCH_DISTANCE: usize = 16;
 /// Columns whose bins are read together.
-const TOGETHER: usize = 8;
+const LANES: usize = 8;
 
 /// A column's sums, one word per bin. Padded so that the same bin of different columns does not map to the same cache set.
 type Table = [i64; BINS_MAX + 8];
@@ -29,7 +29,7 @@ impl Accumulator {
     pub(super) fn add(
         &mut self,
         rows: &[u32],
-        (piece, words): (&Piece<'_>, &[i64]),
+        (chunk, words): (&BinChunk<'_>, &[i64]),
         (layout, shift): (&Layout, u32),
         histogram: &mut Histogram,
     ) {
@@ -37,11 +37,11 @@ impl Accumulator {
         histogram.rows += rows.len() as u64;
         for block in rows.chunks(BLOCK_ROWS) {
             self.tables.fill(EMPTY);
-            add_rows(&mut self.tables, block, (piece, words));
+            add_rows(&mut self.tables, block, (chunk, words));
             for (column, table) in self.tables.iter().enumerate() {
                 let sums = &mut histogram.bins[layout.column(column)];
                 for (sum, word) in sums.iter_mut().zip(table) {
-                    *sum = sum.and(unpack(*word, shift));
+                    *sum = sum.plus(unpack(*word, shift));
                 }
             }
         }
@@ -49,9 +49,9 @@ impl Accumulator {
 }
 
 /// Adds the word of each row to the table of each column.
-fn add_rows(tables: &mut [Table], rows: &[u32], given: (&Piece<'_>, &[i64])) {
+fn add_rows(tables: &mut [Table], rows: &[u32], inputs: (&BinChunk<'_>, &[i64])) {
     // A constant remainder lets the compiler unroll the per-row loop.
-    let add = match tables.len() % TOGETHER {
+    let add = match tables.len() % LANES {
         0 => add_words::<0>,
         1 => add_words::<1>,
         2 => add_words::<2>,
@@ -61,33 +61,33 @@ fn add_rows(tables: &mut [Table], rows: &[u32], given: (&Piece<'_>, &[i64])) {
         6 => add_words::<6>,
         _ => add_words::<7>,
     };
-    add(tables, rows, given);
+    add(tables, rows, inputs);
 }
 
 /// [`add_rows`] for `LEFT` columns after the last group of eight.
-fn add_words<const LEFT: usize>(tables: &mut [Table], rows: &[u32], (piece, words): (&Piece<'_>, &[i64])) {
-    let (bins, begin, width) = (piece.bins, piece.first, tables.len());
-    let (eights, left) = tables.as_chunks_mut::<TOGETHER>();
-    let left: &mut [Table; LEFT] = left.try_into().expect("the remainder has LEFT columns");
-    for (place, row) in rows.iter().enumerate() {
-        if let Some(later) = rows.get(place + AHEAD) {
-            let first = (*later - begin) as usize * width;
+fn add_words<const LEFT: usize>(tables: &mut [Table], rows: &[u32], (chunk, words): (&BinChunk<'_>, &[i64])) {
+    let (bins, begin, width) = (chunk.bins, chunk.first, tables.len());
+    let (eights, remainder) = tables.as_chunks_mut::<LANES>();
+    let remainder: &mut [Table; LEFT] = remainder.try_into().expect("the remainder has LEFT columns");
+    for (index, row) in rows.iter().enumerate() {
+        if let Some(upcoming) = rows.get(index + PREFETCH_DISTANCE) {
+            let first = (*upcoming - begin) as usize * width;
             // A row's bins can span two cache lines.
             prefetch(bins, first);
             prefetch(bins, first + width - 1);
-            prefetch(words, *later as usize);
+            prefetch(words, *upcoming as usize);
         }
         let first = (*row - begin) as usize * width;
         let word = words[*row as usize];
-        let (bin_eights, bins) = bins[first..first + width].as_chunks::<TOGETHER>();
+        let (bin_eights, bins) = bins[first..first + width].as_chunks::<LANES>();
         for (tables, bins) in eights.iter_mut().zip(bin_eights) {
             let bins = u64::from_le_bytes(*bins);
-            for (place, table) in tables.iter_mut().enumerate() {
-                add_word(table, (bins >> (8 * place)) as u8, word);
+            for (index, table) in tables.iter_mut().enumerate() {
+                add_word(table, (bins >> (8 * index)) as u8, word);
             }
         }
         let bins: &[u8; LEFT] = bins.try_into().expect("the remainder has LEFT columns");
-        for (table, bin) in left.iter_mut().zip(bins) {
+        for (table, bin) in remainder.iter_mut().zip(bins) {
             add_word(table, *bin, word);
         }
     }
@@ -104,8 +104,8 @@ mod tests {
     use super::super::histogram::{Sums, pack};
     use super::*;
 
-    fn all(bins: &[u8]) -> Piece<'_> {
-        Piece {
+    fn all(bins: &[u8]) -> BinChunk<'_> {
+        BinChunk {
             bins,
             first: 0,
             end: u32::MAX,
@@ -113,8 +113,8 @@ mod tests {
     }
 
     #[test]
-    fn the_histogram_of_rows_is_the_sum_of_any_parts() {
-        let layout = Layout::of([3, 256].into_iter());
+    fn histogram_is_independent_of_row_partitioning() {
+        let layout = Layout::new([3, 256].into_iter());
         let rows: Vec<u32> = (0..40_000).collect();
         let bins: Vec<u8> = rows
             .iter()
@@ -144,13 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn every_number_of_columns_is_added_up() {
+    fn every_column_count_accumulates_correctly() {
         for width in 1..=17_usize {
-            let layout = Layout::of(std::iter::repeat_n(BINS_MAX, width));
+            let layout = Layout::new(std::iter::repeat_n(BINS_MAX, width));
             let rows: Vec<u32> = (0..100).collect();
             let bin = |row: usize, column: usize| (row * 31 + column * 7) as u8;
             let bins: Vec<u8> = (0..100 * width)
-                .map(|place| bin(place / width, place % width))
+                .map(|index| bin(index / width, index % width))
                 .collect();
             let words: Vec<i64> = rows.iter().map(|row| pack(i64::from(*row), 1, 20)).collect();
             let mut histogram = Histogram::zero(&layout);

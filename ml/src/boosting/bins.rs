@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::histogram::BINS_MAX;
 use super::pools::{Pools, fold};
 use super::summary::{ColumnSummary, by_frequency};
-use crate::dictionary::places;
+use crate::dictionary::lookup_indices;
 use crate::error::{Error, Result};
 use crate::frame::ColumnValues;
-use crate::frame::texts::Texts;
+use crate::frame::strings::StringValues;
 use crate::sketch::Point;
 
 /// Bin 0 is for missing values, and for strings without a bin of their own.
@@ -61,7 +61,7 @@ impl Serialize for ColumnBins {
 
 impl ColumnBins {
     /// Chooses the bins for a distribution.
-    pub(crate) fn of(summary: &ColumnSummary) -> ColumnBins {
+    pub(crate) fn from_summary(summary: &ColumnSummary) -> ColumnBins {
         match summary {
             ColumnSummary::Numbers(points) => ColumnBins::Numbers(cuts(points)),
             ColumnSummary::Texts(counts) => {
@@ -123,9 +123,9 @@ impl ColumnBins {
     }
 
     /// The binned categories in ascending order, each with its bin; empty for numeric columns.
-    pub fn texts(&self) -> impl Iterator<Item = (&str, u8)> {
+    pub fn categories(&self) -> impl Iterator<Item = (&str, u8)> {
         let names = self.names().iter().enumerate();
-        names.map(|(place, name)| (name.as_str(), self.text(place)))
+        names.map(|(index, name)| (name.as_str(), self.category_bin(index)))
     }
 
     /// A copy without training-only data.
@@ -145,14 +145,14 @@ impl ColumnBins {
         match (self, values) {
             (ColumnBins::Numbers(cuts), ColumnValues::Float(values)) => {
                 for (bin, value) in bins.iter_mut().zip(values) {
-                    *bin = ColumnBins::number(cuts, *value);
+                    *bin = ColumnBins::numeric_bin(cuts, *value);
                 }
             }
             (ColumnBins::Texts { names, pools, .. }, ColumnValues::Text(values)) => {
-                for (row, (bin, place)) in bins.iter_mut().zip(places(names, values)).enumerate() {
-                    *bin = place.map_or(MISSING, |place| match pools.folds.get(place) {
+                for (row, (bin, index)) in bins.iter_mut().zip(lookup_indices(names, values)).enumerate() {
+                    *bin = index.map_or(MISSING, |index| match pools.folds.get(index) {
                         Some(folds) if held_out.get(row) != Some(&true) => folds[fold(row)],
-                        _ => self.text(place),
+                        _ => self.category_bin(index),
                     });
                 }
             }
@@ -168,7 +168,7 @@ impl ColumnBins {
     }
 
     /// The bin of a number; NaN and the infinities are missing.
-    pub(super) fn number(cuts: &[f64], value: f64) -> u8 {
+    pub(super) fn numeric_bin(cuts: &[f64], value: f64) -> u8 {
         if !value.is_finite() {
             return MISSING;
         }
@@ -176,9 +176,9 @@ impl ColumnBins {
     }
 
     /// The forest's input codes for strings: the bin minus 1, or NaN if there is none.
-    pub fn codes<'a>(&'a self, values: &'a Texts) -> impl Iterator<Item = f64> + use<'a> {
-        let code = |place| f64::from(self.text(place) - 1);
-        places(self.names(), values).map(move |place| place.map_or(f64::NAN, code))
+    pub fn codes<'a>(&'a self, values: &'a StringValues) -> impl Iterator<Item = f64> + use<'a> {
+        let code = |index| f64::from(self.category_bin(index) - 1);
+        lookup_indices(self.names(), values).map(move |index| index.map_or(f64::NAN, code))
     }
 
     fn names(&self) -> &[String] {
@@ -189,10 +189,10 @@ impl ColumnBins {
     }
 
     /// The bin of the category with this index.
-    fn text(&self, place: usize) -> u8 {
+    fn category_bin(&self, index: usize) -> u8 {
         match self {
-            ColumnBins::Texts { pools, .. } if !pools.bins.is_empty() => pools.bins[place],
-            ColumnBins::Texts { .. } | ColumnBins::Numbers(_) => 1 + place as u8,
+            ColumnBins::Texts { pools, .. } if !pools.bins.is_empty() => pools.bins[index],
+            ColumnBins::Texts { .. } | ColumnBins::Numbers(_) => 1 + index as u8,
         }
     }
 }
@@ -203,51 +203,51 @@ fn cuts(points: &[Point]) -> Vec<f64> {
     let bins = BINS_MAX as u64 - 1;
     let mut cuts = Vec::new();
     if points.len() as u64 <= bins {
-        let mut held = 0;
+        let mut count = 0;
         for pair in points.windows(2) {
-            held += pair[0].weight;
-            if held >= VALUES_MIN.min(total / bins + 1) {
-                cuts.push(between(pair[0].value, pair[1].value));
-                held = 0;
+            count += pair[0].weight;
+            if count >= VALUES_MIN.min(total / bins + 1) {
+                cuts.push(midpoint(pair[0].value, pair[1].value));
+                count = 0;
             }
         }
         return cuts;
     }
     // Values that fill a bin on their own are excluded when sizing the others.
-    let fills = |point: &Point| point.weight * bins >= total;
-    let frequent = points.iter().filter(|point| fills(point));
+    let fills_bin = |point: &Point| point.weight * bins >= total;
+    let frequent = points.iter().filter(|point| fills_bin(point));
     let (mut rest, mut rest_bins) = (total, bins);
     for point in frequent {
         rest -= point.weight;
         rest_bins -= 1;
     }
     let share = |rest: u64, bins: u64| rest as f64 / bins.max(1) as f64;
-    let (mut held, mut full) = (0, share(rest, rest_bins));
+    let (mut count, mut target_size) = (0, share(rest, rest_bins));
     for pair in points.windows(2) {
         let (point, next) = (&pair[0], &pair[1]);
-        held += point.weight;
-        if !fills(point) {
+        count += point.weight;
+        if !fills_bin(point) {
             rest -= point.weight;
         }
-        let half_full = fills(next) && held as f64 >= full / 2.0;
-        if !(fills(point) || held as f64 >= full || half_full) {
+        let half_full = fills_bin(next) && count as f64 >= target_size / 2.0;
+        if !(fills_bin(point) || count as f64 >= target_size || half_full) {
             continue;
         }
-        cuts.push(between(point.value, next.value));
+        cuts.push(midpoint(point.value, next.value));
         if cuts.len() as u64 == bins - 1 {
             break;
         }
-        held = 0;
-        if !fills(point) {
+        count = 0;
+        if !fills_bin(point) {
             rest_bins = rest_bins.saturating_sub(1);
-            full = share(rest, rest_bins);
+            target_size = share(rest, rest_bins);
         }
     }
     cuts
 }
 
 /// A cut in `(low, high]`, at the midpoint if possible.
-fn between(low: f64, high: f64) -> f64 {
+fn midpoint(low: f64, high: f64) -> f64 {
     let middle = low / 2.0 + high / 2.0;
     if middle > low && middle <= high {
         middle
@@ -271,26 +271,26 @@ mod tests {
     fn few_values_have_a_bin_each_and_missing_ones_the_first() {
         let cuts = cuts(&points([3.0, 1.0, 2.0].into_iter().cycle().take(900)));
         assert_eq!(cuts, [1.5, 2.5]);
-        let bin = |value| ColumnBins::number(&cuts, value);
+        let bin = |value| ColumnBins::numeric_bin(&cuts, value);
         let values = [f64::NAN, f64::NEG_INFINITY, 1.0, 1.5, 2.0, 3.0, f64::INFINITY];
         assert_eq!(values.map(bin), [0, 0, 1, 2, 2, 3, 0]);
     }
 
     #[test]
-    fn many_values_are_shared_out_evenly_and_a_frequent_one_hardly_shares_its_bin() {
+    fn many_values_are_binned_evenly_and_a_frequent_one_is_isolated() {
         let spread = (0..10_000)
             .map(f64::from)
             .chain(std::iter::repeat_n(70.25, 5_000));
         let cuts = cuts(&points(spread.clone()));
         assert!((250..=254).contains(&cuts.len()), "{}", cuts.len());
-        let mut held = [0_u32; BINS_MAX];
+        let mut count = [0_u32; BINS_MAX];
         for value in spread {
-            held[usize::from(ColumnBins::number(&cuts, value))] += 1;
+            count[usize::from(ColumnBins::numeric_bin(&cuts, value))] += 1;
         }
-        let own = usize::from(ColumnBins::number(&cuts, 70.25));
-        assert!((5_000..5_020).contains(&held[own]), "{}", held[own]);
-        held[own] = 0;
-        assert!(*held.iter().max().unwrap() <= 60, "{held:?}");
+        let frequent_bin = usize::from(ColumnBins::numeric_bin(&cuts, 70.25));
+        assert!((5_000..5_020).contains(&count[frequent_bin]), "{}", count[frequent_bin]);
+        count[frequent_bin] = 0;
+        assert!(*count.iter().max().unwrap() <= 60, "{count:?}");
     }
 
     #[test]
@@ -301,15 +301,15 @@ mod tests {
             (-1e308, 1.7e308),
             (0.0, 5e-324),
         ] {
-            let cut = between(low, high);
+            let cut = midpoint(low, high);
             assert!(low < cut && cut <= high, "{low} {cut} {high}");
         }
     }
 
     #[test]
-    fn a_text_without_a_bin_is_missing() {
+    fn category_without_a_bin_is_missing() {
         let names = ["a".to_owned(), "c".to_owned()];
-        let texts = Texts::from_iter([None, Some("a"), Some("b"), Some("c")]);
+        let texts = StringValues::from_iter([None, Some("a"), Some("b"), Some("c")]);
         let rule = ColumnBins::Texts {
             names: names.to_vec(),
             others: true,

@@ -11,9 +11,9 @@ use super::bins::ColumnBins;
 use super::calibration::Method;
 use super::forest::GrownForest;
 use super::grown::GrownTree;
-use super::growth::Growing;
+use super::growth::TreeGrower;
 use super::histogram::Scale;
-use super::message::{Answer, Division, Extent, Order, Survey, ratio};
+use super::message::{WorkerResponse, NodeSplit, Extent, WorkerCommand, Survey, ratio};
 use super::plan::Plan;
 use super::quantile::Quantiles;
 use crate::error::{Error, Result};
@@ -44,7 +44,7 @@ pub struct Coordinator {
     scales: Vec<Scale>,
     calibration: Option<Calibration>,
     /// Number of leaves that workers split at a time.
-    ahead: usize,
+    lookahead: usize,
     phase: Phase,
 }
 
@@ -52,12 +52,12 @@ pub struct Coordinator {
 enum Phase {
     Survey,
     /// Finding the label quantile used as the base score.
-    FirstScore(Quantiles),
+    BaseScore(Quantiles),
     Start,
     Begin,
-    Divide(Growing, Vec<Division>),
+    Split(TreeGrower, Vec<NodeSplit>),
     /// Finding the leaf quantiles.
-    Leaves(Growing, Quantiles),
+    Leaves(TreeGrower, Quantiles),
     /// The finished tree, with the workers' node IDs.
     Finish(GrownTree, Vec<u32>),
     /// Calibrating probabilities.
@@ -80,15 +80,15 @@ impl Coordinator {
             trees: Vec::new(),
             scales: Vec::new(),
             calibration: None,
-            ahead: 1,
+            lookahead: 1,
             phase: Phase::Survey,
         })
     }
 
     /// Lets workers speculatively split up to `leaves` leaves at a time. This trades extra work for fewer messages and does not
     /// change the trees.
-    pub fn divide_ahead(&mut self, leaves: usize) {
-        self.ahead = leaves.max(1);
+    pub fn set_lookahead(&mut self, leaves: usize) {
+        self.lookahead = leaves.max(1);
     }
 
     /// The finished rounds.
@@ -97,52 +97,52 @@ impl Coordinator {
     }
 
     /// The next command for all workers; `None` when training is finished.
-    pub fn order(&self) -> Option<Order> {
+    pub fn next_command(&self) -> Option<WorkerCommand> {
         match &self.phase {
-            Phase::Survey => Some(Order::Survey),
-            Phase::FirstScore(quantiles) | Phase::Leaves(_, quantiles) => {
-                Some(Order::Rank(quantiles.ranks()))
+            Phase::Survey => Some(WorkerCommand::Survey),
+            Phase::BaseScore(quantiles) | Phase::Leaves(_, quantiles) => {
+                Some(WorkerCommand::Rank(quantiles.ranks()))
             }
             Phase::Start => Some(self.start()),
             Phase::Begin => Some(self.begin(self.trees.len())),
-            Phase::Divide(_, divisions) => Some(Order::Divide(divisions.clone())),
-            Phase::Finish(tree, grew_as) => Some(Order::Finish {
+            Phase::Split(_, splits) => Some(WorkerCommand::Divide(splits.clone())),
+            Phase::Finish(tree, grew_as) => Some(WorkerCommand::Finish {
                 tree: tree.clone(),
                 grew_as: grew_as.clone(),
             }),
-            Phase::Calibrate(_) => Some(self.judge()),
+            Phase::Calibrate(_) => Some(self.calibration_command()),
             Phase::Done => None,
         }
     }
 
     /// The commands that bring a fresh worker up to date before the next command. Their responses are not needed.
-    pub fn past(&self) -> Vec<Order> {
-        let mut orders = Vec::new();
+    pub fn replay_commands(&self) -> Vec<WorkerCommand> {
+        let mut commands = Vec::new();
         if matches!(
             self.phase,
-            Phase::Survey | Phase::FirstScore(_) | Phase::Start | Phase::Calibrate(_) | Phase::Done
+            Phase::Survey | Phase::BaseScore(_) | Phase::Start | Phase::Calibrate(_) | Phase::Done
         ) {
-            return orders;
+            return commands;
         }
-        orders.push(self.start());
+        commands.push(self.start());
         for (output, tree) in self.trees.iter().enumerate() {
-            orders.push(self.begin(output));
-            orders.push(Order::Finish {
+            commands.push(self.begin(output));
+            commands.push(WorkerCommand::Finish {
                 tree: tree.clone(),
                 grew_as: Vec::new(),
             });
         }
         if !matches!(self.phase, Phase::Begin) {
-            orders.push(self.begin(self.trees.len()));
+            commands.push(self.begin(self.trees.len()));
         }
-        if let Phase::Divide(growing, _) | Phase::Leaves(growing, _) = &self.phase {
-            orders.push(Order::Divide(growing.past()));
+        if let Phase::Split(builder, _) | Phase::Leaves(builder, _) = &self.phase {
+            commands.push(WorkerCommand::Divide(builder.issued_splits()));
         }
-        orders
+        commands
     }
 
     /// Requests the held-out margins of the retained trees.
-    fn judge(&self) -> Order {
+    fn calibration_command(&self) -> WorkerCommand {
         let GrownForest {
             averaged,
             trees,
@@ -150,25 +150,25 @@ impl Coordinator {
             ..
         } = self.grown();
         let score = scores[0];
-        Order::Judge {
+        WorkerCommand::Judge {
             score,
             averaged,
             trees,
         }
     }
 
-    fn start(&self) -> Order {
+    fn start(&self) -> WorkerCommand {
         let trees = self.rounds.iter().flat_map(|round| &round.trees);
-        Order::Start {
+        WorkerCommand::Start {
             scores: self.scores.clone(),
             trees: trees.cloned().collect(),
         }
     }
 
     /// The command that begins an output's tree in the current round.
-    fn begin(&self, output: usize) -> Order {
+    fn begin(&self, output: usize) -> WorkerCommand {
         let outputs = self.plan.settings.objective.outputs();
-        Order::Begin {
+        WorkerCommand::Begin {
             tree: (self.rounds.len() * outputs + output) as u32,
             output: output as u32,
             scales: self.scales.clone(),
@@ -180,13 +180,13 @@ impl Coordinator {
     /// # Errors
     /// If the response does not match the command, or nothing can be learned from the rows. This ends the run; another
     /// coordinator can resume after the finished rounds.
-    pub fn advance(&mut self, answer: Answer) -> Result<()> {
+    pub fn advance(&mut self, response: WorkerResponse) -> Result<()> {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
-            Phase::Survey => self.surveyed(answer)?,
-            Phase::FirstScore(mut quantiles) => {
-                quantiles.advance(answer)?;
+            Phase::Survey => self.on_survey(response)?,
+            Phase::BaseScore(mut quantiles) => {
+                quantiles.advance(response)?;
                 match quantiles.values() {
-                    None => Phase::FirstScore(quantiles),
+                    None => Phase::BaseScore(quantiles),
                     Some(values) => {
                         self.scores = values;
                         Phase::Start
@@ -194,45 +194,45 @@ impl Coordinator {
                 }
             }
             Phase::Start => {
-                let extent = answer.extent()?;
+                let extent = response.extent()?;
                 self.scales = self.scales(&extent);
                 self.next_round()
             }
             Phase::Begin => {
                 let (tree, output) = (self.tree(), self.trees.len());
-                let mut histograms = answer.histograms()?;
+                let mut histograms = response.histograms()?;
                 let root = histograms.pop().ok_or(Error::Shape {
                     what: "histograms",
                     expected: 1,
                     actual: 0,
                 })?;
-                self.grow(Growing::new(
+                self.grow(TreeGrower::new(
                     &self.plan,
                     (tree, output as u32),
                     self.scales[output],
                     root,
                 )?)
             }
-            Phase::Divide(mut growing, divisions) => {
-                growing.divide(&self.plan, divisions, answer.histograms()?)?;
-                self.grow(growing)
+            Phase::Split(mut builder, splits) => {
+                builder.apply_splits(&self.plan, splits, response.histograms()?)?;
+                self.grow(builder)
             }
-            Phase::Leaves(growing, mut quantiles) => {
-                quantiles.advance(answer)?;
+            Phase::Leaves(builder, mut quantiles) => {
+                quantiles.advance(response)?;
                 match quantiles.values() {
-                    None => Phase::Leaves(growing, quantiles),
+                    None => Phase::Leaves(builder, quantiles),
                     Some(values) => {
-                        let (tree, grew_as) = growing.finish(&self.plan, Some(&values));
+                        let (tree, grew_as) = builder.finish(&self.plan, Some(&values));
                         Phase::Finish(tree, grew_as)
                     }
                 }
             }
-            Phase::Finish(tree, _) => self.finished(tree, &answer.extent()?),
+            Phase::Finish(tree, _) => self.on_tree_finished(tree, &response.extent()?),
             Phase::Calibrate(method) => {
-                self.calibration = Some(answer.margins()?.fit(method)?);
+                self.calibration = Some(response.margins()?.fit(method)?);
                 Phase::Done
             }
-            Phase::Done => return Err(answer.unexpected("none")),
+            Phase::Done => return Err(response.unexpected("none")),
         };
         Ok(())
     }
@@ -242,9 +242,9 @@ impl Coordinator {
         (self.rounds.len() * self.plan.settings.objective.outputs() + self.trees.len()) as u32
     }
 
-    fn surveyed(&mut self, answer: Answer) -> Result<Phase> {
-        let Answer::Survey(survey) = answer else {
-            return Err(answer.unexpected("survey"));
+    fn on_survey(&mut self, response: WorkerResponse) -> Result<Phase> {
+        let WorkerResponse::Survey(survey) = response else {
+            return Err(response.unexpected("survey"));
         };
         let objective = self.plan.settings.objective;
         if survey.rows == 0 || survey.weight <= 0 {
@@ -265,11 +265,11 @@ impl Coordinator {
         self.scores = match (self.plan.is_averaged(), objective.classes()) {
             (true, 0) => means.collect(),
             (true, _) => vec![0.0; objective.outputs()],
-            (false, _) => means.map(|mean| objective.start(mean)).collect(),
+            (false, _) => means.map(|mean| objective.base_score(mean)).collect(),
         };
         self.survey = survey;
         Ok(match objective.quantile() {
-            Some(share) => Phase::FirstScore(Quantiles::new(share, vec![0])),
+            Some(share) => Phase::BaseScore(Quantiles::new(share, vec![0])),
             None => Phase::Start,
         })
     }
@@ -278,40 +278,40 @@ impl Coordinator {
     fn scales(&self, extent: &Extent) -> Vec<Scale> {
         let objective = self.plan.settings.objective;
         let weight = self.survey.weight_max;
-        let is_flat = objective.is_flat() || self.plan.is_averaged();
-        let (gradient, curvature) = match objective.bounds() {
+        let is_flat = objective.has_unit_hessian() || self.plan.is_averaged();
+        let (gradient, hessian) = match objective.bounds() {
             Some((gradient, _)) if is_flat => (gradient * weight, weight),
-            Some((gradient, curvature)) => (gradient * weight, curvature * weight),
+            Some((gradient, hessian)) => (gradient * weight, hessian * weight),
             None => (extent.gradient_max, extent.curvature_max),
         };
-        let times = self.plan.drawing(0).times_max() as f64;
-        let scale = Scale::of(
+        let times = self.plan.row_sampler(0).times_max() as f64;
+        let scale = Scale::new(
             gradient * times,
-            curvature * times,
+            hessian * times,
             is_flat && !self.survey.has_fractions,
         );
         vec![scale; objective.outputs()]
     }
 
     /// Continues splitting, or finishes the tree.
-    fn grow(&self, mut growing: Growing) -> Phase {
-        let divisions = growing.next(&self.plan, self.ahead);
-        if !divisions.is_empty() {
-            return Phase::Divide(growing, divisions);
+    fn grow(&self, mut builder: TreeGrower) -> Phase {
+        let splits = builder.next_splits(&self.plan, self.lookahead);
+        if !splits.is_empty() {
+            return Phase::Split(builder, splits);
         }
         match self.plan.settings.objective.quantile() {
             Some(share) => {
-                let leaves = growing.leaves();
-                Phase::Leaves(growing, Quantiles::new(share, leaves))
+                let leaves = builder.leaves();
+                Phase::Leaves(builder, Quantiles::new(share, leaves))
             }
             None => {
-                let (tree, grew_as) = growing.finish(&self.plan, None);
+                let (tree, grew_as) = builder.finish(&self.plan, None);
                 Phase::Finish(tree, grew_as)
             }
         }
     }
 
-    fn finished(&mut self, tree: GrownTree, extent: &Extent) -> Phase {
+    fn on_tree_finished(&mut self, tree: GrownTree, extent: &Extent) -> Phase {
         self.trees.push(tree);
         if self.trees.len() < self.plan.settings.objective.outputs() {
             return Phase::Begin;
@@ -331,15 +331,15 @@ impl Coordinator {
     fn next_round(&self) -> Phase {
         let settings = &self.plan.settings;
         let since_best = self.rounds.len() - self.best();
-        let is_patient = settings.patience == 0 || since_best < settings.patience as usize;
+        let within_patience = settings.patience == 0 || since_best < settings.patience as usize;
         // Without sampling, a tree with no split would only be followed by more of the same.
-        let draws = !self.plan.drawing(0).takes_all()
+        let is_sampled = !self.plan.row_sampler(0).takes_all()
             || settings.column_share < 1.0
             || settings.node_column_share < 1.0;
         let last = self.rounds.last();
         let is_stuck = last.is_some_and(|round| round.trees.iter().all(|tree| tree.nodes.len() == 1));
-        let learns = draws || self.plan.is_averaged() || !is_stuck;
-        if self.rounds.len() < settings.rounds as usize && is_patient && learns {
+        let can_improve = is_sampled || self.plan.is_averaged() || !is_stuck;
+        if self.rounds.len() < settings.rounds as usize && within_patience && can_improve {
             return Phase::Begin;
         }
         settings.calibration.map_or(Phase::Done, Phase::Calibrate)
@@ -351,11 +351,11 @@ impl Coordinator {
             return self.rounds.len();
         }
         let mut best = (f64::INFINITY, self.rounds.len());
-        for (place, round) in self.rounds.iter().enumerate() {
+        for (index, round) in self.rounds.iter().enumerate() {
             if let Some(loss) = round.loss
                 && loss < best.0
             {
-                best = (loss, place + 1);
+                best = (loss, index + 1);
             }
         }
         best.1

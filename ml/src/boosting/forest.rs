@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bins::ColumnBins;
 use super::grown::GrownTree;
-use super::message::same_size;
+use super::message::check_size;
 use super::objective::Objective;
 use crate::algorithm::Output;
 use crate::error::{Error, Result};
@@ -46,7 +46,7 @@ impl GrownForest {
             forest.offset.clone_from(&self.scores);
             forest.transform = match self.objective {
                 // Each class has its own independent trees.
-                Objective::Softmax { .. } => Transform::Shares,
+                Objective::Softmax { .. } => Transform::Normalize,
                 _ => Transform::Identity,
             };
         } else {
@@ -71,12 +71,12 @@ impl GrownForest {
     pub fn check(&self, features: &[FeatureSpec]) -> Result<()> {
         self.objective.check()?;
         let outputs = self.objective.outputs();
-        same_size("scores", outputs, self.scores.len())?;
+        check_size("scores", outputs, self.scores.len())?;
         if let Some(calibration) = &self.calibration {
-            same_size("calibrated classes", 2, self.objective.classes() as usize)?;
+            check_size("calibrated classes", 2, self.objective.classes() as usize)?;
             calibration.check()?;
         }
-        same_size("bins", features.len(), self.columns.len())?;
+        check_size("bins", features.len(), self.columns.len())?;
         for (feature, bins) in features.iter().zip(&self.columns) {
             bins.check()?;
             let fits = match bins {

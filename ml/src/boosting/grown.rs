@@ -14,7 +14,7 @@ use crate::forest::tree::{Leaf, Node, Rule, Split, Tree, cover};
 
 /// A split condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
+pub struct BinCondition {
     /// The feature.
     pub column: u32,
     /// The bins that go left.
@@ -37,7 +37,7 @@ pub enum Left {
 
 impl Left {
     /// Whether a bin goes left.
-    pub fn takes(&self, bin: usize) -> bool {
+    pub fn contains(&self, bin: usize) -> bool {
         match self {
             Left::UpTo { missing, .. } if bin == usize::from(MISSING) => *missing,
             Left::UpTo { bin: last, .. } => bin <= usize::from(*last),
@@ -47,7 +47,7 @@ impl Left {
 
     /// Whether each bin goes left.
     pub(super) fn table(&self) -> [bool; BINS_MAX] {
-        std::array::from_fn(|bin| self.takes(bin))
+        std::array::from_fn(|bin| self.contains(bin))
     }
 }
 
@@ -57,7 +57,7 @@ pub enum GrownNode {
     /// An internal node.
     Split {
         /// Which rows go left.
-        question: Question,
+        condition: BinCondition,
         /// The left child; the right one is after it.
         children: u32,
     },
@@ -92,8 +92,8 @@ impl GrownTree {
                     first: values.len() as u32 - 1,
                 })
             }
-            GrownNode::Split { question, children } => {
-                let (rule, missing_left) = match (question.left, &columns[question.column as usize]) {
+            GrownNode::Split { condition, children } => {
+                let (rule, missing_left) = match (condition.left, &columns[condition.column as usize]) {
                     (Left::UpTo { bin, missing }, ColumnBins::Numbers(cuts)) => {
                         // If the last bin is among them, all numbers go left, and missing ones right.
                         let cut = cuts.get(usize::from(bin).saturating_sub(1));
@@ -106,7 +106,7 @@ impl GrownTree {
                     }
                 };
                 Node::Split(Split {
-                    column: question.column,
+                    column: condition.column,
                     rule,
                     missing_left,
                     zero_is_missing: false,
@@ -131,27 +131,27 @@ impl GrownTree {
     /// # Errors
     /// [`Error::Artifact`] with the node.
     pub fn check(&self, columns: usize, outputs: usize) -> crate::error::Result<()> {
-        let broken = |reason: String| {
+        let invalid = |reason: String| {
             Err(Error::Artifact {
                 what: "grown tree",
                 reason,
             })
         };
         if self.nodes.is_empty() || self.output as usize >= outputs {
-            return broken(format!("{} nodes for output {}", self.nodes.len(), self.output));
+            return invalid(format!("{} nodes for output {}", self.nodes.len(), self.output));
         }
-        for (place, node) in self.nodes.iter().enumerate() {
-            let sound = match node {
+        for (index, node) in self.nodes.iter().enumerate() {
+            let is_valid = match node {
                 GrownNode::Leaf { value, cover } => value.is_finite() && cover.is_finite() && *cover >= 0.0,
-                GrownNode::Split { question, children } => {
+                GrownNode::Split { condition, children } => {
                     let children = *children as usize;
-                    (question.column as usize) < columns
-                        && children > place
+                    (condition.column as usize) < columns
+                        && children > index
                         && children + 1 < self.nodes.len()
                 }
             };
-            if !sound {
-                return broken(format!("node {place} is {node:?}"));
+            if !is_valid {
+                return invalid(format!("node {index} is {node:?}"));
             }
         }
         Ok(())
@@ -164,7 +164,7 @@ struct Packed {
     output: u32,
     /// For each node the left child, 0 for a leaf.
     children: Vec<u32>,
-    /// For each split its feature, and the last bin that goes left, plus [`MISSING_TOO`] if missing numbers do; or [`SET`].
+    /// For each split its feature, and the last bin that goes left, plus [`MISSING_LEFT`] if missing numbers do; or [`SET`].
     splits: Vec<(u32, u16)>,
     /// The bins that go left at each split with [`SET`].
     sets: Vec<[u64; 4]>,
@@ -172,7 +172,7 @@ struct Packed {
     leaves: Vec<(f64, f32)>,
 }
 
-const MISSING_TOO: u16 = 256;
+const MISSING_LEFT: u16 = 256;
 const SET: u16 = 512;
 
 impl From<GrownTree> for Packed {
@@ -190,16 +190,16 @@ impl From<GrownTree> for Packed {
                     packed.children.push(0);
                     packed.leaves.push((value, cover));
                 }
-                GrownNode::Split { question, children } => {
+                GrownNode::Split { condition, children } => {
                     packed.children.push(children);
-                    let bins = match question.left {
-                        Left::UpTo { bin, missing } => u16::from(bin) + MISSING_TOO * u16::from(missing),
+                    let bins = match condition.left {
+                        Left::UpTo { bin, missing } => u16::from(bin) + MISSING_LEFT * u16::from(missing),
                         Left::Among(set) => {
                             packed.sets.push(set);
                             SET
                         }
                     };
-                    packed.splits.push((question.column, bins));
+                    packed.splits.push((condition.column, bins));
                 }
             }
         }
@@ -223,12 +223,12 @@ impl TryFrom<Packed> for GrownTree {
                 Left::Among(sets.next().ok_or("a split has no set")?)
             } else {
                 Left::UpTo {
-                    bin: (bins % MISSING_TOO) as u8,
-                    missing: bins >= MISSING_TOO,
+                    bin: (bins % MISSING_LEFT) as u8,
+                    missing: bins >= MISSING_LEFT,
                 }
             };
-            let question = Question { column, left };
-            Ok(GrownNode::Split { question, children })
+            let condition = BinCondition { column, left };
+            Ok(GrownNode::Split { condition, children })
         };
         Ok(GrownTree {
             output: packed.output,

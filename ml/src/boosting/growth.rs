@@ -11,7 +11,7 @@ use super::bins::ColumnBins;
 use super::grown::{GrownNode, GrownTree};
 use super::hash::hash;
 use super::histogram::{Histogram, Layout, Scale, Sums};
-use super::message::{Child, Division, same_size};
+use super::message::{Child, NodeSplit, check_size};
 use super::plan::Plan;
 use super::settings::{Ensemble, Growth, Monotone};
 use super::split::{Candidate, Search, Weights};
@@ -19,7 +19,7 @@ use crate::error::Result;
 
 /// A tree under construction.
 #[derive(Debug, Clone)]
-pub(super) struct Growing {
+pub(super) struct TreeGrower {
     tree: u32,
     output: u32,
     scale: Scale,
@@ -27,16 +27,16 @@ pub(super) struct Growing {
     /// Nodes by worker ID; children are numbered in split order.
     nodes: Vec<Node>,
     /// Committed nodes; children are numbered in commit order.
-    taken: Vec<Taken>,
+    committed: Vec<CommittedNode>,
     /// Splittable leaves in priority order: level (if depth-wise), gain, index in the tree.
     frontier: BTreeSet<(u32, Reverse<u64>, u32)>,
     /// The splits sent to workers.
-    asked: Vec<Division>,
+    issued: Vec<NodeSplit>,
 }
 
 /// A committed node.
 #[derive(Debug, Clone, Copy)]
-struct Taken {
+struct CommittedNode {
     /// Its worker ID.
     node: u32,
     /// The index of its left child, if it has children.
@@ -61,33 +61,33 @@ enum State {
     /// It can be split.
     Open(Candidate, Histogram),
     /// Workers have split it into these children.
-    Divided(Candidate, u32),
+    Split(Candidate, u32),
 }
 
-impl Growing {
+impl TreeGrower {
     /// Begins with the histogram of the root.
     pub(super) fn new(
         plan: &Plan,
         (tree, output): (u32, u32),
         scale: Scale,
         root: Histogram,
-    ) -> Result<Growing> {
+    ) -> Result<TreeGrower> {
         let layout = plan.layout();
-        same_size("histogram", layout.bins(), root.bins.len())?;
+        check_size("histogram", layout.bins(), root.bins.len())?;
         // Every row is in one bin of each column.
         let bins = &root.bins[layout.column(0)];
-        let total = bins.iter().fold(Sums::default(), |sum, bin| sum.and(*bin));
-        let mut growing = Growing {
+        let total = bins.iter().fold(Sums::default(), |sum, bin| sum.plus(*bin));
+        let mut grower = TreeGrower {
             tree,
             output,
             scale,
             layout,
             nodes: Vec::new(),
-            taken: Vec::new(),
+            committed: Vec::new(),
             frontier: BTreeSet::new(),
-            asked: Vec::new(),
+            issued: Vec::new(),
         };
-        growing.nodes.push(Node {
+        grower.nodes.push(Node {
             total,
             depth: 0,
             path: 1,
@@ -95,73 +95,73 @@ impl Growing {
             l2: plan.settings.l2,
             state: State::Leaf,
         });
-        growing.open(plan, 0, root);
-        growing.take(plan, 0);
-        Ok(growing)
+        grower.open(plan, 0, root);
+        grower.commit(plan, 0);
+        Ok(grower)
     }
 
-    /// Commits all possible nodes and returns up to `ahead` splits for the workers; none if the tree is finished.
-    pub(super) fn next(&mut self, plan: &Plan, ahead: usize) -> Vec<Division> {
-        while self.room(plan) > 0 {
-            let Some((_, _, place)) = self.frontier.first().copied() else {
+    /// Commits all possible nodes and returns up to `lookahead` splits for the workers; none if the tree is finished.
+    pub(super) fn next_splits(&mut self, plan: &Plan, lookahead: usize) -> Vec<NodeSplit> {
+        while self.remaining_leaves(plan) > 0 {
+            let Some((_, _, index)) = self.frontier.first().copied() else {
                 break;
             };
-            let parent = self.taken[place as usize].node as usize;
-            let State::Divided(_, children) = self.nodes[parent].state else {
-                return self.ask(plan, ahead);
+            let parent = self.committed[index as usize].node as usize;
+            let State::Split(_, children) = self.nodes[parent].state else {
+                return self.plan_splits(plan, lookahead);
             };
             self.frontier.pop_first();
-            self.taken[place as usize].children = Some(self.taken.len() as u32);
-            self.take(plan, children);
-            self.take(plan, children + 1);
+            self.committed[index as usize].children = Some(self.committed.len() as u32);
+            self.commit(plan, children);
+            self.commit(plan, children + 1);
         }
         Vec::new()
     }
 
     /// The number of leaves that can still be added.
-    fn room(&self, plan: &Plan) -> usize {
-        (plan.settings.leaves_max as usize).saturating_sub(self.taken.len().div_ceil(2))
+    fn remaining_leaves(&self, plan: &Plan) -> usize {
+        (plan.settings.leaves_max as usize).saturating_sub(self.committed.len().div_ceil(2))
     }
 
     /// Commits a node as a leaf.
-    fn take(&mut self, plan: &Plan, node: u32) {
-        let here = &self.nodes[node as usize];
-        if let State::Open(best, _) | State::Divided(best, _) = &here.state {
+    fn commit(&mut self, plan: &Plan, node: u32) {
+        let current = &self.nodes[node as usize];
+        if let State::Open(best, _) | State::Split(best, _) = &current.state {
             let level = match plan.settings.growth {
                 Growth::LeafWise => 0,
-                Growth::DepthWise => here.depth,
+                Growth::DepthWise => current.depth,
             };
             // Gains are positive, so their bit patterns sort in the same order.
             let gain = Reverse(best.gain.to_bits());
-            self.frontier.insert((level, gain, self.taken.len() as u32));
+            self.frontier.insert((level, gain, self.committed.len() as u32));
         }
-        self.taken.push(Taken { node, children: None });
+        self.committed.push(CommittedNode { node, children: None });
     }
 
     /// The splits for the highest-priority nodes.
-    fn ask(&self, plan: &Plan, ahead: usize) -> Vec<Division> {
-        let room = self.room(plan);
+    fn plan_splits(&self, plan: &Plan, lookahead: usize) -> Vec<NodeSplit> {
+        let remaining = self.remaining_leaves(plan);
         let level = self.frontier.first().map(|(level, _, _)| *level);
         let next = self
             .frontier
             .iter()
             .take_while(|(next, _, _)| Some(*next) == level);
-        let open = next.filter_map(|(_, _, place)| {
-            let node = self.taken[*place as usize].node;
+        let open = next.filter_map(|(_, _, index)| {
+            let node = self.committed[*index as usize].node;
             match &self.nodes[node as usize].state {
                 State::Open(best, _) => Some((node, *best)),
-                State::Leaf | State::Divided(..) => None,
+                State::Leaf | State::Split(..) => None,
             }
         });
         let (open, is_last): (Vec<(u32, Candidate)>, bool) = match plan.settings.growth {
-            Growth::LeafWise => (open.take(ahead.clamp(1, room)).collect(), room == 1),
+            Growth::LeafWise => (open.take(lookahead.clamp(1, remaining)).collect(), remaining == 1),
             Growth::DepthWise => {
-                let open: Vec<_> = open.take(room).collect();
-                let is_last = open.len() == room;
+                let open: Vec<_> = open.take(remaining).collect();
+                let is_last = open.len() == remaining;
                 (open, is_last)
             }
         };
-        let division = |(place, (node, best)): (usize, (u32, Candidate))| {
+        let split = |(index, (node, best)): (usize, (u32, Candidate))| {
             let parent = &self.nodes[node as usize];
             let left_is_smaller = 2 * best.left.curvature <= parent.total.curvature;
             let smaller = if left_is_smaller {
@@ -169,67 +169,67 @@ impl Growing {
             } else {
                 Child::Right
             };
-            let goes_on = !is_last && parent.depth + 1 < plan.settings.depth_max;
-            Division {
+            let can_grow = !is_last && parent.depth + 1 < plan.settings.depth_max;
+            NodeSplit {
                 node,
-                question: best.question,
-                children: (self.nodes.len() + 2 * place) as u32,
-                wanted: goes_on.then_some(smaller),
+                question: best.condition,
+                children: (self.nodes.len() + 2 * index) as u32,
+                wanted: can_grow.then_some(smaller),
             }
         };
-        open.into_iter().enumerate().map(division).collect()
+        open.into_iter().enumerate().map(split).collect()
     }
 
     /// Applies the requested splits and their histograms.
-    pub(super) fn divide(
+    pub(super) fn apply_splits(
         &mut self,
         plan: &Plan,
-        divisions: Vec<Division>,
+        splits: Vec<NodeSplit>,
         histograms: Vec<Histogram>,
     ) -> Result<()> {
-        let wanted = divisions
+        let expected = splits
             .iter()
-            .filter(|division| division.wanted.is_some())
+            .filter(|split| split.wanted.is_some())
             .count();
-        same_size("histograms", wanted, histograms.len())?;
+        check_size("histograms", expected, histograms.len())?;
         for histogram in &histograms {
-            same_size("histogram", self.layout.bins(), histogram.bins.len())?;
+            check_size("histogram", self.layout.bins(), histogram.bins.len())?;
         }
         let mut histograms = histograms.into_iter();
-        for division in &divisions {
-            let place = division.node as usize;
-            let node = &mut self.nodes[place];
+        for split in &splits {
+            let index = split.node as usize;
+            let node = &mut self.nodes[index];
             let State::Open(best, mut parent) = std::mem::replace(&mut node.state, State::Leaf) else {
                 unreachable!("only open nodes are split")
             };
-            node.state = State::Divided(best, division.children);
-            let children = self.nodes[place].children(plan, self.scale, &best);
+            node.state = State::Split(best, split.children);
+            let children = self.nodes[index].children(plan, self.scale, &best);
             self.nodes.extend(children);
-            let Some(child) = division.wanted else { continue };
-            let own = histograms.next().expect("the count was checked above");
-            parent.subtract(&own);
+            let Some(child) = split.wanted else { continue };
+            let received = histograms.next().expect("the count was checked above");
+            parent.subtract(&received);
             let (left, right) = match child {
-                Child::Left => (own, parent),
-                Child::Right => (parent, own),
+                Child::Left => (received, parent),
+                Child::Right => (parent, received),
             };
-            self.open(plan, division.children as usize, left);
-            self.open(plan, division.children as usize + 1, right);
+            self.open(plan, split.children as usize, left);
+            self.open(plan, split.children as usize + 1, right);
         }
-        self.asked.extend(divisions.into_iter().map(|division| Division {
+        self.issued.extend(splits.into_iter().map(|split| NodeSplit {
             wanted: None,
-            ..division
+            ..split
         }));
         Ok(())
     }
 
     /// All splits so far, for a worker that joins mid-tree.
-    pub(super) fn past(&self) -> Vec<Division> {
-        self.asked.clone()
+    pub(super) fn issued_splits(&self) -> Vec<NodeSplit> {
+        self.issued.clone()
     }
 
     /// Finds a node's best split, and keeps the histogram if there is one.
-    fn open(&mut self, plan: &Plan, place: usize, histogram: Histogram) {
-        let node = &mut self.nodes[place];
+    fn open(&mut self, plan: &Plan, index: usize, histogram: Histogram) {
+        let node = &mut self.nodes[index];
         let search = Search {
             settings: &plan.settings,
             scale: self.scale,
@@ -239,11 +239,11 @@ impl Growing {
             l2: node.l2,
         };
         let columns = plan
-            .drawn_columns(self.tree, node.path)
+            .sampled_columns(self.tree, node.path)
             .into_iter()
             .map(|column| {
-                let is_text = matches!(plan.columns[column], ColumnBins::Texts { .. });
-                (column, self.layout.column(column), is_text)
+                let is_categorical = matches!(plan.columns[column], ColumnBins::Texts { .. });
+                (column, self.layout.column(column), is_categorical)
             });
         if let Some(best) = search.best(columns) {
             node.state = State::Open(best, histogram);
@@ -252,8 +252,8 @@ impl Growing {
 
     /// The worker IDs of the leaves, whose values may be refitted.
     pub(super) fn leaves(&self) -> Vec<u32> {
-        let leaves = self.taken.iter().filter(|taken| taken.children.is_none());
-        leaves.map(|taken| taken.node).collect()
+        let leaves = self.committed.iter().filter(|committed| committed.children.is_none());
+        leaves.map(|committed| committed.node).collect()
     }
 
     /// Returns the finished tree and its nodes' worker IDs. `values` overrides the leaf values derived from the sums.
@@ -263,33 +263,33 @@ impl Growing {
             Ensemble::Averaged { .. } => 1.0,
         };
         let mut values = values.map(|values| values.iter());
-        let node = |taken: &Taken| {
-            let node = &self.nodes[taken.node as usize];
-            if let (State::Divided(best, _), Some(children)) = (&node.state, taken.children) {
-                let question = best.question;
-                return GrownNode::Split { question, children };
+        let node = |committed: &CommittedNode| {
+            let node = &self.nodes[committed.node as usize];
+            if let (State::Split(best, _), Some(children)) = (&node.state, committed.children) {
+                let condition = best.condition;
+                return GrownNode::Split { condition, children };
             }
-            let given = values.as_mut().and_then(|values| values.next());
-            let answer = match given {
+            let fitted = values.as_mut().and_then(|values| values.next());
+            let leaf_value = match fitted {
                 Some(value) => value.clamp(node.bounds.0, node.bounds.1),
-                None => node.answer(plan, self.scale),
+                None => node.leaf_value(plan, self.scale),
             };
             GrownNode::Leaf {
-                value: rate * answer,
-                cover: (node.total.curvature as f64 / self.scale.curvature_unit()) as f32,
+                value: rate * leaf_value,
+                cover: (node.total.curvature as f64 / self.scale.hessian_unit()) as f32,
             }
         };
         let tree = GrownTree {
             output: self.output,
-            nodes: self.taken.iter().map(node).collect(),
+            nodes: self.committed.iter().map(node).collect(),
         };
-        (tree, self.taken.iter().map(|taken| taken.node).collect())
+        (tree, self.committed.iter().map(|committed| committed.node).collect())
     }
 }
 
 impl Node {
     /// Its value as a leaf.
-    fn answer(&self, plan: &Plan, scale: Scale) -> f64 {
+    fn leaf_value(&self, plan: &Plan, scale: Scale) -> f64 {
         let weights = Weights::new(scale, plan.settings.l1, self.l2);
         weights.leaf(self.total).clamp(self.bounds.0, self.bounds.1)
     }
@@ -304,9 +304,9 @@ impl Node {
             l2: best.l2,
             state: State::Leaf,
         };
-        let (mut left, mut right) = (child(best.left, 0), child(self.total.without(best.left), 1));
-        let middle = (left.answer(plan, scale) + right.answer(plan, scale)) / 2.0;
-        match plan.settings.monotone(best.question.column as usize) {
+        let (mut left, mut right) = (child(best.left, 0), child(self.total.minus(best.left), 1));
+        let middle = (left.leaf_value(plan, scale) + right.leaf_value(plan, scale)) / 2.0;
+        match plan.settings.monotone(best.condition.column as usize) {
             Monotone::Free => {}
             Monotone::Rising => (left.bounds.1, right.bounds.0) = (middle, middle),
             Monotone::Falling => (left.bounds.0, right.bounds.1) = (middle, middle),

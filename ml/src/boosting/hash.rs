@@ -1,9 +1,9 @@
 //! Stateless randomness: hashes the seed, tree and item, so that every worker draws the same sample.
 
 /// A well-mixed hash of the three inputs.
-pub(crate) fn hash(seed: u64, tree: u32, thing: u64) -> u64 {
+pub(crate) fn hash(seed: u64, tree: u32, item: u64) -> u64 {
     mix(mix(seed ^ 0x9e37_79b9_7f4a_7c15).wrapping_add(u64::from(tree))
-        ^ mix(thing.wrapping_add(0x632b_e59b_d9b4_e019)))
+        ^ mix(item.wrapping_add(0x632b_e59b_d9b4_e019)))
 }
 
 /// The SplitMix64 finalizer.
@@ -15,20 +15,20 @@ fn mix(value: u64) -> u64 {
 }
 
 /// Whether an item is in a sample of the given fraction.
-pub(crate) fn is_in(hash: u64, share: f64) -> bool {
-    share >= 1.0 || ((hash >> 11) as f64) < share * (1_u64 << 53) as f64
+pub(crate) fn is_sampled(hash: u64, fraction: f64) -> bool {
+    fraction >= 1.0 || ((hash >> 11) as f64) < fraction * (1_u64 << 53) as f64
 }
 
-/// How often a row occurs in a bootstrap sample. For many rows this is Poisson distributed with mean `share`.
-pub(super) fn repeats(hash: u64, share: f64) -> i64 {
+/// How often a row occurs in a bootstrap sample. For many rows this is Poisson distributed with mean `fraction`.
+pub(super) fn bootstrap_count(hash: u64, fraction: f64) -> i64 {
     let uniform = (hash >> 11) as f64 / (1_u64 << 53) as f64;
-    let mut probability = libm::exp(-share);
-    let mut below = probability;
+    let mut probability = libm::exp(-fraction);
+    let mut cumulative = probability;
     let mut times = 0;
-    while uniform >= below && times < REPEATS_MAX {
+    while uniform >= cumulative && times < REPEATS_MAX {
         times += 1;
-        probability *= share / times as f64;
-        below += probability;
+        probability *= fraction / times as f64;
+        cumulative += probability;
     }
     times
 }
@@ -41,10 +41,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_have_their_share_and_differ_from_tree_to_tree() {
+    fn samples_have_the_expected_size_and_differ_between_trees() {
         let sample = |tree| (0..100_000).map(move |row| hash(3, tree, row));
-        let taken = |tree: u32| -> Vec<bool> { sample(tree).map(|hash| is_in(hash, 0.3)).collect() };
-        let (one, other) = (taken(0), taken(1));
+        let sampled = |tree: u32| -> Vec<bool> { sample(tree).map(|hash| is_sampled(hash, 0.3)).collect() };
+        let (one, other) = (sampled(0), sampled(1));
         let count = |flags: &[bool]| flags.iter().filter(|flag| **flag).count() as f64;
         assert!((count(&one) - 30_000.0).abs() < 600.0);
         let both: Vec<bool> = one
@@ -56,9 +56,9 @@ mod tests {
             (count(&both) - 9_000.0).abs() < 400.0,
             "draws of two trees are independent"
         );
-        let drawn: i64 = sample(0).map(|hash| repeats(hash, 1.0)).sum();
+        let drawn: i64 = sample(0).map(|hash| bootstrap_count(hash, 1.0)).sum();
         assert!((drawn as f64 - 100_000.0).abs() < 1_500.0);
-        let never = sample(0).filter(|hash| repeats(*hash, 1.0) == 0).count() as f64;
+        let never = sample(0).filter(|hash| bootstrap_count(*hash, 1.0) == 0).count() as f64;
         assert!((never - 36_788.0).abs() < 700.0);
     }
 }

@@ -1,7 +1,7 @@
 //! Fixed-point gradient sums per column and bin. "Curvature" means the Hessian.
 //!
 //! Invariant: a histogram does not depend on row order or partitioning, because each row always adds the same integers and no sum
-//! can overflow ([`Scale::of`]).
+//! can overflow ([`Scale::new`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +29,7 @@ pub struct Sums {
 
 impl Sums {
     /// Adds two sums.
-    pub fn and(self, other: Sums) -> Sums {
+    pub fn plus(self, other: Sums) -> Sums {
         Sums {
             gradient: self.gradient + other.gradient,
             curvature: self.curvature + other.curvature,
@@ -37,7 +37,7 @@ impl Sums {
     }
 
     /// Subtracts the sums of a subset.
-    pub fn without(self, part: Sums) -> Sums {
+    pub fn minus(self, part: Sums) -> Sums {
         Sums {
             gradient: self.gradient - part.gradient,
             curvature: self.curvature - part.curvature,
@@ -57,10 +57,10 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// The finest scale for the given maxima. If `whole` is set, Hessians are integers and stay unscaled, which leaves more bits
+    /// The finest scale for the given maxima. If `is_integer` is set, Hessians are integers and stay unscaled, which leaves more bits
     /// for gradients.
-    pub fn of(gradient_max: f64, curvature_max: f64, whole: bool) -> Scale {
-        let (curvature_bits, curvature) = if whole && curvature_max < f64::from(1 << CURVATURE_BITS) {
+    pub fn new(gradient_max: f64, curvature_max: f64, is_integer: bool) -> Scale {
+        let (curvature_bits, curvature) = if is_integer && curvature_max < f64::from(1 << CURVATURE_BITS) {
             (exponent(curvature_max).max(1) as u32, 0)
         } else {
             (CURVATURE_BITS, CURVATURE_BITS as i32 - exponent(curvature_max))
@@ -81,7 +81,7 @@ impl Scale {
     }
 
     /// The factor for Hessians.
-    pub fn curvature_unit(&self) -> f64 {
+    pub fn hessian_unit(&self) -> f64 {
         power_of_two(self.curvature)
     }
 }
@@ -132,8 +132,8 @@ impl Histogram {
             });
         }
         self.rows += other.rows;
-        for (sum, more) in self.bins.iter_mut().zip(&other.bins) {
-            *sum = sum.and(*more);
+        for (sum, addend) in self.bins.iter_mut().zip(&other.bins) {
+            *sum = sum.plus(*addend);
         }
         Ok(())
     }
@@ -142,7 +142,7 @@ impl Histogram {
     pub(super) fn subtract(&mut self, child: &Histogram) {
         self.rows -= child.rows;
         for (sum, part) in self.bins.iter_mut().zip(&child.bins) {
-            *sum = sum.without(*part);
+            *sum = sum.minus(*part);
         }
     }
 }
@@ -156,7 +156,7 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Builds a layout from each column's bin count.
-    pub(super) fn of(bins: impl Iterator<Item = usize>) -> Layout {
+    pub(super) fn new(bins: impl Iterator<Item = usize>) -> Layout {
         let mut starts = vec![0];
         for bins in bins {
             starts.push(starts[starts.len() - 1] + bins);
@@ -182,8 +182,8 @@ impl Layout {
 
 /// Packs a gradient and a non-negative Hessian into one word.
 #[inline(always)]
-pub(super) fn pack(gradient: i64, curvature: i64, shift: u32) -> i64 {
-    (gradient << shift) + curvature
+pub(super) fn pack(gradient: i64, hessian: i64, shift: u32) -> i64 {
+    (gradient << shift) + hessian
 }
 
 /// Unpacks a sum of words.
@@ -200,24 +200,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_holds_the_sums_of_a_whole_block_of_extremes() {
-        for (gradient, curvature, whole) in [
+    fn full_block_of_extremes_does_not_overflow_a_word() {
+        for (gradient, curvature, is_integer) in [
             (1.0, 0.25, false),
             (3e9, 1.0, true),
             (1e-9, 7.0, true),
             (1.0, 1e-30, false),
         ] {
-            let scale = Scale::of(gradient, curvature, whole);
-            let most = (gradient * scale.gradient_unit()).round() as i64;
-            let curve = (curvature * scale.curvature_unit()).round() as i64;
-            assert!(curve >= 1, "{scale:?}");
+            let scale = Scale::new(gradient, curvature, is_integer);
+            let largest = (gradient * scale.gradient_unit()).round() as i64;
+            let hessian = (curvature * scale.hessian_unit()).round() as i64;
+            assert!(hessian >= 1, "{scale:?}");
             for sign in [1, -1] {
-                let word = pack(sign * most, curve, scale.shift);
+                let word = pack(sign * largest, hessian, scale.shift);
                 let rows = BLOCK_ROWS as i64;
                 let sums = unpack(word.checked_mul(rows).unwrap(), scale.shift);
                 let expected = Sums {
-                    gradient: sign * most * rows,
-                    curvature: curve * rows,
+                    gradient: sign * largest * rows,
+                    curvature: hessian * rows,
                 };
                 assert_eq!(sums, expected, "{scale:?}");
             }

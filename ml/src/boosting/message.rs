@@ -5,17 +5,17 @@
 use serde::{Deserialize, Serialize};
 
 use super::calibration::Margins;
-use super::grown::{GrownTree, Question};
+use super::grown::{GrownTree, BinCondition};
 use super::histogram::{Histogram, Scale};
 use super::objective::Objective;
 use crate::error::{Error, Result};
 
 /// A command that every worker applies to its rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Order {
-    /// Summarizes labels and weights. Response: [`Answer::Survey`].
+pub enum WorkerCommand {
+    /// Summarizes labels and weights. Response: [`WorkerResponse::Survey`].
     Survey,
-    /// Sets the scores of every row to these, one per output, and adds these trees. Response: [`Answer::Extent`].
+    /// Sets the scores of every row to these, one per output, and adds these trees. Response: [`WorkerResponse::Extent`].
     ///
     /// A worker that takes over mid-job receives the logged trees here.
     Start {
@@ -24,7 +24,7 @@ pub enum Order {
         /// The finished trees, in order.
         trees: Vec<GrownTree>,
     },
-    /// Begins a tree whose root holds the sampled rows. Response: [`Answer::Histograms`] for the root.
+    /// Begins a tree whose root holds the sampled rows. Response: [`WorkerResponse::Histograms`] for the root.
     Begin {
         /// The zero-based tree index, which determines the row sample.
         tree: u32,
@@ -33,18 +33,18 @@ pub enum Order {
         /// The fixed-point scale of each output.
         scales: Vec<Scale>,
     },
-    /// Splits nodes. Response: [`Answer::Histograms`] for the child that each split requests.
-    Divide(Vec<Division>),
-    /// Counts the next radix digit of the residuals in some leaves. Response: [`Answer::Digits`].
+    /// Splits nodes. Response: [`WorkerResponse::Histograms`] for the child that each split requests.
+    Divide(Vec<NodeSplit>),
+    /// Counts the next radix digit of the residuals in some leaves. Response: [`WorkerResponse::Digits`].
     Rank(Vec<Rank>),
-    /// Adds the finished tree to the scores. Response: [`Answer::Extent`].
+    /// Adds the finished tree to the scores. Response: [`WorkerResponse::Extent`].
     Finish {
         /// The tree.
         tree: GrownTree,
         /// The worker ID of each node. A worker that did not grow the tree traverses it for each row instead.
         grew_as: Vec<u32>,
     },
-    /// Counts held-out rows by their margin under exactly these trees. Response: [`Answer::Margins`].
+    /// Counts held-out rows by their margin under exactly these trees. Response: [`WorkerResponse::Margins`].
     Judge {
         /// The base score.
         score: f64,
@@ -57,11 +57,11 @@ pub enum Order {
 
 /// A node split.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Division {
+pub struct NodeSplit {
     /// The node.
     pub node: u32,
     /// Which rows go left.
-    pub question: Question,
+    pub question: BinCondition,
     /// The left child's ID. The right child has the next one.
     pub children: u32,
     /// The child whose histogram is requested, if any. Its sibling's is derived by subtraction.
@@ -90,16 +90,16 @@ pub struct Rank {
 
 /// A worker's aggregated response.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Answer {
-    /// To [`Order::Survey`].
+pub enum WorkerResponse {
+    /// To [`WorkerCommand::Survey`].
     Survey(Survey),
-    /// To [`Order::Start`] and [`Order::Finish`].
+    /// To [`WorkerCommand::Start`] and [`WorkerCommand::Finish`].
     Extent(Extent),
-    /// To [`Order::Begin`] and [`Order::Divide`].
+    /// To [`WorkerCommand::Begin`] and [`WorkerCommand::Divide`].
     Histograms(Vec<Histogram>),
-    /// To [`Order::Rank`]: for each leaf the weights of the rows by their next digit, in units of 2^-40.
+    /// To [`WorkerCommand::Rank`]: for each leaf the weights of the rows by their next digit, in units of 2^-40.
     Digits(Vec<Vec<i128>>),
-    /// To [`Order::Judge`].
+    /// To [`WorkerCommand::Judge`].
     Margins(Margins),
 }
 
@@ -141,7 +141,7 @@ pub struct Extent {
 const UNIT: f64 = (1_u64 << 40) as f64;
 
 /// A number in units of 2^-40.
-pub(super) fn fixed(value: f64) -> i128 {
+pub(super) fn to_fixed(value: f64) -> i128 {
     let units = value * UNIT;
     // Most values fit in an `i64`, which converts in one instruction. The casts saturate.
     if units.abs() < (1_u64 << 62) as f64 {
@@ -156,14 +156,14 @@ pub(super) fn ratio(sum: i128, weight: i128) -> f64 {
     sum as f64 / weight as f64
 }
 
-impl Answer {
+impl WorkerResponse {
     fn name(&self) -> &'static str {
         match self {
-            Answer::Survey(_) => "survey",
-            Answer::Extent(_) => "extent",
-            Answer::Histograms(_) => "histograms",
-            Answer::Digits(_) => "digits",
-            Answer::Margins(_) => "margins",
+            WorkerResponse::Survey(_) => "survey",
+            WorkerResponse::Extent(_) => "extent",
+            WorkerResponse::Histograms(_) => "histograms",
+            WorkerResponse::Digits(_) => "digits",
+            WorkerResponse::Margins(_) => "margins",
         }
     }
 
@@ -171,44 +171,44 @@ impl Answer {
     ///
     /// # Errors
     /// If it responds to a different command.
-    pub fn add(&mut self, other: &Answer) -> Result<()> {
+    pub fn add(&mut self, other: &WorkerResponse) -> Result<()> {
         match (&mut *self, other) {
-            (Answer::Survey(sum), Answer::Survey(more)) => sum.add(more),
-            (Answer::Extent(sum), Answer::Extent(more)) => {
-                sum.gradient_max = sum.gradient_max.max(more.gradient_max);
-                sum.curvature_max = sum.curvature_max.max(more.curvature_max);
-                sum.loss = sum.loss.saturating_add(more.loss);
-                sum.weight = sum.weight.saturating_add(more.weight);
-                sum.learnt_loss = sum.learnt_loss.saturating_add(more.learnt_loss);
-                sum.learnt_weight = sum.learnt_weight.saturating_add(more.learnt_weight);
+            (WorkerResponse::Survey(sum), WorkerResponse::Survey(addend)) => sum.add(addend),
+            (WorkerResponse::Extent(sum), WorkerResponse::Extent(addend)) => {
+                sum.gradient_max = sum.gradient_max.max(addend.gradient_max);
+                sum.curvature_max = sum.curvature_max.max(addend.curvature_max);
+                sum.loss = sum.loss.saturating_add(addend.loss);
+                sum.weight = sum.weight.saturating_add(addend.weight);
+                sum.learnt_loss = sum.learnt_loss.saturating_add(addend.learnt_loss);
+                sum.learnt_weight = sum.learnt_weight.saturating_add(addend.learnt_weight);
                 Ok(())
             }
-            (Answer::Histograms(sums), Answer::Histograms(more)) => {
-                same_size("histograms", sums.len(), more.len())?;
+            (WorkerResponse::Histograms(sums), WorkerResponse::Histograms(addend)) => {
+                check_size("histograms", sums.len(), addend.len())?;
                 sums.iter_mut()
-                    .zip(more)
-                    .try_for_each(|(sum, more)| sum.add(more))
+                    .zip(addend)
+                    .try_for_each(|(sum, addend)| sum.add(addend))
             }
-            (Answer::Digits(sums), Answer::Digits(more)) => {
-                same_size("digits", sums.len(), more.len())?;
-                for (sums, more) in sums.iter_mut().zip(more) {
-                    same_size("digits", sums.len(), more.len())?;
-                    for (sum, more) in sums.iter_mut().zip(more) {
-                        *sum += more;
+            (WorkerResponse::Digits(sums), WorkerResponse::Digits(addend)) => {
+                check_size("digits", sums.len(), addend.len())?;
+                for (sums, addend) in sums.iter_mut().zip(addend) {
+                    check_size("digits", sums.len(), addend.len())?;
+                    for (sum, addend) in sums.iter_mut().zip(addend) {
+                        *sum += addend;
                     }
                 }
                 Ok(())
             }
-            (Answer::Margins(sum), Answer::Margins(more)) => {
-                sum.add(more);
+            (WorkerResponse::Margins(sum), WorkerResponse::Margins(addend)) => {
+                sum.add(addend);
                 Ok(())
             }
             (
-                Answer::Survey(_)
-                | Answer::Extent(_)
-                | Answer::Histograms(_)
-                | Answer::Digits(_)
-                | Answer::Margins(_),
+                WorkerResponse::Survey(_)
+                | WorkerResponse::Extent(_)
+                | WorkerResponse::Histograms(_)
+                | WorkerResponse::Digits(_)
+                | WorkerResponse::Margins(_),
                 other,
             ) => Err(Error::UnexpectedPartial {
                 expected: self.name(),
@@ -220,7 +220,7 @@ impl Answer {
     /// The gradient bounds and losses.
     pub(super) fn extent(self) -> Result<Extent> {
         match self {
-            Answer::Extent(extent) => Ok(extent),
+            WorkerResponse::Extent(extent) => Ok(extent),
             other => Err(other.unexpected("extent")),
         }
     }
@@ -228,7 +228,7 @@ impl Answer {
     /// The histograms of some nodes.
     pub(super) fn histograms(self) -> Result<Vec<Histogram>> {
         match self {
-            Answer::Histograms(histograms) => Ok(histograms),
+            WorkerResponse::Histograms(histograms) => Ok(histograms),
             other => Err(other.unexpected("histograms")),
         }
     }
@@ -236,7 +236,7 @@ impl Answer {
     /// The held-out row counts by margin.
     pub(super) fn margins(self) -> Result<Margins> {
         match self {
-            Answer::Margins(margins) => Ok(margins),
+            WorkerResponse::Margins(margins) => Ok(margins),
             other => Err(other.unexpected("margins")),
         }
     }
@@ -264,12 +264,12 @@ impl Survey {
     }
 
     fn add(&mut self, other: &Survey) -> Result<()> {
-        same_size("survey", self.labels.len(), other.labels.len())?;
+        check_size("survey", self.labels.len(), other.labels.len())?;
         self.rows += other.rows;
         self.held_out += other.held_out;
         self.weight = self.weight.saturating_add(other.weight);
-        for (sum, more) in self.labels.iter_mut().zip(&other.labels) {
-            *sum = sum.saturating_add(*more);
+        for (sum, addend) in self.labels.iter_mut().zip(&other.labels) {
+            *sum = sum.saturating_add(*addend);
         }
         self.weight_max = self.weight_max.max(other.weight_max);
         self.has_fractions |= other.has_fractions;
@@ -278,7 +278,7 @@ impl Survey {
 }
 
 /// Rejects a size mismatch.
-pub(crate) fn same_size(what: &'static str, expected: usize, actual: usize) -> Result<()> {
+pub(crate) fn check_size(what: &'static str, expected: usize, actual: usize) -> Result<()> {
     if expected == actual {
         return Ok(());
     }

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::settings::{CLASSES_MAX, within};
+use super::settings::{CLASSES_MAX, check_range};
 use crate::algorithm::Output;
 use crate::error::{Error, Result};
 use crate::forest::transform::Transform;
@@ -77,7 +77,7 @@ impl Objective {
                 value: classes.to_string(),
                 expected: "must be from 2 to 1000",
             }),
-            Objective::Quantile { share } => within(
+            Objective::Quantile { share } => check_range(
                 "quantile",
                 share,
                 share > 0.0 && share < 1.0,
@@ -85,14 +85,14 @@ impl Objective {
             ),
             Objective::Tweedie { power } => {
                 let inside = power > 1.0 && power < 2.0;
-                within("tweedie_variance_power", power, inside, "must be between 1 and 2")
+                check_range("tweedie_variance_power", power, inside, "must be between 1 and 2")
             }
             _ => Ok(()),
         }
     }
 
     /// Returns the reason if `label` is invalid for this objective.
-    pub(crate) fn refuses(self, label: f64) -> Option<&'static str> {
+    pub(crate) fn label_error(self, label: f64) -> Option<&'static str> {
         let (allowed, expected) = match self {
             Objective::Logistic => (label == 0.0 || label == 1.0, "a label must be 0 or 1"),
             Objective::Softmax { classes } => (
@@ -107,7 +107,7 @@ impl Objective {
                 "a label must be a number from 0 to 1e30",
             ),
             Objective::Ranked => (
-                (0.0..=RANKED_MAX).contains(&label) && label.fract() == 0.0,
+                (0.0..=RELEVANCE_MAX).contains(&label) && label.fract() == 0.0,
                 "a label must be an integer from 0 to 30",
             ),
         };
@@ -137,7 +137,7 @@ impl Objective {
     }
 
     /// Whether every unit-weight row has a Hessian of 1.
-    pub(super) fn is_flat(self) -> bool {
+    pub(super) fn has_unit_hessian(self) -> bool {
         matches!(
             self,
             Objective::Squared | Objective::Absolute | Objective::Quantile { .. }
@@ -163,11 +163,11 @@ impl Objective {
     }
 
     /// An output's base score, given the weighted mean of its target.
-    pub(super) fn start(self, mean: f64) -> f64 {
+    pub(super) fn base_score(self, mean: f64) -> f64 {
         match self {
             Objective::Logistic => libm::log(mean / (1.0 - mean)),
             Objective::Softmax { .. } | Objective::Poisson | Objective::Tweedie { .. } => {
-                libm::log(mean.max(LEAST_MEAN))
+                libm::log(mean.max(MEAN_MIN))
             }
             Objective::Squared => mean,
             Objective::Absolute | Objective::Quantile { .. } | Objective::Ranked => 0.0,
@@ -181,9 +181,9 @@ impl Objective {
         match self {
             Objective::Logistic => logistic(label, score),
             Objective::Softmax { .. } => {
-                let mut shares = scores.to_vec();
-                self.shares(&mut shares);
-                self.of_share(shares[output], self.target(label, output))
+                let mut probabilities = scores.to_vec();
+                self.softmax(&mut probabilities);
+                self.softmax_derivatives(probabilities[output], self.target(label, output))
             }
             Objective::Squared => (score - label, 1.0),
             Objective::Absolute => (f64::from(i8::from(score > label) - i8::from(score < label)), 1.0),
@@ -201,11 +201,11 @@ impl Objective {
     }
 
     /// Converts class scores to probabilities in place.
-    pub(super) fn shares(self, scores: &mut [f64]) {
-        let greatest = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    pub(super) fn softmax(self, scores: &mut [f64]) {
+        let max = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
         let mut sum = 0.0;
         for score in &mut *scores {
-            *score = exp(*score - greatest);
+            *score = exp(*score - max);
             sum += *score;
         }
         for score in scores {
@@ -214,10 +214,10 @@ impl Objective {
     }
 
     /// The gradient and Hessian for a class probability. `target` is 1 for the row's class, else 0.
-    pub(super) fn of_share(self, share: f64, target: f64) -> (f64, f64) {
+    pub(super) fn softmax_derivatives(self, probability: f64, target: f64) -> (f64, f64) {
         (
-            share - target,
-            softmax_factor(self.classes()) * share * (1.0 - share),
+            probability - target,
+            softmax_factor(self.classes()) * probability * (1.0 - probability),
         )
     }
 
@@ -230,9 +230,9 @@ impl Objective {
                 libm::log1p(libm::exp(-margin.abs())) + (-margin).max(0.0)
             }
             Objective::Softmax { .. } => {
-                let greatest = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-                let sum: f64 = scores.iter().map(|score| exp(score - greatest)).sum();
-                libm::log(sum) + greatest - scores[label as usize]
+                let max = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+                let sum: f64 = scores.iter().map(|score| exp(score - max)).sum();
+                libm::log(sum) + max - scores[label as usize]
             }
             Objective::Squared => (score - label) * (score - label),
             Objective::Absolute => (score - label).abs(),
@@ -257,9 +257,9 @@ impl Objective {
 /// Maximum label, so that squares and sums stay finite.
 const LABEL_MAX: f64 = 1e30;
 /// Maximum relevance label. Each level doubles the gain.
-const RANKED_MAX: f64 = 30.0;
+const RELEVANCE_MAX: f64 = 30.0;
 /// Replaces a mean of 0 before taking its logarithm.
-const LEAST_MEAN: f64 = 1e-15;
+const MEAN_MIN: f64 = 1e-15;
 /// `exp(0.7)`: inflates Poisson Hessians to keep steps small, as LightGBM does.
 const POISSON_GROWTH: f64 = 2.013_752_707_470_476_6;
 
@@ -271,8 +271,8 @@ fn softmax_factor(classes: u32) -> f64 {
 /// Gradient and Hessian of the log loss.
 #[inline(always)]
 pub(super) fn logistic(label: f64, score: f64) -> (f64, f64) {
-    let share = 1.0 / (1.0 + exp(-score));
-    (share - label, share * (1.0 - share))
+    let probability = 1.0 / (1.0 + exp(-score));
+    (probability - label, probability * (1.0 - probability))
 }
 
 /// Added to a number below 2^51, it leaves the nearest integer in the low bits of the sum.
@@ -280,7 +280,7 @@ const ROUND: f64 = 6_755_399_441_055_744.0;
 
 /// Rounds to the nearest integer, with ties to even.
 #[inline(always)]
-pub(crate) fn whole(value: f64) -> i64 {
+pub(crate) fn round_to_i64(value: f64) -> i64 {
     (value + ROUND).to_bits() as i64 - ROUND.to_bits() as i64
 }
 
@@ -290,8 +290,8 @@ pub(super) fn exp(x: f64) -> f64 {
     const LN_2: (f64, f64) = (0.693_147_180_369_123_8, 1.908_214_929_270_587_7e-10);
     let x = x.clamp(-700.0, 700.0);
     let shifted = x * std::f64::consts::LOG2_E + ROUND;
-    let whole = shifted - ROUND;
-    let rest = x - whole * LN_2.0 - whole * LN_2.1;
+    let rounded = shifted - ROUND;
+    let rest = x - rounded * LN_2.0 - rounded * LN_2.1;
     let square = rest * rest;
     let low = 1.0 + rest + square * (0.5 + rest * (1.0 / 6.0));
     let middle = 1.0 / 24.0 + rest * (1.0 / 120.0) + square * (1.0 / 720.0 + rest * (1.0 / 5_040.0));
@@ -310,10 +310,10 @@ mod tests {
         for step in -7000..=7000 {
             let x = f64::from(step) / 10.0 + 0.0123;
             let x = x.clamp(-700.0, 700.0);
-            let (found, wanted) = (exp(x), libm::exp(x));
+            let (actual, expected) = (exp(x), libm::exp(x));
             assert!(
-                (found / wanted - 1.0).abs() < 1e-10,
-                "exp({x}) is {wanted}, not {found}"
+                (actual / expected - 1.0).abs() < 1e-10,
+                "exp({x}) is {expected}, not {actual}"
             );
         }
         assert_eq!(exp(0.0), 1.0);
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_are_the_nearest_ones() {
+    fn rounding_is_to_nearest_even() {
         let values = [
             -2.6,
             -2.5,
@@ -334,7 +334,7 @@ mod tests {
             -17_179_869_183.9,
         ];
         let expected = [-3, -2, 0, 0, 0, 2, 17_179_869_184, -17_179_869_184];
-        assert_eq!(values.map(whole), expected);
+        assert_eq!(values.map(round_to_i64), expected);
     }
 
     #[test]
@@ -358,12 +358,12 @@ mod tests {
                     objective.loss(label, &moved)
                 };
                 let slope = (at(1e-5) - at(-1e-5)) / 2e-5;
-                let (gradient, curvature) = objective.derivatives(label, &scores, output);
+                let (gradient, hessian) = objective.derivatives(label, &scores, output);
                 assert!(
                     (gradient * factor - slope).abs() < 1e-5,
                     "{objective:?}: {gradient} {slope}"
                 );
-                assert!(curvature > 0.0);
+                assert!(hessian > 0.0);
             }
         }
     }

@@ -1,8 +1,8 @@
 //! A shard's training rows: bins, labels and weights.
 
-use super::binned::{Binned, Keep, Of};
+use super::binned::{BinMatrix, BinStorage, BinSelection};
 use super::grown::{GrownNode, GrownTree};
-use super::message::{Rank, Survey, fixed, same_size};
+use super::message::{Rank, Survey, to_fixed, check_size};
 use super::objective::Objective;
 use super::plan::Plan;
 use super::ranking::Queries;
@@ -12,9 +12,9 @@ use crate::frame::Frame;
 /// Maximum rows per shard. Each takes 4 bytes in every row list.
 pub const SHARD_ROWS_MAX: usize = 1 << 28;
 /// Radix of the quantile search.
-const DIGITS: usize = 256;
+const RADIX: usize = 256;
 /// Rows per batch when adding a tree to the scores.
-const TOGETHER: usize = 1 << 16;
+const BATCH_ROWS: usize = 1 << 16;
 
 /// One partition of a dataset, as it is read.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,7 @@ pub struct Partition<'a> {
 #[derive(Debug)]
 pub(super) struct Rows {
     width: usize,
-    bins: Binned,
+    bins: BinMatrix,
     labels: Vec<f64>,
     /// Empty if all are 1.
     weights: Vec<f64>,
@@ -50,33 +50,33 @@ pub(super) struct Rows {
 
 impl Rows {
     /// Creates an empty set with the given capacity.
-    pub(super) fn new(plan: &Plan, room: usize, keep: Keep) -> Result<Rows> {
+    pub(super) fn new(plan: &Plan, capacity: usize, storage: BinStorage) -> Result<Rows> {
         plan.check()?;
-        if room > SHARD_ROWS_MAX {
+        if capacity > SHARD_ROWS_MAX {
             return Err(Error::Limit {
                 what: "rows per worker".to_owned(),
-                actual: room as u64,
+                actual: capacity as u64,
                 limit: SHARD_ROWS_MAX as u64,
             });
         }
         let width = plan.features.len();
         Ok(Rows {
             width,
-            bins: Binned::new(width, room, keep),
-            labels: Vec::with_capacity(room),
+            bins: BinMatrix::new(width, capacity, storage),
+            labels: Vec::with_capacity(capacity),
             weights: Vec::new(),
-            held_out: Vec::with_capacity(room),
+            held_out: Vec::with_capacity(capacity),
             queries: Queries::default(),
             partitions: Vec::new(),
         })
     }
 
     /// Appends the next partition.
-    pub(super) fn take(&mut self, plan: &Plan, partition: &Partition<'_>) -> Result<()> {
+    pub(super) fn append(&mut self, plan: &Plan, partition: &Partition<'_>) -> Result<()> {
         let (first, size) = (self.count(), partition.frame.rows());
         check(partition, plan.settings.objective)?;
         if plan.settings.objective == Objective::Ranked {
-            same_size("queries", size, partition.queries.len())?;
+            check_size("queries", size, partition.queries.len())?;
             let (labels, held_out) = (partition.labels, partition.held_out);
             self.queries.add(first, partition.queries, labels, held_out)?;
         }
@@ -105,7 +105,7 @@ impl Rows {
     }
 
     /// Their bins.
-    pub(super) fn bins(&self) -> &Binned {
+    pub(super) fn bins(&self) -> &BinMatrix {
         &self.bins
     }
 
@@ -133,37 +133,37 @@ impl Rows {
     }
 
     /// Whether a row is a training row.
-    pub(super) fn is_learnt(&self, row: usize) -> bool {
+    pub(super) fn is_training(&self, row: usize) -> bool {
         !self.held_out[row]
     }
 
     /// Whether no row is held out.
-    pub(super) fn are_all_learnt(&self) -> bool {
+    pub(super) fn all_training(&self) -> bool {
         !self.held_out.contains(&true)
     }
 
-    pub(super) fn learnt(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn training_rows(&self) -> impl Iterator<Item = usize> {
         (0..self.count()).filter(|row| !self.held_out[*row])
     }
 
     /// One in sixteen training rows, independent of sharding.
-    pub(super) fn some_learnt(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn training_sample(&self) -> impl Iterator<Item = usize> {
         let ends = self.partitions.iter().skip(1).map(|(_, first)| *first);
-        let places = self.partitions.iter().zip(ends.chain([self.count()]));
-        let rows = places.flat_map(|((_, first), end)| (*first..end).step_by(16));
+        let ranges = self.partitions.iter().zip(ends.chain([self.count()]));
+        let rows = ranges.flat_map(|((_, first), end)| (*first..end).step_by(16));
         rows.filter(|row| !self.held_out[*row])
     }
 
     pub(super) fn held_out(&self) -> impl Iterator<Item = usize> {
         // Fast path: usually no rows are held out.
-        let end = if self.are_all_learnt() { 0 } else { self.count() };
+        let end = if self.all_training() { 0 } else { self.count() };
         (0..end).filter(|row| self.held_out[*row])
     }
 
     /// A row's sampling key, independent of sharding.
     pub(super) fn identity(&self, row: usize) -> u64 {
-        let place = self.partitions.partition_point(|(_, first)| *first <= row) - 1;
-        let (number, first) = self.partitions[place];
+        let index = self.partitions.partition_point(|(_, first)| *first <= row) - 1;
+        let (number, first) = self.partitions[index];
         u64::from(number) << 32 | (row - first) as u64
     }
 
@@ -171,13 +171,13 @@ impl Rows {
     fn encode(&mut self, plan: &Plan, partition: &Partition<'_>) -> Result<()> {
         let (frame, size) = (partition.frame, partition.frame.rows());
         let mut columns = vec![0; self.width * size];
-        for (place, (feature, rule)) in plan.features.iter().zip(&plan.columns).enumerate() {
-            let column = frame.column_near(&feature.name, place)?;
+        for (index, (feature, rule)) in plan.features.iter().zip(&plan.columns).enumerate() {
+            let column = frame.column_near(&feature.name, index)?;
             column.check_kind(feature.kind.values())?;
             rule.encode(
                 &column.values,
                 partition.held_out,
-                &mut columns[place * size..][..size],
+                &mut columns[index * size..][..size],
             )?;
         }
         self.bins.put(self.labels.len(), &columns)
@@ -194,18 +194,18 @@ impl Rows {
             .nodes
             .iter()
             .map(|node| match node {
-                GrownNode::Split { question, .. } => question.left.table(),
+                GrownNode::Split { condition, .. } => condition.left.table(),
                 GrownNode::Leaf { .. } => [false; super::histogram::BINS_MAX],
             })
             .collect();
         let leaf = |bins: &[u8]| {
-            let mut place = 0;
+            let mut index = 0;
             loop {
-                match &tree.nodes[place] {
+                match &tree.nodes[index] {
                     GrownNode::Leaf { value, .. } => break value,
-                    GrownNode::Split { question, children } => {
-                        let left = tables[place][usize::from(bins[question.column as usize])];
-                        place = *children as usize + usize::from(!left);
+                    GrownNode::Split { condition, children } => {
+                        let left = tables[index][usize::from(bins[condition.column as usize])];
+                        index = *children as usize + usize::from(!left);
                     }
                 }
             }
@@ -213,16 +213,16 @@ impl Rows {
         let (mut batch, mut buffer) = (Vec::new(), Vec::new());
         loop {
             batch.clear();
-            batch.extend(rows.by_ref().take(TOGETHER));
+            batch.extend(rows.by_ref().take(BATCH_ROWS));
             if batch.is_empty() {
                 return Ok(());
             }
             let mut left = batch.as_slice();
             while let (Some(begin), Some(last)) = (left.first(), left.last()) {
-                let piece = self.bins.piece(Of::AllColumns, (*begin, *last), &mut buffer)?;
-                for row in piece.take(&mut left) {
-                    let first = (row - piece.first) as usize * self.width;
-                    scores[*row as usize] += leaf(&piece.bins[first..first + self.width]);
+                let chunk = self.bins.chunk(BinSelection::AllColumns, (*begin, *last), &mut buffer)?;
+                for row in chunk.take(&mut left) {
+                    let first = (row - chunk.first) as usize * self.width;
+                    scores[*row as usize] += leaf(&chunk.bins[first..first + self.width]);
                 }
             }
         }
@@ -235,13 +235,13 @@ impl Rows {
             labels: vec![0; objective.outputs()],
             ..Survey::default()
         };
-        for row in self.learnt() {
+        for row in self.training_rows() {
             let (label, weight) = (self.labels[row], self.weight(row));
             survey.rows += 1;
-            survey.weight += fixed(weight);
+            survey.weight += to_fixed(weight);
             match objective {
-                Objective::Softmax { .. } => survey.labels[label as usize] += fixed(weight),
-                _ => survey.labels[0] += fixed(weight * label),
+                Objective::Softmax { .. } => survey.labels[label as usize] += to_fixed(weight),
+                _ => survey.labels[0] += to_fixed(weight * label),
             }
             survey.weight_max = survey.weight_max.max(weight);
             survey.has_fractions |= weight.fract() != 0.0;
@@ -251,14 +251,14 @@ impl Rows {
 
     /// Sums row weights by the next radix digit of their residuals.
     pub(super) fn digits(&self, rows: &[u32], scores: &[f64], rank: Rank) -> Vec<i128> {
-        let mut digits = vec![0; DIGITS];
+        let mut digits = vec![0; RADIX];
         for row in rows {
             let row = *row as usize;
-            let key = ascending(self.labels[row] - scores[row]);
+            let key = to_sort_key(self.labels[row] - scores[row]);
             // Compare only the known digits.
             if u64::from(key) >> (32 - 8 * rank.known) == u64::from(rank.digits) {
-                let digit = (key >> (24 - 8 * rank.known)) as usize % DIGITS;
-                digits[digit] += fixed(self.weight(row));
+                let digit = (key >> (24 - 8 * rank.known)) as usize % RADIX;
+                digits[digit] += to_fixed(self.weight(row));
             }
         }
         digits
@@ -266,13 +266,13 @@ impl Rows {
 }
 
 /// An order-preserving integer key for `value` rounded to `f32`.
-pub(super) fn ascending(value: f64) -> u32 {
+pub(super) fn to_sort_key(value: f64) -> u32 {
     let bits = (value as f32 + 0.0).to_bits();
     if bits >> 31 == 1 { !bits } else { bits | 1 << 31 }
 }
 
-/// The inverse of [`ascending`].
-pub(super) fn descended(key: u32) -> f64 {
+/// The inverse of [`to_sort_key`].
+pub(super) fn from_sort_key(key: u32) -> f64 {
     let bits = if key >> 31 == 1 { key & !(1 << 31) } else { !key };
     f64::from(f32::from_bits(bits))
 }
@@ -280,29 +280,29 @@ pub(super) fn descended(key: u32) -> f64 {
 /// Rejects length mismatches and invalid labels or weights.
 fn check(partition: &Partition<'_>, objective: Objective) -> Result<()> {
     let rows = partition.frame.rows();
-    same_size("labels", rows, partition.labels.len())?;
+    check_size("labels", rows, partition.labels.len())?;
     for (what, length) in [
         ("weights", partition.weights.len()),
         ("held out rows", partition.held_out.len()),
     ] {
         if length > 0 {
-            same_size(what, rows, length)?;
+            check_size(what, rows, length)?;
         }
     }
-    let refused = |name: &str, row: usize, value: f64, expected: &'static str| Error::Value {
+    let invalid = |name: &str, row: usize, value: f64, expected: &'static str| Error::Value {
         name: name.to_owned(),
         row,
         value,
         expected,
     };
     for (row, label) in partition.labels.iter().enumerate() {
-        if let Some(expected) = objective.refuses(*label) {
-            return Err(refused("label", row, *label, expected));
+        if let Some(expected) = objective.label_error(*label) {
+            return Err(invalid("label", row, *label, expected));
         }
     }
     for (row, weight) in partition.weights.iter().enumerate() {
         if !(0.0..=1e9).contains(weight) {
-            return Err(refused("weight", row, *weight, "a weight must be from 0 to 1e9"));
+            return Err(invalid("weight", row, *weight, "a weight must be from 0 to 1e9"));
         }
     }
     Ok(())

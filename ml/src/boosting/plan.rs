@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::bins::ColumnBins;
-use super::hash::{REPEATS_MAX, hash, is_in, repeats};
+use super::hash::{REPEATS_MAX, hash, is_sampled, bootstrap_count};
 use super::histogram::Layout;
-use super::message::same_size;
+use super::message::check_size;
 use super::objective::Objective;
 use super::settings::{Ensemble, Settings};
 use crate::error::Result;
@@ -33,7 +33,7 @@ pub struct RowBytes {
 
 impl RowBytes {
     /// Computes the sizes for `features` features.
-    pub fn of(settings: &Settings, features: usize) -> RowBytes {
+    pub fn new(settings: &Settings, features: usize) -> RowBytes {
         let ranked = 24 * u64::from(settings.objective == Objective::Ranked);
         RowBytes {
             // Row-major and column-major copies.
@@ -51,19 +51,19 @@ impl Plan {
     /// If features, bins and settings are inconsistent.
     pub fn check(&self) -> Result<()> {
         check_features(&self.features)?;
-        same_size("bins", self.features.len(), self.columns.len())?;
+        check_size("bins", self.features.len(), self.columns.len())?;
         self.settings.check(self.features.len())?;
         self.columns.iter().try_for_each(ColumnBins::check)
     }
 
     /// The bytes that a worker needs for each row.
     pub fn row_bytes(&self) -> RowBytes {
-        RowBytes::of(&self.settings, self.features.len())
+        RowBytes::new(&self.settings, self.features.len())
     }
 
     /// Each feature's bin range in a histogram.
     pub(super) fn layout(&self) -> Layout {
-        Layout::of(self.columns.iter().map(ColumnBins::count))
+        Layout::new(self.columns.iter().map(ColumnBins::count))
     }
 
     /// Whether the trees are independent of each other.
@@ -72,35 +72,35 @@ impl Plan {
     }
 
     /// The row sampler for a tree. Trees in the same round share a sample.
-    pub(super) fn drawing(&self, tree: u32) -> Drawing {
+    pub(super) fn row_sampler(&self, tree: u32) -> RowSampler {
         let replacement = matches!(self.settings.ensemble, Ensemble::Averaged { replacement: true });
-        Drawing {
+        RowSampler {
             seed: self.settings.seed,
             round: tree / self.settings.objective.outputs() as u32,
-            share: self.settings.row_share,
+            fraction: self.settings.row_share,
             replacement,
         }
     }
 
     /// The features that a node may split on, in ascending order. `path` identifies the node.
-    pub(super) fn drawn_columns(&self, tree: u32, path: u64) -> Vec<usize> {
+    pub(super) fn sampled_columns(&self, tree: u32, path: u64) -> Vec<usize> {
         let all = (0..self.features.len()).collect();
         let seed = self.settings.seed;
-        let for_tree = draw(all, self.settings.column_share, |column| {
+        let for_tree = sample(all, self.settings.column_share, |column| {
             hash(seed, tree, column | 1 << 62)
         });
-        draw(for_tree, self.settings.node_column_share, |column| {
+        sample(for_tree, self.settings.node_column_share, |column| {
             hash(seed ^ path, tree, column | 1 << 63)
         })
     }
 }
 
 /// Samples a fraction of the columns, at least one.
-fn draw(columns: Vec<usize>, share: f64, hash: impl Fn(u64) -> u64) -> Vec<usize> {
-    if share >= 1.0 {
+fn sample(columns: Vec<usize>, fraction: f64, hash: impl Fn(u64) -> u64) -> Vec<usize> {
+    if fraction >= 1.0 {
         return columns;
     }
-    let count = (columns.len() as f64 * share).round().max(1.0) as usize;
+    let count = (columns.len() as f64 * fraction).round().max(1.0) as usize;
     let mut order = columns;
     order.sort_by_key(|column| (hash(*column as u64), *column));
     order.truncate(count);
@@ -110,26 +110,26 @@ fn draw(columns: Vec<usize>, share: f64, hash: impl Fn(u64) -> u64) -> Vec<usize
 
 /// Samples rows for one round.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Drawing {
+pub(super) struct RowSampler {
     seed: u64,
     round: u32,
-    share: f64,
+    fraction: f64,
     replacement: bool,
 }
 
-impl Drawing {
+impl RowSampler {
     /// Whether every row is drawn once.
     pub(super) fn takes_all(&self) -> bool {
-        self.share >= 1.0 && !self.replacement
+        self.fraction >= 1.0 && !self.replacement
     }
 
     /// How often a row is drawn.
     pub(super) fn times(&self, identity: u64) -> i64 {
         let hash = hash(self.seed, self.round, identity);
         if self.replacement {
-            repeats(hash, self.share)
+            bootstrap_count(hash, self.fraction)
         } else {
-            i64::from(is_in(hash, self.share))
+            i64::from(is_sampled(hash, self.fraction))
         }
     }
 

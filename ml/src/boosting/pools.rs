@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 use super::bins::{ColumnBins, MISSING};
 use super::hash::hash;
 use super::histogram::BINS_MAX;
-use super::message::same_size;
+use super::message::check_size;
 use super::objective::Objective;
 use super::partition::Partition;
 use super::summary::{ColumnSummary, Summary, by_frequency};
-use crate::dictionary::places;
+use crate::dictionary::lookup_indices;
 use crate::error::Result;
 use crate::feature::FeatureSpec;
 
 /// Maximum number of distinct categories per column, and across all pooled columns of a model.
 pub const CATEGORIES_MAX: usize = 5_000;
-const CATEGORIES_OF_ALL_MAX: usize = 50_000;
+const TOTAL_CATEGORIES_MAX: usize = 50_000;
 /// Maximum total size of the category names, which are stored in the log.
 const NAMES_BYTES_MAX: usize = 2 << 20;
 /// Number of categories that get their own bin.
@@ -45,7 +45,7 @@ pub struct Pools {
 
 /// A column whose rare categories are to be pooled.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Crowded {
+pub struct PooledColumn {
     column: usize,
     frequent: Vec<String>,
     /// Ascending.
@@ -70,11 +70,11 @@ pub(super) fn fold(row: usize) -> usize {
     (hash(0, 0, row as u64) % FOLDS as u64) as usize
 }
 
-impl Crowded {
+impl PooledColumn {
     /// The columns that have more categories than bins. Empty for multiclass objectives, whose labels have no mean.
-    pub fn all(summary: &Summary, objective: Objective) -> Vec<Crowded> {
+    pub fn all(summary: &Summary, objective: Objective) -> Vec<PooledColumn> {
         let columns = summary.columns.iter().enumerate();
-        let crowded = columns.filter_map(|(column, summary)| match summary {
+        let pooled = columns.filter_map(|(column, summary)| match summary {
             ColumnSummary::Texts(counts) => {
                 let mut names = by_frequency(counts);
                 names.retain(|name| counts[*name] >= ROWS_MIN);
@@ -82,51 +82,51 @@ impl Crowded {
             }
             ColumnSummary::Numbers(_) => None,
         });
-        let crowded: Vec<_> = crowded.collect();
-        let [most, room] = [CATEGORIES_OF_ALL_MAX, NAMES_BYTES_MAX].map(|all| all / crowded.len().max(1));
+        let pooled: Vec<_> = pooled.collect();
+        let [categories_max, bytes_max] = [TOTAL_CATEGORIES_MAX, NAMES_BYTES_MAX].map(|all| all / pooled.len().max(1));
         let divide = |(column, names, all): (usize, Vec<&String>, usize)| {
             let ends = names.iter().scan(0, |bytes, name| {
                 *bytes += name.len();
                 Some(*bytes)
             });
-            let fitting = ends.take(most).take_while(|bytes| *bytes <= room).count();
-            let kept = names.into_iter().take(fitting.clamp(BINS_MAX, CATEGORIES_MAX));
-            let mut frequent: Vec<String> = kept.cloned().collect();
+            let fitting = ends.take(categories_max).take_while(|bytes| *bytes <= bytes_max).count();
+            let retained = names.into_iter().take(fitting.clamp(BINS_MAX, CATEGORIES_MAX));
+            let mut frequent: Vec<String> = retained.cloned().collect();
             let others = frequent.len() < all;
             let mut rare = frequent.split_off(FREQUENT);
             rare.sort_unstable();
-            Crowded {
+            PooledColumn {
                 column,
                 frequent,
                 rare,
                 others,
             }
         };
-        crowded.into_iter().map(divide).collect()
+        pooled.into_iter().map(divide).collect()
     }
 
     /// Builds the column's bins from the per-fold tallies of its rare categories.
     fn bins(&self, tallies: &[[Tally; FOLDS]]) -> ColumnBins {
-        let wholes: Vec<Tally> = tallies.iter().map(|folds| Tally::of_all(folds)).collect();
-        let all = Tally::of_all(&wholes);
+        let totals: Vec<Tally> = tallies.iter().map(|folds| Tally::total(folds)).collect();
+        let all = Tally::total(&totals);
         let mean = all.labels / all.rows.max(1) as f64;
-        let lead =
+        let smoothed_mean =
             |tally: &Tally| (tally.labels - mean * tally.rows as f64) / (tally.rows as f64 + SMOOTHING);
-        let cuts = cuts(wholes.iter().map(|whole| (lead(whole), whole.rows)).collect());
+        let cuts = cuts(totals.iter().map(|total| (smoothed_mean(total), total.rows)).collect());
         let bin = |tally: &Tally| match tally.rows {
             0 => MISSING,
-            _ => (1 + FREQUENT + cuts.partition_point(|cut| *cut <= lead(tally))) as u8,
+            _ => (1 + FREQUENT + cuts.partition_point(|cut| *cut <= smoothed_mean(tally))) as u8,
         };
         let without = |folds: &[Tally; FOLDS], own: usize| {
             let mut others = *folds;
             others[own] = Tally::default();
-            bin(&Tally::of_all(&others))
+            bin(&Tally::total(&others))
         };
         let frequent = self.frequent.iter().zip(1..=u8::MAX);
         let frequent = frequent.map(|(name, bin)| (name, bin, [bin; FOLDS]));
-        let rare = self.rare.iter().zip(tallies).zip(&wholes);
+        let rare = self.rare.iter().zip(tallies).zip(&totals);
         let rare = rare
-            .map(|((name, folds), whole)| (name, bin(whole), std::array::from_fn(|own| without(folds, own))));
+            .map(|((name, folds), total)| (name, bin(total), std::array::from_fn(|own| without(folds, own))));
         let mut known: Vec<_> = frequent
             .chain(rare)
             .filter(|(_, bin, _)| *bin != MISSING)
@@ -148,23 +148,23 @@ impl Tallies {
     ///
     /// # Errors
     /// If a column is missing or is not a string column.
-    pub fn of(crowded: &[Crowded], features: &[FeatureSpec], partition: &Partition<'_>) -> Result<Tallies> {
-        let tally = |crowded: &Crowded| {
-            same_size("features", features.len().max(crowded.column + 1), features.len())?;
-            let texts = partition.frame.texts(&features[crowded.column].name)?;
-            let mut slots = vec![(0, 0.0); crowded.rare.len() * FOLDS];
-            for (row, (place, label)) in places(&crowded.rare, texts).zip(partition.labels).enumerate() {
-                if let Some(place) = place.filter(|_| partition.held_out.get(row) != Some(&true)) {
-                    let (rows, labels) = &mut slots[place * FOLDS + fold(row)];
+    pub fn of(pooled: &[PooledColumn], features: &[FeatureSpec], partition: &Partition<'_>) -> Result<Tallies> {
+        let tally = |pooled: &PooledColumn| {
+            check_size("features", features.len().max(pooled.column + 1), features.len())?;
+            let texts = partition.frame.texts(&features[pooled.column].name)?;
+            let mut slots = vec![(0, 0.0); pooled.rare.len() * FOLDS];
+            for (row, (index, label)) in lookup_indices(&pooled.rare, texts).zip(partition.labels).enumerate() {
+                if let Some(index) = index.filter(|_| partition.held_out.get(row) != Some(&true)) {
+                    let (rows, labels) = &mut slots[index * FOLDS + fold(row)];
                     (*rows, *labels) = (*rows + 1, *labels + label);
                 }
             }
-            let taken = (0..).zip(slots).filter(|(_, (rows, _))| *rows > 0);
-            let mut taken: Vec<_> = taken.map(|(slot, (rows, labels))| (slot, rows, labels)).collect();
-            taken.shrink_to_fit();
-            Ok(taken)
+            let occupied = (0..).zip(slots).filter(|(_, (rows, _))| *rows > 0);
+            let mut occupied: Vec<_> = occupied.map(|(slot, (rows, labels))| (slot, rows, labels)).collect();
+            occupied.shrink_to_fit();
+            Ok(occupied)
         };
-        crowded.iter().map(tally).collect::<Result<_>>().map(Tallies)
+        pooled.iter().map(tally).collect::<Result<_>>().map(Tallies)
     }
 }
 
@@ -172,14 +172,14 @@ impl Tallies {
 ///
 /// # Errors
 /// If the tallies do not match the columns.
-pub fn pool(columns: &mut [ColumnBins], crowded: &[Crowded], tallies: &[Tallies]) -> Result<()> {
-    for (place, column) in crowded.iter().enumerate() {
+pub fn pool(columns: &mut [ColumnBins], pooled: &[PooledColumn], tallies: &[Tallies]) -> Result<()> {
+    for (index, column) in pooled.iter().enumerate() {
         let mut sums = vec![[Tally::default(); FOLDS]; column.rare.len()];
         let slots = sums.as_flattened_mut();
         for Tallies(partition) in tallies {
-            same_size("tallies", crowded.len(), partition.len())?;
-            for (slot, rows, labels) in &partition[place] {
-                same_size("tallies", slots.len().max(*slot as usize + 1), slots.len())?;
+            check_size("tallies", pooled.len(), partition.len())?;
+            for (slot, rows, labels) in &partition[index] {
+                check_size("tallies", slots.len().max(*slot as usize + 1), slots.len())?;
                 let sum = &mut slots[*slot as usize];
                 (sum.rows, sum.labels) = (sum.rows + u64::from(*rows), sum.labels + labels);
             }
@@ -190,7 +190,7 @@ pub fn pool(columns: &mut [ColumnBins], crowded: &[Crowded], tallies: &[Tallies]
 }
 
 impl Tally {
-    fn of_all(parts: &[Tally]) -> Tally {
+    fn total(parts: &[Tally]) -> Tally {
         Tally {
             rows: parts.iter().map(|part| part.rows).sum(),
             labels: parts.iter().map(|part| part.labels).sum(),
@@ -217,13 +217,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_names_do_not_make_a_plan_larger_than_the_log_takes() {
-        let kept = |bytes: usize| {
+    fn long_names_keep_the_plan_within_the_log_size_limit() {
+        let retained = |bytes: usize| {
             let counts = (0..6_000).map(|number| (format!("{number:bytes$}"), ROWS_MIN));
             let columns = vec![ColumnSummary::Texts(counts.collect()); 2];
-            let crowded = Crowded::all(&Summary { columns }, Objective::Logistic);
-            crowded[0].frequent.len() + crowded[0].rare.len()
+            let pooled = PooledColumn::all(&Summary { columns }, Objective::Logistic);
+            pooled[0].frequent.len() + pooled[0].rare.len()
         };
-        assert_eq!([kept(10), kept(1_024)], [CATEGORIES_MAX, 1_024]);
+        assert_eq!([retained(10), retained(1_024)], [CATEGORIES_MAX, 1_024]);
     }
 }

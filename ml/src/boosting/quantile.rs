@@ -2,8 +2,8 @@
 //!
 //! Invariant: each digit depends only on integer sums of weights.
 
-use super::message::{Answer, Rank, same_size};
-use super::partition::descended;
+use super::message::{WorkerResponse, Rank, check_size};
+use super::partition::from_sort_key;
 use crate::error::Result;
 
 /// Number of 8-bit digits in a value.
@@ -12,7 +12,7 @@ const DIGITS: u32 = 4;
 /// The state of a per-leaf quantile search.
 #[derive(Debug, Clone)]
 pub(super) struct Quantiles {
-    share: f64,
+    quantile: f64,
     leaves: Vec<Leaf>,
 }
 
@@ -25,7 +25,7 @@ struct Leaf {
 
 impl Quantiles {
     /// Starts a search for the quantile in each of `leaves`.
-    pub(super) fn new(share: f64, leaves: Vec<u32>) -> Quantiles {
+    pub(super) fn new(quantile: f64, leaves: Vec<u32>) -> Quantiles {
         let leaf = |node| Leaf {
             rank: Rank {
                 node,
@@ -35,7 +35,7 @@ impl Quantiles {
             below: None,
         };
         Quantiles {
-            share,
+            quantile,
             leaves: leaves.into_iter().map(leaf).collect(),
         }
     }
@@ -46,12 +46,12 @@ impl Quantiles {
     }
 
     /// Applies the counts of the next digit.
-    pub(super) fn advance(&mut self, answer: Answer) -> Result<()> {
-        let counts = match answer {
-            Answer::Digits(counts) => counts,
+    pub(super) fn advance(&mut self, response: WorkerResponse) -> Result<()> {
+        let counts = match response {
+            WorkerResponse::Digits(counts) => counts,
             other => return Err(other.unexpected("digits")),
         };
-        same_size("digits", self.leaves.len(), counts.len())?;
+        check_size("digits", self.leaves.len(), counts.len())?;
         for (leaf, counts) in self.leaves.iter_mut().zip(counts) {
             let total: i128 = counts.iter().sum();
             if total == 0 {
@@ -60,7 +60,7 @@ impl Quantiles {
                 leaf.rank.known += 1;
                 continue;
             }
-            let first = ((total as f64 * self.share) as i128).min(total - 1);
+            let first = ((total as f64 * self.quantile) as i128).min(total - 1);
             let mut below = leaf.below.unwrap_or(first);
             let mut digit = 0;
             while digit + 1 < counts.len() && below >= counts[digit] {
@@ -80,7 +80,7 @@ impl Quantiles {
         known.then(|| {
             self.leaves
                 .iter()
-                .map(|leaf| descended(leaf.rank.digits))
+                .map(|leaf| from_sort_key(leaf.rank.digits))
                 .collect()
         })
     }

@@ -163,28 +163,28 @@ impl Settings {
             });
         }
         match self.ensemble {
-            Ensemble::Boosted { learning_rate } => above_zero("learning_rate", learning_rate)?,
+            Ensemble::Boosted { learning_rate } => check_positive("learning_rate", learning_rate)?,
             Ensemble::Averaged { .. } => self.check_averaged()?,
         }
         let outputs = self.objective.outputs() as u64;
-        count("trees", u64::from(self.rounds) * outputs, 1, TREES_MAX)?;
-        count("num_leaves", self.leaves_max.into(), 2, LEAVES_MAX)?;
-        count("max_depth", self.depth_max.into(), 1, DEPTH_MAX)?;
-        count("min_child_samples", self.leaf_rows_min.into(), 1, u32::MAX)?;
+        check_count("trees", u64::from(self.rounds) * outputs, 1, TREES_MAX)?;
+        check_count("num_leaves", self.leaves_max.into(), 2, LEAVES_MAX)?;
+        check_count("max_depth", self.depth_max.into(), 1, DEPTH_MAX)?;
+        check_count("min_child_samples", self.leaf_rows_min.into(), 1, u32::MAX)?;
         for (name, value) in [
             ("min_child_weight", self.leaf_curvature_min),
             ("min_split_gain", self.gain_min),
             ("reg_alpha", self.l1),
             ("reg_lambda", self.l2),
         ] {
-            within(name, value, value >= 0.0, "must be 0 or above")?;
+            check_range(name, value, value >= 0.0, "must be 0 or above")?;
         }
         for (name, value) in [
             ("subsample", self.row_share),
             ("colsample_bytree", self.column_share),
             ("colsample_bynode", self.node_column_share),
         ] {
-            within(
+            check_range(
                 name,
                 value,
                 value > 0.0 && value <= 1.0,
@@ -207,7 +207,7 @@ impl Settings {
             });
         }
         let patience = f64::from(self.patience);
-        within(
+        check_range(
             "patience",
             patience,
             self.patience == 0,
@@ -233,7 +233,7 @@ impl Settings {
         }
         self.class_weights
             .iter()
-            .try_for_each(|weight| above_zero("class_weight", *weight))
+            .try_for_each(|weight| check_positive("class_weight", *weight))
     }
 
     /// The constraint on a feature.
@@ -243,12 +243,12 @@ impl Settings {
 }
 
 /// Checks that `value` is finite and positive.
-pub(crate) fn above_zero(name: &'static str, value: f64) -> Result<()> {
-    within(name, value, value > 0.0, "must be above 0")
+pub(crate) fn check_positive(name: &'static str, value: f64) -> Result<()> {
+    check_range(name, value, value > 0.0, "must be above 0")
 }
 
 /// Rejects a value that is out of range or not finite.
-pub(crate) fn within(name: &'static str, value: f64, allowed: bool, expected: &'static str) -> Result<()> {
+pub(crate) fn check_range(name: &'static str, value: f64, allowed: bool, expected: &'static str) -> Result<()> {
     if allowed && value.is_finite() {
         return Ok(());
     }
@@ -259,12 +259,12 @@ pub(crate) fn within(name: &'static str, value: f64, allowed: bool, expected: &'
     })
 }
 
-fn count(name: &'static str, value: u64, least: u64, limit: u32) -> Result<()> {
-    if value < least {
+fn check_count(name: &'static str, value: u64, min: u64, limit: u32) -> Result<()> {
+    if value < min {
         return Err(Error::TooFew {
             what: name,
             actual: value,
-            needed: least,
+            needed: min,
         });
     }
     if value > limit.into() {
@@ -282,26 +282,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_out_of_range_is_refused_with_its_name_and_value() {
-        let refused = |change: fn(&mut Settings)| {
+    fn out_of_range_setting_is_rejected_with_its_name_and_value() {
+        let error_for = |change: fn(&mut Settings)| {
             let mut settings = Settings::new(Objective::Logistic);
             change(&mut settings);
             settings.check(2).unwrap_err().to_string()
         };
         Settings::new(Objective::Logistic).check(2).unwrap();
         let messages = [
-            refused(|settings| {
+            error_for(|settings| {
                 settings.ensemble = Ensemble::Boosted {
                     learning_rate: f64::NAN,
                 }
             }),
-            refused(|settings| settings.leaves_max = 1),
-            refused(|settings| settings.depth_max = 65),
-            refused(|settings| settings.row_share = 0.0),
-            refused(|settings| settings.monotone = vec![Monotone::Rising]),
-            refused(|settings| settings.class_weights = vec![1.0, -1.0]),
-            refused(|settings| settings.objective = Objective::Quantile { share: 1.0 }),
-            refused(|settings| settings.objective = Objective::Softmax { classes: 1 }),
+            error_for(|settings| settings.leaves_max = 1),
+            error_for(|settings| settings.depth_max = 65),
+            error_for(|settings| settings.row_share = 0.0),
+            error_for(|settings| settings.monotone = vec![Monotone::Rising]),
+            error_for(|settings| settings.class_weights = vec![1.0, -1.0]),
+            error_for(|settings| settings.objective = Objective::Quantile { share: 1.0 }),
+            error_for(|settings| settings.objective = Objective::Softmax { classes: 1 }),
         ];
         assert_eq!(
             messages,

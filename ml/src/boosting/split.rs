@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::grown::{Left, Question};
+use super::grown::{Left, BinCondition};
 use super::histogram::{BINS_MAX, Histogram, Scale, Sums};
 use super::settings::{Monotone, Settings};
 
@@ -13,7 +13,7 @@ use super::settings::{Monotone, Settings};
 pub(super) struct Candidate {
     /// Twice the second-order estimate of the loss reduction.
     pub(super) gain: f64,
-    pub(super) question: Question,
+    pub(super) condition: BinCondition,
     /// The sums of the rows that go left.
     pub(super) left: Sums,
     /// The L2 penalty of the child leaves.
@@ -56,7 +56,7 @@ impl Weights {
     pub(super) fn new(scale: Scale, l1: f64, l2: f64) -> Weights {
         Weights {
             gradient_unit: 1.0 / scale.gradient_unit(),
-            curvature_unit: 1.0 / scale.curvature_unit(),
+            curvature_unit: 1.0 / scale.hessian_unit(),
             l1,
             l2,
         }
@@ -64,7 +64,7 @@ impl Weights {
 
     /// The L1-thresholded gradient and the L2-regularized curvature.
     #[inline(always)]
-    fn of(&self, sums: Sums) -> (f64, f64) {
+    fn regularize(&self, sums: Sums) -> (f64, f64) {
         let gradient = sums.gradient as f64 * self.gradient_unit;
         let shrunk = if self.l1 == 0.0 {
             gradient
@@ -76,7 +76,7 @@ impl Weights {
 
     /// The optimal leaf value for these sums.
     pub(super) fn leaf(&self, sums: Sums) -> f64 {
-        let (gradient, curvature) = self.of(sums);
+        let (gradient, curvature) = self.regularize(sums);
         if curvature > 0.0 {
             -gradient / curvature
         } else {
@@ -87,16 +87,16 @@ impl Weights {
     /// The gain of both leaves, given the left sums and the total. Uses a single division and assumes no L1 penalty.
     #[inline(always)]
     fn gain_of_both(&self, left: Sums, total: (f64, f64)) -> f64 {
-        let (left, left_curvature) = self.of(left);
+        let (left, left_curvature) = self.regularize(left);
         let right = total.0 - left;
         let right_curvature = total.1 - left_curvature + self.l2;
         (left * left * right_curvature + right * right * left_curvature) / (left_curvature * right_curvature)
     }
 
     /// The gain of a leaf with the given output.
-    fn gain_of(&self, sums: Sums, answer: f64) -> f64 {
-        let (gradient, curvature) = self.of(sums);
-        -(2.0 * gradient * answer + curvature * answer * answer)
+    fn gain_of(&self, sums: Sums, output: f64) -> f64 {
+        let (gradient, curvature) = self.regularize(sums);
+        -(2.0 * gradient * output + curvature * output * output)
     }
 }
 
@@ -106,32 +106,32 @@ impl Search<'_> {
         &self,
         columns: impl Iterator<Item = (usize, Range<usize>, bool)>,
     ) -> Option<Candidate> {
-        let least = self.least_curvature()?;
+        let curvature_min = self.child_curvature_min()?;
         let weights = Weights::new(self.scale, self.settings.l1, self.settings.l2);
         let own = Weights::new(self.scale, self.settings.l1, self.l2);
-        let own_answer = own.leaf(self.total).clamp(self.bounds.0, self.bounds.1);
+        let own_output = own.leaf(self.total).clamp(self.bounds.0, self.bounds.1);
         // Ignore gains that are within rounding error.
-        let own_gain = own.gain_of(self.total, own_answer) * (1.0 + 1e-12) + self.settings.gain_min;
-        let is_plain = self.bounds == (f64::NEG_INFINITY, f64::INFINITY) && self.settings.l1 == 0.0;
-        let total = weights.of(self.total);
+        let own_gain = own.gain_of(self.total, own_output) * (1.0 + 1e-12) + self.settings.gain_min;
+        let is_unconstrained = self.bounds == (f64::NEG_INFINITY, f64::INFINITY) && self.settings.l1 == 0.0;
+        let total = weights.regularize(self.total);
         let mut best: Option<Candidate> = None;
         for (column, range, is_text) in columns {
             let bins = &self.histogram.bins[range];
-            let found = if is_text {
-                self.set(column, bins, least)
-            } else if is_plain && self.settings.monotone(column) == Monotone::Free {
-                self.cut(column, bins, least, |left, _| weights.gain_of_both(left, total))
+            let candidate = if is_text {
+                self.categorical_split(column, bins, curvature_min)
+            } else if is_unconstrained && self.settings.monotone(column) == Monotone::Free {
+                self.numeric_split(column, bins, curvature_min, |left, _| weights.gain_of_both(left, total))
             } else {
                 let direction = self.settings.monotone(column);
-                self.cut(column, bins, least, |left, right| {
+                self.numeric_split(column, bins, curvature_min, |left, right| {
                     self.bounded_gain(&weights, direction, left, right)
                 })
             };
-            if let Some(found) = found
-                && found.gain > own_gain
-                && best.is_none_or(|best| found.gain > best.gain)
+            if let Some(candidate) = candidate
+                && candidate.gain > own_gain
+                && best.is_none_or(|best| candidate.gain > best.gain)
             {
-                best = Some(found);
+                best = Some(candidate);
             }
         }
         best.map(|best| Candidate {
@@ -142,24 +142,24 @@ impl Search<'_> {
 
     /// The minimum curvature sum of a child: the configured minimum or the equivalent of the minimum row count, whichever is
     /// larger.
-    fn least_curvature(&self) -> Option<i64> {
+    fn child_curvature_min(&self) -> Option<i64> {
         let per_row = self.total.curvature as f64 / self.histogram.rows.max(1) as f64;
         let rows = (f64::from(self.settings.leaf_rows_min) * per_row).round();
-        let set = (self.settings.leaf_curvature_min * self.scale.curvature_unit()).ceil();
-        let least = (rows.max(set) as i64).max(1);
-        (self.total.curvature >= 2 * least).then_some(least)
+        let set = (self.settings.leaf_curvature_min * self.scale.hessian_unit()).ceil();
+        let curvature_min = (rows.max(set) as i64).max(1);
+        (self.total.curvature >= 2 * curvature_min).then_some(curvature_min)
     }
 
     /// The gain of two leaves clamped to the bounds, or negative infinity if they violate the monotonic constraint.
     fn bounded_gain(&self, weights: &Weights, direction: Monotone, left: Sums, right: Sums) -> f64 {
-        let answer = |sums| weights.leaf(sums).clamp(self.bounds.0, self.bounds.1);
-        let (low, high) = (answer(left), answer(right));
-        let broken = match direction {
+        let output = |sums| weights.leaf(sums).clamp(self.bounds.0, self.bounds.1);
+        let (low, high) = (output(left), output(right));
+        let violated = match direction {
             Monotone::Free => false,
             Monotone::Rising => low > high,
             Monotone::Falling => low < high,
         };
-        if broken {
+        if violated {
             return f64::NEG_INFINITY;
         }
         weights.gain_of(left, low) + weights.gain_of(right, high)
@@ -167,11 +167,11 @@ impl Search<'_> {
 
     /// Finds the best threshold for a numeric column.
     #[inline(always)]
-    fn cut(
+    fn numeric_split(
         &self,
         column: usize,
         bins: &[Sums],
-        least: i64,
+        curvature_min: i64,
         gain: impl Fn(Sums, Sums) -> f64,
     ) -> Option<Candidate> {
         let missing = bins[0];
@@ -184,25 +184,25 @@ impl Search<'_> {
             let mut left = if missing_left { missing } else { Sums::default() };
             // If all values go left, only missing ones go right.
             let end = bins.len() - usize::from(missing_left || !has_missing);
-            for (place, sums) in bins[..end].iter().enumerate().skip(1) {
-                left = left.and(*sums);
-                let right = self.total.without(left);
-                if left.curvature < least {
+            for (index, sums) in bins[..end].iter().enumerate().skip(1) {
+                left = left.plus(*sums);
+                let right = self.total.minus(left);
+                if left.curvature < curvature_min {
                     continue;
                 }
-                if right.curvature < least {
+                if right.curvature < curvature_min {
                     break;
                 }
                 let gain = gain(left, right);
                 if gain > best.0 {
-                    best = (gain, place, missing_left, left);
+                    best = (gain, index, missing_left, left);
                 }
             }
         }
         let (gain, bin, missing, left) = best;
         (bin > 0).then_some(Candidate {
             gain,
-            question: Question {
+            condition: BinCondition {
                 column: column as u32,
                 left: Left::UpTo {
                     bin: bin as u8,
@@ -216,7 +216,7 @@ impl Search<'_> {
 
     /// Finds the best category set as LightGBM does: one-vs-rest for few categories, otherwise prefixes of the categories in
     /// ascending and descending order of leaf value.
-    fn set(&self, column: usize, bins: &[Sums], least: i64) -> Option<Candidate> {
+    fn categorical_split(&self, column: usize, bins: &[Sums], curvature_min: i64) -> Option<Candidate> {
         let rows_per_curvature = self.histogram.rows as f64 / self.total.curvature as f64;
         let rows = |sums: Sums| sums.curvature as f64 * rows_per_curvature;
         let single = bins.len() - 1 <= SINGLE_MAX;
@@ -226,34 +226,34 @@ impl Search<'_> {
         let enough = |bin: &usize| single || rows(bins[*bin]) >= SET_SMOOTHING;
         let mut order: Vec<usize> = (1..bins.len()).filter(enough).collect();
         if !single {
-            let mut answers = [0.0; BINS_MAX];
+            let mut outputs = [0.0; BINS_MAX];
             order
                 .iter()
-                .for_each(|bin| answers[*bin] = smooth.leaf(bins[*bin]));
+                .for_each(|bin| outputs[*bin] = smooth.leaf(bins[*bin]));
             order.sort_unstable_by(|one, other| {
-                answers[*one].total_cmp(&answers[*other]).then(one.cmp(other))
+                outputs[*one].total_cmp(&outputs[*other]).then(one.cmp(other))
             });
         }
-        let longest = if single {
+        let set_len_max = if single {
             1
         } else {
             SET_MAX.min(order.len().div_ceil(2))
         };
         let mut best = (f64::NEG_INFINITY, [0_u64; 4], Sums::default());
         let mut consider = |members: &mut dyn Iterator<Item = usize>| {
-            let (mut left, mut set, mut fresh) = (Sums::default(), [0_u64; 4], 0.0);
+            let (mut left, mut set, mut added_rows) = (Sums::default(), [0_u64; 4], 0.0);
             for bin in members {
-                left = left.and(bins[bin]);
+                left = left.plus(bins[bin]);
                 set[bin / 64] |= 1 << (bin % 64);
-                fresh += rows(bins[bin]);
-                let right = self.total.without(left);
-                if left.curvature < least || (!single && fresh < SET_ROWS_MIN) {
+                added_rows += rows(bins[bin]);
+                let right = self.total.minus(left);
+                if left.curvature < curvature_min || (!single && added_rows < SET_ROWS_MIN) {
                     continue;
                 }
-                if right.curvature < least || (!single && rows(right) < SET_ROWS_MIN) {
+                if right.curvature < curvature_min || (!single && rows(right) < SET_ROWS_MIN) {
                     break;
                 }
-                fresh = 0.0;
+                added_rows = 0.0;
                 let gain = self.bounded_gain(&weights, Monotone::Free, left, right);
                 if gain > best.0 {
                     best = (gain, set, left);
@@ -265,13 +265,13 @@ impl Search<'_> {
                 consider(&mut std::iter::once(*bin));
             }
         } else {
-            consider(&mut order.iter().copied().take(longest));
-            consider(&mut order.iter().rev().copied().take(longest));
+            consider(&mut order.iter().copied().take(set_len_max));
+            consider(&mut order.iter().rev().copied().take(set_len_max));
         }
         let (gain, set, left) = best;
         (set != [0; 4]).then_some(Candidate {
             gain,
-            question: Question {
+            condition: BinCondition {
                 column: column as u32,
                 left: Left::Among(set),
             },

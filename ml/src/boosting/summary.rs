@@ -11,7 +11,7 @@ use crate::dictionary::counts;
 use crate::error::{Error, Result};
 use crate::feature::FeatureSpec;
 use crate::frame::{ColumnValues, Frame};
-use crate::sketch::{Point, finite, join, sort, summarised};
+use crate::sketch::{Point, finite, merge_points, sort, summarize_sorted};
 
 /// Maximum points per partition for a numeric column.
 pub const POINTS_MAX: usize = 512;
@@ -36,7 +36,7 @@ impl ColumnSummary {
                 ColumnSummary::Numbers(points(&finite))
             }
             ColumnValues::Text(values) => {
-                let frequent = ranked(counts(values), CATEGORIES_MAX).into_iter();
+                let frequent = most_frequent(counts(values), CATEGORIES_MAX).into_iter();
                 ColumnSummary::Texts(frequent.map(|(name, count)| (name.to_owned(), count)).collect())
             }
         }
@@ -45,14 +45,14 @@ impl ColumnSummary {
 
 /// Summarizes a partition's sorted finite values.
 pub(crate) fn points(sorted: &[f64]) -> Vec<Point> {
-    let mut points = summarised(sorted, POINTS_MAX);
+    let mut points = summarize_sorted(sorted, POINTS_MAX);
     // Normalize -0.0 to 0.0.
     points.iter_mut().for_each(|point| point.value += 0.0);
     points
 }
 
 /// The `limit` most frequent strings, by descending count. Ties are broken by byte order.
-pub(crate) fn ranked(mut counts: Vec<(&str, u64)>, limit: usize) -> Vec<(&str, u64)> {
+pub(crate) fn most_frequent(mut counts: Vec<(&str, u64)>, limit: usize) -> Vec<(&str, u64)> {
     counts.sort_by(|one, other| other.1.cmp(&one.1).then(one.0.cmp(other.0)));
     counts.truncate(limit);
     counts
@@ -94,17 +94,17 @@ impl Summary {
     /// # Errors
     /// [`Error::Shape`] if the features differ.
     pub fn add(&mut self, other: &Summary) -> Result<()> {
-        let other_features = || Error::Shape {
+        let mismatch = || Error::Shape {
             what: "summary",
             expected: self.columns.len(),
             actual: other.columns.len(),
         };
         if self.columns.len() != other.columns.len() {
-            return Err(other_features());
+            return Err(mismatch());
         }
         for (column, more) in self.columns.iter_mut().zip(&other.columns) {
             match (column, more) {
-                (ColumnSummary::Numbers(points), ColumnSummary::Numbers(more)) => join(points, more),
+                (ColumnSummary::Numbers(points), ColumnSummary::Numbers(more)) => merge_points(points, more),
                 (ColumnSummary::Texts(counts), ColumnSummary::Texts(more)) => {
                     for (name, count) in more {
                         *counts.entry(name.clone()).or_default() += count;
@@ -125,6 +125,6 @@ impl Summary {
 
     /// The bins of every feature.
     pub fn bins(&self) -> Vec<ColumnBins> {
-        self.columns.iter().map(ColumnBins::of).collect()
+        self.columns.iter().map(ColumnBins::from_summary).collect()
     }
 }

@@ -5,16 +5,16 @@
 //! Invariant: cached bounds affect only speed, never the assignment.
 
 use super::centres::{Centres, square};
-use crate::forest::kernel::machine::Wide;
+use crate::forest::kernel::simd::SimdLevel;
 use crate::preprocess::encode::{Design, DesignRow};
 
 /// Safety factor for comparing distance bounds.
-const CERTAIN: f64 = 1.0 + 1e-9;
+const SAFETY_FACTOR: f64 = 1.0 + 1e-9;
 /// Comparing a row with up to this many centres is as fast as with one.
-const FEW: usize = 8;
+const FULL_SCAN_CLUSTERS_MAX: usize = 8;
 
 /// The squared distance between two rows, summed in column order.
-pub(crate) fn between(one: DesignRow<'_>, other: DesignRow<'_>) -> f64 {
+pub(crate) fn squared_row_distance(one: DesignRow<'_>, other: DesignRow<'_>) -> f64 {
     let numbers = one.numeric.iter().zip(other.numeric);
     let mut sum: f64 = numbers.map(|(left, right)| (left - right) * (left - right)).sum();
     // Each column that is set in only one row adds 1. Both lists are sorted.
@@ -34,7 +34,7 @@ pub(crate) fn between(one: DesignRow<'_>, other: DesignRow<'_>) -> f64 {
 }
 
 /// The squared distance of a dense row from a centre, summed in column order.
-pub(crate) fn squared(centre: &[f64], dense: &[f64]) -> f64 {
+pub(crate) fn squared_distance(centre: &[f64], dense: &[f64]) -> f64 {
     centre.iter().zip(dense).map(|(c, x)| (c - x) * (c - x)).sum()
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Members {
 
 impl Members {
     /// Creates the initial state, with no distance bounds.
-    pub(crate) fn of(design: &Design, clusters: usize) -> Members {
+    pub(crate) fn new(design: &Design, clusters: usize) -> Members {
         let rows = design.rows();
         Members {
             nearest: vec![0; rows],
@@ -81,34 +81,34 @@ impl Members {
         self.squares.iter().sum()
     }
 
-    /// Assigns every row to its nearest centre, the first on a tie. Calls `moves` with the row, old centre and new centre for
+    /// Assigns every row to its nearest centre, the first on a tie. Calls `on_move` with the row, old centre and new centre for
     /// each change.
     pub(crate) fn assign(
         &mut self,
         design: &Design,
         centres: &[Vec<f64>],
-        mut moves: impl FnMut(usize, usize, usize),
+        mut on_move: impl FnMut(usize, usize, usize),
     ) {
-        let centres = Centres::of(centres);
-        Wide::detect().run(
+        let centres = Centres::new(centres);
+        SimdLevel::detect().run(
             #[inline(always)]
             || {
                 for row in 0..design.rows() {
-                    if self.upper[row] * CERTAIN < self.lower[row] {
+                    if self.upper[row] * SAFETY_FACTOR < self.lower[row] {
                         continue;
                     }
-                    let (here, own) = ((design.row(row), self.squares[row]), self.nearest[row] as usize);
+                    let (point, current) = ((design.row(row), self.squares[row]), self.nearest[row] as usize);
                     // Tightening the upper bound is often enough.
-                    if self.clusters > FEW {
-                        self.upper[row] = centres.upper(here, own);
-                        if self.upper[row] * CERTAIN < self.lower[row] {
+                    if self.clusters > FULL_SCAN_CLUSTERS_MAX {
+                        self.upper[row] = centres.upper(point, current);
+                        if self.upper[row] * SAFETY_FACTOR < self.lower[row] {
                             continue;
                         }
                     }
-                    let found = centres.nearest(here);
-                    if found.centre != own {
+                    let found = centres.nearest(point);
+                    if found.centre != current {
                         self.nearest[row] = found.centre as u32;
-                        moves(row, own, found.centre);
+                        on_move(row, current, found.centre);
                     }
                     (self.upper[row], self.lower[row]) = (found.upper, found.lower);
                 }
@@ -117,22 +117,22 @@ impl Members {
     }
 
     /// Updates the distance bounds after the centres have moved.
-    pub(crate) fn follow(&mut self, old: &[Vec<f64>], new: &[Vec<f64>]) {
+    pub(crate) fn update_bounds(&mut self, old: &[Vec<f64>], new: &[Vec<f64>]) {
         let centres = old.iter().zip(new);
-        let ways: Vec<f64> = centres
-            .map(|(old, new)| squared(old, new).sqrt() * CERTAIN)
+        let shifts: Vec<f64> = centres
+            .map(|(old, new)| squared_distance(old, new).sqrt() * SAFETY_FACTOR)
             .collect();
-        let farthest = |but: usize| {
-            let others = ways.iter().enumerate().filter(|(centre, _)| *centre != but);
-            others.map(|(_, way)| *way).fold(0.0, f64::max)
+        let farthest = |excluded: usize| {
+            let others = shifts.iter().enumerate().filter(|(centre, _)| *centre != excluded);
+            others.map(|(_, shift)| *shift).fold(0.0, f64::max)
         };
-        let others: Vec<f64> = (0..ways.len()).map(farthest).collect();
+        let others: Vec<f64> = (0..shifts.len()).map(farthest).collect();
         let rows = self
             .nearest
             .iter()
             .zip(self.upper.iter_mut().zip(&mut self.lower));
         for (nearest, (upper, lower)) in rows {
-            *upper += ways[*nearest as usize];
+            *upper += shifts[*nearest as usize];
             *lower -= others[*nearest as usize];
         }
     }

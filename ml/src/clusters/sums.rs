@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::members::Members;
-use crate::boosting::objective::whole;
+use crate::boosting::objective::round_to_i64;
 use crate::error::{Error, Result};
 use crate::preprocess::encode::{Design, DesignRow};
 
@@ -72,7 +72,7 @@ impl ClusterSums {
         let columns = self.sums.len() / self.rows.len();
         let sums = &mut self.sums[cluster * columns..][..columns];
         for (sum, value) in sums.iter_mut().zip(row.numeric) {
-            *sum += times * whole(value.clamp(-VALUE_MAX, VALUE_MAX) * UNIT);
+            *sum += times * round_to_i64(value.clamp(-VALUE_MAX, VALUE_MAX) * UNIT);
         }
         for column in row.set {
             sums[*column as usize] += times << 32;
@@ -85,8 +85,8 @@ impl ClusterSums {
         let mut inertia = self.squares;
         let sums = self.sums.chunks_exact(centres.first().map_or(1, Vec::len).max(1));
         for (centre, (sums, rows)) in centres.iter().zip(sums.zip(&self.rows)) {
-            for (place, sum) in centre.iter().zip(sums) {
-                inertia += place * (place * *rows as f64 - 2.0 * (*sum as f64 / UNIT));
+            for (coordinate, sum) in centre.iter().zip(sums) {
+                inertia += coordinate * (coordinate * *rows as f64 - 2.0 * (*sum as f64 / UNIT));
             }
         }
         // Rounding can make the result slightly negative.
@@ -110,17 +110,17 @@ impl ClusterSums {
 
 /// A partition's rows, with bounds on their distances to the previous round's centres.
 #[derive(Debug)]
-pub struct Clustered {
+pub struct ClusterPartition {
     design: Design,
     members: Members,
     centres: Vec<Vec<f64>>,
     sums: ClusterSums,
 }
 
-impl Clustered {
+impl ClusterPartition {
     /// Creates the initial state, with no distance bounds.
-    pub fn new(design: Design, clusters: usize) -> Clustered {
-        let members = Members::of(&design, clusters);
+    pub fn new(design: Design, clusters: usize) -> ClusterPartition {
+        let members = Members::new(&design, clusters);
         let mut sums = ClusterSums {
             rows: vec![0; clusters],
             sums: vec![0; clusters * design.columns()],
@@ -128,7 +128,7 @@ impl Clustered {
         };
         // Until they are compared with the centres, all rows belong to the first.
         (0..design.rows()).for_each(|row| sums.count(0, design.row(row), 1));
-        Clustered {
+        ClusterPartition {
             design,
             members,
             centres: Vec::new(),
@@ -150,7 +150,7 @@ impl Clustered {
     /// The sums of the rows that are nearest to each centre.
     pub fn sums(&mut self, centres: &[Vec<f64>]) -> ClusterSums {
         if self.centres.len() == centres.len() {
-            self.members.follow(&self.centres, centres);
+            self.members.update_bounds(&self.centres, centres);
         }
         let (design, sums) = (&self.design, &mut self.sums);
         self.members.assign(design, centres, |row, from, to| {

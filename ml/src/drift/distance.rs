@@ -24,13 +24,13 @@ pub fn shares(counts: &[u64]) -> Vec<f64> {
 /// Replaces zeros as Evidently does, to keep logarithms finite: with 0.0001, or with a millionth of the smallest proportion if
 /// that is at most 0.0001. Does not renormalize.
 pub fn fill_empty(shares: &[f64]) -> Vec<f64> {
-    let least = shares
+    let min = shares
         .iter()
         .copied()
         .filter(|share| *share > 0.0)
         .fold(f64::INFINITY, f64::min);
-    let fill = if least <= EMPTY_SHARE {
-        least / 1e6
+    let fill = if min <= EMPTY_SHARE {
+        min / 1e6
     } else {
         EMPTY_SHARE
     };

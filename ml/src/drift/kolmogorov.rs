@@ -73,20 +73,20 @@ fn durbin(rows: u64, d: f64) -> f64 {
     let n = rows as f64;
     let k = (n * d).ceil() as usize;
     let order = 2 * k - 1;
-    let mut base = Scaled {
+    let mut base = ScaledMatrix {
         matrix: durbin_matrix(order, k as f64 - n * d),
         order,
         exponent: 0,
     };
-    let mut power = Scaled::identity(order);
-    let mut left = rows;
-    while left > 0 {
-        if left % 2 == 1 {
-            power = power.times(&base);
+    let mut power = ScaledMatrix::identity(order);
+    let mut remaining = rows;
+    while remaining > 0 {
+        if remaining % 2 == 1 {
+            power = power.multiply(&base);
         }
-        base = base.times(&base);
+        base = base.multiply(&base);
         base.rescale((k - 1) * order + k - 1);
-        left /= 2;
+        remaining /= 2;
     }
     let mut probability = power.matrix[(k - 1) * order + k - 1];
     let mut exponent = power.exponent;
@@ -123,27 +123,27 @@ fn durbin_matrix(order: usize, h: f64) -> Vec<f64> {
 }
 
 /// A square matrix times a power of two.
-struct Scaled {
+struct ScaledMatrix {
     matrix: Vec<f64>,
     order: usize,
     exponent: i32,
 }
 
-impl Scaled {
-    fn identity(order: usize) -> Scaled {
+impl ScaledMatrix {
+    fn identity(order: usize) -> ScaledMatrix {
         let mut matrix = vec![0.0; order * order];
         matrix
             .iter_mut()
             .step_by(order + 1)
             .for_each(|element| *element = 1.0);
-        Scaled {
+        ScaledMatrix {
             matrix,
             order,
             exponent: 0,
         }
     }
 
-    fn times(&self, other: &Scaled) -> Scaled {
+    fn multiply(&self, other: &ScaledMatrix) -> ScaledMatrix {
         let order = self.order;
         let mut matrix = vec![0.0; order * order];
         for (line, product) in self.matrix.chunks(order).zip(matrix.chunks_mut(order)) {
@@ -153,15 +153,15 @@ impl Scaled {
                 }
             }
         }
-        Scaled {
+        ScaledMatrix {
             matrix,
             order,
             exponent: self.exponent + other.exponent,
         }
     }
 
-    fn rescale(&mut self, watched: usize) {
-        if self.matrix[watched].abs() > BIG {
+    fn rescale(&mut self, index: usize) {
+        if self.matrix[index].abs() > BIG {
             self.matrix.iter_mut().for_each(|element| *element /= BIG);
             self.exponent += BIG_EXPONENT;
         }
@@ -211,14 +211,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tail_of_a_large_sample_needs_no_term_for_every_row() {
+    fn strided_tail_sum_matches_the_full_sum() {
         for rows in [1_024, 1_479, 5_000, 30_011, SUMMED_ROWS_MAX] {
             for squared in [2.21, 5.0, 30.0, 300.0] {
                 let statistic = (squared / rows as f64).sqrt();
-                let (found, summed) = (survival(rows, statistic), 2.0 * one_sided(rows, statistic, 1));
+                let (strided, summed) = (survival(rows, statistic), 2.0 * one_sided(rows, statistic, 1));
                 assert!(
-                    (found / summed - 1.0).abs() < 1e-9,
-                    "n={rows} d={statistic}: {found} is not {summed}"
+                    (strided / summed - 1.0).abs() < 1e-9,
+                    "n={rows} d={statistic}: {strided} is not {summed}"
                 );
             }
         }

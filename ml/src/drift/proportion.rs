@@ -18,21 +18,21 @@ pub fn chi_squared_p(reference: &[u64], current: &[u64]) -> Result<f64> {
             actual,
         });
     }
-    let (rows, others) = (
+    let (rows, current_rows) = (
         reference.iter().sum::<u64>() as f64,
         current.iter().sum::<u64>() as f64,
     );
-    if rows == 0.0 || others == 0.0 {
+    if rows == 0.0 || current_rows == 0.0 {
         return Ok(1.0);
     }
     let (mut statistic, mut categories) = (0.0, 0_u32);
-    for (before, now) in reference
+    for (reference_count, current_count) in reference
         .iter()
         .zip(current)
-        .filter(|(before, now)| **before + **now > 0)
+        .filter(|(reference_count, current_count)| **reference_count + **current_count > 0)
     {
-        let expected = *before as f64 * (others / rows);
-        let gap = *now as f64 - expected;
+        let expected = *reference_count as f64 * (current_rows / rows);
+        let gap = *current_count as f64 - expected;
         statistic += gap * gap / expected;
         categories += 1;
     }
@@ -42,20 +42,20 @@ pub fn chi_squared_p(reference: &[u64], current: &[u64]) -> Result<f64> {
     Ok(chi_squared_survival(categories - 1, statistic))
 }
 
-/// The probability that a chi-squared variable with `freedom` degrees of freedom is at least `statistic`.
-pub fn chi_squared_survival(freedom: u32, statistic: f64) -> f64 {
-    upper_gamma(f64::from(freedom) / 2.0, statistic / 2.0)
+/// The probability that a chi-squared variable with `dof` degrees of freedom is at least `statistic`.
+pub fn chi_squared_survival(dof: u32, statistic: f64) -> f64 {
+    upper_gamma(f64::from(dof) / 2.0, statistic / 2.0)
 }
 
 /// Two-sided p-value of a pooled two-proportion z-test.
 pub fn two_proportion_p(hits: u64, rows: u64, other_hits: u64, other_rows: u64) -> f64 {
     let (n, m) = (rows as f64, other_rows as f64);
     let pooled = (hits + other_hits) as f64 / (n + m);
-    let spread = (pooled * (1.0 - pooled) * (1.0 / n + 1.0 / m)).sqrt();
-    if rows == 0 || other_rows == 0 || spread == 0.0 {
+    let std_error = (pooled * (1.0 - pooled) * (1.0 / n + 1.0 / m)).sqrt();
+    if rows == 0 || other_rows == 0 || std_error == 0.0 {
         return 1.0;
     }
-    let z = (hits as f64 / n - other_hits as f64 / m) / spread;
+    let z = (hits as f64 / n - other_hits as f64 / m) / std_error;
     libm::erfc(z.abs() / std::f64::consts::SQRT_2)
 }
 
@@ -68,7 +68,7 @@ fn upper_gamma(a: f64, x: f64) -> f64 {
     if !x.is_finite() {
         return 0.0;
     }
-    let front = libm::exp(a * libm::log(x) - x - libm::lgamma(a));
+    let prefactor = libm::exp(a * libm::log(x) - x - libm::lgamma(a));
     if x < a + 1.0 {
         let (mut term, mut sum) = (1.0 / a, 1.0 / a);
         for step in 1..TERMS_MAX {
@@ -78,7 +78,7 @@ fn upper_gamma(a: f64, x: f64) -> f64 {
                 break;
             }
         }
-        return (1.0 - front * sum).clamp(0.0, 1.0);
+        return (1.0 - prefactor * sum).clamp(0.0, 1.0);
     }
     let mut b = x + 1.0 - a;
     let mut c = f64::MAX;
@@ -95,5 +95,5 @@ fn upper_gamma(a: f64, x: f64) -> f64 {
             break;
         }
     }
-    (front * fraction).clamp(0.0, 1.0)
+    (prefactor * fraction).clamp(0.0, 1.0)
 }

@@ -27,16 +27,16 @@ pub struct KolmogorovSmirnov {
 /// distribution at the effective size, as `scipy.stats.ks_2samp`.
 pub fn kolmogorov_smirnov(reference: &[f64], current: &[f64]) -> Result<KolmogorovSmirnov> {
     let (reference, current) = finite(reference, current)?;
-    let (rows, others) = (reference.len(), current.len());
+    let (rows, other_rows) = (reference.len(), current.len());
     let mut statistic: f64 = 0.0;
     walk(&reference, &current, |_, gap| {
         statistic = statistic.max(gap.abs())
     });
-    let exact = rows.max(others) <= EXACT_ROWS_MAX;
+    let exact = rows.max(other_rows) <= EXACT_ROWS_MAX;
     let p_value = exact
-        .then(|| exact_p(rows as u64, others as u64, statistic))
+        .then(|| exact_p(rows as u64, other_rows as u64, statistic))
         .filter(|p| p.is_finite());
-    let p_value = p_value.unwrap_or_else(|| asymptotic_p(rows as u64, others as u64, statistic));
+    let p_value = p_value.unwrap_or_else(|| asymptotic_p(rows as u64, other_rows as u64, statistic));
     Ok(KolmogorovSmirnov {
         statistic,
         p_value: p_value.clamp(0.0, 1.0),
@@ -44,9 +44,9 @@ pub fn kolmogorov_smirnov(reference: &[f64], current: &[f64]) -> Result<Kolmogor
 }
 
 /// p-value of a two-sample statistic through the one-sample distribution at size mn / (m + n).
-pub fn asymptotic_p(rows: u64, others: u64, statistic: f64) -> f64 {
-    let (rows, others) = (rows as f64, others as f64);
-    let effective = (rows * others / (rows + others)).round_ties_even();
+pub fn asymptotic_p(rows: u64, other_rows: u64, statistic: f64) -> f64 {
+    let (rows, other_rows) = (rows as f64, other_rows as f64);
+    let effective = (rows * other_rows / (rows + other_rows)).round_ties_even();
     kolmogorov::survival(effective as u64, statistic)
 }
 
@@ -108,16 +108,16 @@ fn walk(left: &[f64], right: &[f64], mut visit: impl FnMut(f64, f64)) {
 
 /// Probability that a lattice path from (0, 0) to (rows, others) leaves the band |x/rows − y/others| <
 /// statistic.
-fn exact_p(rows: u64, others: u64, statistic: f64) -> f64 {
-    let divisor = gcd(rows, others);
-    let multiple = rows / divisor * others;
+fn exact_p(rows: u64, other_rows: u64, statistic: f64) -> f64 {
+    let divisor = gcd(rows, other_rows);
+    let multiple = rows / divisor * other_rows;
     let height = (statistic * multiple as f64).round_ties_even() as u64;
     if height == 0 {
         1.0
-    } else if rows == others {
+    } else if rows == other_rows {
         outside_square(rows, height)
     } else {
-        outside_band(rows.max(others), rows.min(others), divisor, height)
+        outside_band(rows.max(other_rows), rows.min(other_rows), divisor, height)
     }
 }
 
@@ -136,19 +136,19 @@ fn outside_square(rows: u64, height: u64) -> f64 {
 
 /// The general case: the fraction of paths that touched the border, column by column (Viehmann, arXiv
 /// 2102.08037).
-fn outside_band(rows: u64, others: u64, divisor: u64, height: u64) -> f64 {
-    let (rise, run) = (others / divisor, rows / divisor);
-    let mut outside = vec![1.0; others as usize + 1];
-    let inside_first = height.div_ceil(run).min(others + 1) as usize;
+fn outside_band(rows: u64, other_rows: u64, divisor: u64, height: u64) -> f64 {
+    let (rise, run) = (other_rows / divisor, rows / divisor);
+    let mut outside = vec![1.0; other_rows as usize + 1];
+    let inside_first = height.div_ceil(run).min(other_rows + 1) as usize;
     outside[..inside_first].fill(0.0);
     for column in 1..=rows {
         let centre = rise * column;
         let low = if centre >= height {
-            ((centre - height) / run + 1).min(others)
+            ((centre - height) / run + 1).min(other_rows)
         } else {
             0
         };
-        let high = (centre + height).div_ceil(run).min(others + 1);
+        let high = (centre + height).div_ceil(run).min(other_rows + 1);
         if high <= low {
             return 1.0;
         }
@@ -158,7 +158,7 @@ fn outside_band(rows: u64, others: u64, divisor: u64, height: u64) -> f64 {
             *share = below;
         }
     }
-    outside[others as usize]
+    outside[other_rows as usize]
 }
 
 fn gcd(left: u64, right: u64) -> u64 {

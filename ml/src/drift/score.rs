@@ -126,16 +126,16 @@ pub fn score(
     counts: &ProfileCounts,
     thresholds: &Thresholds,
 ) -> Result<DriftReport> {
-    profile.reference.check_fits(counts)?;
+    profile.reference.check_compatible(counts)?;
     let pairs = profile.reference.features.iter().zip(&counts.features);
     let mut features = Vec::with_capacity(profile.features.len());
     for (feature, pair) in profile.features.iter().zip(pairs) {
         let mut drift = match (&feature.shape, pair) {
-            (FeatureShape::Numeric(shape), (FeatureCounts::Numeric(before), FeatureCounts::Numeric(now))) => {
-                numeric_drift(&feature.name, shape, before, now)
+            (FeatureShape::Numeric(shape), (FeatureCounts::Numeric(baseline), FeatureCounts::Numeric(window))) => {
+                numeric_drift(&feature.name, shape, baseline, window)
             }
-            (_, (FeatureCounts::Categorical(before), FeatureCounts::Categorical(now))) => {
-                categorical_drift(&feature.name, before, now)?
+            (_, (FeatureCounts::Categorical(baseline), FeatureCounts::Categorical(window))) => {
+                categorical_drift(&feature.name, baseline, window)?
             }
             (FeatureShape::Categorical(_), (FeatureCounts::Numeric(_), _))
             | (_, (FeatureCounts::Numeric(_), FeatureCounts::Categorical(_)))
@@ -176,7 +176,7 @@ pub fn score(
 }
 
 fn is_drifted(drift: &FeatureDrift, thresholds: &Thresholds) -> bool {
-    let reached = |value: f64, threshold: Option<f64>| threshold.is_some_and(|least| value >= least);
+    let reached = |value: f64, threshold: Option<f64>| threshold.is_some_and(|min| value >= min);
     let distance = drift.jensen_shannon * drift.jensen_shannon - drift.psi_expected / 8.0;
     reached(drift.psi_surplus, thresholds.psi)
         || reached(distance.max(0.0).sqrt(), thresholds.jensen_shannon)
@@ -189,32 +189,32 @@ fn is_drifted(drift: &FeatureDrift, thresholds: &Thresholds) -> bool {
 fn numeric_drift(
     name: &str,
     shape: &NumericShape,
-    before: &NumericCounts,
-    now: &NumericCounts,
+    baseline: &NumericCounts,
+    window: &NumericCounts,
 ) -> FeatureDrift {
     let cells =
         |counts: &NumericCounts| [&[counts.under], &counts.bins[..], &[counts.over, counts.missing]].concat();
-    let mut drift = over_cells(name, &cells(before), &cells(now), before.missing, now.missing);
+    let mut drift = binned_drift(name, &cells(baseline), &cells(window), baseline.missing, window.missing);
     let present = |counts: &NumericCounts| counts.under + counts.over + counts.bins.iter().sum::<u64>();
-    let (rows, others) = (present(before), present(now));
-    if rows == 0 || others == 0 {
+    let (rows, window_rows) = (present(baseline), present(window));
+    if rows == 0 || window_rows == 0 {
         return drift;
     }
-    let (mut upto, mut other_upto) = (before.under, now.under);
+    let (mut cumulative, mut window_cumulative) = (baseline.under, window.under);
     let (mut gap_max, mut area): (f64, f64) = (
-        (other_upto as f64 / others as f64 - upto as f64 / rows as f64).abs(),
+        (window_cumulative as f64 / window_rows as f64 - cumulative as f64 / rows as f64).abs(),
         0.0,
     );
     for (bin, edges) in shape.edges.windows(2).enumerate() {
-        let gap_before = upto as f64 / rows as f64 - other_upto as f64 / others as f64;
-        upto += before.bins[bin];
-        other_upto += now.bins[bin];
-        let gap = upto as f64 / rows as f64 - other_upto as f64 / others as f64;
+        let gap_before = cumulative as f64 / rows as f64 - window_cumulative as f64 / window_rows as f64;
+        cumulative += baseline.bins[bin];
+        window_cumulative += window.bins[bin];
+        let gap = cumulative as f64 / rows as f64 - window_cumulative as f64 / window_rows as f64;
         gap_max = gap_max.max(gap.abs());
         area += trapezium(gap_before, gap) * (edges[1] - edges[0]);
     }
     drift.kolmogorov_smirnov = Some(gap_max);
-    drift.kolmogorov_smirnov_p = Some(asymptotic_p(rows, others, gap_max));
+    drift.kolmogorov_smirnov_p = Some(asymptotic_p(rows, window_rows, gap_max));
     drift.wasserstein = Some(area / shape.standard_deviation.max(0.001));
     drift
 }
@@ -229,8 +229,8 @@ fn trapezium(from: f64, to: f64) -> f64 {
 
 fn categorical_drift(
     name: &str,
-    before: &CategoricalCounts,
-    now: &CategoricalCounts,
+    baseline: &CategoricalCounts,
+    window: &CategoricalCounts,
 ) -> Result<FeatureDrift> {
     let cells = |counts: &CategoricalCounts| {
         [
@@ -239,42 +239,42 @@ fn categorical_drift(
         ]
         .concat()
     };
-    let (reference, current) = (cells(before), cells(now));
-    let mut drift = over_cells(name, &reference, &current, before.missing, now.missing);
+    let (reference, current) = (cells(baseline), cells(window));
+    let mut drift = binned_drift(name, &reference, &current, baseline.missing, window.missing);
     drift.chi_squared_p = Some(chi_squared_p(&reference, &current)?);
     let rows: u64 = current.iter().sum();
     drift.new_category_share = if rows == 0 {
         0.0
     } else {
-        now.new as f64 / rows as f64
+        window.new as f64 / rows as f64
     };
-    drift.new_categories = now.new_examples.iter().cloned().collect();
+    drift.new_categories = window.new_examples.iter().cloned().collect();
     Ok(drift)
 }
 
 /// Raises each proportion to at least half a row: an empty bin shows that its proportion is small, but not how small.
-fn no_less_than_half_a_row(shares: &[f64], rows: u64) -> Vec<f64> {
+fn floor_at_half_row(shares: &[f64], rows: u64) -> Vec<f64> {
     shares.iter().map(|share| share.max(0.5 / rows as f64)).collect()
 }
 
 /// The statistics common to numeric and categorical features, over their bins and missing values. Bins that are empty on both
 /// sides are skipped.
-fn over_cells(
+fn binned_drift(
     name: &str,
-    before: &[u64],
-    now: &[u64],
-    missing_before: u64,
-    missing_now: u64,
+    baseline: &[u64],
+    window: &[u64],
+    baseline_missing: u64,
+    window_missing: u64,
 ) -> FeatureDrift {
     let used = || {
-        before
+        baseline
             .iter()
-            .zip(now)
+            .zip(window)
             .filter(|(left, right)| **left + **right > 0)
     };
     let reference: Vec<u64> = used().map(|(count, _)| *count).collect();
     let current: Vec<u64> = used().map(|(_, count)| *count).collect();
-    let (rows, others): (u64, u64) = (reference.iter().sum(), current.iter().sum());
+    let (rows, window_rows): (u64, u64) = (reference.iter().sum(), current.iter().sum());
     let share = |count: u64, rows: u64| {
         if rows == 0 {
             0.0
@@ -282,35 +282,35 @@ fn over_cells(
             count as f64 / rows as f64
         }
     };
-    let comparable = rows > 0 && others > 0;
+    let comparable = rows > 0 && window_rows > 0;
     let (left, right) = (shares(&reference), shares(&current));
-    let figure = |distance: fn(&[f64], &[f64]) -> f64| if comparable { distance(&left, &right) } else { 0.0 };
-    let freedom = reference.len().saturating_sub(1) as f64;
+    let statistic = |distance: fn(&[f64], &[f64]) -> f64| if comparable { distance(&left, &right) } else { 0.0 };
+    let dof = reference.len().saturating_sub(1) as f64;
     let (mut psi_expected, mut psi_surplus) = (0.0, 0.0);
     if comparable {
-        psi_expected = freedom * (1.0 / rows as f64 + 1.0 / others as f64);
+        psi_expected = dof * (1.0 / rows as f64 + 1.0 / window_rows as f64);
         psi_surplus = psi(
-            &no_less_than_half_a_row(&left, rows),
-            &no_less_than_half_a_row(&right, others),
+            &floor_at_half_row(&left, rows),
+            &floor_at_half_row(&right, window_rows),
         );
         psi_surplus -= psi_expected;
     }
     FeatureDrift {
         feature: name.to_owned(),
-        psi: figure(psi),
+        psi: statistic(psi),
         psi_expected,
         psi_surplus,
-        jensen_shannon: figure(jensen_shannon),
-        hellinger: figure(hellinger),
+        jensen_shannon: statistic(jensen_shannon),
+        hellinger: statistic(hellinger),
         kolmogorov_smirnov: None,
         kolmogorov_smirnov_p: None,
         wasserstein: None,
         chi_squared_p: None,
         new_category_share: 0.0,
         new_categories: Vec::new(),
-        missing_share_reference: share(missing_before, rows),
-        missing_share: share(missing_now, others),
-        missing_p: two_proportion_p(missing_before, rows, missing_now, others),
+        missing_share_reference: share(baseline_missing, rows),
+        missing_share: share(window_missing, window_rows),
+        missing_p: two_proportion_p(baseline_missing, rows, window_missing, window_rows),
         drifted: false,
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::metrics;
 
 /// A model's metrics include per-class values for up to this many classes. Its report always has all of them.
-const NAMED_MAX: usize = 20;
+const PER_CLASS_METRICS_MAX: usize = 20;
 
 /// Row counts for one class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -42,20 +42,20 @@ pub struct ClassSums {
 }
 
 impl ClassSums {
-    /// Computes the sums. `shares` holds the class probabilities in row-major order.
-    pub(super) fn of(labels: &[f64], shares: &[f64]) -> ClassSums {
-        let classes = shares.len() / labels.len().max(1);
+    /// Computes the sums. `probabilities` holds the class probabilities in row-major order.
+    pub(super) fn of(labels: &[f64], probabilities: &[f64]) -> ClassSums {
+        let classes = probabilities.len() / labels.len().max(1);
         let mut sums = ClassSums {
             rows: labels.len() as u64,
             correct: 0,
             loss: 0.0,
             classes: vec![ClassRows::default(); classes],
         };
-        for (label, shares) in labels.iter().zip(shares.chunks_exact(classes.max(1))) {
-            let (label, predicted) = (*label as usize, first_greatest(shares));
+        for (label, probabilities) in labels.iter().zip(probabilities.chunks_exact(classes.max(1))) {
+            let (label, predicted) = (*label as usize, argmax(probabilities));
             // An unseen class has probability 0.
-            let share = shares.get(label).copied().unwrap_or(0.0);
-            sums.loss += metrics::row_log_loss(1.0, share);
+            let probability = probabilities.get(label).copied().unwrap_or(0.0);
+            sums.loss += metrics::row_log_loss(1.0, probability);
             sums.correct += u64::from(label == predicted);
             sums.classes[predicted].predicted += 1;
             if let Some(class) = sums.classes.get_mut(label) {
@@ -74,18 +74,18 @@ impl ClassSums {
         self.rows += next.rows;
         self.correct += next.correct;
         self.loss += next.loss;
-        for (own, more) in self.classes.iter_mut().zip(&next.classes) {
-            own.rows += more.rows;
-            own.predicted += more.predicted;
-            own.hits += more.hits;
+        for (own, other) in self.classes.iter_mut().zip(&next.classes) {
+            own.rows += other.rows;
+            own.predicted += other.predicted;
+            own.hits += other.hits;
         }
     }
 
-    pub(super) fn name_metrics(&self, named: &mut Vec<(&str, f64)>) {
+    pub(super) fn push_metrics(&self, entries: &mut Vec<(&str, f64)>) {
         let rows = self.rows as f64;
-        named.push(("rows", rows));
-        named.push(("accuracy", self.correct as f64 / rows));
-        named.push(("log_loss", self.loss / rows));
+        entries.push(("rows", rows));
+        entries.push(("accuracy", self.correct as f64 / rows));
+        entries.push(("log_loss", self.loss / rows));
     }
 
     /// The rows of each class.
@@ -99,12 +99,12 @@ impl ClassSums {
             .classes
             .iter()
             .zip(names)
-            .filter(|_| names.len() <= NAMED_MAX);
+            .filter(|_| names.len() <= PER_CLASS_METRICS_MAX);
         let metrics = classes.flat_map(|(class, name)| {
-            let recall = class.recall().map(|share| (format!("recall:{name}"), share));
+            let recall = class.recall().map(|value| (format!("recall:{name}"), value));
             let precision = class
                 .precision()
-                .map(|share| (format!("precision:{name}"), share));
+                .map(|value| (format!("precision:{name}"), value));
             recall.into_iter().chain(precision)
         });
         metrics.collect()
@@ -112,7 +112,7 @@ impl ClassSums {
 }
 
 /// The most probable class, the first on a tie.
-pub(crate) fn first_greatest(shares: &[f64]) -> usize {
-    let greater = |best: usize, class: usize| if shares[class] > shares[best] { class } else { best };
-    (1..shares.len()).fold(0, greater)
+pub(crate) fn argmax(probabilities: &[f64]) -> usize {
+    let greater = |best: usize, class: usize| if probabilities[class] > probabilities[best] { class } else { best };
+    (1..probabilities.len()).fold(0, greater)
 }

@@ -28,13 +28,13 @@ pub enum Calibration {
 
 impl Calibration {
     /// The probability of a row with this margin.
-    pub fn share(&self, margin: f64) -> f64 {
+    pub fn probability(&self, margin: f64) -> f64 {
         match self {
             Calibration::Sigmoid { slope, intercept } => probability(slope * margin + intercept),
             Calibration::Isotonic { margins, shares } => {
                 // Other libraries pass margins as `f32`, and the difference shows on steep segments.
                 let margin = f64::from(margin as f32);
-                let after = margins.partition_point(|known| *known <= margin);
+                let after = margins.partition_point(|knot| *knot <= margin);
                 if after == 0 || after == margins.len() {
                     return shares[after.saturating_sub(1)];
                 }
@@ -50,7 +50,7 @@ impl Calibration {
     /// # Errors
     /// [`Error::Artifact`].
     pub fn check(&self) -> Result<()> {
-        let sound = match self {
+        let valid = match self {
             Calibration::Sigmoid { slope, intercept } => {
                 slope.is_finite() && *slope >= 0.0 && intercept.is_finite()
             }
@@ -63,7 +63,7 @@ impl Calibration {
                     && shares.is_sorted()
             }
         };
-        if sound {
+        if valid {
             return Ok(());
         }
         Err(Error::Artifact {

@@ -30,23 +30,23 @@ impl Categories {
     }
 
     /// Whether the truncated value is in the set. Negative values and NaN are not.
-    pub fn has(&self, value: f64) -> bool {
+    pub fn contains(&self, value: f64) -> bool {
         // The libraries truncate, so a value between -1 and 0 is category 0.
         if !(value > -1.0 && value <= f64::from(CATEGORY_MAX)) {
             return false;
         }
-        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+        #[check_size(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         let category = value as u32;
         let word = self.words.get(category as usize / 64);
         word.is_some_and(|word| word >> (category % 64) & 1 == 1)
     }
 
     /// Adds the categories of another set.
-    pub(super) fn join(&mut self, other: &Categories) {
+    pub(super) fn union_with(&mut self, other: &Categories) {
         if self.words.len() < other.words.len() {
             let (shorter, longer) = (std::mem::take(&mut self.words), other.words.clone());
             self.words = longer;
-            self.join(&Categories { words: shorter });
+            self.union_with(&Categories { words: shorter });
             return;
         }
         for (word, other) in self.words.iter_mut().zip(other.words.iter()) {
@@ -57,9 +57,9 @@ impl Categories {
     /// The categories in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u32> {
         let words = self.words.iter().enumerate().filter(|(_, word)| **word != 0);
-        words.flat_map(|(place, word)| {
+        words.flat_map(|(index, word)| {
             let bits = (0..64).filter(move |bit| word >> bit & 1 == 1);
-            bits.map(move |bit| place as u32 * 64 + bit)
+            bits.map(move |bit| index as u32 * 64 + bit)
         })
     }
 }

@@ -9,12 +9,12 @@
 //! "Multilinear extensions of games", 1972). For a tree the integrand is a polynomial, so quadrature with a few points is exact,
 //! and one traversal covers all inputs.
 
-mod points;
+mod quadrature;
 
 use super::tree::{Leaf, Node, Tree};
 use super::{Forest, Precision, goes_left};
 use crate::error::{Error, Result};
-use points::{Point, points};
+use quadrature::{Point, gauss_legendre};
 
 /// Number of rows explained at once.
 const LANES: usize = 8;
@@ -30,7 +30,7 @@ const DEPTH_MAX: usize = 512;
 pub struct Explainer<'a> {
     forest: &'a Forest,
     /// The input to which each column belongs.
-    owners: Vec<u32>,
+    column_inputs: Vec<u32>,
     inputs: usize,
     /// The depth of the deepest tree.
     depth: usize,
@@ -46,38 +46,38 @@ impl Explainer<'_> {
     /// [`Error::Unexplained`] if a tree has no cover, a leaf is linear, or a tree is deeper than 512 levels.
     pub fn new(forest: &Forest) -> Result<Explainer<'_>> {
         let inputs = forest.columns;
-        Explainer::of_inputs(forest, (inputs, (0..inputs as u32).collect()))
+        Explainer::with_inputs(forest, (inputs, (0..inputs as u32).collect()))
     }
 
-    /// Like [`Explainer::new`], but groups columns by the input that they derive from. `owners` gives each column's input index.
+    /// Like [`Explainer::new`], but groups columns by the input that they derive from. `column_inputs` gives each column's input index.
     ///
     /// # Errors
     /// As [`Explainer::new`].
     ///
     /// # Panics
-    /// If `owners` does not have one entry per column, or an index is out of range.
-    pub fn of_inputs(forest: &Forest, (inputs, owners): (usize, Vec<u32>)) -> Result<Explainer<'_>> {
-        assert_eq!(owners.len(), forest.columns, "every column maps to an input");
+    /// If `column_inputs` does not have one entry per column, or an index is out of range.
+    pub fn with_inputs(forest: &Forest, (inputs, column_inputs): (usize, Vec<u32>)) -> Result<Explainer<'_>> {
+        assert_eq!(column_inputs.len(), forest.columns, "every column maps to an input");
         assert!(
-            owners.iter().all(|owner| (*owner as usize) < inputs),
+            column_inputs.iter().all(|owner| (*owner as usize) < inputs),
             "input indices are in range"
         );
         let (mut expected, mut depth) = (forest.start.clone(), 0);
         for (number, tree) in forest.trees.iter().enumerate() {
-            let below = expect(tree, &mut expected).map_err(|reason| Error::Unexplained {
+            let tree_depth = add_expected_value(tree, &mut expected).map_err(|reason| Error::Unexplained {
                 reason: format!("tree {number} {reason}"),
             })?;
-            depth = depth.max(below);
+            depth = depth.max(tree_depth);
         }
         for (sum, offset) in expected.iter_mut().zip(&forest.offset) {
             *sum = *sum / forest.divisor * forest.scale + offset;
         }
         Ok(Explainer {
             forest,
-            owners,
+            column_inputs,
             inputs,
             depth,
-            points: points(depth.min(inputs)),
+            points: gauss_legendre(depth.min(inputs)),
             expected,
         })
     }
@@ -88,28 +88,28 @@ impl Explainer<'_> {
         self.expected.len() * (self.inputs + 1)
     }
 
-    /// Explains a column-major batch, with NaN for missing values. Writes [`Explainer::width`] values per row to `answers`.
+    /// Explains a column-major batch, with NaN for missing values. Writes [`Explainer::width`] values per row to `contributions`.
     ///
     /// # Panics
-    /// If the number of columns is wrong, or they have fewer rows than `answers`.
-    pub fn explain(&self, columns: &[&[f64]], answers: &mut [f64]) {
+    /// If the number of columns is wrong, or they have fewer rows than `contributions`.
+    pub fn explain(&self, columns: &[&[f64]], contributions: &mut [f64]) {
         assert_eq!(columns.len(), self.forest.columns, "a batch has all its columns");
         let factor = self.forest.scale / self.forest.divisor;
-        let mut walk = Walk::new(self);
-        for (block, answers) in answers.chunks_mut(LANES * self.width()).enumerate() {
-            let rows = answers.len() / self.width();
+        let mut traversal = ShapTraversal::new(self);
+        for (block, contributions) in contributions.chunks_mut(LANES * self.width()).enumerate() {
+            let rows = contributions.len() / self.width();
             let lanes = |column: &&[f64]| self.lanes(&column[block * LANES..][..rows]);
             let lanes: Vec<Lanes> = columns.iter().map(lanes).collect();
-            walk.sums.fill([0.0; LANES]);
+            traversal.sums.fill([0.0; LANES]);
             for tree in &self.forest.trees {
-                walk.add(tree, &lanes);
+                traversal.add(tree, &lanes);
             }
-            for (lane, answers) in answers.chunks_exact_mut(self.width()).enumerate() {
-                for (output, answers) in answers.chunks_exact_mut(self.inputs + 1).enumerate() {
-                    for (input, answer) in answers[..self.inputs].iter_mut().enumerate() {
-                        *answer = walk.sums[output * self.inputs + input][lane] * factor;
+            for (lane, contributions) in contributions.chunks_exact_mut(self.width()).enumerate() {
+                for (output, contributions) in contributions.chunks_exact_mut(self.inputs + 1).enumerate() {
+                    for (input, contribution) in contributions[..self.inputs].iter_mut().enumerate() {
+                        *contribution = traversal.sums[output * self.inputs + input][lane] * factor;
                     }
-                    answers[self.inputs] = self.expected[output];
+                    contributions[self.inputs] = self.expected[output];
                 }
             }
         }
@@ -129,7 +129,7 @@ impl Explainer<'_> {
 }
 
 /// The fraction of a node's training rows that went to `child`, or 0 if it had none.
-fn share(tree: &Tree, node: usize, child: u32) -> f64 {
+fn cover_fraction(tree: &Tree, node: usize, child: u32) -> f64 {
     match tree.cover[node] {
         0.0 => 0.0,
         rows => tree.cover[child as usize] / rows,
@@ -137,35 +137,35 @@ fn share(tree: &Tree, node: usize, child: u32) -> f64 {
 }
 
 /// Adds a tree's expected output to `sums` and returns its depth.
-fn expect(tree: &Tree, sums: &mut [f64]) -> std::result::Result<usize, &'static str> {
+fn add_expected_value(tree: &Tree, sums: &mut [f64]) -> std::result::Result<usize, &'static str> {
     if tree.cover.is_empty() {
         return Err("has no training row counts (cover) for its nodes");
     }
     if !tree.cover.iter().all(|rows| rows.is_finite() && *rows >= 0.0) {
         return Err("has a negative number of training rows at a node");
     }
-    let mut likely = vec![0.0; tree.nodes.len()];
-    let mut above = vec![0; tree.nodes.len()];
-    likely[0] = 1.0;
+    let mut probabilities = vec![0.0; tree.nodes.len()];
+    let mut depths = vec![0; tree.nodes.len()];
+    probabilities[0] = 1.0;
     let mut depth = 0;
-    for (place, node) in tree.nodes.iter().enumerate() {
+    for (index, node) in tree.nodes.iter().enumerate() {
         match node {
             Node::Split(split) => {
                 for child in [split.left, split.right] {
-                    let depth = above[place] + 1;
-                    if std::mem::replace(&mut above[child as usize], depth) != 0 {
+                    let depth = depths[index] + 1;
+                    if std::mem::replace(&mut depths[child as usize], depth) != 0 {
                         return Err("has a node with two parents");
                     }
-                    likely[child as usize] = likely[place] * share(tree, place, child);
+                    probabilities[child as usize] = probabilities[index] * cover_fraction(tree, index, child);
                 }
             }
             Node::Leaf(Leaf::Linear { .. }) => return Err("has linear leaves"),
             Node::Leaf(Leaf::Constant { first }) => {
                 let values = &tree.values[*first as usize..][..tree.width as usize];
                 for (sum, value) in sums[tree.output as usize..].iter_mut().zip(values) {
-                    *sum += likely[place] * value;
+                    *sum += probabilities[index] * value;
                 }
-                depth = depth.max(above[place]);
+                depth = depth.max(depths[index]);
             }
         }
     }
@@ -177,50 +177,50 @@ fn expect(tree: &Tree, sums: &mut [f64]) -> std::result::Result<usize, &'static 
 
 /// The splits on one input along the path to a node.
 #[derive(Debug, Clone, Copy)]
-struct Turns {
+struct InputPath {
     /// The product of the cover fractions of these splits.
-    share: f64,
+    fraction: f64,
     /// Which rows satisfy all of these splits.
     taken: [bool; LANES],
 }
 
 /// Scratch space for traversing a tree with a block of rows.
-struct Walk<'a> {
+struct ShapTraversal<'a> {
     points: &'a [Point],
-    owners: &'a [u32],
+    column_inputs: &'a [u32],
     inputs: usize,
     /// For each input.
-    turns: Vec<Turns>,
+    paths: Vec<InputPath>,
     /// For each depth and point, the probability that a row reaches the current node.
     reached: Vec<Lanes>,
     /// For each depth and point, the probability-weighted sum of the leaves below the current node.
-    answers: Vec<Lanes>,
+    subtree_sums: Vec<Lanes>,
     /// Each input's contribution to each output.
     sums: Vec<Lanes>,
 }
 
-impl<'a> Walk<'a> {
-    fn new(explainer: &'a Explainer<'_>) -> Walk<'a> {
+impl<'a> ShapTraversal<'a> {
+    fn new(explainer: &'a Explainer<'_>) -> ShapTraversal<'a> {
         let levels = (explainer.depth + 1) * explainer.points.len();
-        let nothing = Turns {
-            share: 1.0,
+        let empty = InputPath {
+            fraction: 1.0,
             taken: [true; LANES],
         };
-        Walk {
+        ShapTraversal {
             points: &explainer.points,
-            owners: &explainer.owners,
+            column_inputs: &explainer.column_inputs,
             inputs: explainer.inputs,
-            turns: vec![nothing; explainer.inputs],
+            paths: vec![empty; explainer.inputs],
             reached: vec![[1.0; LANES]; levels],
-            answers: vec![[0.0; LANES]; levels],
+            subtree_sums: vec![[0.0; LANES]; levels],
             sums: vec![[0.0; LANES]; explainer.inputs * explainer.expected.len()],
         }
     }
 
     /// Accumulates one tree's contributions.
     fn add(&mut self, tree: &Tree, columns: &[Lanes]) {
-        for place in 0..tree.width as usize {
-            self.visit((tree, place), columns, 0, 0);
+        for index in 0..tree.width as usize {
+            self.visit((tree, index), columns, 0, 0);
         }
     }
 
@@ -230,64 +230,64 @@ impl<'a> Walk<'a> {
         let split = match &tree.nodes[node] {
             Node::Leaf(leaf) => {
                 let value = tree.values[leaf.first() as usize + output];
-                for (answer, reached) in self.answers[level.clone()].iter_mut().zip(&self.reached[level]) {
-                    *answer = reached.map(|reached| reached * value);
+                for (subtree_sum, reached) in self.subtree_sums[level.clone()].iter_mut().zip(&self.reached[level]) {
+                    *subtree_sum = reached.map(|reached| reached * value);
                 }
                 return;
             }
             Node::Split(split) => split,
         };
-        self.answers[level].fill([0.0; LANES]);
+        self.subtree_sums[level].fill([0.0; LANES]);
         let left = columns[split.column as usize].map(|value| goes_left(value, split));
-        let input = self.owners[split.column as usize] as usize;
-        let before = self.turns[input];
+        let input = self.column_inputs[split.column as usize] as usize;
+        let before = self.paths[input];
         for (child, side) in [(split.left, true), (split.right, false)] {
-            let turn = share(tree, node, child);
-            let after = Turns {
-                share: before.share * turn,
+            let fraction = cover_fraction(tree, node, child);
+            let after = InputPath {
+                fraction: before.fraction * fraction,
                 taken: std::array::from_fn(|lane| before.taken[lane] && left[lane] == side),
             };
-            if after.share == 0.0 && after.taken == [false; LANES] {
+            if after.fraction == 0.0 && after.taken == [false; LANES] {
                 continue;
             }
-            self.descend(depth, (&before, &after), turn);
-            self.turns[input] = after;
+            self.descend(depth, (&before, &after), fraction);
+            self.paths[input] = after;
             self.visit((tree, output), columns, child as usize, depth + 1);
             let sum = (tree.output as usize + output) * self.inputs + input;
             self.ascend(depth, (&before, &after), sum);
         }
-        self.turns[input] = before;
+        self.paths[input] = before;
     }
 
     /// Computes the probability of reaching a child from that of its parent.
-    fn descend(&mut self, depth: usize, (before, after): (&Turns, &Turns), turn: f64) {
+    fn descend(&mut self, depth: usize, (before, after): (&InputPath, &InputPath), fraction: f64) {
         let count = self.points.len();
         let (above, below) = self.reached.split_at_mut((depth + 1) * count);
         let levels = above[depth * count..].iter().zip(&mut below[..count]);
         for (point, (reached, next)) in self.points.iter().zip(levels) {
-            let known = point.taken(before.share);
-            let (stays, leaves) = (point.taken(after.share) / known, point.left(after.share) / known);
+            let known = point.on_path(before.fraction);
+            let (on_path, off_path) = (point.on_path(after.fraction) / known, point.off_path(after.fraction) / known);
             for lane in 0..LANES {
-                let leaves = if before.taken[lane] { leaves } else { turn };
-                next[lane] = reached[lane] * if after.taken[lane] { stays } else { leaves };
+                let off_path = if before.taken[lane] { off_path } else { fraction };
+                next[lane] = reached[lane] * if after.taken[lane] { on_path } else { off_path };
             }
         }
     }
 
     /// Adds a child's subtree sum to its parent's, and the split's contribution to its input's sum.
-    fn ascend(&mut self, depth: usize, (before, after): (&Turns, &Turns), sum: usize) {
+    fn ascend(&mut self, depth: usize, (before, after): (&InputPath, &InputPath), sum: usize) {
         let count = self.points.len();
-        let (above, below) = self.answers.split_at_mut((depth + 1) * count);
+        let (above, below) = self.subtree_sums.split_at_mut((depth + 1) * count);
         let levels = above[depth * count..].iter_mut().zip(&below[..count]);
         let sum = &mut self.sums[sum];
-        for (point, (answers, found)) in self.points.iter().zip(levels) {
-            let known = point.gain_taken(before.share);
-            let stays = point.gain_taken(after.share) - known;
-            let leaves = point.gain_left() - known;
+        for (point, (parent_sums, child_sums)) in self.points.iter().zip(levels) {
+            let known = point.gain_on_path(before.fraction);
+            let on_path = point.gain_on_path(after.fraction) - known;
+            let off_path = point.gain_off_path() - known;
             for lane in 0..LANES {
-                let leaves = if before.taken[lane] { leaves } else { 0.0 };
-                answers[lane] += found[lane];
-                sum[lane] += found[lane] * if after.taken[lane] { stays } else { leaves };
+                let off_path = if before.taken[lane] { off_path } else { 0.0 };
+                parent_sums[lane] += child_sums[lane];
+                sum[lane] += child_sums[lane] * if after.taken[lane] { on_path } else { off_path };
             }
         }
     }

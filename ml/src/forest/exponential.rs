@@ -13,7 +13,7 @@ const ROUND: f64 = 6_755_399_441_055_744.0;
 /// `-ln(2) / 128` in two parts, so that multiples of the first are exact.
 const STEP: (f64, f64) = (-0.005_415_212_348_111_709, -1.286_402_311_163_834_4e-14);
 /// Polynomial coefficients for degrees 2 to 5.
-const POWERS: [f64; 4] = [
+const COEFFICIENTS: [f64; 4] = [
     0.499_999_999_999_967_86,
     0.166_666_666_666_658_86,
     0.041_666_680_841_067_4,
@@ -47,10 +47,10 @@ const fn table() -> [(u64, f64); STEPS as usize] {
             root += 1;
         }
         let rounded = (power + (1 << 74)) >> 75;
-        let lost = power.wrapping_sub(rounded << 75) as i128;
+        let residual = power.wrapping_sub(rounded << 75) as i128;
         // The leading bit of the 53-bit significand increments the exponent.
         let bits = rounded as u64 + (1022 << 52);
-        table[step] = (bits, lost as f64 / (rounded << 75) as f64);
+        table[step] = (bits, residual as f64 / (rounded << 75) as f64);
         step += 1;
     }
     table
@@ -77,35 +77,35 @@ pub(super) fn exp(x: f64) -> f64 {
         return 1.0 + x;
     }
     let shifted = x.mul_add(LOG2_E * STEPS as f64, ROUND);
-    let (steps, whole) = (shifted.to_bits(), shifted - ROUND);
-    let rest = whole.mul_add(STEP.1, whole.mul_add(STEP.0, x));
-    let (bits, lost) = TABLE[(steps % STEPS) as usize];
+    let (steps, rounded) = (shifted.to_bits(), shifted - ROUND);
+    let rest = rounded.mul_add(STEP.1, rounded.mul_add(STEP.0, x));
+    let (bits, residual) = TABLE[(steps % STEPS) as usize];
     // Add the integer power of two to the exponent.
     let bits = bits.wrapping_add((steps / STEPS) << 52);
 
     let square = rest * rest;
-    let low = square.mul_add(rest.mul_add(POWERS[1], POWERS[0]), lost + rest);
-    let more = (square * square).mul_add(rest.mul_add(POWERS[3], POWERS[2]), low);
+    let low = square.mul_add(rest.mul_add(COEFFICIENTS[1], COEFFICIENTS[0]), residual + rest);
+    let correction = (square * square).mul_add(rest.mul_add(COEFFICIENTS[3], COEFFICIENTS[2]), low);
     if x.abs() < 512.0 {
         let power = f64::from_bits(bits);
-        power.mul_add(more, power)
+        power.mul_add(correction, power)
     } else if x > 0.0 {
         // The power alone can overflow.
         let power = f64::from_bits(bits.wrapping_sub(1009 << 52));
-        power.mul_add(more, power) * f64::from_bits((1009 + 1023) << 52)
+        power.mul_add(correction, power) * f64::from_bits((1009 + 1023) << 52)
     } else {
-        small(f64::from_bits(bits.wrapping_add(1022 << 52)), more)
+        scale_down(f64::from_bits(bits.wrapping_add(1022 << 52)), correction)
     }
 }
 
 /// `power * (1 + more) * 2^-1022`, rounded once even if the result is subnormal.
-fn small(power: f64, more: f64) -> f64 {
-    let added = power * more;
+fn scale_down(power: f64, correction: f64) -> f64 {
+    let added = power * correction;
     let mut value = power + added;
     if value < 1.0 {
-        let lost = power - value + added;
+        let residual = power - value + added;
         let sum = 1.0 + value;
-        value = sum + (1.0 - sum + value + lost) - 1.0;
+        value = sum + (1.0 - sum + value + residual) - 1.0;
     }
     value * f64::MIN_POSITIVE
 }
@@ -115,8 +115,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bits_are_those_of_glibc() {
-        let known = [
+    fn results_are_bit_identical_to_glibc() {
+        let cases = [
             (1.0, 0x4005_bf0a_8b14_5769),
             (-1.0, 0x3fd7_8b56_362c_ef38),
             (0.1, 0x3ff1_aec7_b35a_00d4),
@@ -134,14 +134,14 @@ mod tests {
             (-730.25, 0x0000_0000_0016_3111),
             (-745.0, 0x0000_0000_0000_0001),
         ];
-        for (x, bits) in known {
+        for (x, bits) in cases {
             assert_eq!(exp(x).to_bits(), bits, "exp({x})");
         }
     }
 
     #[test]
-    fn the_ends_are_reached() {
-        let ends = [
+    fn overflow_underflow_and_nan_are_handled() {
+        let results = [
             0.0,
             710.0,
             1e300,
@@ -151,7 +151,7 @@ mod tests {
             f64::NEG_INFINITY,
         ]
         .map(exp);
-        let [zero, large @ .., small, smaller, smallest] = ends;
+        let [zero, large @ .., small, smaller, smallest] = results;
         assert_eq!(zero, 1.0);
         assert_eq!(large, [f64::INFINITY; 3]);
         assert_eq!([small, smaller, smallest], [0.0; 3]);

@@ -5,7 +5,7 @@
 //! kernels:
 //!
 //! - `pages`, for small batches, evaluates 64 nodes at once if the CPU has byte permutes and a row fits in few bytes
-//!   (`questions`);
+//!   (`byte_codes`);
 //! - `masks`, for small batches and small trees, precomputes the reachable leaves for each range of bins;
 //! - `walk`, for small batches and large trees, traverses several trees at once;
 //! - `bits`, for large batches, evaluates a node for 512 rows in one operation.
@@ -16,33 +16,33 @@ mod bits;
 mod conditions;
 mod cuts;
 mod leaves;
-pub(crate) mod machine;
+pub(crate) mod simd;
 mod masks;
 mod number;
 mod pages;
-mod questions;
+mod byte_codes;
 mod walk;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::transform::Transform;
 use super::{Forest, Precision};
-use bits::{Bits, Block};
+use bits::{BitsetKernel, Block};
 use conditions::Conditions;
 use cuts::Cuts;
-use leaves::{Leaves, Spot};
-use machine::page::Bytes;
-use machine::{Large, Small, Wide};
-use masks::Masks;
+use leaves::{Leaves, NodeSpan};
+use simd::page::Bytes;
+use simd::{LargeNode, SmallNode, SimdLevel};
+use masks::MaskKernel;
 use number::{Number, Sums};
-use pages::Pages;
+use pages::PageKernel;
 use walk::Walk;
 
 /// Batch size from which the bitset kernel is faster than all others except the page kernel.
 const BITS_ROWS_MIN: usize = 24;
 
 /// Batch size from which the bitset kernel is faster than the page kernel.
-const BITS_ROWS_MIN_OF_PAGES: usize = 40;
+const BITS_OVER_PAGES_ROWS_MIN: usize = 40;
 
 /// Batch size from which values are binned a column at a time.
 const BLOCK_BINS_MIN: usize = 8;
@@ -65,7 +65,7 @@ enum Engine {
     Single(Compiled<f32>),
     Double(Compiled<f64>),
     /// The forest cannot be compiled, so the reference implementation is used.
-    Plain,
+    Reference,
 }
 
 /// The compiled trees.
@@ -73,19 +73,19 @@ enum Engine {
 struct Compiled<N> {
     cuts: Vec<Cuts>,
     leaves: Leaves<N>,
-    few: Few,
+    small_batch: SmallBatchKernel,
     /// `None` if a tree has too many leaves.
-    bits: Option<Bits>,
-    wide: Wide,
+    bits: Option<BitsetKernel>,
+    simd: SimdLevel,
 }
 
 /// The kernel for small batches.
 #[derive(Debug)]
-enum Few {
-    Pages(Box<Pages>),
-    Masks(Masks),
-    Small(Walk<Small>),
-    Large(Walk<Large>),
+enum SmallBatchKernel {
+    Pages(Box<PageKernel>),
+    Masks(MaskKernel),
+    Small(Walk<SmallNode>),
+    Large(Walk<LargeNode>),
 }
 
 /// The working memory of a call.
@@ -113,19 +113,19 @@ impl Clone for Kernel {
 impl Kernel {
     /// Compiles a forest that passed [`Forest::check`].
     pub fn new(forest: Forest) -> Kernel {
-        Kernel::with(forest, Wide::detect())
+        Kernel::with_simd(forest, SimdLevel::detect())
     }
 
     /// One kernel per SIMD level that this CPU supports. They differ only in speed.
     pub fn variants(forest: &Forest) -> Vec<Kernel> {
-        Wide::all()
-            .map(|wide| Kernel::with(forest.clone(), wide))
+        SimdLevel::all()
+            .map(|simd| Kernel::with_simd(forest.clone(), simd))
             .collect()
     }
 
-    fn with(forest: Forest, wide: Wide) -> Kernel {
+    fn with_simd(forest: Forest, simd: SimdLevel) -> Kernel {
         Kernel {
-            engine: Arc::new(Engine::of(&forest, wide)),
+            engine: Arc::new(Engine::compile(&forest, simd)),
             forest,
             idle: Mutex::default(),
         }
@@ -137,7 +137,7 @@ impl Kernel {
     }
 
     /// Disables the output transform, so that the kernel returns margins. Averaging still applies.
-    pub fn answer_margins(&mut self) {
+    pub fn disable_transform(&mut self) {
         self.forest.transform = Transform::Identity;
     }
 
@@ -151,17 +151,17 @@ impl Kernel {
         match &*self.engine {
             Engine::Single(compiled) => compiled.bytes(),
             Engine::Double(compiled) => compiled.bytes(),
-            Engine::Plain => 0,
+            Engine::Reference => 0,
         }
     }
 
-    /// Scores a column-major batch, with NaN for missing values. Writes to `answers` in row-major order.
+    /// Scores a column-major batch, with NaN for missing values. Writes to `predictions` in row-major order.
     ///
     /// # Panics
-    /// If the number of columns is wrong, they differ in length, or `answers` is not `outputs` times as long.
-    pub fn predict(&self, columns: &[&[f64]], answers: &mut [f64]) {
-        let rows = answers.len() / self.outputs();
-        assert_eq!(answers.len(), rows * self.outputs(), "the output buffer holds complete rows");
+    /// If the number of columns is wrong, they differ in length, or `predictions` is not `outputs` times as long.
+    pub fn predict(&self, columns: &[&[f64]], predictions: &mut [f64]) {
+        let rows = predictions.len() / self.outputs();
+        assert_eq!(predictions.len(), rows * self.outputs(), "the output buffer holds complete rows");
         assert_eq!(columns.len(), self.forest.columns, "a batch has all its columns");
         assert!(
             columns.iter().all(|column| column.len() == rows),
@@ -171,15 +171,15 @@ impl Kernel {
         let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let mut scratch = idle().pop().unwrap_or_default();
         match &*self.engine {
-            Engine::Single(compiled) => compiled.predict(&self.forest, columns, answers, &mut scratch),
-            Engine::Double(compiled) => compiled.predict(&self.forest, columns, answers, &mut scratch),
-            Engine::Plain => {
+            Engine::Single(compiled) => compiled.predict(&self.forest, columns, predictions, &mut scratch),
+            Engine::Double(compiled) => compiled.predict(&self.forest, columns, predictions, &mut scratch),
+            Engine::Reference => {
                 let mut row = vec![0.0; columns.len()];
-                for (place, answers) in answers.chunks_exact_mut(self.outputs()).enumerate() {
+                for (index, predictions) in predictions.chunks_exact_mut(self.outputs()).enumerate() {
                     for (value, column) in row.iter_mut().zip(columns) {
-                        *value = column[place];
+                        *value = column[index];
                     }
-                    answers.copy_from_slice(&self.forest.predict(&row));
+                    predictions.copy_from_slice(&self.forest.predict(&row));
                 }
             }
         }
@@ -191,92 +191,92 @@ impl Kernel {
 }
 
 impl Engine {
-    fn of(forest: &Forest, wide: Wide) -> Engine {
+    fn compile(forest: &Forest, simd: SimdLevel) -> Engine {
         let compiled = match forest.precision {
-            Precision::Single => Compiled::of(forest, wide).map(Engine::Single),
-            Precision::Mixed | Precision::Double => Compiled::of(forest, wide).map(Engine::Double),
+            Precision::Single => Compiled::compile(forest, simd).map(Engine::Single),
+            Precision::Mixed | Precision::Double => Compiled::compile(forest, simd).map(Engine::Double),
         };
-        compiled.unwrap_or(Engine::Plain)
+        compiled.unwrap_or(Engine::Reference)
     }
 }
 
-impl Few {
+impl SmallBatchKernel {
     /// Selects the fastest kernel that supports the forest.
-    fn of(forest: &Forest, shapes: &[Vec<Spot>], conditions: &Conditions, wide: Wide) -> Option<Few> {
-        if let Some(pages) = Pages::of(forest, shapes, conditions, wide) {
-            return Some(Few::Pages(Box::new(pages)));
+    fn select(forest: &Forest, shapes: &[Vec<NodeSpan>], conditions: &Conditions, simd: SimdLevel) -> Option<SmallBatchKernel> {
+        if let Some(pages) = PageKernel::compile(forest, shapes, conditions, simd) {
+            return Some(SmallBatchKernel::Pages(Box::new(pages)));
         }
-        if let Some(masks) = Masks::of(forest, shapes, conditions, wide) {
-            return Some(Few::Masks(masks));
+        if let Some(masks) = MaskKernel::compile(forest, shapes, conditions, simd) {
+            return Some(SmallBatchKernel::Masks(masks));
         }
-        match Walk::of(forest, shapes, conditions) {
-            Some(walk) => Some(Few::Small(walk)),
-            None => Walk::of(forest, shapes, conditions).map(Few::Large),
+        match Walk::compile(forest, shapes, conditions) {
+            Some(walk) => Some(SmallBatchKernel::Small(walk)),
+            None => Walk::compile(forest, shapes, conditions).map(SmallBatchKernel::Large),
         }
     }
 
     /// The batch size from which the bitset kernel is faster.
-    fn bits_from(&self) -> usize {
+    fn bits_rows_min(&self) -> usize {
         match self {
-            Few::Pages(_) => BITS_ROWS_MIN_OF_PAGES,
-            Few::Masks(_) | Few::Small(_) | Few::Large(_) => BITS_ROWS_MIN,
+            SmallBatchKernel::Pages(_) => BITS_OVER_PAGES_ROWS_MIN,
+            SmallBatchKernel::Masks(_) | SmallBatchKernel::Small(_) | SmallBatchKernel::Large(_) => BITS_ROWS_MIN,
         }
     }
 }
 
 impl<N: Number> Compiled<N> {
     /// Returns `None` if no kernel supports the forest.
-    fn of(forest: &Forest, wide: Wide) -> Option<Compiled<N>> {
-        let shapes: Vec<_> = forest.trees.iter().map(leaves::spots).collect::<Option<_>>()?;
-        let leaves = Leaves::of(forest, &shapes)?;
-        let conditions = Conditions::of(forest)?;
+    fn compile(forest: &Forest, simd: SimdLevel) -> Option<Compiled<N>> {
+        let shapes: Vec<_> = forest.trees.iter().map(leaves::node_spans).collect::<Option<_>>()?;
+        let leaves = Leaves::compile(forest, &shapes)?;
+        let conditions = Conditions::compile(forest)?;
         Some(Compiled {
             leaves,
-            few: Few::of(forest, &shapes, &conditions, wide)?,
-            bits: Bits::of(forest, &shapes, &conditions, wide),
+            small_batch: SmallBatchKernel::select(forest, &shapes, &conditions, simd)?,
+            bits: BitsetKernel::compile(forest, &shapes, &conditions, simd),
             cuts: conditions.cuts,
-            wide,
+            simd,
         })
     }
 
     fn bytes(&self) -> usize {
         let cuts: usize = self.cuts.iter().map(Cuts::bytes).sum();
-        let few = match &self.few {
-            Few::Pages(pages) => pages.bytes(),
-            Few::Masks(masks) => masks.bytes(),
-            Few::Small(walk) => walk.bytes(),
-            Few::Large(walk) => walk.bytes(),
+        let small_batch = match &self.small_batch {
+            SmallBatchKernel::Pages(pages) => pages.bytes(),
+            SmallBatchKernel::Masks(masks) => masks.bytes(),
+            SmallBatchKernel::Small(walk) => walk.bytes(),
+            SmallBatchKernel::Large(walk) => walk.bytes(),
         };
-        cuts + self.leaves.bytes() + few + self.bits.as_ref().map_or(0, Bits::bytes)
+        cuts + self.leaves.bytes() + small_batch + self.bits.as_ref().map_or(0, BitsetKernel::bytes)
     }
 
     /// Adds the leaves of the rows to the sums, block by block.
-    fn predict(&self, forest: &Forest, columns: &[&[f64]], answers: &mut [f64], scratch: &mut Scratch) {
+    fn predict(&self, forest: &Forest, columns: &[&[f64]], predictions: &mut [f64], scratch: &mut Scratch) {
         let outputs = forest.outputs();
-        for (number, answers) in answers.chunks_mut(bits::ROWS * outputs).enumerate() {
-            let rows = answers.len() / outputs;
-            let first = number * bits::ROWS;
+        for (block_index, predictions) in predictions.chunks_mut(bits::ROWS * outputs).enumerate() {
+            let rows = predictions.len() / outputs;
+            let first = block_index * bits::ROWS;
             let block = Block { columns, first, rows };
             match &self.bits {
-                Some(bits) if rows >= self.few.bits_from() => {
-                    self.add_many(bits, block, answers, &forest.start, scratch);
+                Some(bits) if rows >= self.small_batch.bits_rows_min() => {
+                    self.add_large_batch(bits, block, predictions, &forest.start, scratch);
                 }
-                _ => self.add_few(block, answers, &forest.start, scratch),
+                _ => self.add_small_batch(block, predictions, &forest.start, scratch),
             }
-            for answers in answers.chunks_exact_mut(outputs) {
-                for (answer, offset) in answers.iter_mut().zip(&forest.offset) {
-                    *answer = forest.finish(*answer, *offset);
+            for predictions in predictions.chunks_exact_mut(outputs) {
+                for (prediction, offset) in predictions.iter_mut().zip(&forest.offset) {
+                    *prediction = forest.finish(*prediction, *offset);
                 }
-                forest.transform.apply(answers);
+                forest.transform.apply(predictions);
             }
         }
     }
 
-    fn add_many(
+    fn add_large_batch(
         &self,
-        bits: &Bits,
+        bits: &BitsetKernel,
         block: Block<'_>,
-        answers: &mut [f64],
+        predictions: &mut [f64],
         start: &[f64],
         scratch: &mut Scratch,
     ) {
@@ -289,51 +289,51 @@ impl<N: Number> Compiled<N> {
             );
         }
         bits.add(&self.leaves, &self.cuts, block, sums, &mut scratch.bits);
-        for (row, answers) in answers.chunks_exact_mut(start.len()).enumerate() {
-            for (output, answer) in answers.iter_mut().enumerate() {
-                *answer = sums[output * bits::ROWS + row].into();
+        for (row, predictions) in predictions.chunks_exact_mut(start.len()).enumerate() {
+            for (output, prediction) in predictions.iter_mut().enumerate() {
+                *prediction = sums[output * bits::ROWS + row].into();
             }
         }
     }
 
     /// Bins the rows in row-major order.
-    fn put_into_bins(&self, block: Block<'_>, all: &mut Vec<u16>) {
+    fn bin_rows(&self, block: Block<'_>, row_bins: &mut Vec<u16>) {
         let width = self.cuts.len();
-        all.clear();
+        row_bins.clear();
         if block.rows < BLOCK_BINS_MIN {
             for row in 0..block.rows {
                 let bins = self.cuts.iter();
-                all.extend(bins.map(|cuts| cuts.bin(block.values(cuts.column)[row])));
+                row_bins.extend(bins.map(|cuts| cuts.bin(block.values(cuts.column)[row])));
             }
             return;
         }
-        all.resize(block.rows * width, 0);
+        row_bins.resize(block.rows * width, 0);
         let mut bins = [0; bits::ROWS];
         // Work column by column, because all searches in a column take the same number of steps.
-        for (place, cuts) in self.cuts.iter().enumerate() {
-            cuts.bins(block.values(cuts.column), &mut bins[..block.rows], self.wide);
-            for (bin, to) in bins.iter().zip(all[place..].iter_mut().step_by(width)) {
+        for (index, cuts) in self.cuts.iter().enumerate() {
+            cuts.bins(block.values(cuts.column), &mut bins[..block.rows], self.simd);
+            for (bin, to) in bins.iter().zip(row_bins[index..].iter_mut().step_by(width)) {
                 *to = *bin;
             }
         }
     }
 
-    fn add_few(&self, block: Block<'_>, answers: &mut [f64], start: &[f64], scratch: &mut Scratch) {
+    fn add_small_batch(&self, block: Block<'_>, predictions: &mut [f64], start: &[f64], scratch: &mut Scratch) {
         let sums = N::sums(&mut scratch.sums);
         sums.clear();
         for _ in 0..block.rows {
             let start = start.iter();
             sums.extend(start.map(|start| N::exactly(*start).expect("checked during compilation")));
         }
-        self.put_into_bins(block, &mut scratch.bins);
-        match &self.few {
-            Few::Pages(pages) => pages.add(&self.leaves, &scratch.bins, sums, &mut scratch.registers),
-            Few::Masks(masks) => masks.add(&self.leaves, &scratch.bins, sums, &mut scratch.masks),
-            Few::Small(walk) => walk.add(&self.leaves, &self.cuts, &scratch.bins, sums, &mut scratch.small),
-            Few::Large(walk) => walk.add(&self.leaves, &self.cuts, &scratch.bins, sums, &mut scratch.large),
+        self.bin_rows(block, &mut scratch.bins);
+        match &self.small_batch {
+            SmallBatchKernel::Pages(pages) => pages.add(&self.leaves, &scratch.bins, sums, &mut scratch.registers),
+            SmallBatchKernel::Masks(masks) => masks.add(&self.leaves, &scratch.bins, sums, &mut scratch.masks),
+            SmallBatchKernel::Small(walk) => walk.add(&self.leaves, &self.cuts, &scratch.bins, sums, &mut scratch.small),
+            SmallBatchKernel::Large(walk) => walk.add(&self.leaves, &self.cuts, &scratch.bins, sums, &mut scratch.large),
         }
-        for (answer, sum) in answers.iter_mut().zip(&*sums) {
-            *answer = (*sum).into();
+        for (prediction, sum) in predictions.iter_mut().zip(&*sums) {
+            *prediction = (*sum).into();
         }
     }
 }

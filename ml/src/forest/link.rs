@@ -13,7 +13,7 @@ pub enum Link {
     /// `exp(margin)` for each output: `count:poisson`, `reg:gamma`.
     Exponential,
     /// One-hot encoding of the largest margin, the first on a tie: `multi:softmax`, which predicts only the class.
-    Greatest,
+    Argmax,
     /// 1 for each margin above 0, else 0: `binary:hinge`.
     Positive,
     /// The margins in ascending order: `reg:quantileerror` since XGBoost 3.4.
@@ -23,20 +23,20 @@ pub enum Link {
 impl Link {
     /// Converts one row's margins to predictions in place.
     pub(super) fn apply(self, margins: &mut [f64]) {
-        let each = |margins: &mut [f64], answer: fn(f32) -> f32| {
+        let each = |margins: &mut [f64], link: fn(f32) -> f32| {
             for margin in margins {
-                *margin = f64::from(answer(*margin as f32));
+                *margin = f64::from(link(*margin as f32));
             }
         };
         match self {
             Link::Logistic => each(margins, logistic),
             Link::Softmax => softmax(margins),
             Link::Exponential => each(margins, f32::exp),
-            Link::Greatest => {
+            Link::Argmax => {
                 let mut best = 0;
-                for (place, margin) in margins.iter().enumerate() {
+                for (index, margin) in margins.iter().enumerate() {
                     if *margin > margins[best] {
-                        best = place;
+                        best = index;
                     }
                 }
                 margins.fill(0.0);
@@ -57,10 +57,10 @@ fn logistic(margin: f32) -> f32 {
 
 /// Sums the exponentials in `f64` and divides in `f32`.
 fn softmax(margins: &mut [f64]) {
-    let greatest = margins.iter().copied().fold(f64::NEG_INFINITY, f64::max) as f32;
+    let max = margins.iter().copied().fold(f64::NEG_INFINITY, f64::max) as f32;
     let mut sum = 0.0;
     for margin in &mut *margins {
-        *margin = f64::from((*margin as f32 - greatest).exp());
+        *margin = f64::from((*margin as f32 - max).exp());
         sum += *margin;
     }
     for margin in margins {
@@ -72,33 +72,33 @@ fn softmax(margins: &mut [f64]) {
 mod tests {
     use super::*;
 
-    fn answers(link: Link, margins: &[f64]) -> Vec<f64> {
+    fn apply_link(link: Link, margins: &[f64]) -> Vec<f64> {
         let mut margins = margins.to_vec();
         link.apply(&mut margins);
         margins
     }
 
     #[test]
-    fn the_greatest_margin_names_the_class_and_the_first_of_equal_ones_wins() {
-        assert_eq!(answers(Link::Greatest, &[-1.0, 2.0, 2.0]), [0.0, 1.0, 0.0]);
-        assert_eq!(answers(Link::Greatest, &[0.0, 0.0]), [1.0, 0.0]);
+    fn argmax_picks_the_first_largest_margin() {
+        assert_eq!(apply_link(Link::Argmax, &[-1.0, 2.0, 2.0]), [0.0, 1.0, 0.0]);
+        assert_eq!(apply_link(Link::Argmax, &[0.0, 0.0]), [1.0, 0.0]);
     }
 
     #[test]
     fn a_margin_of_zero_is_not_positive() {
-        assert_eq!(answers(Link::Positive, &[-1.0, 0.0, 1e-30]), [0.0, 0.0, 1.0]);
+        assert_eq!(apply_link(Link::Positive, &[-1.0, 0.0, 1e-30]), [0.0, 0.0, 1.0]);
     }
 
     #[test]
     fn quantiles_do_not_cross() {
-        assert_eq!(answers(Link::Ascending, &[2.0, -1.0, 1.5]), [-1.0, 1.5, 2.0]);
+        assert_eq!(apply_link(Link::Ascending, &[2.0, -1.0, 1.5]), [-1.0, 1.5, 2.0]);
     }
 
     #[test]
-    fn answers_are_single_numbers() {
-        let third = answers(Link::Softmax, &[1.0, 1.0, 1.0])[0];
+    fn predictions_are_single_precision() {
+        let third = apply_link(Link::Softmax, &[1.0, 1.0, 1.0])[0];
         assert_eq!(third, f64::from(1.0_f32 / 3.0));
-        assert_eq!(answers(Link::Logistic, &[0.0, 200.0, -200.0])[..2], [0.5, 1.0]);
-        assert!(answers(Link::Logistic, &[-200.0])[0] > 0.0);
+        assert_eq!(apply_link(Link::Logistic, &[0.0, 200.0, -200.0])[..2], [0.5, 1.0]);
+        assert!(apply_link(Link::Logistic, &[-200.0])[0] > 0.0);
     }
 }

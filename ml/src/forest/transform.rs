@@ -19,7 +19,7 @@ pub enum Transform {
     /// The softmax over all outputs, in `f64`: LightGBM's multi-class objective.
     Softmax,
     /// Each margin divided by their sum, for averaged trees whose outputs are approximate probabilities.
-    Shares,
+    Normalize,
     /// `exp(margin)`, in `f64`: LightGBM's Poisson, gamma and Tweedie objectives.
     Exponential,
     /// `margin * margin` with the sign of the margin: LightGBM's `reg_sqrt`.
@@ -44,7 +44,7 @@ impl Transform {
                 }
             }
             Transform::Softmax => softmax(margins),
-            Transform::Shares => shares(margins),
+            Transform::Normalize => normalize(margins),
             Transform::Exponential => {
                 for margin in margins {
                     *margin = exp(*margin);
@@ -62,7 +62,7 @@ impl Transform {
             }
             Transform::Calibrated(calibration) => {
                 for margin in margins {
-                    *margin = calibration.share(*margin);
+                    *margin = calibration.probability(*margin);
                 }
             }
             Transform::Variance => margins[1] = exp(2.0 * margins[1]),
@@ -79,7 +79,7 @@ impl Transform {
             }
             Transform::Identity
             | Transform::Single(_)
-            | Transform::Shares
+            | Transform::Normalize
             | Transform::Logistic { .. }
             | Transform::Softmax
             | Transform::Exponential
@@ -93,10 +93,10 @@ impl Transform {
 
 /// As LightGBM's `Common::Softmax`.
 fn softmax(margins: &mut [f64]) {
-    let greatest = margins.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    let max = margins.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     let mut sum = 0.0;
     for margin in &mut *margins {
-        *margin = exp(*margin - greatest);
+        *margin = exp(*margin - max);
         sum += *margin;
     }
     for margin in margins {
@@ -105,7 +105,7 @@ fn softmax(margins: &mut [f64]) {
 }
 
 /// Falls back to a uniform distribution if the sum is not positive.
-fn shares(margins: &mut [f64]) {
+fn normalize(margins: &mut [f64]) {
     let sum: f64 = margins.iter().sum();
     let equal = 1.0 / margins.len() as f64;
     for margin in margins {

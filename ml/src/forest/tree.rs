@@ -117,8 +117,8 @@ impl Tree {
         let first = leaf.first() as usize;
         let values = &self.values[first..first + self.width as usize];
         let linear = leaf_value(leaf, &self.values, row);
-        for (place, value) in values.iter().enumerate() {
-            let sum = &mut sums[self.output as usize + place];
+        for (index, value) in values.iter().enumerate() {
+            let sum = &mut sums[self.output as usize + index];
             let added = *sum + linear.unwrap_or(*value);
             *sum = match precision {
                 Precision::Single => f64::from(added as f32),
@@ -142,11 +142,11 @@ impl Tree {
         }
         let nodes = self.nodes.iter().enumerate();
         for (position, node) in nodes {
-            let held = match node {
+            let result = match node {
                 Node::Split(split) => self.check_split(position, split, columns),
                 Node::Leaf(leaf) => self.check_leaf(leaf, columns),
             };
-            held.map_err(|reason| format!("node {position} {reason}"))?;
+            result.map_err(|reason| format!("node {position} {reason}"))?;
         }
         Ok(())
     }

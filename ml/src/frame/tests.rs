@@ -11,7 +11,7 @@ fn sample() -> Frame {
 }
 
 #[test]
-fn a_frame_refuses_uneven_and_repeated_columns() {
+fn frame_rejects_unequal_lengths_and_duplicate_names() {
     let uneven = Frame::new(vec![Column::float("x", vec![1.0]), Column::float("y", vec![])]);
     assert_eq!(
         uneven,
@@ -32,7 +32,7 @@ fn a_frame_refuses_uneven_and_repeated_columns() {
 }
 
 #[test]
-fn a_wrong_kind_is_named_with_its_column() {
+fn kind_error_names_the_column() {
     let error = sample().floats("c").unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -45,7 +45,7 @@ fn a_wrong_kind_is_named_with_its_column() {
 }
 
 #[test]
-fn a_frame_from_the_wire_is_checked_like_any_other() {
+fn deserialization_validates_the_frame() {
     let uneven = vec![Column::float("x", vec![1.0]), Column::float("y", vec![])];
     let bytes = postcard::to_allocvec(&uneven).unwrap();
     assert!(postcard::from_bytes::<Frame>(&bytes).is_err());
@@ -57,7 +57,7 @@ fn a_frame_from_the_wire_is_checked_like_any_other() {
 }
 
 #[test]
-fn slicing_and_joining_give_the_rows_back() {
+fn slice_and_concat_round_trip() {
     let frame = sample();
     let parts = [frame.slice(0..1).unwrap(), frame.slice(1..3).unwrap()];
     let joined = Frame::concat(&parts).unwrap();
@@ -65,7 +65,7 @@ fn slicing_and_joining_give_the_rows_back() {
     assert_eq!(joined.rows(), 3);
     assert!(frame.slice(2..4).is_err());
     assert_eq!(
-        frame.keep(&[true, false, false]).unwrap().floats("x").unwrap(),
+        frame.filter(&[true, false, false]).unwrap().floats("x").unwrap(),
         [1.0]
     );
 }

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256Plus;
 
-use crate::clusters::members::{Members, between, squared};
+use crate::clusters::members::{Members, squared_row_distance, squared_distance};
 use crate::error::{Error, Result};
 use crate::model::parameters::Parameters;
 use crate::preprocess::encode::Design;
 
-use super::Grown;
+use super::FitProgress;
 
 /// Iteration stops when the centres move less than this.
 const TOLERANCE: f64 = 1e-6;
@@ -24,7 +24,7 @@ pub(super) fn fit(
     design: &Design,
     (clusters, seed): (usize, u64),
     iterations_max: u32,
-    tell: &mut dyn FnMut(Grown),
+    on_progress: &mut dyn FnMut(FitProgress),
 ) -> Result<(Parameters, BTreeMap<String, f64>)> {
     if design.rows() < clusters {
         return Err(Error::TooFew {
@@ -33,8 +33,8 @@ pub(super) fn fit(
             needed: clusters as u64,
         });
     }
-    let mut centres = draw_centres(design, clusters, Xoshiro256Plus::seed_from_u64(seed));
-    let mut members = Members::of(design, clusters);
+    let mut centres = kmeans_plus_plus(design, clusters, Xoshiro256Plus::seed_from_u64(seed));
+    let mut members = Members::new(design, clusters);
     for done in 1..=iterations_max {
         members.assign(design, &centres, |_, _, _| ());
         let moved = means(&members, design, &centres);
@@ -43,9 +43,9 @@ pub(super) fn fit(
             .map(|(left, right)| (left - right) * (left - right))
             .sum::<f64>()
             .sqrt();
-        members.follow(&centres, &moved);
+        members.update_bounds(&centres, &moved);
         centres = moved;
-        tell(Grown {
+        on_progress(FitProgress {
             done,
             total: iterations_max,
         });
@@ -69,23 +69,23 @@ pub(super) fn fit(
 
 /// k-means++ (Arthur and Vassilvitskii, 2007): each further centre is a row drawn in proportion to its
 /// squared distance from the nearest centre so far.
-fn draw_centres(design: &Design, clusters: usize, mut generator: Xoshiro256Plus) -> Vec<Vec<f64>> {
+fn kmeans_plus_plus(design: &Design, clusters: usize, mut rng: Xoshiro256Plus) -> Vec<Vec<f64>> {
     let rows = design.rows();
-    let mut chosen = vec![generator.gen_range(0..rows)];
+    let mut chosen = vec![rng.gen_range(0..rows)];
     let mut distances = vec![f64::INFINITY; rows];
     while chosen.len() < clusters {
         let newest = design.row(chosen[chosen.len() - 1]);
         for (row, distance) in distances.iter_mut().enumerate() {
-            *distance = distance.min(between(design.row(row), newest));
+            *distance = distance.min(squared_row_distance(design.row(row), newest));
         }
         let total: f64 = distances.iter().sum();
-        let mut left = generator.r#gen::<f64>() * total;
-        let drawn = distances.iter().position(|distance| {
+        let mut left = rng.r#gen::<f64>() * total;
+        let sampled = distances.iter().position(|distance| {
             left -= distance;
             left < 0.0
         });
         // Every row is already a centre when the total is 0; any row is then as good.
-        chosen.push(drawn.unwrap_or(rows - 1));
+        chosen.push(sampled.unwrap_or(rows - 1));
     }
     let centre = |row: usize| {
         let mut centre = vec![0.0; design.columns()];
@@ -123,7 +123,7 @@ fn inertia(members: &Members, design: &Design, centres: &[Vec<f64>]) -> f64 {
     let rows = members.nearest().iter().enumerate();
     rows.map(|(row, nearest)| {
         design.row(row).write_dense(&mut dense);
-        squared(&centres[*nearest as usize], &dense)
+        squared_distance(&centres[*nearest as usize], &dense)
     })
     .sum()
 }
@@ -161,11 +161,11 @@ mod tests {
             .zip(&sets)
             .map(|(numeric, set)| DesignRow { numeric, set })
             .collect();
-        Design::of(16, &rows)
+        Design::from_rows(16, &rows)
     }
 
     #[test]
-    fn the_centres_have_the_bits_of_those_of_linfa() {
+    fn centres_are_bit_identical_to_linfa() {
         let design = design(3_000);
         let records = Array2::from_shape_vec(
             (design.rows(), design.columns()),
@@ -179,18 +179,18 @@ mod tests {
         );
         let data = DatasetBase::from(records.unwrap());
         for (clusters, seed, rounds_max) in [(6, 1, 100), (40, 2, 100), (1, 3, 100), (9, 3, 5)] {
-            let generator = Xoshiro256Plus::seed_from_u64(seed);
-            let start = draw_centres(&design, clusters, generator.clone());
+            let rng = Xoshiro256Plus::seed_from_u64(seed);
+            let start = kmeans_plus_plus(&design, clusters, rng.clone());
             let start = Array2::from_shape_vec((clusters, 16), start.concat()).unwrap();
-            let settings = KMeans::params_with_rng(clusters, generator)
+            let settings = KMeans::params_with_rng(clusters, rng)
                 .n_runs(1)
                 .tolerance(TOLERANCE)
                 .max_n_iterations(rounds_max)
                 .init_method(KMeansInit::Precomputed(start));
             let expected = settings.check().unwrap().fit(&data).unwrap();
-            let mut told = 0;
-            let (found, metrics) = fit(&design, (clusters, seed), rounds_max as u32, &mut |grown| {
-                told = grown.done;
+            let mut rounds = 0;
+            let (actual, metrics) = fit(&design, (clusters, seed), rounds_max as u32, &mut |progress| {
+                rounds = progress.done;
             })
             .unwrap();
             let centres: Vec<Vec<f64>> = expected
@@ -204,20 +204,20 @@ mod tests {
             };
             let inertia: f64 = data.records.rows().into_iter().map(near).sum();
             assert_eq!(metrics["inertia"].to_bits(), inertia.to_bits());
-            assert_eq!(found, Parameters::KMeans { centres }, "{clusters} clusters");
-            assert!(told >= 1 && u64::from(told) <= rounds_max);
+            assert_eq!(actual, Parameters::KMeans { centres }, "{clusters} clusters");
+            assert!(rounds >= 1 && u64::from(rounds) <= rounds_max);
         }
     }
 
     #[test]
-    fn the_first_centres_are_drawn_by_distances_over_all_columns() {
+    fn sparse_row_distance_matches_the_dense_distance() {
         let design = design(300);
         let mut dense = [vec![0.0; 16], vec![0.0; 16]];
         for (one, other) in [(0, 1), (3, 200), (7, 7), (10, 21)] {
             design.row(one).write_dense(&mut dense[0]);
             design.row(other).write_dense(&mut dense[1]);
-            let found = between(design.row(one), design.row(other));
-            assert_eq!(found.to_bits(), squared(&dense[0], &dense[1]).to_bits());
+            let actual = squared_row_distance(design.row(one), design.row(other));
+            assert_eq!(actual.to_bits(), squared_distance(&dense[0], &dense[1]).to_bits());
         }
     }
 }

@@ -10,11 +10,11 @@ use serde::Deserialize;
 use crate::error::{Error, Result};
 use crate::model::parameters::{GaussianClass, Parameters};
 
-use super::Labelled;
+use super::BinaryDataset;
 
 /// The serialised form of linfa's model: statistics per class.
 #[derive(Deserialize)]
-struct Serialised {
+struct LinfaModel {
     class_info: Classes,
 }
 
@@ -39,17 +39,17 @@ struct Vector {
     data: Vec<f64>,
 }
 
-pub(super) fn fit(data: &Labelled, variance_smoothing: f64) -> Result<Parameters> {
-    let refused = |reason: String| Error::Fit {
+pub(super) fn fit(data: &BinaryDataset, variance_smoothing: f64) -> Result<Parameters> {
+    let fit_error = |reason: String| Error::Fit {
         algorithm: "naive_bayes",
         reason,
     };
     let settings = GaussianNb::<f64, bool>::params().var_smoothing(variance_smoothing);
-    let settings = settings.check().map_err(|error| refused(error.to_string()))?;
-    let fitted = settings.fit(data).map_err(|error| refused(error.to_string()))?;
-    let text = serde_json::to_string(&fitted).map_err(|error| refused(error.to_string()))?;
-    let read: Serialised = serde_json::from_str(&text).map_err(|error| refused(error.to_string()))?;
-    let Classes { negative, positive } = read.class_info;
+    let settings = settings.check().map_err(|error| fit_error(error.to_string()))?;
+    let fitted = settings.fit(data).map_err(|error| fit_error(error.to_string()))?;
+    let text = serde_json::to_string(&fitted).map_err(|error| fit_error(error.to_string()))?;
+    let model: LinfaModel = serde_json::from_str(&text).map_err(|error| fit_error(error.to_string()))?;
+    let Classes { negative, positive } = model.class_info;
     Ok(Parameters::NaiveBayes {
         negative: class(negative),
         positive: class(positive),

@@ -13,26 +13,26 @@ use crate::error::{Error, Result};
 use crate::model::parameters::Parameters;
 use crate::model::tree::{Node, Tree};
 
-use super::{Grown, Labelled};
+use super::{FitProgress, BinaryDataset};
 
 /// The fraction of the rows and columns on which each tree of a forest is fitted.
-pub(super) struct Draw {
+pub(super) struct ForestSampling {
     pub(super) row_share: f64,
     pub(super) column_share: f64,
     pub(super) seed: u64,
 }
 
-pub(super) fn fit_tree(data: &Labelled, depth_max: u32, leaf_rows_min: u32) -> Result<Parameters> {
+pub(super) fn fit_tree(data: &BinaryDataset, depth_max: u32, leaf_rows_min: u32) -> Result<Parameters> {
     let settings: DecisionTreeParams<f64, bool> = DecisionTree::params()
         .max_depth(Some(depth_max as usize))
         .min_weight_split(2.0)
         .min_weight_leaf(leaf_rows_min as f32);
     let settings = settings
         .check()
-        .map_err(|error| refused("decision_tree", &error))?;
+        .map_err(|error| fit_error("decision_tree", &error))?;
     let fitted = settings
         .fit(data)
-        .map_err(|error| refused("decision_tree", &error))?;
+        .map_err(|error| fit_error("decision_tree", &error))?;
     Ok(Parameters::Tree(flatten(
         fitted.root_node(),
         |column| column,
@@ -42,36 +42,36 @@ pub(super) fn fit_tree(data: &Labelled, depth_max: u32, leaf_rows_min: u32) -> R
 
 /// Fits a forest one tree at a time, with the same samples and trees as linfa's ensemble.
 pub(super) fn fit_forest(
-    data: &Labelled,
+    data: &BinaryDataset,
     (trees, depth_max): (u32, u32),
-    draw: Draw,
-    tell: &mut dyn FnMut(Grown),
+    sampling: ForestSampling,
+    on_progress: &mut dyn FnMut(FitProgress),
 ) -> Result<Parameters> {
     let settings: DecisionTreeParams<f64, bool> = DecisionTree::params()
         .max_depth(Some(depth_max as usize))
         .min_weight_split(2.0);
     let settings = settings
         .check()
-        .map_err(|error| refused("random_forest", &error))?;
-    let mut generator = Xoshiro256Plus::seed_from_u64(draw.seed);
+        .map_err(|error| fit_error("random_forest", &error))?;
+    let mut rng = Xoshiro256Plus::seed_from_u64(sampling.seed);
     let share = |count: usize, share: f64| (count as f64 * share).ceil() as usize;
     let size = (
-        share(data.nsamples(), draw.row_share),
-        share(data.nfeatures(), draw.column_share),
+        share(data.nsamples(), sampling.row_share),
+        share(data.nfeatures(), sampling.column_share),
     );
-    let samples = data.bootstrap_with_indices(size, &mut generator);
+    let samples = data.bootstrap_with_indices(size, &mut rng);
     let mut forest = Vec::with_capacity(trees as usize);
     for ((sample, _, columns), done) in samples.zip(1..=trees) {
         let fitted = settings
             .fit(&sample)
-            .map_err(|error| refused("random_forest", &error))?;
+            .map_err(|error| fit_error("random_forest", &error))?;
         forest.push(flatten(fitted.root_node(), |column| columns[column], data));
-        tell(Grown { done, total: trees });
+        on_progress(FitProgress { done, total: trees });
     }
     Ok(Parameters::Forest(forest))
 }
 
-fn refused(algorithm: &'static str, error: &linfa::Error) -> Error {
+fn fit_error(algorithm: &'static str, error: &linfa::Error) -> Error {
     Error::Fit {
         algorithm,
         reason: error.to_string(),
@@ -79,10 +79,10 @@ fn refused(algorithm: &'static str, error: &linfa::Error) -> Error {
 }
 
 /// Copies a fitted tree, parents first; `column` maps the columns a tree saw to those of the design.
-fn flatten(root: &TreeNode<f64, bool>, column: impl Fn(usize) -> usize, data: &Labelled) -> Tree {
+fn flatten(root: &TreeNode<f64, bool>, column: impl Fn(usize) -> usize, data: &BinaryDataset) -> Tree {
     let mut nodes = vec![leaf(root)];
-    let mut open = vec![(root, 0)];
-    while let Some((node, position)) = open.pop() {
+    let mut stack = vec![(root, 0)];
+    while let Some((node, position)) = stack.pop() {
         let [Some(left_child), Some(right_child)] = node.children()[..] else {
             continue;
         };
@@ -96,11 +96,11 @@ fn flatten(root: &TreeNode<f64, bool>, column: impl Fn(usize) -> usize, data: &L
             left: index(left),
             right: index(left + 1),
         };
-        open.push((right_child, left + 1));
-        open.push((left_child, left));
+        stack.push((right_child, left + 1));
+        stack.push((left_child, left));
     }
     let mut tree = Tree { nodes };
-    set_shares(&mut tree, data);
+    set_leaf_probabilities(&mut tree, data);
     tree
 }
 
@@ -115,7 +115,7 @@ fn index(position: usize) -> u32 {
 }
 
 /// Replaces the votes of the leaves by the fraction of label 1 among the training rows that reach them.
-fn set_shares(tree: &mut Tree, data: &Labelled) {
+fn set_leaf_probabilities(tree: &mut Tree, data: &BinaryDataset) {
     let mut counts = vec![(0_u32, 0_u32); tree.nodes.len()];
     for (row, label) in data.records().rows().into_iter().zip(data.targets()) {
         let dense = row
@@ -148,7 +148,7 @@ mod tests {
 
     /// Rows whose classes every column separates, so that no node has a tie between classes, which linfa would break by hash
     /// order.
-    fn rows() -> Labelled {
+    fn rows() -> BinaryDataset {
         let records = Array2::from_shape_fn((301, 3), |(row, column)| {
             (row as f64 * 0.618_033_988).fract() + column as f64
         });
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forest_that_is_grown_tree_by_tree_is_that_of_the_library() {
+    fn incrementally_fitted_forest_matches_linfa() {
         let data = rows();
         let settings: DecisionTreeParams<f64, bool> =
             DecisionTree::params().max_depth(Some(4)).min_weight_split(2.0);
@@ -174,17 +174,17 @@ mod tests {
         let members = library.models.iter().zip(&library.model_features);
         let expected =
             members.map(|(tree, columns)| flatten(tree.root_node(), |column| columns[column], &data));
-        let draw = Draw {
+        let sampling = ForestSampling {
             row_share: 0.7,
             column_share: 0.5,
             seed: 7,
         };
-        let mut told = Vec::new();
-        let grown = fit_forest(&data, (9, 4), draw, &mut |grown| {
-            told.push((grown.done, grown.total))
+        let mut reports = Vec::new();
+        let grown = fit_forest(&data, (9, 4), sampling, &mut |grown| {
+            reports.push((grown.done, grown.total))
         })
         .unwrap();
         assert_eq!(grown, Parameters::Forest(expected.collect()));
-        assert_eq!((told.len(), told[0], told[8]), (9, (1, 9), (9, 9)));
+        assert_eq!((reports.len(), reports[0], reports[8]), (9, (1, 9), (9, 9)));
     }
 }

@@ -47,44 +47,44 @@ pub(crate) fn partial(
         gradient: vec![0.0; order],
         hessian: PackedSymmetric::zero(order),
     };
-    let mut shares = vec![0.0; classes];
+    let mut probabilities = vec![0.0; classes];
     for (position, (label, weight)) in labels.iter().zip(weights).enumerate() {
         let (row, label) = (design.row(position), *label as usize);
-        let (of_columns, intercepts) = point.split_at(classes * columns);
-        for (class, (share, intercept)) in shares.iter_mut().zip(intercepts).enumerate() {
-            *share = row.dot(&of_columns[class * columns..][..columns]) + intercept;
+        let (column_weights, intercepts) = point.split_at(classes * columns);
+        for (class, (probability, intercept)) in probabilities.iter_mut().zip(intercepts).enumerate() {
+            *probability = row.dot(&column_weights[class * columns..][..columns]) + intercept;
         }
         sums.weight += weight;
-        sums.loss += weight * softmax(&mut shares, label);
-        for (class, share) in shares.iter().enumerate() {
-            let slope = weight * (share - f64::from(u8::from(class == label)));
-            let of_class = &mut sums.gradient[class * columns..][..columns];
-            for (sum, value) in of_class.iter_mut().zip(row.numeric) {
+        sums.loss += weight * softmax(&mut probabilities, label);
+        for (class, probability) in probabilities.iter().enumerate() {
+            let slope = weight * (probability - f64::from(u8::from(class == label)));
+            let class_gradient = &mut sums.gradient[class * columns..][..columns];
+            for (sum, value) in class_gradient.iter_mut().zip(row.numeric) {
                 *sum += slope * value;
             }
             for column in row.set {
-                of_class[*column as usize] += slope;
+                class_gradient[*column as usize] += slope;
             }
             sums.gradient[classes * columns + class] += slope;
         }
-        add_curvature(&mut sums.hessian, (row, columns), (&shares, *weight));
+        add_curvature(&mut sums.hessian, (row, columns), (&probabilities, *weight));
     }
     Ok(sums)
 }
 
 /// Turns scores into probabilities, and returns the loss −ln p(label).
 pub(crate) fn softmax(scores: &mut [f64], label: usize) -> f64 {
-    let greatest = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    let of_label = scores.get(label).map_or(0.0, |score| score - greatest);
+    let max = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    let label_score = scores.get(label).map_or(0.0, |score| score - max);
     let mut sum = 0.0;
     for score in &mut *scores {
-        *score = libm::exp(*score - greatest);
+        *score = libm::exp(*score - max);
         sum += *score;
     }
     for score in scores {
         *score /= sum;
     }
-    libm::log(sum) - of_label
+    libm::log(sum) - label_score
 }
 
 /// Adds one row to the Hessian. Each pair of classes gets the row's outer product, scaled by the derivative of one class's
@@ -92,18 +92,18 @@ pub(crate) fn softmax(scores: &mut [f64], label: usize) -> f64 {
 fn add_curvature(
     hessian: &mut PackedSymmetric,
     (row, columns): (DesignRow<'_>, usize),
-    (shares, weight): (&[f64], f64),
+    (probabilities, weight): (&[f64], f64),
 ) {
     let first = |class: usize| class * columns;
-    let intercept = |class: usize| shares.len() * columns + class;
-    for (one, share) in shares.iter().enumerate() {
-        for (other, other_share) in shares.iter().enumerate().skip(one) {
+    let intercept = |class: usize| probabilities.len() * columns + class;
+    for (one, probability) in probabilities.iter().enumerate() {
+        for (other, other_probability) in probabilities.iter().enumerate().skip(one) {
             let same = f64::from(u8::from(one == other));
-            let factor = weight * share * (same - other_share);
+            let factor = weight * probability * (same - other_probability);
             hessian.add_block(row, (first(one), first(other)), factor);
-            hessian.add_line(row, (first(one), intercept(other)), factor);
+            hessian.add_to_column(row, (first(one), intercept(other)), factor);
             if one != other {
-                hessian.add_line(row, (first(other), intercept(one)), factor);
+                hessian.add_to_column(row, (first(other), intercept(one)), factor);
             }
             hessian.add_at((intercept(one), intercept(other)), factor);
         }
@@ -113,13 +113,13 @@ fn add_curvature(
 /// The coefficients of each class. Intercepts are centred on 0, because softmax is shift-invariant.
 pub(crate) fn coefficients(point: &[f64], classes: usize) -> Vec<Coefficients> {
     let columns = point.len() / classes - 1;
-    let (of_columns, intercepts) = point.split_at(classes * columns);
+    let (column_weights, intercepts) = point.split_at(classes * columns);
     let mean = intercepts.iter().sum::<f64>() / classes as f64;
-    let of_class = |(class, intercept): (usize, &f64)| Coefficients {
-        weights: of_columns[class * columns..][..columns].to_vec(),
+    let class_coefficients = |(class, intercept): (usize, &f64)| Coefficients {
+        weights: column_weights[class * columns..][..columns].to_vec(),
         intercept: intercept - mean,
     };
-    intercepts.iter().enumerate().map(of_class).collect()
+    intercepts.iter().enumerate().map(class_coefficients).collect()
 }
 
 #[cfg(test)]
@@ -134,31 +134,31 @@ mod tests {
         let rows: Vec<DesignRow<'_>> = rows.map(|(numeric, set)| DesignRow { numeric, set }).collect();
         let labels = (0..12).map(|row| f64::from(row % 3)).collect();
         let weights = (0..12).map(|row| 1.0 + f64::from(row % 2)).collect();
-        (Design::of(3, &rows), labels, weights)
+        (Design::from_rows(3, &rows), labels, weights)
     }
 
     #[test]
-    fn gradient_and_hessian_are_the_slopes_of_the_loss_and_the_gradient() {
+    fn gradient_and_hessian_match_finite_differences() {
         let (design, labels, weights) = design();
         let at = |point: &[f64]| partial(&design, (&labels, &weights), (point, 3)).unwrap();
-        let point: Vec<f64> = (0..12).map(|place| f64::from(place) / 7.0 - 0.8).collect();
-        let here = at(&point);
+        let point: Vec<f64> = (0..12).map(|index| f64::from(index) / 7.0 - 0.8).collect();
+        let sums = at(&point);
         let step = 1e-6;
-        for place in 0..12 {
-            let beside = |way: f64| {
+        for index in 0..12 {
+            let perturb = |sign: f64| {
                 let mut point = point.clone();
-                point[place] += way * step;
+                point[index] += sign * step;
                 at(&point)
             };
-            let (above, below) = (beside(1.0), beside(-1.0));
+            let (above, below) = (perturb(1.0), perturb(-1.0));
             let slope = (above.loss - below.loss) / (2.0 * step);
-            assert!((slope - here.gradient[place]).abs() < 1e-7, "gradient {place}");
+            assert!((slope - sums.gradient[index]).abs() < 1e-7, "gradient {index}");
             for other in 0..12 {
                 let slope = (above.gradient[other] - below.gradient[other]) / (2.0 * step);
-                let found = here.hessian.get(place.min(other), place.max(other));
+                let actual = sums.hessian.get(index.min(other), index.max(other));
                 assert!(
-                    (slope - found).abs() < 1e-7,
-                    "hessian {place} {other}: {slope} {found}"
+                    (slope - actual).abs() < 1e-7,
+                    "hessian {index} {other}: {slope} {actual}"
                 );
             }
         }

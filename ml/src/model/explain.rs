@@ -18,8 +18,8 @@ impl Model {
     /// # Errors
     /// [`Error::Unexplained`] if the model has no exact SHAP values or the profile does not match, otherwise as [`Model::predict`].
     pub fn explain(&self, frame: &Frame, profile: &ReferenceProfile) -> Result<Vec<f64>> {
-        if let Some(grown) = &self.grown {
-            return grown.explain(&self.artifact.features, frame);
+        if let Some(forest) = &self.forest {
+            return forest.explain(&self.artifact.features, frame);
         }
         let classes = match &self.artifact.parameters {
             Parameters::Linear(coefficients) | Parameters::Logistic(coefficients) => {
@@ -32,7 +32,7 @@ impl Model {
             | Parameters::KMeans { .. }
             | Parameters::Bayes(_)
             | Parameters::Grown(_) => {
-                let algorithm = self.artifact.algorithm.known().name;
+                let algorithm = self.artifact.algorithm.info().name;
                 let reason = format!("`{algorithm}` models do not store the data needed for exact SHAP values");
                 return Err(Error::Unexplained { reason });
             }

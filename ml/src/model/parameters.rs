@@ -130,7 +130,7 @@ impl Parameters {
     }
 
     /// Appends one row's class probabilities, if there are more than two classes. `scratch` must come from `scratch()`.
-    pub fn shares(&self, row: DesignRow<'_>, scratch: &mut [f64], shares: &mut Vec<f64>) -> bool {
+    pub fn probabilities(&self, row: DesignRow<'_>, scratch: &mut [f64], shares: &mut Vec<f64>) -> bool {
         let first = shares.len();
         match self {
             Parameters::Softmax(classes) => shares.extend(classes.iter().map(|class| class.score(row))),
@@ -164,8 +164,8 @@ impl Parameters {
             }
             Parameters::Forest(trees) => {
                 row.write_dense(scratch);
-                let shares: f64 = trees.iter().map(|tree| tree.predict(scratch)).sum();
-                shares / trees.len() as f64
+                let sum: f64 = trees.iter().map(|tree| tree.predict(scratch)).sum();
+                sum / trees.len() as f64
             }
             Parameters::NaiveBayes { negative, positive } => {
                 row.write_dense(scratch);

@@ -65,9 +65,9 @@ impl Tree {
 
     /// Validates the tree for the given number of design columns.
     pub fn check(&self, columns: usize) -> Result<()> {
-        let broken = |reason: String| Err(Error::Artifact { what: "tree", reason });
+        let invalid = |reason: String| Err(Error::Artifact { what: "tree", reason });
         if self.nodes.is_empty() {
-            return broken("it has no nodes".to_owned());
+            return invalid("it has no nodes".to_owned());
         }
         for (position, node) in self.nodes.iter().enumerate() {
             match node {
@@ -86,12 +86,12 @@ impl Tree {
                     let follows =
                         |child: u32| (child as usize) > position && (child as usize) < self.nodes.len();
                     if !follows(*left) || !follows(*right) {
-                        return broken(format!(
+                        return invalid(format!(
                             "children {left} and {right} of node {position} are out of order"
                         ));
                     }
                     if *column as usize >= columns || !threshold.is_finite() {
-                        return broken(format!(
+                        return invalid(format!(
                             "node {position} splits column {column} of {columns} at {threshold}"
                         ));
                     }

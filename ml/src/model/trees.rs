@@ -12,15 +12,15 @@ const ROWS: usize = 512;
 
 /// Compiled trees and the mapping from design columns to their inputs.
 #[derive(Debug, Clone)]
-pub(super) struct Trees {
+pub(super) struct CompiledTrees {
     kernel: Kernel,
     /// The kernel input index of each design column, if the trees use it.
-    places: Vec<Option<usize>>,
+    input_indices: Vec<Option<usize>>,
 }
 
-impl Trees {
+impl CompiledTrees {
     /// Returns `None` if the model has no trees. The parameters must have been validated for `columns`.
-    pub(super) fn of(parameters: &Parameters, columns: usize) -> Option<Trees> {
+    pub(super) fn compile(parameters: &Parameters, columns: usize) -> Option<CompiledTrees> {
         let trees = match parameters {
             Parameters::Tree(tree) => std::slice::from_ref(tree),
             Parameters::Forest(trees) => trees,
@@ -32,53 +32,53 @@ impl Trees {
             | Parameters::Bayes(_)
             | Parameters::Grown(_) => return None,
         };
-        let mut places = vec![None; columns];
+        let mut input_indices = vec![None; columns];
         for node in trees.iter().flat_map(|tree| &tree.nodes) {
             if let Node::Split { column, .. } = node {
-                places[*column as usize] = Some(0);
+                input_indices[*column as usize] = Some(0);
             }
         }
-        for (place, column) in places.iter_mut().flatten().enumerate() {
-            *column = place;
+        for (index, column) in input_indices.iter_mut().flatten().enumerate() {
+            *column = index;
         }
-        let mut forest = Forest::new(Precision::Double, places.iter().flatten().count(), 1);
-        forest.trees = trees.iter().map(|tree| converted(tree, &places)).collect();
+        let mut forest = Forest::new(Precision::Double, input_indices.iter().flatten().count(), 1);
+        forest.trees = trees.iter().map(|tree| convert_tree(tree, &input_indices)).collect();
         forest.divisor = trees.len() as f64;
-        Some(Trees {
+        Some(CompiledTrees {
             kernel: Kernel::new(forest),
-            places,
+            input_indices,
         })
     }
 
     /// Predicts every row.
     pub(super) fn predict(&self, design: &Design) -> Vec<f64> {
-        let mut answers = vec![0.0; design.rows()];
+        let mut predictions = vec![0.0; design.rows()];
         let mut dense = Vec::new();
-        for (block, answers) in answers.chunks_mut(ROWS).enumerate() {
-            let rows = answers.len();
+        for (block, predictions) in predictions.chunks_mut(ROWS).enumerate() {
+            let rows = predictions.len();
             dense.clear();
             dense.resize(self.kernel.forest().columns * rows, 0.0);
             for row in 0..rows {
                 let values = design.row(block * ROWS + row);
-                let numbers = values.numeric.iter().copied().zip(&self.places);
+                let numbers = values.numeric.iter().copied().zip(&self.input_indices);
                 let set = values
                     .set
                     .iter()
-                    .map(|column| (1.0, &self.places[*column as usize]));
-                for (value, place) in numbers.chain(set) {
-                    if let Some(place) = place {
-                        dense[place * rows + row] = value;
+                    .map(|column| (1.0, &self.input_indices[*column as usize]));
+                for (value, index) in numbers.chain(set) {
+                    if let Some(index) = index {
+                        dense[index * rows + row] = value;
                     }
                 }
             }
             let columns: Vec<&[f64]> = dense.chunks_exact(rows).collect();
-            self.kernel.predict(&columns, answers);
+            self.kernel.predict(&columns, predictions);
         }
-        answers
+        predictions
     }
 }
 
-fn converted(tree: &Tree, places: &[Option<usize>]) -> ForestTree {
+fn convert_tree(tree: &Tree, input_indices: &[Option<usize>]) -> ForestTree {
     let mut values = Vec::new();
     let mut leaf = |value: f64| {
         values.push(value);
@@ -94,7 +94,7 @@ fn converted(tree: &Tree, places: &[Option<usize>]) -> ForestTree {
             left,
             right,
         } => ForestNode::Split(Split {
-            column: places[*column as usize].expect("every split column has an input index") as u32,
+            column: input_indices[*column as usize].expect("every split column has an input index") as u32,
             rule: Rule::Below(*threshold),
             missing_left: false,
             zero_is_missing: false,
@@ -120,19 +120,19 @@ mod tests {
     use crate::preprocess::encode::DesignRow;
 
     /// A full tree of this depth over 4 numeric and 3 indicator columns.
-    fn tree(random: &mut Xoshiro256Plus, depth: u32) -> Tree {
+    fn tree(rng: &mut Xoshiro256Plus, depth: u32) -> Tree {
         let splits = 2_u32.pow(depth) - 1;
         let node = |position: u32| {
             if position >= splits {
                 return Node::Leaf {
-                    value: random.gen_range(0..9) as f64 / 7.0,
+                    value: rng.gen_range(0..9) as f64 / 7.0,
                 };
             }
-            let column = random.gen_range(0..7);
+            let column = rng.gen_range(0..7);
             Node::Split {
                 column,
                 threshold: if column < 4 {
-                    random.gen_range(-1.0..1.0)
+                    rng.gen_range(-1.0..1.0)
                 } else {
                     0.5
                 },
@@ -146,13 +146,13 @@ mod tests {
     }
 
     #[test]
-    fn compiled_trees_answer_as_the_parameters_do() {
-        let mut random = Xoshiro256Plus::seed_from_u64(5);
-        let forest = (0..30).map(|number| tree(&mut random, number % 7)).collect();
-        for parameters in [Parameters::Forest(forest), Parameters::Tree(tree(&mut random, 9))] {
-            let trees = Trees::of(&parameters, 7).unwrap();
+    fn compiled_trees_match_the_reference_predictions() {
+        let mut rng = Xoshiro256Plus::seed_from_u64(5);
+        let forest = (0..30).map(|number| tree(&mut rng, number % 7)).collect();
+        for parameters in [Parameters::Forest(forest), Parameters::Tree(tree(&mut rng, 9))] {
+            let trees = CompiledTrees::compile(&parameters, 7).unwrap();
             for rows in [0, 1, 700] {
-                let numbers: Vec<f64> = (0..rows * 4).map(|_| random.gen_range(-1.5..1.5)).collect();
+                let numbers: Vec<f64> = (0..rows * 4).map(|_| rng.gen_range(-1.5..1.5)).collect();
                 let sets: Vec<Vec<u32>> = (0..rows).map(|row| (4 + row as u32 % 4..7).collect()).collect();
                 let rows = numbers.chunks(4).zip(&sets);
                 let rows: Vec<DesignRow<'_>> =
@@ -160,7 +160,7 @@ mod tests {
                 let mut scratch = parameters.scratch(7);
                 let expected = rows.iter().map(|row| parameters.predict(*row, &mut scratch));
                 assert_eq!(
-                    trees.predict(&Design::of(7, &rows)),
+                    trees.predict(&Design::from_rows(7, &rows)),
                     expected.collect::<Vec<f64>>()
                 );
             }

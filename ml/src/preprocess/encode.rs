@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
 use crate::frame::Frame;
-use crate::frame::texts::Texts;
+use crate::frame::strings::StringValues;
 
 use super::{FittedFeature, Preprocessor};
 
@@ -63,7 +63,7 @@ pub struct Design {
 impl Design {
     /// Builds a design matrix from rows.
     #[cfg(test)]
-    pub(crate) fn of(columns: usize, rows: &[DesignRow<'_>]) -> Design {
+    pub(crate) fn from_rows(columns: usize, rows: &[DesignRow<'_>]) -> Design {
         let mut design = Design {
             columns,
             numeric_columns: rows.first().map_or(0, |row| row.numeric.len()),
@@ -143,7 +143,7 @@ pub struct Encoder {
 /// The column a feature is read from, resolved once per frame.
 enum Source<'a> {
     Numeric(&'a NumericSlot, &'a [f64]),
-    Categorical(&'a CategoricalSlot, &'a Texts),
+    Categorical(&'a CategoricalSlot, &'a StringValues),
 }
 
 impl Encoder {
@@ -152,8 +152,8 @@ impl Encoder {
         let numeric_columns = preprocessor.numeric_columns();
         let mut next =
             u32::try_from(numeric_columns).expect("a design has at most DESIGN_COLUMNS_MAX columns");
-        let mut take = |wanted: bool| {
-            wanted.then(|| {
+        let mut allocate = |needed: bool| {
+            needed.then(|| {
                 next += 1;
                 next - 1
             })
@@ -166,7 +166,7 @@ impl Encoder {
                 } => Slot::Numeric(NumericSlot {
                     mean: *mean,
                     scale: *scale,
-                    missing: take(*missing),
+                    missing: allocate(*missing),
                 }),
                 FittedFeature::Categorical {
                     categories,
@@ -174,12 +174,12 @@ impl Encoder {
                     missing,
                     ..
                 } => {
-                    let columns: Vec<u32> = categories.iter().filter_map(|_| take(true)).collect();
+                    let columns: Vec<u32> = categories.iter().filter_map(|_| allocate(true)).collect();
                     Slot::Categorical(CategoricalSlot {
                         categories: categories.clone(),
                         first: columns.first().copied().unwrap_or(0),
-                        other: take(*other),
-                        missing: take(*missing),
+                        other: allocate(*other),
+                        missing: allocate(*missing),
                     })
                 }
             });
@@ -204,15 +204,15 @@ impl Encoder {
     /// The columns that follow the numeric ones, grouped by feature.
     pub(crate) fn indicators(&self) -> Vec<Indicators> {
         let mut next = self.numeric_columns;
-        let mut take = |count: usize| {
+        let mut allocate = |count: usize| {
             next += count;
             next - count..next
         };
         let groups = self.slots.iter().filter_map(|slot| match slot {
-            Slot::Numeric(slot) => slot.missing.map(|_| Indicators::Missing(take(1).start)),
+            Slot::Numeric(slot) => slot.missing.map(|_| Indicators::Missing(allocate(1).start)),
             Slot::Categorical(slot) => {
                 let special = slot.other.iter().chain(&slot.missing).count();
-                Some(Indicators::OneHot(take(slot.categories.len() + special)))
+                Some(Indicators::OneHot(allocate(slot.categories.len() + special)))
             }
         });
         groups.collect()
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_category_never_seen_sets_no_column_and_a_constant_stays_at_zero() {
+    fn unseen_category_sets_no_column_and_constant_encodes_as_zero() {
         let preprocessor = fitted(&frame(vec![0.1; 3], vec![Some("a"); 3]));
         let design = Encoder::new(&preprocessor)
             .encode(&frame(vec![0.1], vec![Some("z")]))

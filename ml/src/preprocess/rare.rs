@@ -14,11 +14,11 @@ pub(super) const ROWS_MIN: u64 = 5;
 /// One feature's row count per category.
 pub(super) type Counts = BTreeMap<String, u64>;
 
-/// Keeps the `room` most frequent categories across all features.
-pub(super) fn keep(features: Vec<Counts>, room: usize) -> Vec<Counts> {
-    let mut kept = vec![Counts::new(); features.len()];
+/// Keeps the `budget` most frequent categories across all features.
+pub(super) fn retain_most_frequent(features: Vec<Counts>, budget: usize) -> Vec<Counts> {
+    let mut retained = vec![Counts::new(); features.len()];
     let mut candidates = Vec::new();
-    for (place, counts) in features.into_iter().enumerate() {
+    for (feature, counts) in features.into_iter().enumerate() {
         let mut ranked: Vec<(String, u64)> = counts.into_iter().collect();
         // The sort is stable and the names are sorted, so ties stay in byte order.
         ranked.sort_by_key(|(_, rows)| Reverse(*rows));
@@ -26,15 +26,15 @@ pub(super) fn keep(features: Vec<Counts>, room: usize) -> Vec<Counts> {
         candidates.extend(
             frequent
                 .enumerate()
-                .map(|(rank, (name, rows))| (rows, rank, place, name)),
+                .map(|(rank, (name, rows))| (rows, rank, feature, name)),
         );
     }
     // Equally frequent categories are taken from all features in turn.
-    candidates.sort_by_key(|(rows, rank, place, _)| (Reverse(*rows), *rank, *place));
-    for (rows, _, place, name) in candidates.into_iter().take(room) {
-        kept[place].insert(name, rows);
+    candidates.sort_by_key(|(rows, rank, feature, _)| (Reverse(*rows), *rank, *feature));
+    for (rows, _, feature, name) in candidates.into_iter().take(budget) {
+        retained[feature].insert(name, rows);
     }
-    kept
+    retained
 }
 
 #[cfg(test)]
@@ -48,17 +48,17 @@ mod tests {
     }
 
     #[test]
-    fn the_most_frequent_of_all_features_are_kept_and_ties_are_shared() {
+    fn most_frequent_categories_are_retained_with_ties_taken_round_robin() {
         let airports = counts(&[("EWR", 90), ("JFK", 80), ("LGA", 7), ("SWF", 4)]);
         let merchants = counts(&[("a", 7), ("b", 7), ("c", 7), ("d", 1)]);
-        let kept = keep(vec![airports, merchants], 4);
-        assert_eq!(kept[0], counts(&[("EWR", 90), ("JFK", 80)]));
-        assert_eq!(kept[1], counts(&[("a", 7), ("b", 7)]));
+        let retained = retain_most_frequent(vec![airports, merchants], 4);
+        assert_eq!(retained[0], counts(&[("EWR", 90), ("JFK", 80)]));
+        assert_eq!(retained[1], counts(&[("a", 7), ("b", 7)]));
     }
 
     #[test]
-    fn ids_that_hardly_ever_come_back_are_not_kept_though_there_is_room() {
+    fn very_rare_categories_are_dropped_even_within_the_budget() {
         let ids = counts(&[("a", 1), ("b", 2), ("c", 5)]);
-        assert_eq!(keep(vec![ids], 100), [counts(&[("c", 5)])]);
+        assert_eq!(retain_most_frequent(vec![ids], 100), [counts(&[("c", 5)])]);
     }
 }

@@ -12,7 +12,7 @@ use crate::dictionary::counts;
 use crate::error::{Error, Result};
 use crate::feature::{FeatureKind, FeatureSpec};
 use crate::frame::Frame;
-use crate::frame::texts::Texts;
+use crate::frame::strings::StringValues;
 use crate::sketch::{QuantileSketch, finite, sort};
 
 /// Maximum distinct categories counted per feature. If there are more, the rarest of each partition, and then of the merged
@@ -41,19 +41,19 @@ pub struct NumericSums {
 impl NumericSums {
     /// Sums of a column of numbers.
     pub fn of(values: &[f64]) -> NumericSums {
-        NumericSums::ordered(values).0
+        NumericSums::with_sorted_values(values).0
     }
 
     /// Like `of`, but also returns the sorted finite values.
-    pub(super) fn ordered(values: &[f64]) -> (NumericSums, Vec<f64>) {
+    pub(super) fn with_sorted_values(values: &[f64]) -> (NumericSums, Vec<f64>) {
         let mut finite = finite(values);
         let missing = (values.len() - finite.len()) as u64;
         if finite.is_empty() {
-            let none = NumericSums {
+            let empty = NumericSums {
                 missing,
                 ..NumericSums::default()
             };
-            return (none, finite);
+            return (empty, finite);
         }
         let count = finite.len() as f64;
         let mean = finite.iter().sum::<f64>() / count;
@@ -66,7 +66,7 @@ impl NumericSums {
             squared_deviations,
             min: finite[0],
             max: finite[finite.len() - 1],
-            sketch: QuantileSketch::of_sorted(&finite),
+            sketch: QuantileSketch::from_sorted(&finite),
         };
         (sums, finite)
     }
@@ -111,11 +111,11 @@ pub struct CategoricalSums {
 
 impl CategoricalSums {
     /// Counts the values of a string column.
-    pub fn of(values: &Texts) -> CategoricalSums {
+    pub fn of(values: &StringValues) -> CategoricalSums {
         let counts = counts(values);
-        let known = counts.iter().map(|(_, rows)| rows).sum::<u64>();
+        let present = counts.iter().map(|(_, rows)| rows).sum::<u64>();
         let mut sums = CategoricalSums::default();
-        sums.add(counts.into_iter(), values.len() as u64 - known);
+        sums.add(counts.into_iter(), values.len() as u64 - present);
         sums
     }
 
@@ -131,7 +131,7 @@ impl CategoricalSums {
             *self.counts.entry(category.to_owned()).or_default() += count;
         }
         self.missing += missing;
-        self.forget_rarest();
+        self.drop_rarest();
     }
 
     /// The `limit` most frequent categories (ties broken by byte order).
@@ -142,19 +142,19 @@ impl CategoricalSums {
         let mut ranked: Vec<(&String, u64)> =
             self.counts.iter().map(|(name, count)| (name, *count)).collect();
         ranked.sort_by(|left, right| right.1.cmp(&left.1).then(left.0.cmp(right.0)));
-        let kept = ranked
+        let retained = ranked
             .into_iter()
             .take(limit)
             .map(|(name, count)| (name.clone(), count));
-        kept.collect()
+        retained.collect()
     }
 
-    /// The number of rows, out of `rows`, whose category is not in `kept`.
-    pub fn others(&self, kept: &BTreeMap<String, u64>, rows: u64) -> u64 {
-        rows.saturating_sub(self.missing + kept.values().sum::<u64>())
+    /// The number of rows, out of `rows`, whose category is not in `retained`.
+    pub fn others(&self, retained: &BTreeMap<String, u64>, rows: u64) -> u64 {
+        rows.saturating_sub(self.missing + retained.values().sum::<u64>())
     }
 
-    fn forget_rarest(&mut self) {
+    fn drop_rarest(&mut self) {
         if self.counts.len() > DISTINCT_MAX {
             self.counts = self.most_frequent(DISTINCT_MAX);
         }
@@ -246,19 +246,19 @@ mod tests {
 
     #[test]
     fn the_rarest_categories_become_other() {
-        let column: Texts = ["b", "a", "b", "c", "a", "d"]
+        let column: StringValues = ["b", "a", "b", "c", "a", "d"]
             .iter()
             .map(|c| Some((*c).to_owned()))
             .collect();
         let sums = CategoricalSums::of(&column);
-        let kept = sums.most_frequent(3);
-        assert_eq!(sums.others(&kept, 6), 1);
-        assert_eq!(kept.into_keys().collect::<Vec<_>>(), ["a", "b", "c"]);
+        let retained = sums.most_frequent(3);
+        assert_eq!(sums.others(&retained, 6), 1);
+        assert_eq!(retained.into_keys().collect::<Vec<_>>(), ["a", "b", "c"]);
     }
 
     #[test]
-    fn more_ids_than_are_counted_are_no_reason_to_refuse() {
-        let ids = |from: usize| -> Texts {
+    fn exceeding_the_distinct_limit_drops_the_rarest_ids() {
+        let ids = |from: usize| -> StringValues {
             let id = |number: usize| if number.is_multiple_of(1_000) { 7 } else { number };
             (from..from + DISTINCT_MAX + 500)
                 .map(|number| Some(format!("{:07}", id(number))))
@@ -267,9 +267,9 @@ mod tests {
         let mut sums = CategoricalSums::of(&ids(0));
         sums.merge(&CategoricalSums::of(&ids(200_000)));
         assert_eq!(sums.counts.len(), DISTINCT_MAX);
-        let kept = sums.most_frequent(1);
-        assert_eq!(kept.keys().collect::<Vec<_>>(), ["0000007"]);
+        let retained = sums.most_frequent(1);
+        assert_eq!(retained.keys().collect::<Vec<_>>(), ["0000007"]);
         let rows = 2 * (DISTINCT_MAX as u64 + 500);
-        assert_eq!(sums.others(&kept, rows), rows - kept["0000007"]);
+        assert_eq!(sums.others(&retained, rows), rows - retained["0000007"]);
     }
 }

@@ -11,36 +11,36 @@ use serde::{Deserialize, Serialize};
 
 use super::sums::{CategoricalSums, DISTINCT_MAX, FeatureSums, NumericSums, PreprocessSums};
 use crate::boosting::bins::ColumnBins;
-use crate::boosting::message::same_size;
-use crate::boosting::summary::{CATEGORIES_MAX, ColumnSummary, Summary, points, ranked};
+use crate::boosting::message::check_size;
+use crate::boosting::summary::{CATEGORIES_MAX, ColumnSummary, Summary, points, most_frequent};
 use crate::dictionary::counts;
 use crate::error::{Error, Result};
 use crate::feature::{FeatureKind, FeatureSpec};
 use crate::frame::Frame;
-use crate::frame::texts::Texts;
+use crate::frame::strings::StringValues;
 use crate::profile::FeatureProfile;
-use crate::sketch::{Point, QuantileSketch, join};
+use crate::sketch::{Point, QuantileSketch, merge_points};
 
 /// The feature statistics of one partition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Survey {
+pub struct PartitionStats {
     rows: u64,
-    columns: Vec<ColumnSurvey>,
+    columns: Vec<ColumnStats>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-enum ColumnSurvey {
+enum ColumnStats {
     Numbers(NumericSums, Vec<Point>),
     /// The distinct strings and their counts, most frequent first.
     Texts {
-        names: Texts,
+        names: StringValues,
         counts: Vec<u64>,
         missing: u64,
     },
 }
 
 /// The merged statistics of all partitions.
-pub(crate) struct Surveyed {
+pub(crate) struct MergedStats {
     /// Excludes quantile sketches and category counts.
     pub(crate) sums: PreprocessSums,
     pub(crate) shapes: Vec<FeatureProfile>,
@@ -49,25 +49,25 @@ pub(crate) struct Surveyed {
     pub(crate) summary: Summary,
 }
 
-impl Survey {
+impl PartitionStats {
     /// Computes the feature statistics of one partition.
     ///
     /// # Errors
     /// If a feature's column is missing or has the wrong type.
-    pub fn of(features: &[FeatureSpec], frame: &Frame) -> Result<Survey> {
+    pub fn of(features: &[FeatureSpec], frame: &Frame) -> Result<PartitionStats> {
         let rows = frame.rows() as u64;
         let column = |(position, spec): (usize, &FeatureSpec)| {
             let column = frame.column_near(&spec.name, position)?;
             Ok(match spec.kind {
                 FeatureKind::Numeric => {
-                    let (sums, sorted) = NumericSums::ordered(column.floats()?);
-                    ColumnSurvey::Numbers(sums, points(&sorted))
+                    let (sums, sorted) = NumericSums::with_sorted_values(column.floats()?);
+                    ColumnStats::Numbers(sums, points(&sorted))
                 }
                 FeatureKind::Categorical => {
                     let counts = counts(column.texts()?);
                     let missing = rows - counts.iter().map(|(_, rows)| rows).sum::<u64>();
-                    let counts = ranked(counts, DISTINCT_MAX);
-                    ColumnSurvey::Texts {
+                    let counts = most_frequent(counts, DISTINCT_MAX);
+                    ColumnStats::Texts {
                         names: counts.iter().map(|(name, _)| Some(name)).collect(),
                         counts: counts.iter().map(|(_, rows)| *rows).collect(),
                         missing,
@@ -76,24 +76,24 @@ impl Survey {
             })
         };
         let columns = features.iter().enumerate().map(column).collect::<Result<_>>()?;
-        Ok(Survey { rows, columns })
+        Ok(PartitionStats { rows, columns })
     }
 }
 
-impl Surveyed {
+impl MergedStats {
     /// Merges the statistics of all partitions, given in order.
-    pub(crate) fn of(features: &[FeatureSpec], surveys: Vec<Survey>) -> Result<Surveyed> {
+    pub(crate) fn merge(features: &[FeatureSpec], surveys: Vec<PartitionStats>) -> Result<MergedStats> {
         let rows = surveys.iter().map(|survey| survey.rows).sum();
         let mut partitions = Vec::with_capacity(surveys.len());
         for survey in surveys {
-            same_size("survey", features.len(), survey.columns.len())?;
+            check_size("survey", features.len(), survey.columns.len())?;
             partitions.push(survey.columns.into_iter());
         }
         let (mut all, mut shapes, mut bins, mut columns) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for feature in features {
-            let (mut sums, mut summary) = merged(feature, partitions.iter_mut().filter_map(Iterator::next))?;
+            let (mut sums, mut summary) = merge_feature(feature, partitions.iter_mut().filter_map(Iterator::next))?;
             shapes.push(FeatureProfile::of(feature, &sums, rows));
-            bins.push(ColumnBins::of(&summary));
+            bins.push(ColumnBins::from_summary(&summary));
             match &mut sums {
                 FeatureSums::Numeric(sums) => sums.sketch = QuantileSketch::default(),
                 FeatureSums::Categorical(sums) => sums.counts.clear(),
@@ -104,7 +104,7 @@ impl Surveyed {
             all.push(sums);
             columns.push(summary);
         }
-        Ok(Surveyed {
+        Ok(MergedStats {
             sums: PreprocessSums { rows, features: all },
             shapes,
             bins,
@@ -114,21 +114,21 @@ impl Surveyed {
 }
 
 /// Merges one feature across all partitions.
-fn merged(
+fn merge_feature(
     feature: &FeatureSpec,
-    partitions: impl Iterator<Item = ColumnSurvey>,
+    partitions: impl Iterator<Item = ColumnStats>,
 ) -> Result<(FeatureSums, ColumnSummary)> {
     let (mut numbers, mut points) = (NumericSums::default(), Vec::new());
     let (mut texts, mut frequent) = (CategoricalSums::default(), BTreeMap::new());
     for partition in partitions {
         match (feature.kind, partition) {
-            (FeatureKind::Numeric, ColumnSurvey::Numbers(sums, more)) => {
+            (FeatureKind::Numeric, ColumnStats::Numbers(sums, more)) => {
                 numbers.merge(&sums);
-                join(&mut points, &more);
+                merge_points(&mut points, &more);
             }
             (
                 FeatureKind::Categorical,
-                ColumnSurvey::Texts {
+                ColumnStats::Texts {
                     names,
                     counts,
                     missing,
@@ -140,8 +140,8 @@ fn merged(
                 }
                 texts.add(counted, missing);
             }
-            (FeatureKind::Numeric, ColumnSurvey::Texts { .. })
-            | (FeatureKind::Categorical, ColumnSurvey::Numbers(..)) => {
+            (FeatureKind::Numeric, ColumnStats::Texts { .. })
+            | (FeatureKind::Categorical, ColumnStats::Numbers(..)) => {
                 return Err(Error::Artifact {
                     what: "survey",
                     reason: format!("`{}` has the wrong kind in a partition", feature.name),
@@ -183,15 +183,15 @@ mod tests {
         (features, (0..count).map(partition).collect())
     }
 
-    fn surveys(features: &[FeatureSpec], frames: &[Frame]) -> Vec<Survey> {
+    fn surveys(features: &[FeatureSpec], frames: &[Frame]) -> Vec<PartitionStats> {
         frames
             .iter()
-            .map(|frame| Survey::of(features, frame).unwrap())
+            .map(|frame| PartitionStats::of(features, frame).unwrap())
             .collect()
     }
 
     #[test]
-    fn shapes_and_bins_are_those_of_the_sums_and_summaries() {
+    fn shapes_and_bins_match_the_merged_sums_and_summaries() {
         let (features, frames) = partitions(3, 2 * CATEGORIES_MAX, 1);
         let mut sums = PreprocessSums::of(&features, &frames[0]).unwrap();
         let mut summary = Summary::of(&features, &frames[0]).unwrap();
@@ -200,21 +200,21 @@ mod tests {
                 .unwrap();
             summary.add(&Summary::of(&features, frame).unwrap()).unwrap();
         }
-        let surveyed = Surveyed::of(&features, surveys(&features, &frames)).unwrap();
-        assert_eq!(surveyed.shapes, shape_features(&features, &sums));
-        assert_eq!(surveyed.bins, summary.bins());
-        assert_eq!(surveyed.summary.columns[1], summary.columns[1]);
+        let stats = MergedStats::merge(&features, surveys(&features, &frames)).unwrap();
+        assert_eq!(stats.shapes, shape_features(&features, &sums));
+        assert_eq!(stats.bins, summary.bins());
+        assert_eq!(stats.summary.columns[1], summary.columns[1]);
     }
 
     #[test]
-    fn the_points_of_all_features_are_not_held_twice_while_they_are_merged() {
+    fn merging_does_not_double_peak_memory() {
         let (features, frames) = partitions(16, 600, 40);
         let mut all = Vec::new();
-        let held = allocation_counter::measure(|| all = surveys(&features, &frames)).bytes_current;
+        let input_bytes = allocation_counter::measure(|| all = surveys(&features, &frames)).bytes_current;
         let merging = allocation_counter::measure(|| {
             let copy = all.clone();
-            Surveyed::of(&features, copy).unwrap();
+            MergedStats::merge(&features, copy).unwrap();
         });
-        assert!(merging.bytes_max < held as u64 * 5 / 4, "{held}, {merging:?}");
+        assert!(merging.bytes_max < input_bytes as u64 * 5 / 4, "{input_bytes}, {merging:?}");
     }
 }

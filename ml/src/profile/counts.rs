@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::dictionary::places;
+use crate::dictionary::lookup_indices;
 use crate::error::{Error, Result};
 use crate::frame::Frame;
 
@@ -86,13 +86,13 @@ impl CategoricalCounts {
     }
 
     /// Counts a value, given its category index if it has one.
-    fn observe(&mut self, shape: &CategoricalShape, (value, place): (Option<&str>, Option<usize>)) {
+    fn observe(&mut self, shape: &CategoricalShape, (value, index): (Option<&str>, Option<usize>)) {
         let Some(value) = value else {
             self.missing += 1;
             return;
         };
-        match place {
-            Some(place) => self.categories[place] += 1,
+        match index {
+            Some(index) => self.categories[index] += 1,
             None if shape.cut => self.other += 1,
             None => {
                 self.new += 1;
@@ -168,7 +168,7 @@ impl ProfileCounts {
                 actual,
             });
         }
-        self.check_fits(&profile.reference)?;
+        self.check_compatible(&profile.reference)?;
         for (position, feature) in profile.features.iter().enumerate() {
             let column = frame.column_near(&feature.name, position)?;
             match &feature.shape {
@@ -188,14 +188,14 @@ impl ProfileCounts {
                 }
                 (FeatureShape::Categorical(shape), FeatureCounts::Categorical(counts)) => {
                     let values = column.texts()?;
-                    let places = places(&shape.categories, values);
+                    let places = lookup_indices(&shape.categories, values);
                     values
                         .iter()
                         .zip(places)
                         .for_each(|value| counts.observe(shape, value));
                 }
                 (FeatureShape::Numeric(_), FeatureCounts::Categorical(_))
-                | (FeatureShape::Categorical(_), FeatureCounts::Numeric(_)) => return Err(other_kind()),
+                | (FeatureShape::Categorical(_), FeatureCounts::Numeric(_)) => return Err(kind_mismatch()),
             }
         }
         for prediction in predictions {
@@ -206,14 +206,14 @@ impl ProfileCounts {
 
     /// Adds the counts of other rows on the same bins. On an error nothing is added.
     pub fn merge(&mut self, other: &ProfileCounts) -> Result<()> {
-        self.check_fits(other)?;
+        self.check_compatible(other)?;
         self.rows += other.rows;
         for (own, more) in self.features.iter_mut().zip(&other.features) {
             match (own, more) {
                 (FeatureCounts::Numeric(own), FeatureCounts::Numeric(more)) => own.merge(more),
                 (FeatureCounts::Categorical(own), FeatureCounts::Categorical(more)) => own.merge(more),
                 (FeatureCounts::Numeric(_), FeatureCounts::Categorical(_))
-                | (FeatureCounts::Categorical(_), FeatureCounts::Numeric(_)) => return Err(other_kind()),
+                | (FeatureCounts::Categorical(_), FeatureCounts::Numeric(_)) => return Err(kind_mismatch()),
             }
         }
         self.prediction.merge(&other.prediction);
@@ -221,13 +221,13 @@ impl ProfileCounts {
     }
 
     /// Checks that both counts use the same bins.
-    pub(crate) fn check_fits(&self, other: &ProfileCounts) -> Result<()> {
-        same(
+    pub(crate) fn check_compatible(&self, other: &ProfileCounts) -> Result<()> {
+        check_len(
             "list of feature counts",
             self.features.len(),
             other.features.len(),
         )?;
-        same(
+        check_len(
             "list of prediction bins",
             self.prediction.bins.len(),
             other.prediction.bins.len(),
@@ -235,20 +235,20 @@ impl ProfileCounts {
         for pair in self.features.iter().zip(&other.features) {
             match pair {
                 (FeatureCounts::Numeric(own), FeatureCounts::Numeric(more)) => {
-                    same("list of bins", own.bins.len(), more.bins.len())?;
+                    check_len("list of bins", own.bins.len(), more.bins.len())?;
                 }
                 (FeatureCounts::Categorical(own), FeatureCounts::Categorical(more)) => {
-                    same("list of categories", own.categories.len(), more.categories.len())?;
+                    check_len("list of categories", own.categories.len(), more.categories.len())?;
                 }
                 (FeatureCounts::Numeric(_), FeatureCounts::Categorical(_))
-                | (FeatureCounts::Categorical(_), FeatureCounts::Numeric(_)) => return Err(other_kind()),
+                | (FeatureCounts::Categorical(_), FeatureCounts::Numeric(_)) => return Err(kind_mismatch()),
             }
         }
         Ok(())
     }
 }
 
-fn same(what: &'static str, expected: usize, actual: usize) -> Result<()> {
+fn check_len(what: &'static str, expected: usize, actual: usize) -> Result<()> {
     if expected == actual {
         Ok(())
     } else {
@@ -260,7 +260,7 @@ fn same(what: &'static str, expected: usize, actual: usize) -> Result<()> {
     }
 }
 
-fn other_kind() -> Error {
+fn kind_mismatch() -> Error {
     let reason = "feature kinds do not match".to_owned();
     Error::Artifact {
         what: "profile counts",

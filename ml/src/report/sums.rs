@@ -10,7 +10,7 @@ use crate::evaluation::EvaluationSums;
 use crate::frame::Frame;
 use crate::metrics;
 use crate::metrics::calibration::{CALIBRATION_BINS, CalibrationBin};
-use crate::model::{Answers, Model};
+use crate::model::{ModelOutputs, Model};
 use crate::profile::{FeatureShape, ReferenceProfile};
 use crate::training::{TrainingRows, TrainingSpec};
 
@@ -70,9 +70,9 @@ impl SliceSums {
     }
 
     /// The metrics of the slice. `predicted` and `observed` are mean values, or positive rates for two classes.
-    pub(super) fn metrics(&self, is_number: bool) -> BTreeMap<String, f64> {
+    pub(super) fn metrics(&self, is_regression: bool) -> BTreeMap<String, f64> {
         let rows = self.rows.max(1) as f64;
-        let (loss, hits) = if is_number {
+        let (loss, hits) = if is_regression {
             (("rmse", self.mean_loss().sqrt()), "mae")
         } else {
             (("log_loss", self.mean_loss()), "accuracy")
@@ -105,20 +105,20 @@ impl ReportSums {
         partitions: usize,
     ) -> Result<ReportSums> {
         let (frame, labels) = (&*rows.frame, rows.labels.as_slice());
-        let answers = model.answer(frame)?;
+        let outputs = model.predict_with_probabilities(frame)?;
         let output = spec.algorithm.output();
-        let (amounts, explained) = amounts(model, profile, (frame, partitions))?;
+        let (amounts, explained) = sum_contributions(model, profile, (frame, partitions))?;
         let (bins, slices) = match output {
             Output::Cluster => (Vec::new(), Vec::new()),
             Output::Probability | Output::Number | Output::Class => (
-                bins((output, profile), labels, &answers),
-                slices((output, profile), frame, (labels, &answers))?,
+                bins((output, profile), labels, &outputs),
+                slices((output, profile), frame, (labels, &outputs))?,
             ),
         };
         Ok(ReportSums {
             rows: frame.rows() as u64,
             held_out: *held_out,
-            evaluation: EvaluationSums::of(output, labels, &answers)?,
+            evaluation: EvaluationSums::of(output, labels, &outputs)?,
             bins,
             slices,
             amounts,
@@ -137,47 +137,47 @@ impl ReportSums {
         // These vectors are empty if no row was explained or no class has a row.
         self.amounts
             .resize(self.amounts.len().max(next.amounts.len()), 0.0);
-        for (own, more) in self.amounts.iter_mut().zip(&next.amounts) {
-            *own += more;
+        for (own, other) in self.amounts.iter_mut().zip(&next.amounts) {
+            *own += other;
         }
         self.bins.resize(
             self.bins.len().max(next.bins.len()),
             vec![Bin::default(); CALIBRATION_BINS],
         );
-        for (own, more) in self.bins.iter_mut().flatten().zip(next.bins.iter().flatten()) {
-            own.rows += more.rows;
-            own.predicted += more.predicted;
-            own.observed += more.observed;
+        for (own, other) in self.bins.iter_mut().flatten().zip(next.bins.iter().flatten()) {
+            own.rows += other.rows;
+            own.predicted += other.predicted;
+            own.observed += other.observed;
         }
-        for (own, more) in self.slices.iter_mut().flatten().zip(next.slices.iter().flatten()) {
-            own.merge(more);
+        for (own, other) in self.slices.iter_mut().flatten().zip(next.slices.iter().flatten()) {
+            own.merge(other);
         }
         Ok(())
     }
 }
 
 /// Sums absolute SHAP values over evenly spaced rows. Empty if the model cannot be explained.
-fn amounts(
+fn sum_contributions(
     model: &Model,
     profile: &ReferenceProfile,
     (frame, partitions): (&Frame, usize),
 ) -> Result<(Vec<f64>, u64)> {
-    let wanted = (EXPLAINED_MAX / partitions.max(1)).max(1);
-    let step = frame.rows().div_ceil(wanted).max(1);
-    let taken: Vec<bool> = (0..frame.rows()).map(|row| row % step == 0).collect();
-    let some = frame.keep(&taken)?;
-    let values = match model.explain(&some, profile) {
+    let sample_size = (EXPLAINED_MAX / partitions.max(1)).max(1);
+    let step = frame.rows().div_ceil(sample_size).max(1);
+    let mask: Vec<bool> = (0..frame.rows()).map(|row| row % step == 0).collect();
+    let sample = frame.filter(&mask)?;
+    let values = match model.explain(&sample, profile) {
         Err(Error::Unexplained { .. }) => return Ok((Vec::new(), 0)),
         values => values?,
     };
-    let (features, rows) = (model.artifact().features.len(), some.rows());
+    let (features, rows) = (model.artifact().features.len(), sample.rows());
     let margins = values.len() / (rows * (features + 1)).max(1);
     let mut amounts = vec![0.0; margins * features];
     for row in values.chunks_exact((margins * (features + 1)).max(1)) {
-        let added = row
+        let contributions = row
             .chunks_exact(features + 1)
             .flat_map(|margin| &margin[..features]);
-        for (sum, value) in amounts.iter_mut().zip(added) {
+        for (sum, value) in amounts.iter_mut().zip(contributions) {
             *sum += value.abs();
         }
     }
@@ -185,37 +185,37 @@ fn amounts(
 }
 
 /// Bins predictions: ten equal-width bins for probabilities, and the profile's bins for regression.
-fn bins((output, profile): (Output, &ReferenceProfile), labels: &[f64], answers: &Answers) -> Vec<Vec<Bin>> {
-    let add = |bins: &mut Vec<Bin>, place: usize, (predicted, observed): (f64, f64)| {
-        let bin = &mut bins[place.min(CALIBRATION_BINS - 1)];
+fn bins((output, profile): (Output, &ReferenceProfile), labels: &[f64], outputs: &ModelOutputs) -> Vec<Vec<Bin>> {
+    let add = |bins: &mut Vec<Bin>, index: usize, (predicted, observed): (f64, f64)| {
+        let bin = &mut bins[index.min(CALIBRATION_BINS - 1)];
         bin.rows += 1;
         bin.predicted += predicted;
         bin.observed += observed;
     };
-    let equal = |share: f64| (share * CALIBRATION_BINS as f64) as usize;
-    let none = || vec![Bin::default(); CALIBRATION_BINS];
+    let uniform_bin = |probability: f64| (probability * CALIBRATION_BINS as f64) as usize;
+    let empty_bins = || vec![Bin::default(); CALIBRATION_BINS];
     if output == Output::Class {
-        let classes = answers.shares.len() / labels.len().max(1);
-        let mut bins = vec![none(); classes];
-        for (label, shares) in labels.iter().zip(answers.shares.chunks_exact(classes.max(1))) {
-            for (class, (bins, share)) in bins.iter_mut().zip(shares).enumerate() {
+        let classes = outputs.probabilities.len() / labels.len().max(1);
+        let mut bins = vec![empty_bins(); classes];
+        for (label, probabilities) in labels.iter().zip(outputs.probabilities.chunks_exact(classes.max(1))) {
+            for (class, (bins, probability)) in bins.iter_mut().zip(probabilities).enumerate() {
                 let observed = f64::from(u8::from(*label as usize == class));
-                add(bins, equal(*share), (*share, observed));
+                add(bins, uniform_bin(*probability), (*probability, observed));
             }
         }
         return bins;
     }
     let edges = &profile.prediction.edges;
-    let mut bins = none();
-    for (label, prediction) in labels.iter().zip(&answers.predictions) {
-        let place = match output {
-            Output::Probability => equal(*prediction),
+    let mut bins = empty_bins();
+    for (label, prediction) in labels.iter().zip(&outputs.predictions) {
+        let index = match output {
+            Output::Probability => uniform_bin(*prediction),
             _ => {
                 let below = edges.partition_point(|edge| edge <= prediction).saturating_sub(1);
                 below * CALIBRATION_BINS / edges.len().max(2).saturating_sub(1)
             }
         };
-        add(&mut bins, place, (*prediction, *label));
+        add(&mut bins, index, (*prediction, *label));
     }
     vec![bins]
 }
@@ -224,27 +224,27 @@ fn bins((output, profile): (Output, &ReferenceProfile), labels: &[f64], answers:
 fn slices(
     (output, profile): (Output, &ReferenceProfile),
     frame: &Frame,
-    (labels, answers): (&[f64], &Answers),
+    (labels, outputs): (&[f64], &ModelOutputs),
 ) -> Result<Vec<Vec<SliceSums>>> {
-    let width = answers.shares.len() / labels.len().max(1);
-    let of_row = |row: usize| {
-        let (label, prediction) = (labels[row], answers.predictions[row]);
+    let width = outputs.probabilities.len() / labels.len().max(1);
+    let row_sums = |row: usize| {
+        let (label, prediction) = (labels[row], outputs.predictions[row]);
         let (loss, hits, means) = match output {
             Output::Number | Output::Cluster => {
                 let error = prediction - label;
                 (error * error, error.abs(), (prediction, label))
             }
             Output::Probability => {
-                let is_right = (label > 0.5) == (prediction >= 0.5);
+                let is_correct = (label > 0.5) == (prediction >= 0.5);
                 let loss = metrics::row_log_loss(label, prediction);
-                (loss, f64::from(u8::from(is_right)), (prediction, label))
+                (loss, f64::from(u8::from(is_correct)), (prediction, label))
             }
             Output::Class => {
-                let share = answers.shares[row * width..]
+                let probability = outputs.probabilities[row * width..]
                     .get(label as usize)
                     .copied()
                     .unwrap_or(0.0);
-                let loss = metrics::row_log_loss(1.0, share);
+                let loss = metrics::row_log_loss(1.0, probability);
                 (loss, f64::from(u8::from(label == prediction)), (0.0, 0.0))
             }
         };
@@ -256,24 +256,24 @@ fn slices(
             observed: means.1,
         }
     };
-    let rows: Vec<SliceSums> = (0..frame.rows()).map(of_row).collect();
+    let rows: Vec<SliceSums> = (0..frame.rows()).map(row_sums).collect();
     let mut slices = Vec::with_capacity(profile.features.len());
     for feature in &profile.features {
         let FeatureShape::Categorical(shape) = &feature.shape else {
             slices.push(Vec::new());
             continue;
         };
-        let mut of_feature = vec![SliceSums::default(); shape.categories.len() + 1];
+        let mut feature_slices = vec![SliceSums::default(); shape.categories.len() + 1];
         for (row, value) in rows.iter().zip(frame.texts(&feature.name)?.iter()) {
-            let place = match value {
+            let index = match value {
                 None => Ok(shape.categories.len()),
                 Some(value) => shape.categories.binary_search_by(|name| name.as_str().cmp(value)),
             };
-            if let Ok(place) = place {
-                of_feature[place].merge(row);
+            if let Ok(index) = index {
+                feature_slices[index].merge(row);
             }
         }
-        slices.push(of_feature);
+        slices.push(feature_slices);
     }
     Ok(slices)
 }

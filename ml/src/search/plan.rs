@@ -12,11 +12,11 @@ use crate::training::fold::Split;
 /// Maximum trials per search.
 pub const TRIALS_MAX: u32 = 1_000;
 /// Each rung divides the number of trials and multiplies the rows by this factor.
-const FACTOR: u32 = 3;
+const HALVING_FACTOR: u32 = 3;
 /// Metrics for which higher is better.
-const RISING: [&str; 5] = ["auc_binned", "accuracy", "r2", "ndcg", "auc"];
+const MAXIMIZED_METRICS: [&str; 5] = ["auc_binned", "accuracy", "r2", "ndcg", "auc"];
 /// If no metric is specified, the first available one of these is used.
-const USUAL: [&str; 3] = ["validation_loss", "log_loss", "rmse"];
+const DEFAULT_METRICS: [&str; 3] = ["validation_loss", "log_loss", "rmse"];
 
 /// The search strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,11 +50,11 @@ impl Plan {
     /// # Errors
     /// [`Error::Setting`] or [`Error::Limit`] with the name and the value, or the error from `make`.
     pub fn check(&self, make: impl Fn(&BTreeMap<String, f64>) -> Result<Algorithm>) -> Result<()> {
-        between("search_trials", self.trials, 2, TRIALS_MAX)?;
+        check_range("search_trials", self.trials, 2, TRIALS_MAX)?;
         if let Some(metric) = &self.metric
-            && !RISING
+            && !MAXIMIZED_METRICS
                 .iter()
-                .chain(&USUAL)
+                .chain(&DEFAULT_METRICS)
                 .chain(&["brier", "mae"])
                 .any(|known| known == metric)
         {
@@ -72,7 +72,7 @@ impl Plan {
             });
         }
         for (name, range) in &self.ranges {
-            for value in range.ends() {
+            for value in range.boundary_values() {
                 make(&BTreeMap::from([(name.clone(), value)]))?;
             }
         }
@@ -80,33 +80,33 @@ impl Plan {
     }
 
     /// Samples the hyperparameters of a trial.
-    pub(super) fn draw(&self, trial: u32) -> BTreeMap<String, f64> {
+    pub(super) fn sample(&self, trial: u32) -> BTreeMap<String, f64> {
         let ranges = self.ranges.iter().enumerate();
-        let drawn = ranges.map(|(place, (name, range))| {
+        let sampled = ranges.map(|(index, (name, range))| {
             (
                 name.clone(),
-                range.draw(crate::boosting::hash::hash(self.seed, trial, place as u64)),
+                range.sample(crate::boosting::hash::hash(self.seed, trial, index as u64)),
             )
         });
-        drawn.collect()
+        sampled.collect()
     }
 
     /// The number of rungs: one more than the number of halvings.
     pub(super) fn rungs(&self) -> u32 {
         match self.method {
             Method::Random => 1,
-            Method::Halving => 1 + self.trials.max(1).ilog(FACTOR),
+            Method::Halving => 1 + self.trials.max(1).ilog(HALVING_FACTOR),
         }
     }
 
     /// The number of trials that reach a rung.
     pub(super) fn survivors(&self, rung: u32) -> usize {
-        (self.trials / FACTOR.pow(rung)).max(1) as usize
+        (self.trials / HALVING_FACTOR.pow(rung)).max(1) as usize
     }
 
     /// The fraction of rows that a rung trains on.
-    pub(super) fn share(&self, rung: u32) -> f64 {
-        1.0 / f64::from(FACTOR.pow(self.rungs() - 1 - rung))
+    pub(super) fn row_fraction(&self, rung: u32) -> f64 {
+        1.0 / f64::from(HALVING_FACTOR.pow(self.rungs() - 1 - rung))
     }
 
     /// Scores a set of metrics. Lower is better. NaN if the target metric is missing.
@@ -115,26 +115,26 @@ impl Plan {
         match self.metric.as_deref() {
             // Distributed evaluation computes only the binned AUC.
             Some("auc") => value("auc_binned").map_or(f64::NAN, |auc| -auc),
-            Some(name) if RISING.contains(&name) => value(name).map_or(f64::NAN, |value| -value),
+            Some(name) if MAXIMIZED_METRICS.contains(&name) => value(name).map_or(f64::NAN, |value| -value),
             Some(name) => value(name).unwrap_or(f64::NAN),
-            None => USUAL.iter().find_map(|name| value(name)).unwrap_or(f64::NAN),
+            None => DEFAULT_METRICS.iter().find_map(|name| value(name)).unwrap_or(f64::NAN),
         }
     }
 }
 
-fn between(name: &'static str, value: u32, least: u32, most: u32) -> Result<()> {
-    if value < least {
+fn check_range(name: &'static str, value: u32, min: u32, max: u32) -> Result<()> {
+    if value < min {
         return Err(Error::TooFew {
             what: name,
             actual: value.into(),
-            needed: least.into(),
+            needed: min.into(),
         });
     }
-    if value > most {
+    if value > max {
         return Err(Error::Limit {
             what: name.to_owned(),
             actual: value.into(),
-            limit: most.into(),
+            limit: max.into(),
         });
     }
     Ok(())

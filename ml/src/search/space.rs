@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 
 /// A range is sampled log-uniformly if its bounds differ by at least this factor.
-const WIDE: f64 = 10.0;
+const LOG_SCALE_RATIO: f64 = 10.0;
 
 /// The values of one hyper-parameter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -36,8 +36,8 @@ impl Range {
     ///
     /// # Errors
     /// [`Error::Setting`] if it is neither.
-    pub fn read(text: &str, is_count: bool) -> Result<Range> {
-        let refused = || Error::Setting {
+    pub fn parse(text: &str, is_count: bool) -> Result<Range> {
+        let invalid = || Error::Setting {
             name: "range",
             value: text.to_owned(),
             expected: "must be LOW..HIGH or a comma-separated list",
@@ -46,11 +46,11 @@ impl Range {
         let values = match text.split_once("..") {
             Some((low, high)) => {
                 let (low, high) = (
-                    number(low).ok_or_else(refused)?,
-                    number(high).ok_or_else(refused)?,
+                    number(low).ok_or_else(invalid)?,
+                    number(high).ok_or_else(invalid)?,
                 );
                 if low >= high {
-                    return Err(refused());
+                    return Err(invalid());
                 }
                 Values::Between(low, high)
             }
@@ -58,7 +58,7 @@ impl Range {
                 text.split(',')
                     .map(number)
                     .collect::<Option<_>>()
-                    .ok_or_else(refused)?,
+                    .ok_or_else(invalid)?,
             ),
         };
         Ok(Range {
@@ -68,7 +68,7 @@ impl Range {
     }
 
     /// The values that are sufficient to validate the whole range.
-    pub fn ends(&self) -> Vec<f64> {
+    pub fn boundary_values(&self) -> Vec<f64> {
         match &self.values {
             Values::Between(low, high) => vec![*low, *high],
             Values::Among(values) => values.clone(),
@@ -76,10 +76,10 @@ impl Range {
     }
 
     /// Samples a value from a pseudorandom hash.
-    pub(super) fn draw(&self, hash: u64) -> f64 {
-        let chance = (hash >> 11) as f64 / (1_u64 << 53) as f64;
+    pub(super) fn sample(&self, hash: u64) -> f64 {
+        let uniform = (hash >> 11) as f64 / (1_u64 << 53) as f64;
         match &self.values {
-            Values::Among(values) => values[(chance * values.len() as f64) as usize],
+            Values::Among(values) => values[(uniform * values.len() as f64) as usize],
             Values::Between(low, high) => {
                 // Widen the bounds, so that each integer gets an equally wide interval.
                 let (low, high) = if self.whole {
@@ -87,10 +87,10 @@ impl Range {
                 } else {
                     (*low, *high)
                 };
-                let value = if low > 0.0 && high / low >= WIDE {
-                    libm::exp(libm::log(low) + chance * (libm::log(high) - libm::log(low)))
+                let value = if low > 0.0 && high / low >= LOG_SCALE_RATIO {
+                    libm::exp(libm::log(low) + uniform * (libm::log(high) - libm::log(low)))
                 } else {
-                    low + chance * (high - low)
+                    low + uniform * (high - low)
                 };
                 if self.whole {
                     value.round().clamp(low.ceil(), high.floor())
@@ -140,29 +140,29 @@ mod tests {
     fn values_stay_within_their_range_and_are_spread_over_it() {
         let draws = |range: &Range| -> Vec<f64> {
             (0..1_000_u64)
-                .map(|draw| range.draw(crate::boosting::hash::hash(1, 0, draw)))
+                .map(|draw| range.sample(crate::boosting::hash::hash(1, 0, draw)))
                 .collect()
         };
-        let wide = draws(&Range::read("0.01..1", false).unwrap());
+        let wide = draws(&Range::parse("0.01..1", false).unwrap());
         let small = wide.iter().filter(|value| **value < 0.1).count();
         assert!(
             wide.iter().all(|value| (0.01..=1.0).contains(value)) && (430..570).contains(&small),
             "{small}"
         );
-        let counts = draws(&Range::read("3..5", true).unwrap());
-        for wanted in [3.0, 4.0, 5.0] {
-            assert!(counts.iter().filter(|value| **value == wanted).count() > 250);
+        let counts = draws(&Range::parse("3..5", true).unwrap());
+        for expected in [3.0, 4.0, 5.0] {
+            assert!(counts.iter().filter(|value| **value == expected).count() > 250);
         }
         assert!(counts.iter().all(|value| [3.0, 4.0, 5.0].contains(value)));
-        let listed = draws(&Range::read("15, 31,63", true).unwrap());
+        let listed = draws(&Range::parse("15, 31,63", true).unwrap());
         assert!(listed.iter().all(|value| [15.0, 31.0, 63.0].contains(value)));
     }
 
     #[test]
-    fn what_is_no_range_is_refused_with_its_text() {
+    fn invalid_range_is_rejected_with_its_text() {
         for text in ["", "1..", "3..1", "1..2..3", "a,b", "1..inf"] {
-            let refused = Range::read(text, false).unwrap_err().to_string();
-            assert!(refused.starts_with(&format!("range is {text}:")), "{refused}");
+            let error = Range::parse(text, false).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("range is {text}:")), "{error}");
         }
     }
 }

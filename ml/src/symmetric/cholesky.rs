@@ -6,7 +6,7 @@
 //! Invariant: elements left of the diagonal are never read.
 
 use super::{ALIASED_PIVOT, PackedSymmetric};
-use crate::forest::kernel::machine::Wide;
+use crate::forest::kernel::simd::SimdLevel;
 
 /// Rows per block.
 const BLOCK: usize = 32;
@@ -16,29 +16,29 @@ const TILE: usize = 16;
 type Tile = [f64; TILE];
 
 /// The upper factor in row-major order. A linearly dependent row is all zeros.
-pub(super) struct Factor {
+pub(super) struct CholeskyFactor {
     order: usize,
     /// Tiles in a row.
     width: usize,
     tiles: Vec<Tile>,
 }
 
-impl Factor {
-    pub(super) fn of(matrix: &PackedSymmetric) -> Factor {
+impl CholeskyFactor {
+    pub(super) fn new(matrix: &PackedSymmetric) -> CholeskyFactor {
         let (order, width) = (matrix.order, matrix.order.div_ceil(TILE));
-        let mut factor = Factor {
+        let mut factor = CholeskyFactor {
             order,
             width,
             // Start from the same value as the standard library's `sum`.
             tiles: vec![[std::iter::empty::<f64>().sum(); TILE]; order * width],
         };
-        Wide::detect().run(
+        SimdLevel::detect().run(
             #[inline(always)]
             || {
                 for first in (0..order).step_by(BLOCK) {
                     let end = (first + BLOCK).min(order);
                     for row in first..end {
-                        factor.finish(matrix, first, row);
+                        factor.factor_row(matrix, first, row);
                     }
                     factor.add_below(first, end);
                 }
@@ -48,9 +48,9 @@ impl Factor {
     }
 
     /// Solves for the given right-hand side.
-    pub(super) fn solve(&self, right: &[f64]) -> Vec<f64> {
+    pub(super) fn solve(&self, rhs: &[f64]) -> Vec<f64> {
         let mut sums: Vec<f64> = vec![std::iter::empty::<f64>().sum(); self.order];
-        let mut solution = right.to_vec();
+        let mut solution = rhs.to_vec();
         for row in 0..self.order {
             let (pivot, others) = self.row(row);
             solution[row] = if pivot == 0.0 {
@@ -65,8 +65,8 @@ impl Factor {
         for row in (0..self.order).rev() {
             let (pivot, others) = self.row(row);
             let known = others.iter().zip(&solution[row + 1..]).rev();
-            let left = known.fold(solution[row], |left, (factor, value)| left - factor * value);
-            solution[row] = if pivot == 0.0 { 0.0 } else { left / pivot };
+            let residual = known.fold(solution[row], |residual, (factor, value)| residual - factor * value);
+            solution[row] = if pivot == 0.0 { 0.0 } else { residual / pivot };
         }
         solution
     }
@@ -79,21 +79,21 @@ impl Factor {
 
     /// Applies the block's earlier rows to `row`, then factors it.
     #[inline(always)]
-    fn finish(&mut self, matrix: &PackedSymmetric, first: usize, row: usize) {
+    fn factor_row(&mut self, matrix: &PackedSymmetric, first: usize, row: usize) {
         let (done, rest) = self.tiles.split_at_mut(row * self.width);
         let line = rest[..self.width].as_flattened_mut();
-        for before in done[first * self.width..].chunks_exact(self.width) {
-            let before = before.as_flattened();
-            let factor = before[row];
-            for (sum, other) in line[row..].iter_mut().zip(&before[row..]) {
+        for earlier in done[first * self.width..].chunks_exact(self.width) {
+            let earlier = earlier.as_flattened();
+            let factor = earlier[row];
+            for (sum, other) in line[row..].iter_mut().zip(&earlier[row..]) {
                 *sum += factor * other;
             }
         }
         let start = matrix.start(row);
         let elements = &matrix.upper[start..start + self.order - row];
-        let left = elements[0] - line[row];
-        let pivot = if left > ALIASED_PIVOT * elements[0] {
-            left.sqrt()
+        let residual = elements[0] - line[row];
+        let pivot = if residual > ALIASED_PIVOT * elements[0] {
+            residual.sqrt()
         } else {
             0.0
         };
@@ -112,24 +112,24 @@ impl Factor {
     fn add_below(&mut self, first: usize, end: usize) {
         let (done, below) = self.tiles.split_at_mut(end * self.width);
         let block = &done[first * self.width..];
-        for place in end / TILE..self.width {
-            let mut near = [[0.0; TILE]; BLOCK];
-            for (near, row) in near.iter_mut().zip(block.chunks_exact(self.width)) {
-                *near = row[place];
+        for index in end / TILE..self.width {
+            let mut panel = [[0.0; TILE]; BLOCK];
+            for (panel, row) in panel.iter_mut().zip(block.chunks_exact(self.width)) {
+                *panel = row[index];
             }
-            let near = &near[..end - first];
+            let panel = &panel[..end - first];
             // Rows that begin after this tile have nothing in it.
             let rows = below.chunks_exact_mut(self.width).enumerate();
-            for (row, line) in rows.take(((place + 1) * TILE).saturating_sub(end)) {
+            for (row, line) in rows.take(((index + 1) * TILE).saturating_sub(end)) {
                 let row = end + row;
-                let mut sums = line[place];
-                for (other, near) in block.chunks_exact(self.width).zip(near) {
+                let mut sums = line[index];
+                for (other, panel) in block.chunks_exact(self.width).zip(panel) {
                     let factor = other[row / TILE][row % TILE];
-                    for (sum, other) in sums.iter_mut().zip(near) {
+                    for (sum, other) in sums.iter_mut().zip(panel) {
                         *sum += factor * other;
                     }
                 }
-                line[place] = sums;
+                line[index] = sums;
             }
         }
     }
@@ -141,7 +141,7 @@ mod tests {
     use crate::preprocess::encode::DesignRow;
 
     /// Naive reference implementation.
-    fn plainly(matrix: &PackedSymmetric, right: &[f64]) -> Vec<f64> {
+    fn solve_naive(matrix: &PackedSymmetric, rhs: &[f64]) -> Vec<f64> {
         let order = matrix.order();
         let mut lower = vec![vec![0.0; order]; order];
         let dot = |one: &[f64], other: &[f64]| one.iter().zip(other).map(|(x, y)| x * y).sum::<f64>();
@@ -153,19 +153,19 @@ mod tests {
                     lower[row][column] = (matrix.get(column, row) - sum) / pivot;
                 }
             }
-            let left = matrix.get(row, row) - dot(&lower[row][..row], &lower[row]);
-            if left > ALIASED_PIVOT * matrix.get(row, row) {
-                lower[row][row] = left.sqrt();
+            let residual = matrix.get(row, row) - dot(&lower[row][..row], &lower[row]);
+            if residual > ALIASED_PIVOT * matrix.get(row, row) {
+                lower[row][row] = residual.sqrt();
             }
         }
-        let mut solution = right.to_vec();
-        let over = |value: f64, pivot: f64| if pivot == 0.0 { 0.0 } else { value / pivot };
+        let mut solution = rhs.to_vec();
+        let divide = |value: f64, pivot: f64| if pivot == 0.0 { 0.0 } else { value / pivot };
         for row in 0..order {
             let sum = dot(&lower[row][..row], &solution);
-            solution[row] = over(solution[row] - sum, lower[row][row]);
+            solution[row] = divide(solution[row] - sum, lower[row][row]);
         }
         for row in (0..order).rev() {
-            let value = over(solution[row], lower[row][row]);
+            let value = divide(solution[row], lower[row][row]);
             solution[row] = value;
             for column in 0..row {
                 solution[column] -= lower[row][column] * value;
@@ -175,10 +175,10 @@ mod tests {
     }
 
     #[test]
-    fn every_bit_is_that_of_a_plain_loop() {
+    fn blocked_solver_is_bit_identical_to_the_naive_one() {
         for order in [1, 2, 15, 16, 17, 33, 64, 101] {
             let mut matrix = PackedSymmetric::zero(order);
-            let spread = |place: usize| ((place + 1) as f64 * 0.618_033_988).fract() - 0.3;
+            let spread = |index: usize| ((index + 1) as f64 * 0.618_033_988).fract() - 0.3;
             for row in 0..3 * order {
                 let mut numbers: Vec<f64> = (0..order - 1)
                     .map(|column| spread(row * order + column))
@@ -193,10 +193,10 @@ mod tests {
                 };
                 matrix.add_outer(row, 0.5);
             }
-            let right: Vec<f64> = (0..order).map(|row| spread(row * row)).collect();
+            let rhs: Vec<f64> = (0..order).map(|row| spread(row * row)).collect();
             let bits = |values: Vec<f64>| values.into_iter().map(f64::to_bits).collect::<Vec<_>>();
-            let found = Factor::of(&matrix).solve(&right);
-            assert_eq!(bits(found), bits(plainly(&matrix, &right)), "order {order}");
+            let actual = CholeskyFactor::new(&matrix).solve(&rhs);
+            assert_eq!(bits(actual), bits(solve_naive(&matrix, &rhs)), "order {order}");
         }
     }
 }

@@ -15,12 +15,12 @@ pub struct Curve {
 
 impl Curve {
     /// The curve of a tree ensemble.
-    pub(super) fn of(rounds: &[Round]) -> Curve {
+    pub(super) fn from_rounds(rounds: &[Round]) -> Curve {
         // Averaged trees have no per-round loss.
-        let learnt = rounds.iter().map(|round| round.learnt_loss);
+        let train_losses = rounds.iter().map(|round| round.learnt_loss);
         let is_known = rounds.iter().any(|round| round.learnt_loss != 0.0);
         Curve {
-            learnt: if is_known { learnt.collect() } else { Vec::new() },
+            learnt: if is_known { train_losses.collect() } else { Vec::new() },
             held_out: rounds.iter().filter_map(|round| round.loss).collect(),
         }
     }

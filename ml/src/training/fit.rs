@@ -12,20 +12,20 @@ use crate::boosting::bins::ColumnBins;
 use crate::boosting::coordinator::Coordinator;
 use crate::boosting::objective::Objective;
 use crate::boosting::plan::Plan;
-use crate::boosting::pools::{Crowded, pool};
+use crate::boosting::pools::{PooledColumn, pool};
 use crate::boosting::summary::Summary;
 use crate::clusters::Clustering;
 use crate::clusters::sums::ClusterSums;
 use crate::error::{Error, Result};
 use crate::feature::FeatureSpec;
 use crate::linear::GramSums;
-use crate::logistic::{Descent, Ending, LogisticSums, classes};
+use crate::logistic::{NewtonSolver, StopReason, LogisticSums, classes};
 use crate::model::parameters::Parameters;
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::Encoder;
 
 use super::TrainingSpec;
-use super::growing::Growing;
+use super::growing::TreeTraining;
 use super::reduce::{merge_in_order, unexpected};
 use super::task::{Partial, Task};
 
@@ -35,52 +35,52 @@ pub(super) enum Fit {
     /// One round of Gram matrices.
     Gram { l2: f64 },
     /// One round per trial point.
-    Descent(Descent),
+    Descent(NewtonSolver),
     /// One round on one node.
     Local,
     /// One round to compute the plan's bins. Only reached by jobs that an earlier build started.
     Bins(Plan),
     /// Tree training.
-    Trees(Growing),
+    Trees(TreeTraining),
     /// One round of per-class moments.
     Moments { variance_smoothing: f64 },
     /// One round per trial point, for more than two classes.
-    Classes { descent: Descent, classes: usize },
+    Classes { descent: NewtonSolver, classes: usize },
     /// One round for the initial centres, then one per iteration.
     Clusters(Clustering),
     /// One round to pool the categories of high-cardinality columns.
-    Pools(Plan, Vec<Crowded>),
+    Pools(Plan, Vec<PooledColumn>),
 }
 
 /// The progress of an iterative fit.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct IterationStats {
     pub(super) iterations: u32,
     pub(super) objective: Option<f64>,
     pub(super) gradient_max: Option<f64>,
 }
 
 /// The result of a fit.
-pub(super) struct Found {
+pub(super) struct FitResult {
     pub(super) parameters: Parameters,
     pub(super) metrics: BTreeMap<String, f64>,
 }
 
-impl Found {
+impl FitResult {
     /// The trees of the best rounds.
-    pub(super) fn of_trees(coordinator: &Coordinator) -> Found {
+    pub(super) fn from_trees(coordinator: &Coordinator) -> FitResult {
         let forest = coordinator.grown();
         let mut metrics = BTreeMap::from([("trees".to_owned(), forest.trees.len() as f64)]);
         let losses = coordinator.rounds().iter().filter_map(|round| round.loss);
-        if let Some(least) = losses.min_by(f64::total_cmp) {
-            metrics.insert("validation_loss".to_owned(), least);
+        if let Some(best_loss) = losses.min_by(f64::total_cmp) {
+            metrics.insert("validation_loss".to_owned(), best_loss);
         }
         if forest.objective == Objective::Ranked
             && let Some(last) = coordinator.rounds().get(forest.trees.len().saturating_sub(1))
         {
             metrics.insert("ndcg".to_owned(), 1.0 - last.learnt_loss);
         }
-        Found {
+        FitResult {
             parameters: Parameters::Grown(forest),
             metrics,
         }
@@ -97,7 +97,7 @@ impl Fit {
         Ok(match algorithm {
             Algorithm::LinearRegression { l2 } => Fit::Gram { l2: *l2 },
             Algorithm::LogisticRegression { c, iterations_max } => {
-                Fit::Descent(Descent::new(*c, *iterations_max, columns))
+                Fit::Descent(NewtonSolver::new(*c, *iterations_max, columns))
             }
             Algorithm::DecisionTree { .. }
             | Algorithm::RandomForest { .. }
@@ -111,8 +111,8 @@ impl Fit {
             Algorithm::Named { algorithm, classes } => match &**algorithm {
                 Algorithm::LogisticRegression { c, iterations_max } if classes.len() > 2 => {
                     let classes = classes.len();
-                    let numbers = classes * (columns + 1);
-                    let descent = Descent::new(*c, *iterations_max, numbers - 1);
+                    let parameter_count = classes * (columns + 1);
+                    let descent = NewtonSolver::new(*c, *iterations_max, parameter_count - 1);
                     Fit::Classes { descent, classes }
                 }
                 algorithm => return Fit::new(algorithm, features, (rows, columns)),
@@ -136,7 +136,7 @@ impl Fit {
     /// Supplies the bins for tree training, if they are available and needed.
     pub(super) fn with_bins(self, bins: Option<(Vec<ColumnBins>, Summary)>) -> Fit {
         match (self, bins) {
-            (Fit::Bins(plan), Some((columns, summary))) => binned(Plan { columns, ..plan }, &summary),
+            (Fit::Bins(plan), Some((columns, summary))) => after_binning(Plan { columns, ..plan }, &summary),
             (fit, _) => fit,
         }
     }
@@ -152,16 +152,16 @@ impl Fit {
             },
             Fit::Local => Task::Local { spec, preprocessor },
             Fit::Bins(_) => Task::Bins { spec },
-            Fit::Pools(_, crowded) => Task::Pool {
+            Fit::Pools(_, pooled) => Task::Pool {
                 spec,
-                crowded: crowded.clone(),
+                crowded: pooled.clone(),
             },
             Fit::Trees(growing) => Task::Grow {
                 spec,
                 plan: growing.plan.clone(),
             },
             Fit::Moments { .. } => Task::Moments { spec, preprocessor },
-            Fit::Clusters(clustering) => match clustering.draw() {
+            Fit::Clusters(clustering) => match clustering.initial_sample() {
                 Some(draw) => Task::Sample {
                     spec,
                     preprocessor,
@@ -192,14 +192,14 @@ impl Fit {
     }
 
     /// The progress of an iterative fit.
-    pub(super) fn told(&self) -> Told {
+    pub(super) fn iteration_stats(&self) -> IterationStats {
         match self {
-            Fit::Descent(descent) | Fit::Classes { descent, .. } => Told {
+            Fit::Descent(descent) | Fit::Classes { descent, .. } => IterationStats {
                 iterations: descent.iterations(),
                 objective: descent.objective(),
                 gradient_max: Some(descent.gradient_max()),
             },
-            Fit::Clusters(clustering) => Told {
+            Fit::Clusters(clustering) => IterationStats {
                 iterations: clustering.rounds(),
                 objective: clustering.inertia(),
                 gradient_max: None,
@@ -209,7 +209,7 @@ impl Fit {
             | Fit::Bins(_)
             | Fit::Pools(..)
             | Fit::Trees(_)
-            | Fit::Moments { .. } => Told::default(),
+            | Fit::Moments { .. } => IterationStats::default(),
         }
     }
 
@@ -218,7 +218,7 @@ impl Fit {
         &mut self,
         preprocessor: &Preprocessor,
         partials: Vec<Partial>,
-    ) -> Result<Option<Found>> {
+    ) -> Result<Option<FitResult>> {
         match self {
             Fit::Gram { l2 } => step_gram(*l2, partials).map(Some),
             Fit::Descent(descent) => step_descent(descent, 1, partials),
@@ -232,8 +232,8 @@ impl Fit {
                 *self = step_bins(plan, partials)?;
                 Ok(None)
             }
-            Fit::Pools(plan, crowded) => {
-                *self = step_pools(plan.clone(), crowded, partials)?;
+            Fit::Pools(plan, pooled) => {
+                *self = step_pools(plan.clone(), pooled, partials)?;
                 Ok(None)
             }
             // Shard responses go to the tree coordinator instead.
@@ -245,44 +245,44 @@ impl Fit {
     }
 }
 
-fn step_gram(l2: f64, partials: Vec<Partial>) -> Result<Found> {
-    let take = |partial| match partial {
+fn step_gram(l2: f64, partials: Vec<Partial>) -> Result<FitResult> {
+    let extract = |partial| match partial {
         Partial::Gram(sums) => Ok(sums),
         other => Err(unexpected("gram", &other)),
     };
-    let sums = merge_in_order(partials, take, |sums: &mut GramSums, next| sums.merge(&next))?;
-    Ok(Found {
+    let sums = merge_in_order(partials, extract, |sums: &mut GramSums, next| sums.merge(&next))?;
+    Ok(FitResult {
         parameters: Parameters::Linear(sums.solve(l2)?),
         metrics: BTreeMap::new(),
     })
 }
 
 /// `intercepts` is the number of classes if there are more than two, otherwise 1.
-fn step_descent(descent: &mut Descent, intercepts: usize, partials: Vec<Partial>) -> Result<Option<Found>> {
-    let due = descent.iterations();
-    let take = |partial| match partial {
-        Partial::Gradient { round, sums } if round == due => Ok(sums),
+fn step_descent(descent: &mut NewtonSolver, intercepts: usize, partials: Vec<Partial>) -> Result<Option<FitResult>> {
+    let current_round = descent.iterations();
+    let extract = |partial| match partial {
+        Partial::Gradient { round, sums } if round == current_round => Ok(sums),
         Partial::Gradient { round, .. } => Err(Error::StalePartial {
-            expected: due,
+            expected: current_round,
             actual: round,
         }),
         other => Err(unexpected("gradient", &other)),
     };
-    let sums = merge_in_order(partials, take, |sums: &mut LogisticSums, next| sums.merge(&next))?;
+    let sums = merge_in_order(partials, extract, |sums: &mut LogisticSums, next| sums.merge(&next))?;
     descent.step(sums, intercepts)?;
-    let Some(ending) = descent.ending() else {
+    let Some(reason) = descent.stop_reason() else {
         return Ok(None);
     };
-    let converged = match ending {
-        Ending::Converged | Ending::Stalled => 1.0,
-        Ending::OutOfIterations => 0.0,
+    let converged = match reason {
+        StopReason::Converged | StopReason::Stalled => 1.0,
+        StopReason::OutOfIterations => 0.0,
     };
     let metrics = BTreeMap::from([
         ("converged".to_owned(), converged),
         ("iterations".to_owned(), f64::from(descent.iterations())),
         ("objective".to_owned(), descent.objective().unwrap_or(0.0)),
     ]);
-    Ok(Some(Found {
+    Ok(Some(FitResult {
         parameters: match intercepts {
             1 => Parameters::Logistic(descent.coefficients()),
             classes => Parameters::Softmax(classes::coefficients(&descent.trial(), classes)),
@@ -295,12 +295,12 @@ fn step_moments(
     variance_smoothing: f64,
     preprocessor: &Preprocessor,
     partials: Vec<Partial>,
-) -> Result<Found> {
-    let take = |partial| match partial {
+) -> Result<FitResult> {
+    let extract = |partial| match partial {
         Partial::Moments(moments) => Ok(moments),
         other => Err(unexpected("moments", &other)),
     };
-    let moments = merge_in_order(partials, take, |moments: &mut ClassMoments, next| {
+    let moments = merge_in_order(partials, extract, |moments: &mut ClassMoments, next| {
         moments.merge(&next)
     })?;
     let indicators = Encoder::new(preprocessor).indicators();
@@ -309,26 +309,26 @@ fn step_moments(
         Ok([negative, positive]) => Parameters::NaiveBayes { negative, positive },
         Err(several) => Parameters::Bayes(several),
     };
-    Ok(Found {
+    Ok(FitResult {
         parameters,
         metrics: BTreeMap::new(),
     })
 }
 
-fn step_clusters(clustering: &mut Clustering, partials: Vec<Partial>) -> Result<Option<Found>> {
+fn step_clusters(clustering: &mut Clustering, partials: Vec<Partial>) -> Result<Option<FitResult>> {
     if clustering.centres().is_empty() {
-        let drawn = partials.into_iter().map(|partial| match partial {
+        let samples = partials.into_iter().map(|partial| match partial {
             Partial::Sample(rows) => Ok(rows),
             other => Err(unexpected("sample", &other)),
         });
-        clustering.begin(&drawn.collect::<Result<Vec<_>>>()?)?;
+        clustering.begin(&samples.collect::<Result<Vec<_>>>()?)?;
         return Ok(None);
     }
-    let take = |partial| match partial {
+    let extract = |partial| match partial {
         Partial::Cluster(sums) => Ok(sums),
         other => Err(unexpected("cluster", &other)),
     };
-    let sums = merge_in_order(partials, take, |sums: &mut ClusterSums, next| sums.merge(&next))?;
+    let sums = merge_in_order(partials, extract, |sums: &mut ClusterSums, next| sums.merge(&next))?;
     if !clustering.step(&sums)? {
         return Ok(None);
     }
@@ -336,7 +336,7 @@ fn step_clusters(clustering: &mut Clustering, partials: Vec<Partial>) -> Result<
         ("inertia", clustering.inertia().unwrap_or_default()),
         ("iterations", f64::from(clustering.rounds())),
     ];
-    Ok(Some(Found {
+    Ok(Some(FitResult {
         parameters: Parameters::KMeans {
             centres: clustering.centres().to_vec(),
         },
@@ -345,13 +345,13 @@ fn step_clusters(clustering: &mut Clustering, partials: Vec<Partial>) -> Result<
 }
 
 fn step_bins(plan: &Plan, partials: Vec<Partial>) -> Result<Fit> {
-    let take = |partial| match partial {
+    let extract = |partial| match partial {
         Partial::Bins(summary) => Ok(summary),
         other => Err(unexpected("bins", &other)),
     };
-    let summary = merge_in_order(partials, take, |summary: &mut Summary, next| summary.add(&next))?;
+    let summary = merge_in_order(partials, extract, |summary: &mut Summary, next| summary.add(&next))?;
     let columns = summary.bins();
-    Ok(binned(
+    Ok(after_binning(
         Plan {
             columns,
             ..plan.clone()
@@ -360,31 +360,31 @@ fn step_bins(plan: &Plan, partials: Vec<Partial>) -> Result<Fit> {
     ))
 }
 
-fn step_pools(mut plan: Plan, crowded: &[Crowded], partials: Vec<Partial>) -> Result<Fit> {
+fn step_pools(mut plan: Plan, pooled: &[PooledColumn], partials: Vec<Partial>) -> Result<Fit> {
     let tallies = partials.into_iter().map(|partial| match partial {
         Partial::Pool(tallies) => Ok(tallies),
         other => Err(unexpected("pool", &other)),
     });
-    pool(&mut plan.columns, crowded, &tallies.collect::<Result<Vec<_>>>()?)?;
-    Ok(growing(plan))
+    pool(&mut plan.columns, pooled, &tallies.collect::<Result<Vec<_>>>()?)?;
+    Ok(start_trees(plan))
 }
 
 /// The next state once the plan has its bins.
-fn binned(plan: Plan, summary: &Summary) -> Fit {
-    match Crowded::all(summary, plan.settings.objective) {
-        crowded if crowded.is_empty() => growing(plan),
-        crowded => Fit::Pools(plan, crowded),
+fn after_binning(plan: Plan, summary: &Summary) -> Fit {
+    match PooledColumn::all(summary, plan.settings.objective) {
+        pooled if pooled.is_empty() => start_trees(plan),
+        pooled => Fit::Pools(plan, pooled),
     }
 }
 
-fn growing(plan: Plan) -> Fit {
+fn start_trees(plan: Plan) -> Fit {
     let rounds = Vec::new();
-    Fit::Trees(Growing { plan, rounds })
+    Fit::Trees(TreeTraining { plan, rounds })
 }
 
-fn step_local(partials: Vec<Partial>) -> Result<Found> {
+fn step_local(partials: Vec<Partial>) -> Result<FitResult> {
     match partials.into_iter().next() {
-        Some(Partial::Local(fit)) => Ok(Found {
+        Some(Partial::Local(fit)) => Ok(FitResult {
             parameters: fit.parameters,
             metrics: fit.metrics,
         }),

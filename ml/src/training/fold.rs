@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::boosting::hash::{hash, is_in};
+use crate::boosting::hash::{hash, is_sampled};
 use crate::error::{Error, Result};
 use crate::frame::{ColumnValues, Frame};
 
@@ -114,39 +114,39 @@ pub fn check(folds: u32) -> Result<()> {
 
 /// A row's role in a trial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Side {
-    Teaches,
-    Judges,
-    Rests,
+pub(crate) enum RowRole {
+    Train,
+    Validation,
+    Unused,
 }
 
 impl Fold {
     /// The role of each row of a partition.
-    pub(crate) fn sides(&self, partition: &Frame) -> Result<Vec<Side>> {
-        let sides: Vec<Side> = match &self.split {
+    pub(crate) fn row_roles(&self, partition: &Frame) -> Result<Vec<RowRole>> {
+        let roles: Vec<RowRole> = match &self.split {
             Split::Time { column, from, until } => {
-                let side = |time: &f64| match time {
-                    time if time < from => Side::Teaches,
-                    time if time < until => Side::Judges,
-                    _ => Side::Rests,
+                let role = |time: &f64| match time {
+                    time if time < from => RowRole::Train,
+                    time if time < until => RowRole::Validation,
+                    _ => RowRole::Unused,
                 };
-                partition.floats(column)?.iter().map(side).collect()
+                partition.floats(column)?.iter().map(role).collect()
             }
             Split::Group { column, parts, part } => {
                 let missing = || Error::MissingColumn { name: column.clone() };
                 let values = &partition.column(column).ok_or_else(missing)?.values;
-                let side = |row| match hash(self.seed, u32::MAX, key(values, row)) % u64::from(*parts) {
-                    found if found == u64::from(*part) => Side::Judges,
-                    _ => Side::Teaches,
+                let role = |row| match hash(self.seed, u32::MAX, key(values, row)) % u64::from(*parts) {
+                    bucket if bucket == u64::from(*part) => RowRole::Validation,
+                    _ => RowRole::Train,
                 };
-                (0..partition.rows()).map(side).collect()
+                (0..partition.rows()).map(role).collect()
             }
         };
-        let drawn = |(row, side): (usize, Side)| match side {
-            Side::Teaches if !is_in(hash(self.seed, 0, row as u64), self.share) => Side::Rests,
-            side => side,
+        let subsample = |(row, role): (usize, RowRole)| match role {
+            RowRole::Train if !is_sampled(hash(self.seed, 0, row as u64), self.share) => RowRole::Unused,
+            role => role,
         };
-        Ok(sides.into_iter().enumerate().map(drawn).collect())
+        Ok(roles.into_iter().enumerate().map(subsample).collect())
     }
 }
 
@@ -173,25 +173,25 @@ mod tests {
     }
 
     #[test]
-    fn the_future_judges_what_the_past_has_taught() {
+    fn time_split_trains_on_the_past_and_validates_on_the_future() {
         let (column, from, until) = ("time".to_owned(), 300.0, 600.0);
         let fold = Fold {
             split: Split::Time { column, from, until },
             share: 0.5,
             seed: 1,
         };
-        let sides = fold.sides(&rows()).unwrap();
-        let taught = sides[..300].iter().filter(|side| **side == Side::Teaches).count();
+        let roles = fold.row_roles(&rows()).unwrap();
+        let train_rows = roles[..300].iter().filter(|role| **role == RowRole::Train).count();
         assert!(
-            (120..180).contains(&taught),
-            "expected half of the earlier rows to be sampled, got {taught}"
+            (120..180).contains(&train_rows),
+            "expected half of the earlier rows to be sampled, got {train_rows}"
         );
-        assert!(sides[300..600].iter().all(|side| *side == Side::Judges));
-        assert!(sides[600..].iter().all(|side| *side == Side::Rests));
+        assert!(roles[300..600].iter().all(|role| *role == RowRole::Validation));
+        assert!(roles[600..].iter().all(|role| *role == RowRole::Unused));
     }
 
     #[test]
-    fn parts_in_time_follow_each_other_and_need_times_of_their_own() {
+    fn time_folds_are_consecutive_and_need_distinct_timestamps() {
         let times = (0..100).rev().map(f64::from).collect();
         let folds = Split::by_time("time", times, 3).unwrap();
         let ends: Vec<(f64, f64)> = folds
@@ -202,8 +202,8 @@ mod tests {
             })
             .collect();
         assert_eq!(ends, [(25.0, 50.0), (50.0, 75.0), (75.0, f64::MAX)]);
-        let refused = Split::by_time("time", vec![5.0; 100], 3).unwrap_err().to_string();
-        assert!(refused.contains("1 found, at least 4 needed"), "{refused}");
+        let error = Split::by_time("time", vec![5.0; 100], 3).unwrap_err().to_string();
+        assert!(error.contains("1 found, at least 4 needed"), "{error}");
         assert!(
             Split::by_group("user", 21)
                 .unwrap_err()
@@ -213,8 +213,8 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_on_one_side_and_judges_once() {
-        let mut judged = vec![0; 900];
+    fn each_group_stays_together_and_is_validated_once() {
+        let mut validations = vec![0; 900];
         for part in 0..3 {
             let fold = Fold {
                 split: Split::Group {
@@ -225,12 +225,12 @@ mod tests {
                 share: 1.0,
                 seed: 5,
             };
-            let sides = fold.sides(&rows()).unwrap();
-            for (row, side) in sides.iter().enumerate() {
-                assert_eq!(*side, sides[row % 90]);
-                judged[row] += usize::from(*side == Side::Judges);
+            let roles = fold.row_roles(&rows()).unwrap();
+            for (row, role) in roles.iter().enumerate() {
+                assert_eq!(*role, roles[row % 90]);
+                validations[row] += usize::from(*role == RowRole::Validation);
             }
         }
-        assert_eq!(judged, [1; 900]);
+        assert_eq!(validations, [1; 900]);
     }
 }

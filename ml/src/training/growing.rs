@@ -8,21 +8,21 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::fold::Side;
-use super::latest;
+use super::fold::RowRole;
+use super::holdout;
 use super::{TrainingRows, TrainingSpec};
 use crate::algorithm::Algorithm;
-use crate::boosting::binned::Keep;
+use crate::boosting::binned::BinStorage;
 use crate::boosting::coordinator::{Coordinator, Round};
 use crate::boosting::partition::Partition;
 use crate::boosting::plan::Plan;
-use crate::boosting::shard::{Intake, Shard};
+use crate::boosting::shard::{ShardBuilder, Shard};
 use crate::error::{Error, Result};
 use crate::frame::{ColumnValues, Frame};
 
 /// The state of tree training.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Growing {
+pub struct TreeTraining {
     /// Features, bins and settings.
     pub plan: Plan,
     /// The finished rounds. Not serialized, because checkpointing appends them one at a time.
@@ -30,7 +30,7 @@ pub struct Growing {
     pub rounds: Vec<Round>,
 }
 
-impl Growing {
+impl TreeTraining {
     /// Creates a coordinator that resumes after the finished rounds.
     ///
     /// # Errors
@@ -42,7 +42,7 @@ impl Growing {
 
 /// A partition's position in its dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct PartitionSpan {
     /// The zero-based partition index.
     pub number: usize,
     /// The number of rows in earlier partitions.
@@ -50,48 +50,48 @@ pub struct Place {
     /// The number of rows in this partition.
     pub rows: usize,
     /// The number of rows in the dataset.
-    pub rows_of_all: usize,
+    pub total_rows: usize,
     /// The number of partitions.
     pub partitions: usize,
 }
 
-impl Place {
+impl PartitionSpan {
     /// Computes the spans of partitions from their row counts.
-    pub fn of_all(sizes: impl IntoIterator<Item = usize>) -> Vec<Place> {
+    pub fn from_sizes(sizes: impl IntoIterator<Item = usize>) -> Vec<PartitionSpan> {
         let sizes: Vec<usize> = sizes.into_iter().collect();
-        let rows_of_all = sizes.iter().sum();
+        let total_rows = sizes.iter().sum();
         let mut first = 0;
-        let place = |(number, rows): (usize, &usize)| {
-            let place = Place {
+        let span = |(number, rows): (usize, &usize)| {
+            let span = PartitionSpan {
                 number,
                 first,
                 rows: *rows,
-                rows_of_all,
+                total_rows,
                 partitions: sizes.len(),
             };
             first += rows;
-            place
+            span
         };
-        sizes.iter().enumerate().map(place).collect()
+        sizes.iter().enumerate().map(span).collect()
     }
 }
 
-/// Builds a shard from the partitions whose indices are in `numbers`.
+/// Builds a shard from the partitions whose indices are in `numeric_labels`.
 ///
 /// # Errors
 /// If a partition does not exist, a column is missing, or a label is invalid.
 pub fn shard(spec: &TrainingSpec, plan: &Plan, partitions: &[Frame], numbers: &[u32]) -> Result<Shard> {
-    let places = Place::of_all(partitions.iter().map(Frame::rows));
-    let own = numbers.iter().map(|number| {
-        places.get(*number as usize).copied().ok_or(Error::Shape {
+    let spans = PartitionSpan::from_sizes(partitions.iter().map(Frame::rows));
+    let selected = numbers.iter().map(|number| {
+        spans.get(*number as usize).copied().ok_or(Error::Shape {
             what: "list of partitions",
             expected: *number as usize + 1,
             actual: partitions.len(),
         })
     });
-    let own = own.collect::<Result<Vec<Place>>>()?;
-    take_in(spec, plan, (&own, Keep::InMemory), |place| {
-        Ok(&partitions[place.number])
+    let selected = selected.collect::<Result<Vec<PartitionSpan>>>()?;
+    load_shard(spec, plan, (&selected, BinStorage::InMemory), |span| {
+        Ok(&partitions[span.number])
     })
 }
 
@@ -99,30 +99,30 @@ pub fn shard(spec: &TrainingSpec, plan: &Plan, partitions: &[Frame], numbers: &[
 ///
 /// # Errors
 /// As [`shard`], and if a partition cannot be read or its bins cannot be stored.
-pub fn take_in<F: Borrow<Frame>>(
+pub fn load_shard<F: Borrow<Frame>>(
     spec: &TrainingSpec,
     plan: &Plan,
-    (places, keep): (&[Place], Keep),
-    read: impl Fn(&Place) -> Result<F>,
+    (spans, storage): (&[PartitionSpan], BinStorage),
+    read: impl Fn(&PartitionSpan) -> Result<F>,
 ) -> Result<Shard> {
-    let room = places.iter().map(|place| place.rows).sum();
-    let mut intake = Intake::new(plan.clone(), room, keep)?;
-    for place in places {
-        with_rows(spec, (read(place)?.borrow(), place), |rows| intake.take(rows))?;
+    let capacity = spans.iter().map(|span| span.rows).sum();
+    let mut builder = ShardBuilder::new(plan.clone(), capacity, storage)?;
+    for span in spans {
+        with_rows(spec, (read(span)?.borrow(), span), |rows| builder.add_partition(rows))?;
     }
-    Ok(intake.finish())
+    Ok(builder.finish())
 }
 
 /// Calls `work` with a partition's rows, prepared for tree training.
 pub(super) fn with_rows<T>(
     spec: &TrainingSpec,
-    (partition, place): (&Frame, &Place),
+    (partition, span): (&Frame, &PartitionSpan),
     work: impl FnOnce(&Partition<'_>) -> Result<T>,
 ) -> Result<T> {
-    let held_out = held_out(spec, partition, place)?;
-    let rows = spec.rows_that(partition, |side| side != Side::Rests)?;
+    let held_out = held_out(spec, partition, span)?;
+    let rows = spec.rows_with_role(partition, |role| role != RowRole::Unused)?;
     work(&Partition {
-        number: place.number as u32,
+        number: span.number as u32,
         frame: &rows.frame,
         labels: &rows.labels,
         weights: if spec.weight.is_some() { &rows.weights } else { &[] },
@@ -133,19 +133,19 @@ pub(super) fn with_rows<T>(
 
 /// The rows for evaluating the finished model: the held-out rows, or all if there are none. Also returns whether they were held
 /// out.
-pub(super) fn judging<'a>(
+pub(super) fn report_rows<'a>(
     spec: &TrainingSpec,
     partition: &'a Frame,
-    place: &Place,
+    span: &PartitionSpan,
 ) -> Result<(TrainingRows<'a>, bool)> {
-    let latest = latest::rows(&spec.algorithm, partition, place)?;
-    let judges = |row: usize| latest.as_ref().is_none_or(|latest| latest[row]);
-    Ok((spec.rows_where(partition, judges)?, latest.is_some()))
+    let latest = holdout::mask(&spec.algorithm, partition, span)?;
+    let is_evaluated = |row: usize| latest.as_ref().is_none_or(|latest| latest[row]);
+    Ok((spec.rows_where(partition, is_evaluated)?, latest.is_some()))
 }
 
 /// A row's value in the query column.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Name<'a> {
+enum QueryKey<'a> {
     Number(u64),
     Text(&'a str),
     /// A missing value. The row forms its own query.
@@ -157,16 +157,16 @@ fn queries(spec: &TrainingSpec, frame: &Frame) -> Result<Vec<u32>> {
     let Algorithm::GrownTrees {
         queries: Some(column),
         ..
-    } = spec.algorithm.plain()
+    } = spec.algorithm.base()
     else {
         return Ok(Vec::new());
     };
     let missing = || Error::MissingColumn { name: column.clone() };
     let values = &frame.column(column).ok_or_else(missing)?.values;
     let name = |row: usize| match values {
-        ColumnValues::Float(numbers) if numbers[row].is_nan() => Name::Missing(row),
-        ColumnValues::Float(numbers) => Name::Number((numbers[row] + 0.0).to_bits()),
-        ColumnValues::Text(texts) => texts.at(row).map_or(Name::Missing(row), Name::Text),
+        ColumnValues::Float(numbers) if numbers[row].is_nan() => QueryKey::Missing(row),
+        ColumnValues::Float(numbers) => QueryKey::Number((numbers[row] + 0.0).to_bits()),
+        ColumnValues::Text(texts) => texts.at(row).map_or(QueryKey::Missing(row), QueryKey::Text),
     };
     let mut numbers = BTreeMap::new();
     let mut number = |row| {
@@ -177,21 +177,21 @@ fn queries(spec: &TrainingSpec, frame: &Frame) -> Result<Vec<u32>> {
 }
 
 /// Whether each labelled row is held out. Empty if none is.
-fn held_out(spec: &TrainingSpec, partition: &Frame, place: &Place) -> Result<Vec<bool>> {
+fn held_out(spec: &TrainingSpec, partition: &Frame, span: &PartitionSpan) -> Result<Vec<bool>> {
     let Some(label) = &spec.label else {
         return Ok(Vec::new());
     };
-    if let Some(sides) = spec.sides(partition)? {
+    if let Some(roles) = spec.row_roles(partition)? {
         // A search trial evaluates its validation rows after every round.
-        let numbers = spec.numbers(partition, label)?;
-        let sides = sides.into_iter().zip(numbers.iter());
-        let taken = sides.filter(|(side, label)| *side != Side::Rests && !label.is_nan());
-        return Ok(taken.map(|(side, _)| side == Side::Judges).collect());
+        let numbers = spec.numeric_labels(partition, label)?;
+        let roles = roles.into_iter().zip(numbers.iter());
+        let used = roles.filter(|(role, label)| *role != RowRole::Unused && !label.is_nan());
+        return Ok(used.map(|(role, _)| role == RowRole::Validation).collect());
     }
-    let Some(latest) = latest::rows(&spec.algorithm, partition, place)? else {
+    let Some(latest) = holdout::mask(&spec.algorithm, partition, span)? else {
         return Ok(Vec::new());
     };
-    let numbers = spec.numbers(partition, label)?;
+    let numbers = spec.numeric_labels(partition, label)?;
     let labels = latest.into_iter().zip(numbers.iter());
     let labelled = labels.filter(|(_, label)| !label.is_nan());
     Ok(labelled.map(|(is_latest, _)| is_latest).collect())

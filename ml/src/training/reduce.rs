@@ -9,17 +9,17 @@ use super::task::Partial;
 /// Extracts the sums from each partial, and adds them up in order.
 pub(super) fn merge_in_order<T>(
     partials: Vec<Partial>,
-    take: impl Fn(Partial) -> Result<T>,
+    extract: impl Fn(Partial) -> Result<T>,
     add: impl Fn(&mut T, T) -> Result<()>,
 ) -> Result<T> {
-    let mut taken = partials.into_iter().map(take);
+    let mut extracted = partials.into_iter().map(extract);
     let none = Error::TooFew {
         what: "partials",
         actual: 0,
         needed: 1,
     };
-    let mut merged = taken.next().ok_or(none)??;
-    for next in taken {
+    let mut merged = extracted.next().ok_or(none)??;
+    for next in extracted {
         add(&mut merged, next?)?;
     }
     Ok(merged)

@@ -6,25 +6,25 @@
 use serde::{Deserialize, Serialize};
 
 use super::TrainingSpec;
-use super::answer::fitting;
+use super::execute::build_fit_input;
 use crate::bayes::ClassMoments;
 use crate::boosting::plan::Plan;
-use crate::boosting::pools::{Crowded, Tallies};
+use crate::boosting::pools::{PooledColumn, Tallies};
 use crate::boosting::summary::Summary;
 use crate::classes::ClassCounts;
-use crate::clusters::Draw;
-use crate::clusters::sums::{ClusterSums, Clustered};
+use crate::clusters::SeedingSample;
+use crate::clusters::sums::{ClusterSums, ClusterPartition};
 use crate::error::Result;
 use crate::evaluation::EvaluationSums;
 use crate::frame::Frame;
 use crate::linear::GramSums;
-use crate::local::{Fitting, LocalFit};
+use crate::local::{LocalFitInput, LocalFit};
 use crate::logistic::LogisticSums;
 use crate::model::{Artifact, Model};
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::Design;
 use crate::preprocess::sums::{NumericSums, PreprocessSums};
-use crate::preprocess::survey::Survey;
+use crate::preprocess::survey::PartitionStats;
 use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
 use crate::report::sums::ReportSums;
@@ -104,7 +104,7 @@ pub enum Task {
         /// Maps features to design columns.
         preprocessor: Preprocessor,
         /// Selects the sampled rows.
-        draw: Draw,
+        draw: SeedingSample,
     },
     /// Sums the rows nearest to each centre.
     Cluster {
@@ -131,7 +131,7 @@ pub enum Task {
         /// The training spec.
         spec: TrainingSpec,
         /// The columns.
-        crowded: Vec<Crowded>,
+        crowded: Vec<PooledColumn>,
     },
 }
 
@@ -180,7 +180,7 @@ pub enum Partial {
     /// Result of `Task::Preprocess` for tree training.
     Surveyed {
         /// Feature sums and binning summaries.
-        survey: Survey,
+        survey: PartitionStats,
         /// Rows whose label is above 0.
         positives: u64,
     },
@@ -209,9 +209,9 @@ impl Task {
     }
 
     /// The bytes that a worker caches between rounds for `rows` rows, or 0 if the task has no cache.
-    pub fn kept_bytes(&self, rows: u64) -> u64 {
+    pub fn cache_bytes(&self, rows: u64) -> u64 {
         if let Task::Cluster { spec, .. } = self {
-            Clustered::bytes(rows, spec.features.len())
+            ClusterPartition::bytes(rows, spec.features.len())
         } else {
             0
         }
@@ -219,9 +219,9 @@ impl Task {
 
     /// The input of this task's library fit, if any. The fit may be slow, so a caller that needs cancellation runs it in a
     /// separate process and returns [`Partial::Local`].
-    pub fn fitting(&self, partition: &Frame) -> Result<Option<Fitting>> {
+    pub fn local_fit_input(&self, partition: &Frame) -> Result<Option<LocalFitInput>> {
         if let Task::Local { spec, preprocessor } = self {
-            return fitting(spec, preprocessor, partition).map(Some);
+            return build_fit_input(spec, preprocessor, partition).map(Some);
         }
         Ok(None)
     }
@@ -230,7 +230,7 @@ impl Task {
     ///
     /// # Errors
     /// If the task's model is invalid.
-    pub fn ready(self) -> Result<Ready> {
+    pub fn prepare(self) -> Result<PreparedTask> {
         let model = if let Task::Evaluate { artifact, .. }
         | Task::Profile { artifact, .. }
         | Task::Report { artifact, .. } = &self
@@ -239,18 +239,18 @@ impl Task {
         } else {
             None
         };
-        Ok(Ready { task: self, model })
+        Ok(PreparedTask { task: self, model })
     }
 
-    /// Executes the task on one partition. For several, call [`Task::ready`] once instead.
+    /// Executes the task on one partition. For several, call [`Task::prepare`] once instead.
     pub fn execute(&self, partition: &Frame) -> Result<Partial> {
-        self.clone().ready()?.answer(partition)
+        self.clone().prepare()?.execute(partition)
     }
 }
 
 /// A task that is ready to execute on any partition.
 #[derive(Debug)]
-pub struct Ready {
+pub struct PreparedTask {
     pub(super) task: Task,
     /// The task's model, if it has one.
     pub(super) model: Option<Model>,
@@ -288,7 +288,7 @@ mod tests {
     use crate::training::trainer::Trainer;
 
     #[test]
-    fn what_nodes_of_release_0_1_say_to_each_other_keeps_its_place() {
+    fn variant_tags_are_compatible_with_release_0_1() {
         let numbers: Vec<f64> = (0..20).map(f64::from).collect();
         let columns = vec![Column::float("x", numbers.clone()), Column::float("y", numbers)];
         let rows = Frame::new(columns).unwrap();
@@ -299,14 +299,14 @@ mod tests {
             weight: None,
         };
         let mut trainer = Trainer::new(spec, 1).unwrap();
-        let mut places = BTreeMap::new();
+        let mut tags = BTreeMap::new();
         while let Some(task) = trainer.next_task() {
             let partial = task.execute(&rows).unwrap();
-            let (asked, answered) = (
+            let (task_bytes, partial_bytes) = (
                 postcard::to_allocvec(&task).unwrap(),
                 postcard::to_allocvec(&partial).unwrap(),
             );
-            places.insert(task.name(), (asked[0], answered[0]));
+            tags.insert(task.name(), (task_bytes[0], partial_bytes[0]));
             trainer.advance(vec![partial]).unwrap();
         }
         let expected = [
@@ -315,6 +315,6 @@ mod tests {
             ("evaluate", (4, 4)),
             ("profile", (5, 5)),
         ];
-        assert_eq!(places, expected.into());
+        assert_eq!(tags, expected.into());
     }
 }

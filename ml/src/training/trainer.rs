@@ -21,13 +21,13 @@ use crate::preprocess::Preprocessor;
 use crate::profile::{FeatureProfile, ReferenceProfile};
 
 use super::curve::Curve;
-use super::fit::{Fit, Found, Told};
-use super::growing::Growing;
-use super::measuring::{after_evaluate, after_profile};
+use super::fit::{Fit, FitResult, IterationStats};
+use super::growing::TreeTraining;
+use super::finalize::{after_evaluate, after_profile};
 use super::reduce::{merge_in_order, unexpected};
-use super::seen::Seen;
+use super::first_pass::DatasetStats;
 use super::task::{Partial, Task};
-use super::{Trained, TrainingSpec};
+use super::{TrainedModel, TrainingSpec};
 
 /// A training job between two rounds of partials.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub(super) enum Stage {
         artifact: Artifact,
         profile: ReferenceProfile,
     },
-    Trained(Trained),
+    Trained(TrainedModel),
 }
 
 /// The outcome of one `advance`, for logs and learning curves.
@@ -86,7 +86,7 @@ impl Trainer {
             });
         }
         if partitions > 1 && !spec.algorithm.is_distributed() {
-            let what = format!("number of partitions for {}", spec.algorithm.known().name);
+            let what = format!("number of partitions for {}", spec.algorithm.info().name);
             return Err(Error::Limit {
                 what,
                 actual: partitions as u64,
@@ -133,7 +133,7 @@ impl Trainer {
     }
 
     /// The outcome, once there is no next task.
-    pub fn trained(&self) -> Option<&Trained> {
+    pub fn trained(&self) -> Option<&TrainedModel> {
         match &self.stage {
             Stage::Trained(trained) => Some(trained),
             Stage::Preprocess | Stage::Fit { .. } | Stage::Evaluate { .. } | Stage::Profile { .. } => None,
@@ -141,7 +141,7 @@ impl Trainer {
     }
 
     /// The validation metrics of a search trial, once it has been evaluated. The trial is then complete.
-    pub fn judged(&self) -> Option<&BTreeMap<String, f64>> {
+    pub fn trial_metrics(&self) -> Option<&BTreeMap<String, f64>> {
         match (&self.stage, &self.spec.algorithm) {
             (Stage::Profile { artifact, .. }, Algorithm::Tried { .. }) => Some(&artifact.metrics),
             _ => None,
@@ -149,7 +149,7 @@ impl Trainer {
     }
 
     /// Consumes the trainer and returns the outcome, if there is no next task.
-    pub fn into_trained(self) -> Option<Trained> {
+    pub fn into_trained(self) -> Option<TrainedModel> {
         match self.stage {
             Stage::Trained(trained) => Some(trained),
             Stage::Preprocess | Stage::Fit { .. } | Stage::Evaluate { .. } | Stage::Profile { .. } => None,
@@ -173,11 +173,11 @@ impl Trainer {
             return self.name_classes(partials);
         }
         let task = self.task_name();
-        let (stage, told) = match &self.stage {
+        let (stage, stats) = match &self.stage {
             Stage::Preprocess => {
                 let (stage, algorithm) = self.after_preprocess(partials)?;
                 self.spec.algorithm = algorithm;
-                (stage, Told::default())
+                (stage, IterationStats::default())
             }
             Stage::Fit {
                 preprocessor,
@@ -185,53 +185,53 @@ impl Trainer {
                 fit,
             } => {
                 let (preprocessor, shapes, mut fit) = (preprocessor.clone(), shapes.clone(), fit.clone());
-                let found = fit.step(&preprocessor, partials)?;
-                let told = fit.told();
-                let stage = match found {
+                let fitted = fit.step(&preprocessor, partials)?;
+                let stats = fit.iteration_stats();
+                let stage = match fitted {
                     None => Stage::Fit {
                         preprocessor,
                         shapes,
                         fit,
                     },
-                    Some(found) => Stage::Evaluate {
-                        artifact: self.artifact(preprocessor, found),
+                    Some(fitted) => Stage::Evaluate {
+                        artifact: self.artifact(preprocessor, fitted),
                         shapes,
                     },
                 };
-                (stage, told)
+                (stage, stats)
             }
             Stage::Evaluate { artifact, shapes } => {
-                let known = (artifact.clone(), shapes.clone());
-                (after_evaluate(&self.spec, known, partials)?, Told::default())
+                let state = (artifact.clone(), shapes.clone());
+                (after_evaluate(&self.spec, state, partials)?, IterationStats::default())
             }
             Stage::Profile { artifact, profile } => {
                 let stage = after_profile(artifact.clone(), profile.clone(), partials)?;
-                (stage, Told::default())
+                (stage, IterationStats::default())
             }
             Stage::Trained(_) => return Err(unexpected(task, &partials[0])),
         };
         self.stage = stage;
-        self.curve.learnt.extend(told.objective);
+        self.curve.learnt.extend(stats.objective);
         Ok(Progress {
             task: task.to_owned(),
-            iterations: told.iterations,
-            objective: told.objective,
-            gradient_max: told.gradient_max,
+            iterations: stats.iterations,
+            objective: stats.objective,
+            gradient_max: stats.gradient_max,
             finished: self.trained().is_some(),
         })
     }
 
     /// Learns the names of the classes from the label column.
     fn name_classes(&mut self, partials: Vec<Partial>) -> Result<Progress> {
-        let take = |partial| match partial {
+        let extract = |partial| match partial {
             Partial::Classes(counts) => Ok(counts),
             other => Err(unexpected("classes", &other)),
         };
-        let counts = merge_in_order(partials, take, |counts: &mut ClassCounts, next| counts.add(&next))?;
+        let counts = merge_in_order(partials, extract, |counts: &mut ClassCounts, next| counts.add(&next))?;
         let classes = counts.classes();
-        let names = counts.names(self.spec.algorithm.known().name)?;
+        let names = counts.names(self.spec.algorithm.info().name)?;
         let algorithm = self.spec.algorithm.clone();
-        self.spec.algorithm = algorithm.granted(&self.spec.features, &classes)?.naming(names)?;
+        self.spec.algorithm = algorithm.resolve_constraints(&self.spec.features, &classes)?.with_class_names(names)?;
         Ok(Progress {
             task: "classes".to_owned(),
             iterations: 0,
@@ -251,13 +251,13 @@ impl Trainer {
         self.curve = curve;
     }
 
-    /// The tree training state, if in that stage. There is then no partial to wait for: see [`growing`](super::growing).
-    pub fn growing(&self) -> Option<&Growing> {
+    /// The tree training state, if in that stage. There is then no partial to wait for: see [`training`](super::growing).
+    pub fn tree_training(&self) -> Option<&TreeTraining> {
         match &self.stage {
             Stage::Fit {
-                fit: Fit::Trees(growing),
+                fit: Fit::Trees(training),
                 ..
-            } => Some(growing),
+            } => Some(training),
             Stage::Preprocess
             | Stage::Fit { .. }
             | Stage::Evaluate { .. }
@@ -269,11 +269,11 @@ impl Trainer {
     /// Appends finished rounds when loading or resuming a trainer. Does nothing outside tree training.
     pub fn add_rounds(&mut self, rounds: impl IntoIterator<Item = Round>) {
         if let Stage::Fit {
-            fit: Fit::Trees(growing),
+            fit: Fit::Trees(training),
             ..
         } = &mut self.stage
         {
-            growing.rounds.extend(rounds);
+            training.rounds.extend(rounds);
         }
     }
 
@@ -281,7 +281,7 @@ impl Trainer {
     ///
     /// # Errors
     /// [`Error::UnexpectedPartial`] if not in the tree training stage.
-    pub fn grown(&mut self, coordinator: &Coordinator) -> Result<()> {
+    pub fn finish_trees(&mut self, coordinator: &Coordinator) -> Result<()> {
         let Stage::Fit {
             preprocessor,
             shapes,
@@ -293,10 +293,10 @@ impl Trainer {
                 actual: "grow",
             });
         };
-        let found = Found::of_trees(coordinator);
-        self.curve = Curve::of(coordinator.rounds());
+        let fitted = FitResult::from_trees(coordinator);
+        self.curve = Curve::from_rounds(coordinator.rounds());
         self.stage = Stage::Evaluate {
-            artifact: self.artifact(preprocessor.clone(), found),
+            artifact: self.artifact(preprocessor.clone(), fitted),
             shapes: shapes.clone(),
         };
         Ok(())
@@ -314,12 +314,12 @@ impl Trainer {
 
     /// The next stage, and the algorithm resolved against the data.
     fn after_preprocess(&self, partials: Vec<Partial>) -> Result<(Stage, Algorithm)> {
-        let Seen {
+        let DatasetStats {
             sums,
             positives,
             shapes,
             bins,
-        } = Seen::of(&self.spec.features, partials)?;
+        } = DatasetStats::merge(&self.spec.features, partials)?;
         if sums.rows == 0 {
             return Err(Error::TooFew {
                 what: "rows with a label",
@@ -335,20 +335,20 @@ impl Trainer {
                     Some(name) => name.clone(),
                     None => u32::from(positives > 0).to_string(),
                 },
-                algorithm: self.spec.algorithm.known().name,
+                algorithm: self.spec.algorithm.info().name,
             });
         }
-        let has_design = !matches!(self.spec.algorithm.plain(), Algorithm::GrownTrees { .. });
+        let has_design = !matches!(self.spec.algorithm.base(), Algorithm::GrownTrees { .. });
         let preprocessor = if has_design {
             let columns_max = columns_max(self.spec.algorithm.classes().len());
             Preprocessor::fit_within(&self.spec.features, &sums, columns_max)?
         } else {
             Preprocessor::without_design(&self.spec.features, &sums)?
         };
-        let counted = [sums.rows - positives, positives];
-        let classes = self.spec.algorithm.numbered_classes(counted);
+        let class_counts = [sums.rows - positives, positives];
+        let classes = self.spec.algorithm.numbered_classes(class_counts);
         let algorithm = self.spec.algorithm.clone();
-        let algorithm = algorithm.granted(&self.spec.features, &classes)?;
+        let algorithm = algorithm.resolve_constraints(&self.spec.features, &classes)?;
         let size = (sums.rows, preprocessor.columns());
         let fit = Fit::new(&algorithm, &self.spec.features, size)?.with_bins(bins);
         let stage = Stage::Fit {
@@ -359,16 +359,16 @@ impl Trainer {
         Ok((stage, algorithm))
     }
 
-    fn artifact(&self, preprocessor: Preprocessor, found: Found) -> Artifact {
+    fn artifact(&self, preprocessor: Preprocessor, fitted: FitResult) -> Artifact {
         Artifact {
             format_version: FORMAT_VERSION,
-            algorithm: self.spec.algorithm.untried().clone(),
+            algorithm: self.spec.algorithm.without_holdout().clone(),
             features: self.spec.features.clone(),
             label: self.spec.label.clone(),
             output: self.spec.algorithm.output(),
             preprocessor,
-            parameters: found.parameters,
-            metrics: found.metrics,
+            parameters: fitted.parameters,
+            metrics: fitted.metrics,
         }
     }
 }

@@ -7,7 +7,7 @@ use covey_ml::boosting::partition::Partition;
 use covey_ml::boosting::settings::Settings;
 use covey_ml::{Column, FeatureSpec, Frame, Result};
 
-use super::chance;
+use super::uniform;
 
 /// Trains on one partition.
 fn train(columns: Vec<Column>, labels: &[f64], settings: Settings) -> Result<Coordinator> {
@@ -30,16 +30,16 @@ fn train(columns: Vec<Column>, labels: &[f64], settings: Settings) -> Result<Coo
 /// `x` is 0 or 1, and the labels are evenly spaced quantiles of an exponential distribution with mean 2 or 4.
 fn skewed() -> (Vec<f64>, Vec<f64>) {
     let x: Vec<f64> = (0..20_000).map(|row| f64::from(row % 2)).collect();
-    let share = |row: usize| ((row / 2) as f64 + 0.5) / 10_000.0;
-    let label = |(row, x): (usize, &f64)| -libm::log(1.0 - share(row)) * 2.0 * (x + 1.0);
+    let quantile = |row: usize| ((row / 2) as f64 + 0.5) / 10_000.0;
+    let label = |(row, x): (usize, &f64)| -libm::log(1.0 - quantile(row)) * 2.0 * (x + 1.0);
     let labels = x.iter().enumerate().map(label).collect();
     (x, labels)
 }
 
 #[test]
-fn every_loss_learns_what_it_is_for() {
+fn each_objective_learns_its_target_statistic() {
     let (x, labels) = skewed();
-    let answers = |objective, labels: &[f64]| {
+    let predict = |objective, labels: &[f64]| {
         let settings = Settings {
             rounds: 200,
             ..Settings::new(objective)
@@ -48,18 +48,18 @@ fn every_loss_learns_what_it_is_for() {
         let forest = train(columns, labels, settings).unwrap().forest();
         [forest.predict(&[0.0])[0], forest.predict(&[1.0])[0]]
     };
-    let close = |found: [f64; 2], wanted: [f64; 2]| {
-        for (found, wanted) in found.into_iter().zip(wanted) {
-            assert!((found / wanted - 1.0).abs() < 0.05, "{found} is not {wanted}");
+    let close = |actual: [f64; 2], expected: [f64; 2]| {
+        for (actual, expected) in actual.into_iter().zip(expected) {
+            assert!((actual / expected - 1.0).abs() < 0.05, "{actual} is not {expected}");
         }
     };
     // The mean of an exponential distribution is 1, its median ln 2, and its p90 is ln 10.
-    close(answers(Objective::Squared, &labels), [2.0, 4.0]);
-    close(answers(Objective::Poisson, &labels), [2.0, 4.0]);
-    close(answers(Objective::Tweedie { power: 1.3 }, &labels), [2.0, 4.0]);
-    close(answers(Objective::Absolute, &labels), [1.386, 2.773]);
+    close(predict(Objective::Squared, &labels), [2.0, 4.0]);
+    close(predict(Objective::Poisson, &labels), [2.0, 4.0]);
+    close(predict(Objective::Tweedie { power: 1.3 }, &labels), [2.0, 4.0]);
+    close(predict(Objective::Absolute, &labels), [1.386, 2.773]);
     close(
-        answers(Objective::Quantile { share: 0.9 }, &labels),
+        predict(Objective::Quantile { share: 0.9 }, &labels),
         [4.605, 9.21],
     );
     let above: Vec<f64> = labels
@@ -67,7 +67,7 @@ fn every_loss_learns_what_it_is_for() {
         .map(|label| f64::from(u8::from(*label > 4.0)))
         .collect();
     close(
-        answers(Objective::Logistic, &above),
+        predict(Objective::Logistic, &above),
         [libm::exp(-2.0), libm::exp(-1.0)],
     );
     let classes: Vec<f64> = labels
@@ -75,7 +75,7 @@ fn every_loss_learns_what_it_is_for() {
         .map(|label| (label / 2.0).floor().min(2.0))
         .collect();
     close(
-        answers(Objective::Softmax { classes: 3 }, &classes),
+        predict(Objective::Softmax { classes: 3 }, &classes),
         [1.0 - libm::exp(-1.0), 1.0 - libm::exp(-0.5)],
     );
 }
@@ -94,14 +94,14 @@ fn constant_and_empty_columns_give_the_mean() {
         Settings::decision_tree(Objective::Squared),
     ] {
         let forest = train(columns.clone(), &labels, settings).unwrap().forest();
-        let answer = forest.predict(&[1.0, 2.0, 3.0])[0];
+        let prediction = forest.predict(&[1.0, 2.0, 3.0])[0];
         // Each tree of a random forest has its own sample of the rows.
-        assert!((answer - 0.25).abs() < 0.02, "{answer}");
+        assert!((prediction - 0.25).abs() < 0.02, "{prediction}");
     }
 }
 
 #[test]
-fn one_row_is_a_model_and_no_row_is_refused() {
+fn one_row_trains_and_zero_rows_are_rejected() {
     let one = train(
         vec![Column::float("x", vec![3.0])],
         &[5.5],
@@ -120,8 +120,8 @@ fn one_row_is_a_model_and_no_row_is_refused() {
 }
 
 #[test]
-fn labels_that_cannot_be_learnt_are_refused_with_their_row() {
-    let refused = |objective, label: f64| {
+fn invalid_labels_are_rejected_with_their_row() {
+    let error_for = |objective, label: f64| {
         let columns = vec![Column::float("x", vec![1.0, 2.0])];
         train(columns, &[1.0, label], Settings::new(objective))
             .unwrap_err()
@@ -129,20 +129,20 @@ fn labels_that_cannot_be_learnt_are_refused_with_their_row() {
     };
     let row = "column \"label\" row 1 holds";
     assert_eq!(
-        refused(Objective::Logistic, 2.0),
+        error_for(Objective::Logistic, 2.0),
         format!("{row} 2: a label must be 0 or 1")
     );
     assert_eq!(
-        refused(Objective::Poisson, -1.0),
+        error_for(Objective::Poisson, -1.0),
         format!("{row} -1: a label must be a number from 0 to 1e30")
     );
-    assert!(refused(Objective::Softmax { classes: 3 }, 3.0).starts_with(row));
-    assert!(refused(Objective::Squared, f64::NAN).starts_with(row));
-    assert!(refused(Objective::Logistic, 1.0).contains("all 2 rows have the label 1"));
+    assert!(error_for(Objective::Softmax { classes: 3 }, 3.0).starts_with(row));
+    assert!(error_for(Objective::Squared, f64::NAN).starts_with(row));
+    assert!(error_for(Objective::Logistic, 1.0).contains("all 2 rows have the label 1"));
 }
 
 #[test]
-fn a_million_categories_leave_room_for_those_that_matter() {
+fn a_million_rare_categories_do_not_displace_frequent_ones() {
     let rows = 1_500_000;
     let name = |row: usize| {
         if row.is_multiple_of(3) {
@@ -154,7 +154,7 @@ fn a_million_categories_leave_room_for_those_that_matter() {
     let names: Vec<Option<String>> = (0..rows).map(|row| Some(name(row))).collect();
     let label = |row: usize| {
         f64::from(u8::from(
-            chance(row as u64)
+            uniform(row as u64)
                 < if row.is_multiple_of(3) && row % 7 < 3 {
                     0.8
                 } else {

@@ -3,31 +3,31 @@
 use std::io;
 use std::sync::Mutex;
 
-use covey_ml::boosting::binned::{Keep, Store};
+use covey_ml::boosting::binned::{BinStorage, Store};
 use covey_ml::boosting::coordinator::Coordinator;
 use covey_ml::boosting::objective::Objective;
 use covey_ml::boosting::settings::Settings;
-use covey_ml::boosting::shard::Intake;
+use covey_ml::boosting::shard::ShardBuilder;
 
-use super::{Data, kinds, spread, steep};
+use super::{Data, all_settings, train_distributed, nonlinear_label};
 
 /// An in-memory store that behaves like a file.
 #[derive(Debug, Default)]
-struct Bytes(Mutex<Vec<u8>>);
+struct MemoryStore(Mutex<Vec<u8>>);
 
-impl Store for Bytes {
-    fn write(&self, place: u64, bytes: &[u8]) -> io::Result<()> {
-        let (mut all, first) = (self.0.lock().unwrap(), place as usize);
+impl Store for MemoryStore {
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let (mut buffer, first) = (self.0.lock().unwrap(), offset as usize);
         let end = first + bytes.len();
-        let length = end.max(all.len());
-        all.resize(length, 0);
-        all[first..end].copy_from_slice(bytes);
+        let length = end.max(buffer.len());
+        buffer.resize(length, 0);
+        buffer[first..end].copy_from_slice(bytes);
         Ok(())
     }
 
-    fn read(&self, place: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let all = self.0.lock().unwrap();
-        let found = all.get(place as usize..place as usize + bytes.len());
+    fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        let buffer = self.0.lock().unwrap();
+        let found = buffer.get(offset as usize..offset as usize + bytes.len());
         bytes.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
@@ -35,9 +35,9 @@ impl Store for Bytes {
 
 /// A disk that is full.
 #[derive(Debug)]
-struct Full;
+struct FullDisk;
 
-impl Store for Full {
+impl Store for FullDisk {
     fn write(&self, _: u64, _: &[u8]) -> io::Result<()> {
         Err(io::ErrorKind::StorageFull.into())
     }
@@ -48,35 +48,35 @@ impl Store for Full {
 }
 
 #[test]
-fn trees_of_every_kind_are_the_same_when_their_bins_are_not_in_memory() {
-    let data = Data::new(3, 500, steep);
-    for settings in kinds() {
+fn out_of_core_bins_produce_the_same_trees() {
+    let data = Data::new(3, 500, nonlinear_label);
+    for settings in all_settings() {
         let plan = data.plan(settings.clone());
-        let keep = Keep::In(Box::new(Bytes::default()));
-        let mut intake = Intake::new(plan.clone(), 1_500, keep).unwrap();
+        let storage = BinStorage::Spilled(Box::new(MemoryStore::default()));
+        let mut builder = ShardBuilder::new(plan.clone(), 1_500, storage).unwrap();
         for partition in data.partitions() {
-            intake.take(&partition).unwrap();
+            builder.add_partition(&partition).unwrap();
         }
-        let (mut shard, mut coordinator) = (intake.finish(), Coordinator::new(plan, Vec::new()).unwrap());
-        while let Some(order) = coordinator.order() {
-            coordinator.advance(shard.answer(&order).unwrap()).unwrap();
+        let (mut shard, mut coordinator) = (builder.finish(), Coordinator::new(plan, Vec::new()).unwrap());
+        while let Some(command) = coordinator.next_command() {
+            coordinator.advance(shard.execute(&command).unwrap()).unwrap();
         }
         assert_eq!(
             coordinator.rounds(),
-            spread(&data, &settings, 1).rounds(),
+            train_distributed(&data, &settings, 1).rounds(),
             "{settings:?}"
         );
     }
 }
 
 #[test]
-fn a_full_disk_is_an_error_that_says_so() {
-    let data = Data::new(1, 50, steep);
+fn full_disk_is_reported() {
+    let data = Data::new(1, 50, nonlinear_label);
     let plan = data.plan(Settings::new(Objective::Logistic));
-    let mut intake = Intake::new(plan, 50, Keep::In(Box::new(Full))).unwrap();
-    let refused = intake.take(&data.partition(0)).unwrap_err().to_string();
+    let mut builder = ShardBuilder::new(plan, 50, BinStorage::Spilled(Box::new(FullDisk))).unwrap();
+    let error = builder.add_partition(&data.partition(0)).unwrap_err().to_string();
     assert!(
-        refused.contains("cannot read or write rows on disk: no storage space"),
-        "{refused}"
+        error.contains("cannot read or write rows on disk: no storage space"),
+        "{error}"
     );
 }

@@ -19,10 +19,10 @@ const EXPECTED: [(&str, &str); 8] = [
 ];
 
 #[test]
-fn models_keep_their_bytes() {
+fn model_bytes_are_stable() {
     let rows = split(&Golden::load().frame());
     let digest = |(name, _): (&'static str, &str)| {
-        let algorithm = Algorithm::named(name, &BTreeMap::new(), 7).unwrap();
+        let algorithm = Algorithm::from_name(name, &BTreeMap::new(), 7).unwrap();
         let label = match algorithm.output() {
             Output::Cluster => None,
             Output::Number => Some("target".to_owned()),
@@ -38,7 +38,7 @@ fn models_keep_their_bytes() {
         let artifact = train(&spec, &rows).unwrap().artifact;
         (name, sha256_hex(&artifact.to_bytes().unwrap())[..16].to_owned())
     };
-    let found = EXPECTED.map(digest);
+    let actual = EXPECTED.map(digest);
     let expected = EXPECTED.map(|(name, digits)| (name, digits.to_owned()));
-    assert_eq!(found, expected);
+    assert_eq!(actual, expected);
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use covey_auth::{Door, Wanted};
-use covey_http::front::{Guard, arrival};
+use covey_auth::{Authorizer, AuditFilter};
+use covey_http::front::{Guard, connection_info};
 use covey_proto::v1;
 use covey_proto::v1::access_server::Access;
 use covey_proto::v1::audit_server::Audit;
@@ -24,13 +24,13 @@ const PAGES_MAX: usize = 4;
 #[derive(Clone)]
 pub struct AccessApi {
     context: Context,
-    door: Door,
+    authorizer: Authorizer,
 }
 
 impl AccessApi {
     /// The services of a running node.
-    pub fn new(context: Context, door: Door) -> Self {
-        Self { context, door }
+    pub fn new(context: Context, authorizer: Authorizer) -> Self {
+        Self { context, authorizer }
     }
 }
 
@@ -38,7 +38,7 @@ impl AccessApi {
 fn sender<T>(request: &Request<T>) -> Result<Principal, Failure> {
     let guard = request.extensions().get::<Arc<Guard>>();
     let guard = guard.ok_or_else(|| Failure::unavailable("the sender of this request"))?;
-    Ok(guard.visitor().principal.clone())
+    Ok(guard.requester().principal.clone())
 }
 
 #[tonic::async_trait]
@@ -46,14 +46,14 @@ impl Access for AccessApi {
     async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Result<Response<v1::Identity>, Status> {
         // Credentials are checked here even while authentication is off, so that they can be tested before it is turned on.
         let headers: &HeaderMap = request.metadata().as_ref();
-        let proved = self.door.prove(headers, arrival(request.extensions()));
-        let sender = proved.map_or_else(|_| sender(&request), |visitor| Ok(visitor.principal))?;
+        let authenticated = self.authorizer.authenticate(headers, connection_info(request.extensions()));
+        let sender = authenticated.map_or_else(|_| sender(&request), |requester| Ok(requester.principal))?;
         Ok(Response::new(covey_auth::identity(&self.context, sender)))
     }
 
     async fn can_i(&self, request: Request<v1::CanIRequest>) -> Result<Response<v1::CanIReply>, Status> {
         let sender = sender(&request)?;
-        let reply = covey_auth::can_i(&self.door, &self.context, &sender, request.into_inner())?;
+        let reply = covey_auth::can_i(&self.authorizer, &self.context, &sender, request.into_inner())?;
         Ok(Response::new(reply))
     }
 
@@ -127,8 +127,8 @@ impl Access for AccessApi {
     ) -> Result<Response<v1::ClaimCertificateReply>, Status> {
         // The token is required even while authentication is off.
         let headers: &HeaderMap = request.metadata().as_ref();
-        let visitor = self.door.prove(headers, arrival(request.extensions()))?;
-        let parcel = self.door.claim(&visitor, &Caller::of(&request)).await?;
+        let requester = self.authorizer.authenticate(headers, connection_info(request.extensions()))?;
+        let parcel = self.authorizer.claim(&requester, &Caller::of(&request)).await?;
         Ok(Response::new(v1::ClaimCertificateReply {
             parcel: parcel.into(),
         }))
@@ -165,8 +165,8 @@ impl Access for AccessApi {
         request: Request<v1::AccessSettings>,
     ) -> Result<Response<v1::AccessSettings>, Status> {
         let caller = Caller::of(&request);
-        let wanted = request.into_inner().into();
-        let settings = covey_auth::configure(&self.context, &caller, wanted).await?;
+        let requested = request.into_inner().into();
+        let settings = covey_auth::configure(&self.context, &caller, requested).await?;
         Ok(Response::new(settings.into()))
     }
 }
@@ -180,10 +180,10 @@ impl Audit for AccessApi {
         request: Request<v1::ListAuditRequest>,
     ) -> Result<Response<Self::ListAuditStream>, Status> {
         let (caller, context) = (Caller::of(&request), self.context.clone());
-        let wanted = Wanted::try_from(request.into_inner())?;
+        let filter = AuditFilter::try_from(request.into_inner())?;
         let (replies, receiver) = tokio::sync::mpsc::channel(PAGES_MAX);
         let listing = async move {
-            if let Err(failure) = covey_auth::list_audit(&context, &caller, &wanted, &replies).await {
+            if let Err(failure) = covey_auth::list_audit(&context, &caller, &filter, &replies).await {
                 // An error means that the caller has closed the stream and needs no response.
                 let _ = replies.send(Err(failure.into())).await;
             }

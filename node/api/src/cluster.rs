@@ -1,6 +1,6 @@
 //! The `Cluster` and `Admin` services. They only convert requests and replies; other modules do the work.
 
-use covey_membership::{Meeting, activity, groups, namespaces, operate, replication, report};
+use covey_membership::{PeerDiscovery, activity, groups, namespaces, admin, replication, report};
 use covey_membership::{backup, upgrade, verify};
 use covey_ops::{cost, doctor};
 use covey_proto::v1;
@@ -9,7 +9,7 @@ use covey_proto::v1::cluster_server::{Cluster, ClusterServer};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_state::topology::NodeSpec;
-use covey_tls::Arrived;
+use covey_tls::TlsConnectInfo;
 use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -47,26 +47,26 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::ClusterStatus>, Status> {
-        let status = operate::status(&self.context, &Caller::of(&request)).await?;
+        let status = admin::status(&self.context, &Caller::of(&request)).await?;
         Ok(Response::new(status))
     }
 
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinReply>, Status> {
         let caller = Caller::of(&request);
         // The certificate name comes from the connection.
-        let shown = request.extensions().get::<Arrived>();
-        let shown = shown.and_then(|arrived| arrived.subject.as_ref()?.node());
+        let certificate_name = request.extensions().get::<TlsConnectInfo>();
+        let certificate_name = certificate_name.and_then(|connection| connection.subject.as_ref()?.node());
         let spec = NodeSpec {
-            certificate: shown.map(str::to_owned),
+            certificate: certificate_name.map(str::to_owned),
             ..request.into_inner().into()
         };
-        let reply = operate::admit(&self.context, &caller, spec).await?;
+        let reply = admin::admit(&self.context, &caller, spec).await?;
         Ok(Response::new(reply))
     }
 
     async fn meet(&self, request: Request<v1::MeetRequest>) -> Result<Response<v1::MeetReply>, Status> {
-        let meeting = Meeting::new(self.context.clone());
-        Ok(Response::new(meeting.answer(request.into_inner()).await?))
+        let meeting = PeerDiscovery::new(self.context.clone());
+        Ok(Response::new(meeting.handle_probe(request.into_inner()).await?))
     }
 
     async fn set_node_state(
@@ -74,7 +74,7 @@ impl Cluster for ClusterApi {
         request: Request<v1::SetNodeStateRequest>,
     ) -> Result<Response<v1::SetNodeStateReply>, Status> {
         let caller = Caller::of(&request);
-        let node = operate::set_node_state(&self.context, &caller, request.into_inner()).await?;
+        let node = admin::set_node_state(&self.context, &caller, request.into_inner()).await?;
         Ok(Response::new(v1::SetNodeStateReply { node: Some(node) }))
     }
 
@@ -84,8 +84,8 @@ impl Cluster for ClusterApi {
     ) -> Result<Response<v1::ListGroupsReply>, Status> {
         let caller = Caller::of(&request);
         let replicas = match request.into_inner().all_nodes {
-            true => operate::replicas_everywhere(&self.context, &caller).await,
-            false => report::replicas_here(&self.context),
+            true => admin::all_replicas(&self.context, &caller).await,
+            false => report::local_replicas(&self.context),
         };
         Ok(Response::new(v1::ListGroupsReply { replicas }))
     }
@@ -156,7 +156,7 @@ impl Cluster for ClusterApi {
         let caller = Caller::of(&request);
         let group = covey_state::GroupId::new(request.into_inner().group);
         Ok(Response::new(
-            backup::hand_out(&self.context, &caller, group).await?,
+            backup::export_group(&self.context, &caller, group).await?,
         ))
     }
 
@@ -221,7 +221,7 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetActivityRequest>,
     ) -> Result<Response<v1::GetActivityReply>, Status> {
-        let nodes = activity::everywhere(&self.context, &Caller::of(&request)).await;
+        let nodes = activity::collect_all(&self.context, &Caller::of(&request)).await;
         Ok(Response::new(v1::GetActivityReply { nodes }))
     }
 
@@ -229,7 +229,7 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::GetCostsRequest>,
     ) -> Result<Response<v1::GetCostsReply>, Status> {
-        let costs = cost::everywhere(&self.context, &Caller::of(&request)).await?;
+        let costs = cost::cluster_costs(&self.context, &Caller::of(&request)).await?;
         Ok(Response::new(costs))
     }
 
@@ -251,7 +251,7 @@ impl Cluster for ClusterApi {
         request: Request<v1::GetEvidenceRequest>,
     ) -> Result<Response<v1::Evidence>, Status> {
         let caller = Caller::of(&request);
-        let evidence = doctor::evidence_of(&self.context, &caller, &request.into_inner().node).await?;
+        let evidence = doctor::node_diagnostics(&self.context, &caller, &request.into_inner().node).await?;
         Ok(Response::new(evidence))
     }
 }
@@ -259,7 +259,7 @@ impl Cluster for ClusterApi {
 #[tonic::async_trait]
 impl Admin for ClusterApi {
     async fn get_node(&self, _: Request<v1::GetNodeRequest>) -> Result<Response<v1::GetNodeReply>, Status> {
-        Ok(Response::new(operate::describe(&self.context)))
+        Ok(Response::new(admin::describe(&self.context)))
     }
 
     async fn take_snapshot(
@@ -267,7 +267,7 @@ impl Admin for ClusterApi {
         request: Request<v1::TakeSnapshotRequest>,
     ) -> Result<Response<v1::TakeSnapshotReply>, Status> {
         let group = covey_state::GroupId::new(request.into_inner().group);
-        let index = operate::take_snapshot(&self.context, group).await?;
+        let index = admin::take_snapshot(&self.context, group).await?;
         Ok(Response::new(v1::TakeSnapshotReply { index }))
     }
 }

@@ -35,55 +35,55 @@ impl Definitions for DefinitionsApi {
     ) -> Result<Response<v1::CheckDefinitionsReply>, Status> {
         let caller = Caller::of(&request);
         let commands = commands(request.into_inner());
-        let sound = commands.iter().flatten().cloned().collect();
-        let mut judged = rehearsal::refusals(&self.context, &caller, sound)
+        let valid = commands.iter().flatten().cloned().collect();
+        let mut results = rehearsal::validate(&self.context, &caller, valid)
             .await?
             .into_iter();
         let refusals = commands.into_iter().map(|command| match command {
-            Ok(_) => judged
+            Ok(_) => results
                 .next()
                 .flatten()
-                .map(|refusal| refusal.to_string())
+                .map(|rejection| rejection.to_string())
                 .unwrap_or_default(),
-            Err(fault) => Failure::from(fault).to_string(),
+            Err(error) => Failure::from(error).to_string(),
         });
         let refusals = refusals.collect();
         Ok(Response::new(v1::CheckDefinitionsReply { refusals }))
     }
 }
 
-type Converted = Result<Command, InvalidField>;
+type CommandResult = Result<Command, InvalidField>;
 
 /// The command for each definition, in the order of the request's fields.
-fn commands(request: v1::CheckDefinitionsRequest) -> Vec<Converted> {
+fn commands(request: v1::CheckDefinitionsRequest) -> Vec<CommandResult> {
     let monitors = request.monitors.into_iter();
-    let mut commands: Vec<Converted> = request.namespaces.into_iter().map(namespace).collect();
-    commands.extend(each(request.entities, Command::PutEntity));
-    commands.extend(each(request.views, Command::PutView));
-    commands.extend(each(request.services, Command::PutService));
-    commands.extend(each(request.pipelines, pipeline));
-    commands.extend(each(request.deployments, Command::PutDeployment));
+    let mut commands: Vec<CommandResult> = request.namespaces.into_iter().map(namespace).collect();
+    commands.extend(convert_each(request.entities, Command::PutEntity));
+    commands.extend(convert_each(request.views, Command::PutView));
+    commands.extend(convert_each(request.services, Command::PutService));
+    commands.extend(convert_each(request.pipelines, pipeline));
+    commands.extend(convert_each(request.deployments, Command::PutDeployment));
     commands.extend(monitors.map(|monitor| Ok(Command::PutMonitor(monitor.into()))));
-    commands.extend(each(request.alert_rules, |rule| {
+    commands.extend(convert_each(request.alert_rules, |rule| {
         Command::Alert(AlertCommand::Put(rule))
     }));
-    commands.extend(each(request.roles, |role| {
+    commands.extend(convert_each(request.roles, |role| {
         Command::Access(AccessCommand::PutRole(role))
     }));
-    commands.extend(each(request.bindings, |binding| {
+    commands.extend(convert_each(request.bindings, |binding| {
         Command::Access(AccessCommand::PutBinding(binding))
     }));
     commands
 }
 
-fn each<W, D>(given: Vec<W>, command: fn(D) -> Command) -> impl Iterator<Item = Converted>
+fn convert_each<W, D>(definitions: Vec<W>, command: fn(D) -> Command) -> impl Iterator<Item = CommandResult>
 where
     D: TryFrom<W, Error = InvalidField>,
 {
-    given.into_iter().map(move |wire| D::try_from(wire).map(command))
+    definitions.into_iter().map(move |wire| D::try_from(wire).map(command))
 }
 
-fn namespace(request: v1::PutNamespaceRequest) -> Converted {
+fn namespace(request: v1::PutNamespaceRequest) -> CommandResult {
     Ok(Command::PutNamespace {
         name: request.name,
         policy: policy(request.home, request.survive)?,

@@ -5,23 +5,23 @@ mod vectors;
 
 use std::pin::Pin;
 
-use covey_auth::{Sight, spine_view};
+use covey_auth::{PiiPolicy, spine_view};
 use covey_features::catalog::{self, Declarations};
 use covey_features::consistency::Freshness;
 use covey_features::online::{self, OnlineRead};
 use covey_features::push;
-use covey_features::scan::{Extent, Scan};
+use covey_features::scan::{ScanScope, Scan};
 use covey_features::{dataset, dead_letters, load, nearest, profile};
-use covey_http::arrow_table::{self, Form};
+use covey_http::arrow_table::{self, TableFormat};
 use covey_http::front::Guard;
 use covey_http::masked;
 use covey_ops::erasure;
-use covey_proto::convert::{each, required, table};
+use covey_proto::convert::{try_convert_all, required, table};
 use covey_proto::v1;
 use covey_proto::v1::features_server::{Features, FeaturesServer};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, readable};
+use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::{Digest, Timestamp, ViewId};
@@ -31,7 +31,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 use uuid::Uuid;
 
-use self::pushes::{broken_stream, push_of, push_reply};
+use self::pushes::{broken_stream, parse_push, push_reply};
 
 /// The maximum message size, which allows for large pushes.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 20;
@@ -46,7 +46,7 @@ pub struct FeaturesApi {
 
 impl FeaturesApi {
     /// Converts an Arrow table to columns.
-    fn unpack(&self, caller: &Caller, field: &str, table: &mut Option<v1::Table>) -> Result<Form, Failure> {
+    fn unpack(&self, caller: &Caller, field: &str, table: &mut Option<v1::Table>) -> Result<TableFormat, Failure> {
         arrow_table::unpack((&self.ctx.memory.requests, caller), field, table)
     }
 
@@ -63,10 +63,10 @@ impl Features for FeaturesApi {
         request: Request<v1::ApplyCatalogRequest>,
     ) -> Result<Response<v1::ApplyCatalogReply>, Status> {
         let caller = Caller::of(&request);
-        let sight = Guard::sight(request.extensions());
+        let pii_policy = Guard::pii_policy(request.extensions());
         let declared = declarations(request.into_inner())?;
-        masked::check_marks(&declared.views, &sight)?;
-        masked::check_transformations(&declared.services, &sight)?;
+        masked::check_marks(&declared.views, &pii_policy)?;
+        masked::check_transformations(&declared.services, &pii_policy)?;
         let applied = catalog::apply(&self.ctx, &caller, declared).await?;
         let applied = applied.into_iter().map(|it| v1::Applied {
             kind: it.kind.to_owned(),
@@ -103,9 +103,9 @@ impl Features for FeaturesApi {
         let caller = Caller::of(&request);
         let mut request = request.into_inner();
         self.unpack(&caller, "rows", &mut request.rows)?;
-        let batch = push_of(request, caller.request_id)?;
-        let pushed = push::push(&self.ctx, &caller, batch).await?;
-        Ok(Response::new(push_reply(pushed)))
+        let batch = parse_push(request, caller.request_id)?;
+        let outcome = push::push(&self.ctx, &caller, batch).await?;
+        Ok(Response::new(push_reply(outcome)))
     }
 
     async fn push_stream(
@@ -113,15 +113,15 @@ impl Features for FeaturesApi {
         request: Request<Streaming<v1::PushRequest>>,
     ) -> Result<Response<v1::PushReply>, Status> {
         let caller = Caller::of(&request);
-        let room = (&self.ctx.memory.requests, &caller);
+        let memory = (&self.ctx.memory.requests, &caller);
         let batches = request.into_inner().then(move |batch| async move {
             let mut batch = batch.map_err(broken_stream)?;
-            arrow_table::unpack_in_turn(room, "rows", &mut batch.rows).await?;
+            arrow_table::unpack_queued(memory, "rows", &mut batch.rows).await?;
             // Each batch is a separate request. If the client gave it no id, it gets a new one.
-            push_of(batch, Uuid::new_v4().as_u128())
+            parse_push(batch, Uuid::new_v4().as_u128())
         });
-        let pushed = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
-        Ok(Response::new(push_reply(pushed)))
+        let outcome = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
+        Ok(Response::new(push_reply(outcome)))
     }
 
     async fn begin_load(
@@ -151,10 +151,10 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::GetOnlineFeaturesRequest>,
     ) -> Result<Response<v1::GetOnlineFeaturesReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let mut request = request.into_inner();
-        let form = self.unpack(&caller, "entities", &mut request.entities)?;
-        let wanted = OnlineRead {
+        let format = self.unpack(&caller, "entities", &mut request.entities)?;
+        let read = OnlineRead {
             service: &request.service,
             rows: &TableRows::from_wire("entities", request.entities.unwrap_or_default())?,
             as_of: request
@@ -165,10 +165,10 @@ impl Features for FeaturesApi {
             consistency: Freshness::from_wire(request.consistency),
             model: None,
         };
-        let rows = online::read(&self.ctx, &caller, wanted).await?;
-        Ok(Response::new(match form {
-            Form::Arrow => vectors::arrow((&self.ctx.memory.requests, &caller), rows, &sight)?,
-            Form::Columns => vectors::reply(rows, request.packed, &sight),
+        let rows = online::read(&self.ctx, &caller, read).await?;
+        Ok(Response::new(match format {
+            TableFormat::Arrow => vectors::arrow((&self.ctx.memory.requests, &caller), rows, &pii_policy)?,
+            TableFormat::Columns => vectors::reply(rows, request.packed, &pii_policy),
         }))
     }
 
@@ -176,11 +176,11 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ListDeadLettersRequest>,
     ) -> Result<Response<v1::ListDeadLettersReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let v1::ListDeadLettersRequest { view, limit } = request.into_inner();
         let letters = dead_letters::list(&self.ctx, &caller, &view, limit as usize).await?;
-        let shown = |found| Ok::<_, Failure>(masked::letter(letter(found)?, &view, &sight));
-        let letters = letters.into_iter().map(shown).collect::<Result<_, _>>()?;
+        let mask = |found| Ok::<_, Failure>(masked::dead_letter(dead_letter_to_wire(found)?, &view, &pii_policy));
+        let letters = letters.into_iter().map(mask).collect::<Result<_, _>>()?;
         Ok(Response::new(v1::ListDeadLettersReply { letters }))
     }
 
@@ -188,10 +188,10 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ProfileViewRequest>,
     ) -> Result<Response<v1::ViewProfile>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let view = request.into_inner().view;
-        let is_hidden = |column: &str| sight.hides_column(Some(&view), column);
-        let found = profile::of(&self.ctx, &caller, &view, is_hidden).await?;
+        let is_hidden = |column: &str| pii_policy.hides_column(Some(&view), column);
+        let found = profile::compute(&self.ctx, &caller, &view, is_hidden).await?;
         Ok(Response::new(found))
     }
 
@@ -199,14 +199,14 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::FindNearestRequest>,
     ) -> Result<Response<v1::FindNearestReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let mut request = request.into_inner();
-        let form = self.unpack(&caller, "entity", &mut request.entity)?;
+        let format = self.unpack(&caller, "entity", &mut request.entity)?;
         request
             .entity
-            .take_if(|entity| form == Form::Arrow && entity.columns.is_empty());
+            .take_if(|entity| format == TableFormat::Arrow && entity.columns.is_empty());
         // Nearest neighbors reveal as much as the vectors themselves.
-        if sight.hides_column(Some(&request.view), &request.column) {
+        if pii_policy.hides_column(Some(&request.view), &request.column) {
             let reason = format!(
                 "column `{}` has personal data, which you may not see",
                 request.column
@@ -214,7 +214,7 @@ impl Features for FeaturesApi {
             return Err(Failure::Denied { reason }.into());
         }
         let mut found = nearest::find(&self.ctx, &caller, request).await?;
-        found.entities = form.give(found.entities)?;
+        found.entities = format.encode(found.entities)?;
         Ok(Response::new(found))
     }
 
@@ -224,8 +224,8 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ReadRowsRequest>,
     ) -> Result<Response<Self::ReadRowsStream>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let scan = scan(&self.ctx, &caller, request.into_inner(), &sight).await?;
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let scan = scan(&self.ctx, &caller, request.into_inner(), &pii_policy).await?;
         let names: Vec<String> = scan.columns().into_iter().map(|(name, _)| name).collect();
         let replies = scan.tables().map(move |columns| {
             let rows = Some(table::to_wire(names.clone(), columns?));
@@ -240,7 +240,7 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::BuildDatasetRequest>,
     ) -> Result<Response<Self::BuildDatasetStream>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let files = Guard::files(request.extensions())?;
         let spec = required(request.into_inner().spec, "spec").map_err(Failure::from)?;
         let spec = DatasetSpec::try_from(spec).map_err(Failure::from)?;
@@ -250,7 +250,7 @@ impl Features for FeaturesApi {
         let (sender, receiver) = tokio::sync::mpsc::channel(PROGRESS_MAX);
         let ctx = self.ctx.clone();
         let building = async move {
-            let last = build(&ctx, &caller, (spec, &sight), &sender).await;
+            let last = build(&ctx, &caller, (spec, &pii_policy), &sender).await;
             // An error means that the caller has closed the stream and needs no response.
             let _ = sender.send(last.map_err(Status::from)).await;
         };
@@ -262,20 +262,20 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::VerifyDatasetRequest>,
     ) -> Result<Response<v1::VerifyDatasetReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let v1::VerifyDatasetRequest { name, version } = request.into_inner();
         let manifest = dataset::manifest(&self.ctx, &caller, &name, (version > 0).then_some(version)).await?;
         let rebuilt = dataset::rebuild(&self.ctx, &caller, &manifest).await?;
         // A hash would let the caller test guesses of the hidden values.
-        let is_shown = sight.hidden_in_dataset(&manifest).is_empty();
-        let shown = |digest: Digest| match is_shown {
+        let is_visible = pii_policy.hidden_in_dataset(&manifest).is_empty();
+        let mask = |digest: Digest| match is_visible {
             true => digest.to_string(),
             false => String::new(),
         };
         Ok(Response::new(v1::VerifyDatasetReply {
             identical: rebuilt == manifest.content,
-            recorded_sha256: shown(manifest.content),
-            rebuilt_sha256: shown(rebuilt),
+            recorded_sha256: mask(manifest.content),
+            rebuilt_sha256: mask(rebuilt),
         }))
     }
 
@@ -283,11 +283,11 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::ListDatasetsRequest>,
     ) -> Result<Response<v1::ListDatasetsReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let datasets = dataset::list(&self.ctx, &caller, &request.into_inner().name).await?;
         let datasets = datasets
             .into_iter()
-            .map(|manifest| masked::dataset(manifest, &sight))
+            .map(|manifest| masked::dataset(manifest, &pii_policy))
             .collect();
         Ok(Response::new(v1::ListDatasetsReply { datasets }))
     }
@@ -310,18 +310,18 @@ impl Features for FeaturesApi {
 pub async fn scan(
     ctx: &Context,
     caller: &Caller,
-    asked: v1::ReadRowsRequest,
-    sight: &Sight,
+    request: v1::ReadRowsRequest,
+    pii_policy: &PiiPolicy,
 ) -> Result<Scan, Failure> {
-    let extent = if asked.history {
-        Extent::History
+    let extent = if request.history {
+        ScanScope::History
     } else {
-        Extent::Newest
+        ScanScope::Newest
     };
-    let from = asked.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
-    let until = asked.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros);
-    let is_hidden = |column: &str| sight.hides_of(&asked.view, column);
-    Scan::begin(ctx, caller, (&asked.view, extent, from..until), is_hidden).await
+    let from = request.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
+    let until = request.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros);
+    let is_hidden = |column: &str| pii_policy.hides_in_view(&request.view, column);
+    Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await
 }
 
 type ProgressSender = tokio::sync::mpsc::Sender<Result<v1::BuildDatasetProgress, Status>>;
@@ -330,7 +330,7 @@ type ProgressSender = tokio::sync::mpsc::Sender<Result<v1::BuildDatasetProgress,
 async fn build(
     ctx: &Context,
     caller: &Caller,
-    (spec, sight): (DatasetSpec, &Sight),
+    (spec, pii_policy): (DatasetSpec, &PiiPolicy),
     sender: &ProgressSender,
 ) -> Result<v1::BuildDatasetProgress, Failure> {
     let progress = |rows_done, rows_total| {
@@ -342,14 +342,14 @@ async fn build(
         }));
     };
     let view = spine_view(&spec.spine).map(str::to_owned);
-    let is_hidden = |column: &str| sight.hides_column(view.as_deref(), column);
+    let is_hidden = |column: &str| pii_policy.hides_column(view.as_deref(), column);
     let manifest = dataset::build(ctx, caller, spec, &is_hidden, progress).await?;
     let rows = manifest.rows;
     Ok(v1::BuildDatasetProgress {
         rows_done: rows,
         rows_total: rows,
         warnings: dataset::null_features::warnings(ctx, &manifest, &[]).await,
-        manifest: Some(masked::dataset(manifest, sight)),
+        manifest: Some(masked::dataset(manifest, pii_policy)),
     })
 }
 
@@ -360,16 +360,16 @@ fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failur
         services,
     } = request;
     Ok(Declarations {
-        entities: each(entities, "entities").map_err(Failure::from)?,
-        views: each(views, "views").map_err(Failure::from)?,
-        services: each(services, "services").map_err(Failure::from)?,
+        entities: try_convert_all(entities, "entities").map_err(Failure::from)?,
+        views: try_convert_all(views, "views").map_err(Failure::from)?,
+        services: try_convert_all(services, "services").map_err(Failure::from)?,
     })
 }
 
-fn letter(letter: dead_letters::Letter) -> Result<v1::DeadLetter, Failure> {
+fn dead_letter_to_wire(letter: dead_letters::DeadLetterRow) -> Result<v1::DeadLetter, Failure> {
     let values = letter.values.into_iter().map(|value| vec![value]).collect();
     Ok(v1::DeadLetter {
-        reason: readable(&letter.reason),
+        reason: format_timestamps(&letter.reason),
         at_micros: letter.at.micros(),
         event_time_micros: letter.event_time.micros(),
         row: Some(TableRows::new("row", letter.names, values)?.into_wire()),

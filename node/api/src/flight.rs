@@ -9,7 +9,7 @@ use std::sync::Arc;
 use arrow_flight::flight_service_server::{FlightService, FlightServiceServer};
 use arrow_flight::{self as flight, FlightData, FlightDescriptor, FlightInfo};
 use bytes::Bytes;
-use covey_features::push::{self, Pushed};
+use covey_features::push::{self, PushSummary};
 use covey_features::scan::columns;
 use covey_features::{catalog, schema};
 use covey_http::arrow_table;
@@ -27,12 +27,12 @@ use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
 use self::method_filter::MethodFilter;
-use crate::features::pushes::{broken_stream, push_of, push_reply};
+use crate::features::pushes::{broken_stream, parse_push, push_reply};
 use crate::features::{REQUEST_BYTES_MAX, scan};
 
 const HISTORY: &str = "history";
 /// The maximum number of rejected rows listed in a put result. All rejected rows become dead letters.
-const REFUSED_MAX: usize = 100;
+const REJECTED_ROWS_MAX: usize = 100;
 
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -63,7 +63,7 @@ impl FlightApi {
     }
 
     /// Writes the batches of a stream, whose first message names the view.
-    async fn put(&self, request: Request<Streaming<FlightData>>) -> Result<Pushed, Failure> {
+    async fn put(&self, request: Request<Streaming<FlightData>>) -> Result<PushSummary, Failure> {
         let (caller, guard) = (
             Caller::of(&request),
             request.extensions().get::<Arc<Guard>>().cloned(),
@@ -78,30 +78,30 @@ impl FlightApi {
             ));
         };
         schema::usable(&self.ctx, &caller, &view).await?;
-        let naming = FlightData {
+        let descriptor_message = FlightData {
             flight_descriptor: Some(FlightDescriptor::new_path(descriptor.path)),
             ..FlightData::default()
         };
         let all = stream::iter([Ok(first)]).chain(messages);
         let mut all = all.try_filter(|message| std::future::ready(!message.data_header.is_empty()));
         let schema = all.try_next().await?.unwrap_or_default();
-        let given = (&schema, &view, &guard, &naming.encode_to_vec());
-        let room = (&self.ctx.memory.requests, &caller);
+        let shared = (&schema, &view, &guard, &descriptor_message.encode_to_vec());
+        let memory = (&self.ctx.memory.requests, &caller);
         let batches = all.and_then(move |batch| async move {
-            let (schema, view, guard, naming) = given;
-            guard.as_ref().map_or(Ok(()), |guard| guard.check(naming))?;
+            let (schema, view, guard, descriptor_message) = shared;
+            guard.as_ref().map_or(Ok(()), |guard| guard.check(descriptor_message))?;
             let mut rows = Some(v1::Table {
-                arrow: messages::joined([schema, &batch]),
+                arrow: messages::join([schema, &batch]),
                 ..v1::Table::default()
             });
-            arrow_table::unpack_in_turn(room, "rows", &mut rows).await?;
+            arrow_table::unpack_queued(memory, "rows", &mut rows).await?;
             let request = v1::PushRequest {
                 view: view.clone(),
                 rows,
                 request_id: batch.app_metadata,
                 ..v1::PushRequest::default()
             };
-            push_of(request, Uuid::new_v4().as_u128())
+            parse_push(request, Uuid::new_v4().as_u128())
         });
         push::push_all(&self.ctx, &caller, batches.boxed()).await
     }
@@ -147,20 +147,20 @@ impl FlightService for FlightApi {
         &self,
         request: Request<flight::Ticket>,
     ) -> Result<Response<Replies<FlightData>>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         // gRPC reports undecodable requests as INTERNAL.
         let TicketRows { view, history } = TicketRows::decode(request.into_inner().ticket)
             .map_err(|error| Status::internal(error.to_string()))?;
-        let asked = v1::ReadRowsRequest {
+        let read = v1::ReadRowsRequest {
             view,
             history,
             ..v1::ReadRowsRequest::default()
         };
-        let scan = scan(&self.ctx, &caller, asked, &sight).await?;
+        let scan = scan(&self.ctx, &caller, read, &pii_policy).await?;
         let columns = scan.columns();
         let messages = scan.tables().enumerate().map(move |(number, table)| {
             // Only the first table comes with its schema.
-            let messages = messages::split(&packed(&columns, table?)?)?.into_iter();
+            let messages = messages::split(&encode_table(&columns, table?)?)?.into_iter();
             Ok::<_, Status>(stream::iter(messages.skip(number.min(1)).map(Ok)))
         });
         Ok(Response::new(Box::pin(messages.try_flatten())))
@@ -212,7 +212,7 @@ impl FlightService for FlightApi {
 }
 
 /// Encodes a table as an Arrow stream.
-fn packed(columns: &[(String, DataType)], table: Vec<Vec<Value>>) -> Result<Bytes, Failure> {
+fn encode_table(columns: &[(String, DataType)], table: Vec<Vec<Value>>) -> Result<Bytes, Failure> {
     let typed = columns.iter().cloned().zip(table);
     let typed = typed.map(|((name, data_type), values)| (name, Some(data_type), values));
     Ok(arrow_table::pack(typed)?.arrow)
@@ -220,7 +220,7 @@ fn packed(columns: &[(String, DataType)], table: Vec<Vec<Value>>) -> Result<Byte
 
 fn info(view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
     let (name, columns) = (&view.definition.name, columns(view));
-    let empty = messages::split(&packed(&columns, vec![Vec::new(); columns.len()])?)?;
+    let empty = messages::split(&encode_table(&columns, vec![Vec::new(); columns.len()])?)?;
     let path = [name.clone()]
         .into_iter()
         .chain(history.then(|| HISTORY.to_owned()));
@@ -229,7 +229,7 @@ fn info(view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
         history,
     };
     Ok(FlightInfo {
-        schema: messages::joined(empty.first()),
+        schema: messages::join(empty.first()),
         flight_descriptor: Some(FlightDescriptor::new_path(path.collect())),
         endpoint: vec![
             flight::FlightEndpoint::new().with_ticket(flight::Ticket::new(ticket.encode_to_vec())),
@@ -241,7 +241,7 @@ fn info(view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
 }
 
 fn totals(reply: v1::PushReply) -> Bytes {
-    let first = reply.refused.iter().take(REFUSED_MAX);
+    let first = reply.refused.iter().take(REJECTED_ROWS_MAX);
     let first: Vec<_> = first
         .map(|it| serde_json::json!({"row": it.row, "reason": it.reason}))
         .collect();

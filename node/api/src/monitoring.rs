@@ -58,9 +58,9 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListDriftReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let reports = covey_drift::reports(&self.context, &caller, &request.into_inner().deployment).await?;
-        let reports = masked::drift(&self.context, &caller, reports, &sight).await?;
+        let reports = masked::drift(&self.context, &caller, reports, &pii_policy).await?;
         Ok(Response::new(v1::ListDriftReply { reports }))
     }
 
@@ -79,7 +79,7 @@ impl Monitoring for MonitoringApi {
     ) -> Result<Response<v1::FlushDriftReply>, Status> {
         let caller = Caller::of(&request);
         let rows =
-            covey_drift::flush_everywhere(&self.context, &caller, &request.into_inner().deployment).await?;
+            covey_drift::flush_cluster(&self.context, &caller, &request.into_inner().deployment).await?;
         Ok(Response::new(v1::FlushDriftReply { rows }))
     }
 
@@ -93,7 +93,7 @@ impl Monitoring for MonitoringApi {
             labels,
             request_id,
         } = request.into_inner();
-        let id = request_id_of(&request_id, &caller)?;
+        let id = parse_request_id(&request_id, &caller)?;
         let labels = labels.into_iter().map(|label| (label.id, label.label)).collect();
         let reply = covey_drift::record_labels(&self.context, &caller, &deployment, labels, id).await?;
         Ok(Response::new(reply))
@@ -116,9 +116,9 @@ impl Monitoring for MonitoringApi {
         &self,
         request: Request<v1::ExportPredictionsRequest>,
     ) -> Result<Response<Self::ExportPredictionsStream>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let pieces = export::export(&self.context, caller, request.into_inner(), sight).await?;
-        Ok(Response::new(Box::pin(pieces.map_err(Status::from))))
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let chunks = export::export(&self.context, caller, request.into_inner(), pii_policy).await?;
+        Ok(Response::new(Box::pin(chunks.map_err(Status::from))))
     }
 
     async fn remove_monitor(
@@ -127,7 +127,7 @@ impl Monitoring for MonitoringApi {
     ) -> Result<Response<v1::RemoveMonitorReply>, Status> {
         let caller = Caller::of(&request);
         let v1::RemoveMonitorRequest { deployment, name } = request.into_inner();
-        covey_serving::unwatch(&self.context, &caller, &deployment, name).await?;
+        covey_serving::remove_monitor(&self.context, &caller, &deployment, name).await?;
         Ok(Response::new(v1::RemoveMonitorReply {}))
     }
 
@@ -153,7 +153,7 @@ impl Monitoring for MonitoringApi {
                 guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;
             programs::admit(
                 &self.context,
-                &guard.visitor().principal,
+                &guard.requester().principal,
                 &Object::all(ObjectKind::Job),
                 program,
             )?;
@@ -183,10 +183,10 @@ impl Monitoring for MonitoringApi {
             as_of_micros,
             reason,
         } = request.into_inner();
-        let given = Some(as_of_micros)
+        let requested = Some(as_of_micros)
             .filter(|micros| *micros != 0)
             .map(Timestamp::from_micros);
-        let as_of = given.unwrap_or_else(|| self.context.clock.now());
+        let as_of = requested.unwrap_or_else(|| self.context.clock.now());
         let trigger = if reason.is_empty() {
             format!("started by {}", caller.by)
         } else {
@@ -208,7 +208,7 @@ impl Monitoring for MonitoringApi {
 }
 
 /// The request id in the message, or the caller's if the message has none.
-fn request_id_of(bytes: &[u8], caller: &Caller) -> Result<u128, Failure> {
+fn parse_request_id(bytes: &[u8], caller: &Caller) -> Result<u128, Failure> {
     if bytes.is_empty() {
         return Ok(caller.request_id);
     }

@@ -5,7 +5,7 @@ mod records;
 use std::sync::Arc;
 
 use covey_cluster::Probation;
-use covey_cluster::membership::Part;
+use covey_cluster::membership::MemberStatus;
 use covey_membership::backup;
 use covey_membership::{Membership, activity, report};
 use covey_ops::{cost, doctor, erasure};
@@ -42,7 +42,7 @@ impl NodePeerApi {
         context: Context,
         membership: Membership,
     ) -> InterceptedService<NodePeerServer<Self>, impl Interceptor + Clone> {
-        let asked = context.clone();
+        let interceptor_context = context.clone();
         let service = NodePeerServer::new(Self {
             context,
             membership,
@@ -51,7 +51,7 @@ impl NodePeerApi {
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
         InterceptedService::new(service, move |request: Request<()>| {
-            check_caller(&asked, &request)?;
+            check_caller(&interceptor_context, &request)?;
             Ok(request)
         })
     }
@@ -182,7 +182,7 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::FlushDriftRequest>,
     ) -> Result<Response<node_v1::FlushDriftReply>, Status> {
         Ok(Response::new(
-            covey_drift::flush_here(&self.context, request.into_inner()).await?,
+            covey_drift::flush_local(&self.context, request.into_inner()).await?,
         ))
     }
 
@@ -194,7 +194,7 @@ impl NodePeer for NodePeerApi {
         let look_up = || covey_serving::replica_table(&self.context);
         let replica_table = self.replica_table.get_or_try_init(look_up).await?;
         let request = request.into_inner();
-        Ok(covey_serving::predict_here(&self.context, replica_table, &caller, request).await?)
+        Ok(covey_serving::predict_local(&self.context, replica_table, &caller, request).await?)
     }
 
     async fn await_catalog(
@@ -203,8 +203,8 @@ impl NodePeer for NodePeerApi {
     ) -> Result<Response<node_v1::AwaitCatalogReply>, Status> {
         let caller = Caller::of(&request);
         let index = request.into_inner().index;
-        let has_come = |copy: &ControlState| copy.index >= index;
-        self.context.control.wait_for(has_come, caller.deadline).await?;
+        let is_applied = |catalog: &ControlState| catalog.index >= index;
+        self.context.control.wait_for(is_applied, caller.deadline).await?;
         Ok(Response::new(node_v1::AwaitCatalogReply {}))
     }
 
@@ -212,7 +212,7 @@ impl NodePeer for NodePeerApi {
         &self,
         _: Request<node_v1::TellTimeRequest>,
     ) -> Result<Response<node_v1::TellTimeReply>, Status> {
-        let (_, disk_full) = self.context.disks.here();
+        let (_, disk_full) = self.context.disks.local();
         Ok(Response::new(node_v1::TellTimeReply {
             micros: self.context.clock.now().micros(),
             disk_full,
@@ -226,7 +226,7 @@ impl NodePeer for NodePeerApi {
         let deployments = covey_serving::report(&self.context).await.unwrap_or_default();
         Ok(Response::new(node_v1::ReportReply {
             deployments,
-            ..report::of_this_node(&self.context)
+            ..report::local_report(&self.context)
         }))
     }
 
@@ -250,17 +250,17 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::IsMemberRequest>,
     ) -> Result<Response<node_v1::IsMemberReply>, Status> {
         let caller = Caller::of(&request);
-        let asked = request.into_inner();
-        let node = asked
+        let message = request.into_inner();
+        let node = message
             .node
             .parse()
-            .map_err(|_| Failure::invalid("node", format!("`{}` is not a node id", asked.node)))?;
+            .map_err(|_| Failure::invalid("node", format!("`{}` is not a node id", message.node)))?;
         let part = self
             .membership
             .members()
-            .part_of(GroupId::new(asked.group), node, caller.deadline)
+            .member_status(GroupId::new(message.group), node, caller.deadline)
             .await;
-        let (known, member) = (part != Part::Unknown, part == Part::Member);
+        let (known, member) = (part != MemberStatus::Unknown, part == MemberStatus::Member);
         Ok(Response::new(node_v1::IsMemberReply { known, member }))
     }
 
@@ -284,7 +284,7 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::CondemnRequest>,
     ) -> Result<Response<node_v1::CondemnReply>, Status> {
         let node_v1::CondemnRequest { group, reason } = request.into_inner();
-        self.context.groups.host().condemn(GroupId::new(group), &reason);
+        self.context.groups.host().mark_diverged(GroupId::new(group), &reason);
         Ok(Response::new(node_v1::CondemnReply {}))
     }
 
@@ -297,12 +297,12 @@ impl NodePeer for NodePeerApi {
         let caller = Caller::of(&request);
         let group = GroupId::new(request.into_inner().group);
         Ok(Response::new(
-            backup::hand_out_here(&self.context, &caller, group).await?,
+            backup::export_local_group(&self.context, &caller, group).await?,
         ))
     }
 
     async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<v1::LogPage>, Status> {
-        let page = backup::log::read_here(&self.context, &Caller::of(&request), request.into_inner()).await?;
+        let page = backup::log::read_local(&self.context, &Caller::of(&request), request.into_inner()).await?;
         Ok(Response::new(page))
     }
 
@@ -313,7 +313,7 @@ impl NodePeer for NodePeerApi {
         let caller = Caller::of(&request);
         let positions = request.into_inner().positions.into_iter();
         let positions = positions.map(|position| (GroupId::new(position.group), position.index));
-        erasure::clean(&self.context, &caller, positions.collect()).await?;
+        erasure::purge_local(&self.context, &caller, positions.collect()).await?;
         Ok(Response::new(node_v1::CleanErasedReply {}))
     }
 
@@ -321,20 +321,20 @@ impl NodePeer for NodePeerApi {
         &self,
         _: Request<node_v1::TellActivityRequest>,
     ) -> Result<Response<v1::NodeActivity>, Status> {
-        Ok(Response::new(activity::here(&self.context)))
+        Ok(Response::new(activity::collect_local(&self.context)))
     }
 
     async fn tell_costs(
         &self,
         _: Request<node_v1::TellCostsRequest>,
     ) -> Result<Response<node_v1::NodeCosts>, Status> {
-        Ok(Response::new(cost::here(&self.context).await))
+        Ok(Response::new(cost::local_costs(&self.context).await))
     }
 
     async fn tell_evidence(
         &self,
         _: Request<node_v1::TellEvidenceRequest>,
     ) -> Result<Response<v1::Evidence>, Status> {
-        Ok(Response::new(doctor::evidence_here(&self.context)?))
+        Ok(Response::new(doctor::local_diagnostics(&self.context)?))
     }
 }

@@ -90,15 +90,15 @@ impl Registry for RegistryApi {
     ) -> Result<Response<v1::ModelVersion>, Status> {
         let caller = Caller::of(&request);
         let files = Guard::files(request.extensions())?;
-        let wanted = Import::from_wire(request.into_inner())?;
+        let model_import = Import::from_wire(request.into_inner())?;
         for inputs in [
-            std::slice::from_ref(&wanted.file),
-            wanted.reference.as_slice(),
-            &wanted.files,
+            std::slice::from_ref(&model_import.file),
+            model_import.reference.as_slice(),
+            &model_import.files,
         ] {
             files.check_inputs(inputs).await?;
         }
-        let version = import::import(&self.context, &caller, wanted).await?;
+        let version = import::import(&self.context, &caller, model_import).await?;
         Ok(Response::new(version.into()))
     }
 
@@ -106,9 +106,9 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::GetVersionRequest>,
     ) -> Result<Response<v1::ModelVersion>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let version = self.version(&caller, request.into_inner()).await?;
-        let hidden = sight
+        let hidden = pii_policy
             .hidden_in_model(&self.context, &caller, &version.spec)
             .await?;
         Ok(Response::new(masked::version(version, hidden)))
@@ -118,13 +118,13 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::GetVersionRequest>,
     ) -> Result<Response<v1::ModelReport>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let version = self.version(&caller, request.into_inner()).await?;
-        let report = registry::report::of(&self.context, &version).await?;
-        let hidden = sight
+        let report = registry::report::load(&self.context, &version).await?;
+        let hidden = pii_policy
             .hidden_in_model(&self.context, &caller, &version.spec)
             .await?;
-        Ok(Response::new(masked::report(report, &hidden, &sight)))
+        Ok(Response::new(masked::report(report, &hidden, &pii_policy)))
     }
 
     async fn list_models(
@@ -143,10 +143,10 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::ListVersionsRequest>,
     ) -> Result<Response<v1::ListVersionsReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let mut versions = Vec::new();
         for version in registry::versions(&self.context, &caller, &request.into_inner().model).await? {
-            let hidden = sight
+            let hidden = pii_policy
                 .hidden_in_model(&self.context, &caller, &version.spec)
                 .await?;
             versions.push(masked::version(version, hidden));
@@ -177,7 +177,7 @@ impl Registry for RegistryApi {
             reason,
         };
         if !force {
-            registry::check_unserved(&self.context, &caller, &change).await?;
+            registry::check_alias_unused(&self.context, &caller, &change).await?;
         }
         registry::set_alias(&self.context, &caller, change).await?;
         Ok(Response::new(v1::SetAliasReply {}))
@@ -226,7 +226,7 @@ impl Registry for RegistryApi {
         let moves = registry::alias_history(&self.context, &caller, &model, &alias).await?;
         let moves = match at_micros.map(Timestamp::from_micros) {
             None => moves,
-            Some(at) => registry::in_force(moves, at).into_iter().collect(),
+            Some(at) => registry::effective_move(moves, at).into_iter().collect(),
         };
         let moves = moves.into_iter().map(v1::AliasMove::from).collect();
         Ok(Response::new(v1::AliasHistoryReply { moves }))

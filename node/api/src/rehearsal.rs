@@ -6,16 +6,16 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::namespace::Namespace;
-use covey_state::rehearsal::Rehearsal;
+use covey_state::dry_run::DryRunState;
 use covey_state::topology::Placement;
 use covey_state::{
     ClusterVersion, Command, Fault, GroupId, Key, Position, Rejection, Request, StateReader as _, Timestamp,
 };
 
 /// For each command, why it would be rejected after the preceding ones; `None` if it would be accepted.
-pub(crate) async fn refusals(
+pub(crate) async fn validate(
     context: &Context,
     caller: &Caller,
     commands: Vec<Command>,
@@ -30,87 +30,87 @@ pub(crate) async fn refusals(
         context.clock.now(),
         context.control.current().version(),
     );
-    let judge = move || {
-        let rehearsal = Rehearsal::new(
+    let work = move || {
+        let dry_run = DryRunState::new(
             &view,
             Position {
                 group,
                 index: point.index,
             },
         );
-        let mut stage = Stage {
-            rehearsal,
+        let mut session = DryRunSession {
+            dry_run,
             caller,
             at,
             version,
         };
         commands
             .into_iter()
-            .map(|command| stage.refusal(command))
+            .map(|command| session.check(command))
             .collect()
     };
-    context.compute.run(judge).await
+    context.compute.run(work).await
 }
 
 /// A dry run and the fields that its requests share.
-struct Stage<'a> {
-    rehearsal: Rehearsal<'a>,
+struct DryRunSession<'a> {
+    dry_run: DryRunState<'a>,
     caller: Caller,
     at: Timestamp,
     version: ClusterVersion,
 }
 
-impl Stage<'_> {
-    fn refusal(&mut self, command: Command) -> Result<Option<Rejection>, Failure> {
+impl DryRunSession<'_> {
+    fn check(&mut self, command: Command) -> Result<Option<Rejection>, Failure> {
         if self.caller.remaining().is_zero() {
             let what = "the dry run".to_owned();
             return Err(Failure::DeadlineExceeded { what });
         }
-        let answer = match self.ask(command.clone())? {
-            Ok(answer) => answer,
-            Err(refusal) => return Ok(Some(refusal)),
+        let response = match self.apply(command.clone())? {
+            Ok(response) => response,
+            Err(rejection) => return Ok(Some(rejection)),
         };
-        let following = match (command, answer) {
-            (Command::PutView(view), Answer::View(_, schema_version)) => {
+        let follow_ups = match (command, response) {
+            (Command::PutView(view), CommandOutput::View(_, schema_version)) => {
                 vec![Command::ActivateView {
                     name: view.name,
                     schema_version,
                 }]
             }
-            (Command::PutNamespace { name, .. }, _) => self.foundings(name)?,
+            (Command::PutNamespace { name, .. }, _) => self.bootstrap_commands(name)?,
             _ => Vec::new(),
         };
-        for command in following {
-            if let Err(refusal) = self.ask(command)? {
-                return Ok(Some(refusal));
+        for command in follow_ups {
+            if let Err(rejection) = self.apply(command)? {
+                return Ok(Some(rejection));
             }
         }
         Ok(None)
     }
 
     /// The commands that create a namespace's groups.
-    fn foundings(&self, name: String) -> Result<Vec<Command>, Fault> {
+    fn bootstrap_commands(&self, name: String) -> Result<Vec<Command>, Fault> {
         let namespace = self
-            .rehearsal
+            .dry_run
             .get(&Key::Namespace(name))?
             .map(Namespace::try_from)
             .transpose()?;
         let mut commands = Vec::new();
         for group in namespace.iter().flat_map(|namespace| namespace.span.iter()) {
             let placement = self
-                .rehearsal
+                .dry_run
                 .get(&Key::Placement(group))?
                 .map(Placement::try_from)
                 .transpose()?;
-            let maker = placement
-                .filter(|known| !known.is_made())
-                .and_then(|known| known.voters.first().copied());
-            commands.extend(maker.map(|node| Command::FoundGroup { group, node }));
+            let founder = placement
+                .filter(|placed| !placed.is_created())
+                .and_then(|placed| placed.voters.first().copied());
+            commands.extend(founder.map(|node| Command::FoundGroup { group, node }));
         }
         Ok(commands)
     }
 
-    fn ask(&mut self, command: Command) -> Result<Result<Answer, Rejection>, Fault> {
+    fn apply(&mut self, command: Command) -> Result<Result<CommandOutput, Rejection>, Fault> {
         let request = Request {
             id: self.caller.next_request_id(),
             at: self.at,
@@ -120,8 +120,8 @@ impl Stage<'_> {
             origin: None,
         };
         match request.check_version() {
-            Ok(()) => self.rehearsal.ask(&request),
-            Err(refusal) => Ok(Err(refusal)),
+            Ok(()) => self.dry_run.apply(&request),
+            Err(rejection) => Ok(Err(rejection)),
         }
     }
 }

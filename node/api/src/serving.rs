@@ -10,7 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_serving::{PredictQuery, ReplicaTable};
 use covey_state::deployment::Deployment;
-use covey_state::rollout::Order;
+use covey_state::rollout::ManualAction;
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status};
 
@@ -66,18 +66,18 @@ impl Serving for ServingApi {
         &self,
         request: Request<v1::PredictRequest>,
     ) -> Result<Response<v1::PredictReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let replica_table = self
             .replica_table
             .get_or_try_init(|| covey_serving::replica_table(&self.context))
             .await?;
         let mut request = request.into_inner();
-        let room = (&self.context.memory.requests, &caller);
-        let form = arrow_table::unpack(room, "rows", &mut request.rows)?;
+        let memory = (&self.context.memory.requests, &caller);
+        let format = arrow_table::unpack(memory, "rows", &mut request.rows)?;
         let query = PredictQuery::from_wire(request)?;
         let reply = covey_serving::predict(&self.context, replica_table, &caller, &query).await?;
-        let mut reply = masked::prediction(reply, &sight);
-        reply.features = form.give(reply.features)?;
+        let mut reply = masked::prediction(reply, &pii_policy);
+        reply.features = format.encode(reply.features)?;
         Ok(Response::new(reply))
     }
 
@@ -87,9 +87,9 @@ impl Serving for ServingApi {
     ) -> Result<Response<v1::RolloutStatus>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        let order = Order::try_from(request.order()).map_err(Failure::from)?;
+        let order = ManualAction::try_from(request.order()).map_err(Failure::from)?;
         let status =
-            covey_serving::steer(&self.context, &caller, &request.name, (order, request.reason)).await?;
+            covey_serving::apply_action(&self.context, &caller, &request.name, (order, request.reason)).await?;
         Ok(Response::new(status))
     }
 }

@@ -37,8 +37,8 @@ impl Sources for SourcesApi {
         &self,
         request: Request<v1::ListSourcesRequest>,
     ) -> Result<Response<v1::ListSourcesReply>, Status> {
-        let books = sources::list(&self.context, &Caller::of(&request)).await?;
-        let sources = books.into_iter().map(Into::into).collect();
+        let records = sources::list(&self.context, &Caller::of(&request)).await?;
+        let sources = records.into_iter().map(Into::into).collect();
         Ok(Response::new(v1::ListSourcesReply { sources }))
     }
 

@@ -33,14 +33,14 @@ impl TrackingApi {
     }
 
     /// Loads a run as its API message.
-    async fn shown(&self, caller: &Caller, id: &str) -> Result<Response<v1::Run>, Failure> {
+    async fn run_response(&self, caller: &Caller, id: &str) -> Result<Response<v1::Run>, Failure> {
         let run = covey_tracking::run(&self.context, caller, id).await?;
         let experiment = covey_tracking::experiment(&self.context, caller, run.run.experiment).await?;
         Ok(Response::new(in_experiment(run, experiment.name)))
     }
 
     /// Rejects a run that is not in the experiment that the caller named and was authorized for.
-    async fn check(&self, caller: &Caller, run: &str, experiment: &str) -> Result<(), Failure> {
+    async fn check_experiment(&self, caller: &Caller, run: &str, experiment: &str) -> Result<(), Failure> {
         if experiment.is_empty() {
             return Ok(());
         }
@@ -49,20 +49,20 @@ impl TrackingApi {
             .run
             .experiment;
         match covey_tracking::experiment(&self.context, caller, found).await? {
-            known if known.name == experiment => Ok(()),
+            stored if stored.name == experiment => Ok(()),
             _ => Err(Failure::not_found("run", run)),
         }
     }
 
     async fn experiments(&self, caller: &Caller, names: &[String]) -> Result<Vec<Experiment>, Failure> {
-        let mut known = covey_tracking::experiments(&self.context, caller).await?;
+        let mut stored = covey_tracking::experiments(&self.context, caller).await?;
         for name in names {
-            if !known.iter().any(|experiment| experiment.name == *name) {
+            if !stored.iter().any(|experiment| experiment.name == *name) {
                 return Err(Failure::not_found("experiment", name));
             }
         }
-        known.retain(|experiment| names.is_empty() || names.contains(&experiment.name));
-        Ok(known)
+        stored.retain(|experiment| names.is_empty() || names.contains(&experiment.name));
+        Ok(stored)
     }
 }
 
@@ -86,7 +86,7 @@ fn batch(
     }
 }
 
-fn change_of(change: Option<v1::change_experiment_request::Change>) -> Result<ExperimentChange, Failure> {
+fn parse_change(change: Option<v1::change_experiment_request::Change>) -> Result<ExperimentChange, Failure> {
     use v1::change_experiment_request::Change;
     match change {
         Some(Change::Rename(name)) => Ok(ExperimentChange::Rename(name)),
@@ -98,12 +98,12 @@ fn change_of(change: Option<v1::change_experiment_request::Change>) -> Result<Ex
     }
 }
 
-fn search_of(request: &v1::SearchRunsRequest, experiments: &[Experiment]) -> Result<Search, Failure> {
+fn parse_search(request: &v1::SearchRunsRequest, experiments: &[Experiment]) -> Result<Search, Failure> {
     Ok(Search {
         kind: RunKind::Run,
         experiments: experiments.iter().map(|experiment| experiment.id).collect(),
-        conditions: filter::runs(&request.filter).map_err(|reason| Failure::invalid("filter", reason))?,
-        order: filter::order(&request.order_by).map_err(|reason| Failure::invalid("order_by", reason))?,
+        conditions: filter::parse_run_filter(&request.filter).map_err(|reason| Failure::invalid("filter", reason))?,
+        order: filter::parse_run_order(&request.order_by).map_err(|reason| Failure::invalid("order_by", reason))?,
         lifecycle: if request.deleted {
             Lifecycle::Deleted
         } else {
@@ -113,9 +113,9 @@ fn search_of(request: &v1::SearchRunsRequest, experiments: &[Experiment]) -> Res
 }
 
 /// The page size. A limit of 0 selects the default.
-fn page_size(limit: u32, usual: usize) -> usize {
+fn page_size(limit: u32, default: usize) -> usize {
     match limit {
-        0 => usual,
+        0 => default,
         limit => usize::try_from(limit).unwrap_or(usize::MAX),
     }
 }
@@ -139,8 +139,8 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::Experiment>, Status> {
         let caller = Caller::of(&request);
         let v1::CreateExperimentRequest { name, tags } = request.into_inner();
-        let about = covey_tracking::About { tags, files_at: None };
-        let experiment = covey_tracking::create_experiment(&self.context, &caller, &name, about).await?;
+        let metadata = covey_tracking::ExperimentOptions { tags, artifact_location: None };
+        let experiment = covey_tracking::create_experiment(&self.context, &caller, &name, metadata).await?;
         Ok(Response::new(experiment.into()))
     }
 
@@ -150,7 +150,7 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::Experiment>, Status> {
         let caller = Caller::of(&request);
         let v1::ChangeExperimentRequest { name, change } = request.into_inner();
-        let change = change_of(change)?;
+        let change = parse_change(change)?;
         let id = covey_tracking::experiment_named(&self.context, &caller, &name)
             .await?
             .id;
@@ -187,15 +187,15 @@ impl Tracking for TrackingApi {
     async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Result<Response<v1::Run>, Status> {
         let caller = Caller::of(&request);
         let v1::GetRunRequest { run, experiment } = request.into_inner();
-        self.check(&caller, &run, &experiment).await?;
-        Ok(self.shown(&caller, &run).await?)
+        self.check_experiment(&caller, &run, &experiment).await?;
+        Ok(self.run_response(&caller, &run).await?)
     }
 
     async fn change_run(&self, request: Request<v1::ChangeRunRequest>) -> Result<Response<v1::Run>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
         let (context, run) = (&self.context, &request.run);
-        self.check(&caller, run, &request.experiment).await?;
+        self.check_experiment(&caller, run, &request.experiment).await?;
         if request.deleted == Some(false) {
             covey_tracking::restore_run(context, &caller, run).await?;
         }
@@ -217,7 +217,7 @@ impl Tracking for TrackingApi {
         if request.deleted == Some(true) {
             covey_tracking::delete_run(context, &caller, run).await?;
         }
-        Ok(self.shown(&caller, run).await?)
+        Ok(self.run_response(&caller, run).await?)
     }
 
     async fn log_batch(
@@ -226,7 +226,7 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::LogBatchReply>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        self.check(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment).await?;
         let batch = batch(request.params, request.tags, request.points);
         covey_tracking::log(&self.context, &caller, &request.run, batch).await?;
         Ok(Response::new(v1::LogBatchReply {}))
@@ -239,12 +239,12 @@ impl Tracking for TrackingApi {
         let caller = Caller::of(&request);
         let request = request.into_inner();
         let experiments = self.experiments(&caller, &request.experiments).await?;
-        let search = search_of(&request, &experiments)?;
+        let search = parse_search(&request, &experiments)?;
         let page = (page_size(request.limit, PAGE_RUNS), request.page_token.as_str());
         let page = covey_tracking::search(&self.context, &caller, &search, page).await?;
         let names: BTreeMap<u64, String> = experiments
             .into_iter()
-            .map(|known| (known.id, known.name))
+            .map(|stored| (stored.id, stored.name))
             .collect();
         let run = |run: RunContent| {
             let name = names.get(&run.run.experiment).cloned();
@@ -262,7 +262,7 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::GetMetricHistoryReply>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        self.check(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment).await?;
         let page = (
             page_size(request.limit, PAGE_POINTS_MAX),
             request.page_token.as_str(),
@@ -281,7 +281,7 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::ListRunFilesReply>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        self.check(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment).await?;
         let entries = covey_tracking::files(&self.context, &caller, &request.run, &request.folder).await?;
         let entries = entries.into_iter().map(v1::RunFileEntry::from).collect();
         Ok(Response::new(v1::ListRunFilesReply { entries }))
@@ -294,7 +294,7 @@ impl Tracking for TrackingApi {
         let caller = Caller::of(&request);
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
-        self.check(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment).await?;
         let content = Artifact::try_from(request.content.unwrap_or_default()).map_err(Failure::from)?;
         files.check_inputs(std::slice::from_ref(&content)).await?;
         covey_tracking::put_file(&self.context, &caller, (&request.run, &request.path), content).await?;
@@ -308,7 +308,7 @@ impl Tracking for TrackingApi {
         let caller = Caller::of(&request);
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
-        self.check(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment).await?;
         let file = covey_tracking::file(&self.context, &caller, &request.run, &request.path).await?;
         files.expect_download(&Key::RunFile(request.run, request.path), &file.content);
         Ok(Response::new(file.content.into()))

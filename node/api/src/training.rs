@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_auth::Sight;
+use covey_auth::PiiPolicy;
 use covey_features::dataset;
 use covey_http::front::Guard;
 use covey_http::masked::{self, HiddenInJob};
@@ -18,10 +18,10 @@ use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
 /// How often the state of a watched job is read.
-const WATCH_EVERY: Duration = Duration::from_millis(200);
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Job progress is fetched from the nodes once per this many polls.
-const LOOKS_PER_PROGRESS: u32 = 5;
+const POLLS_PER_PROGRESS: u32 = 5;
 
 /// The implementation of the service.
 pub struct TrainingApi {
@@ -35,13 +35,13 @@ impl TrainingApi {
     }
 
     /// Whether a job outputs rows of a training set with columns that are hidden from the caller.
-    async fn hides(&self, caller: &Caller, spec: &JobSpec, sight: &Sight) -> Result<bool, Failure> {
-        if sight.is_full() || spec.batch.is_none() || spec.dataset.is_empty() {
+    async fn outputs_hidden_columns(&self, caller: &Caller, spec: &JobSpec, pii_policy: &PiiPolicy) -> Result<bool, Failure> {
+        if pii_policy.is_unrestricted() || spec.batch.is_none() || spec.dataset.is_empty() {
             return Ok(false);
         }
         let version = Some(spec.dataset_version).filter(|version| *version > 0);
         let manifest = dataset::manifest(&self.context, caller, &spec.dataset, version).await?;
-        Ok(!sight.hidden_in_dataset(&manifest).is_empty())
+        Ok(!pii_policy.hidden_in_dataset(&manifest).is_empty())
     }
 
     /// The warnings about the features that a submitted job trains on.
@@ -57,16 +57,16 @@ impl TrainingApi {
     }
 
     /// The job as the caller may see it.
-    async fn shown(&self, caller: &Caller, job: Job, sight: &Sight) -> Result<v1::Job, Failure> {
-        let hidden = self.hidden_in(caller, &job, sight).await?;
+    async fn masked_job(&self, caller: &Caller, job: Job, pii_policy: &PiiPolicy) -> Result<v1::Job, Failure> {
+        let hidden = self.hidden_in(caller, &job, pii_policy).await?;
         Ok(masked::job(job.into(), hidden))
     }
 
-    async fn hidden_in(&self, caller: &Caller, job: &Job, sight: &Sight) -> Result<HiddenInJob, Failure> {
-        if sight.hides_label(&self.context, caller, &job.spec).await? {
+    async fn hidden_in(&self, caller: &Caller, job: &Job, pii_policy: &PiiPolicy) -> Result<HiddenInJob, Failure> {
+        if pii_policy.hides_label(&self.context, caller, &job.spec).await? {
             return Ok(HiddenInJob::Label);
         }
-        match self.hides(caller, &job.spec, sight).await {
+        match self.outputs_hidden_columns(caller, &job.spec, pii_policy).await {
             // The training set was removed or erased, so its columns are unknown.
             Err(Failure::NotFound { .. } | Failure::Rejected(_)) | Ok(true) => Ok(HiddenInJob::Files),
             Ok(false) => Ok(HiddenInJob::Nothing),
@@ -78,7 +78,7 @@ impl TrainingApi {
 #[tonic::async_trait]
 impl Training for TrainingApi {
     async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Result<Response<v1::Job>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
         let files = Guard::files(request.extensions())?;
         let v1::SubmitJobRequest { id, spec } = request.into_inner();
@@ -89,7 +89,7 @@ impl Training for TrainingApi {
             id
         };
         let spec = JobSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
-        if self.hides(&caller, &spec, &sight).await? {
+        if self.outputs_hidden_columns(&caller, &spec, &pii_policy).await? {
             let dataset = &spec.dataset;
             files.audit_denied_dataset(dataset);
             let reason = format!(
@@ -102,7 +102,7 @@ impl Training for TrainingApi {
         }
         let job = if spec.run.is_some() {
             let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "the caller is unknown"))?;
-            programs::submit(&self.context, (&caller, &guard.visitor().principal), &id, spec).await?
+            programs::submit(&self.context, (&caller, &guard.requester().principal), &id, spec).await?
         } else if spec.batch.is_some() {
             covey_batch::submit(&self.context, &caller, &id, spec).await?
         } else {
@@ -116,11 +116,11 @@ impl Training for TrainingApi {
     }
 
     async fn get_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let job = covey_training::job(&self.context, &caller, &request.into_inner().id).await?;
         let progress = covey_training::progress(&self.context, &job).await;
-        let shown = self.shown(&caller, job, &sight).await?;
-        Ok(Response::new(v1::Job { progress, ..shown }))
+        let visible = self.masked_job(&caller, job, &pii_policy).await?;
+        Ok(Response::new(v1::Job { progress, ..visible }))
     }
 
     type WatchJobStream = BoxStream<'static, Result<v1::Job, Status>>;
@@ -129,45 +129,45 @@ impl Training for TrainingApi {
         &self,
         request: Request<v1::GetJobRequest>,
     ) -> Result<Response<Self::WatchJobStream>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let id = request.into_inner().id;
         let first = covey_training::job(&self.context, &Caller::internal("watch"), &id).await?;
-        let hidden = self.hidden_in(&caller, &first, &sight).await?;
+        let hidden = self.hidden_in(&caller, &first, &pii_policy).await?;
         let watch = Watch {
             context: self.context.clone(),
             id,
             next: Some(first),
             last: None,
-            looks: 0,
+            polls: 0,
         };
-        let moves = futures::stream::unfold(watch, move |mut watch| async move {
-            let job = watch.moved().await?;
+        let updates = futures::stream::unfold(watch, move |mut watch| async move {
+            let job = watch.next_update().await?;
             let job = job.map(|job| masked::job(job, hidden));
             Some((job.map_err(Status::from), watch))
         });
-        Ok(Response::new(Box::pin(moves)))
+        Ok(Response::new(Box::pin(updates)))
     }
 
     async fn list_jobs(
         &self,
         request: Request<v1::ListJobsRequest>,
     ) -> Result<Response<v1::ListJobsReply>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let mut jobs = Vec::new();
         for job in covey_training::jobs(&self.context, &caller).await? {
-            jobs.push(without_chunks(self.shown(&caller, job, &sight).await?));
+            jobs.push(without_chunks(self.masked_job(&caller, job, &pii_policy).await?));
         }
         Ok(Response::new(v1::ListJobsReply { jobs }))
     }
 
     async fn cancel_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let job = covey_training::cancel(&self.context, &caller, &request.into_inner().id).await?;
         if job.spec.run.is_some() && job.epoch > 0 {
             // The job's node also revokes them, unless it has died.
             programs::revoke_tokens(&self.context, &job).await?;
         }
-        Ok(Response::new(self.shown(&caller, job, &sight).await?))
+        Ok(Response::new(self.masked_job(&caller, job, &pii_policy).await?))
     }
 
     async fn get_job_log(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::JobLog>, Status> {
@@ -199,29 +199,29 @@ struct Watch {
     next: Option<Job>,
     /// The last state that was sent.
     last: Option<(Job, Option<v1::JobProgress>)>,
-    looks: u32,
+    polls: u32,
 }
 
 impl Watch {
     /// Waits for a change of the job or of its progress. Returns `None` after the final state was sent.
-    async fn moved(&mut self) -> Option<Result<v1::Job, Failure>> {
+    async fn next_update(&mut self) -> Option<Result<v1::Job, Failure>> {
         if let Some(first) = self.next.take() {
-            return Some(Ok(self.say(first, None)));
+            return Some(Ok(self.emit(first, None)));
         }
-        let mut looks = tokio::time::interval(WATCH_EVERY);
-        while let Some((last, told)) = &self.last
+        let mut ticks = tokio::time::interval(WATCH_INTERVAL);
+        while let Some((last, last_progress)) = &self.last
             && !last.state.is_final()
         {
-            looks.tick().await;
-            self.looks += 1;
+            ticks.tick().await;
+            self.polls += 1;
             match covey_training::job(&self.context, &Caller::internal("watch"), &self.id).await {
                 Ok(job) => {
-                    let mut progress = told.clone();
-                    if self.looks.is_multiple_of(LOOKS_PER_PROGRESS) {
+                    let mut progress = last_progress.clone();
+                    if self.polls.is_multiple_of(POLLS_PER_PROGRESS) {
                         progress = covey_training::progress(&self.context, &job).await;
                     }
-                    if job != *last || progress != *told {
-                        return Some(Ok(self.say(job, progress)));
+                    if job != *last || progress != *last_progress {
+                        return Some(Ok(self.emit(job, progress)));
                     }
                 }
                 Err(Failure::Unavailable { .. } | Failure::DeadlineExceeded { .. }) => {}
@@ -234,7 +234,7 @@ impl Watch {
         None
     }
 
-    fn say(&mut self, job: Job, progress: Option<v1::JobProgress>) -> v1::Job {
+    fn emit(&mut self, job: Job, progress: Option<v1::JobProgress>) -> v1::Job {
         let progress = progress.filter(|_| !job.state.is_final());
         self.last = Some((job.clone(), progress.clone()));
         v1::Job {

@@ -13,11 +13,11 @@ pub(super) enum Credentials {
     /// The secret of an API token.
     Secret(Secret),
     /// A JWT from an identity provider, not yet verified.
-    Statement(String),
+    Jwt(String),
 }
 
 /// Parses the credentials of a request, if it has any.
-pub(super) fn shown(headers: &HeaderMap) -> Result<Option<Credentials>, Failure> {
+pub(super) fn parse_credentials(headers: &HeaderMap) -> Result<Option<Credentials>, Failure> {
     let Some(value) = headers.get(AUTHORIZATION) else {
         return Ok(None);
     };
@@ -29,14 +29,14 @@ pub(super) fn shown(headers: &HeaderMap) -> Result<Option<Credentials>, Failure>
     let value = value.trim();
     let token = match scheme.to_ascii_lowercase().as_str() {
         "bearer" => value.to_owned(),
-        "basic" => password(value).ok_or_else(|| unreadable("`Basic` needs `user:token` in base64"))?,
-        _ => return Err(unreadable("expected `Bearer TOKEN` or `Basic`")),
+        "basic" => password(value).ok_or_else(|| malformed_header("`Basic` needs `user:token` in base64"))?,
+        _ => return Err(malformed_header("expected `Bearer TOKEN` or `Basic`")),
     };
     // A JWT has three dot-separated parts. API tokens contain no dots.
     if token.bytes().filter(|byte| *byte == b'.').count() == 2 {
-        return Ok(Some(Credentials::Statement(token)));
+        return Ok(Some(Credentials::Jwt(token)));
     }
-    let secret = token.parse().map_err(unreadable)?;
+    let secret = token.parse().map_err(malformed_header)?;
     Ok(Some(Credentials::Secret(secret)))
 }
 
@@ -46,7 +46,7 @@ fn password(encoded: &str) -> Option<String> {
     text.split_once(':').map(|(_, password)| password.to_owned())
 }
 
-fn unreadable(reason: &str) -> Failure {
+fn malformed_header(reason: &str) -> Failure {
     Failure::Unauthenticated {
         reason: format!("malformed `authorization` header: {reason}"),
     }
@@ -58,13 +58,13 @@ mod tests {
 
     use super::*;
 
-    fn with(value: &str) -> Result<Option<Credentials>, Failure> {
+    fn parse_header(value: &str) -> Result<Option<Credentials>, Failure> {
         let value = HeaderValue::from_str(value).unwrap();
-        shown(&HeaderMap::from_iter([(AUTHORIZATION, value)]))
+        parse_credentials(&HeaderMap::from_iter([(AUTHORIZATION, value)]))
     }
 
     #[test]
-    fn a_token_comes_as_bearer_or_as_the_password_of_any_user() {
+    fn token_is_accepted_as_bearer_or_basic_password() {
         let secret = Secret::new([7; 32]);
         let token = secret.reveal();
         let basic = STANDARD.encode(format!("somebody:{token}"));
@@ -73,16 +73,16 @@ mod tests {
             format!("bearer  {token}"),
             format!("Basic {basic}"),
         ] {
-            let shown = Some(Credentials::Secret(secret.clone()));
-            assert_eq!(with(&value).unwrap(), shown, "{value}");
+            let expected = Some(Credentials::Secret(secret.clone()));
+            assert_eq!(parse_header(&value).unwrap(), expected, "{value}");
         }
-        let statement = Some(Credentials::Statement("a.b.c".to_owned()));
-        assert_eq!(with("Bearer a.b.c").unwrap(), statement);
-        assert!(shown(&HeaderMap::new()).unwrap().is_none());
+        let jwt = Some(Credentials::Jwt("a.b.c".to_owned()));
+        assert_eq!(parse_header("Bearer a.b.c").unwrap(), jwt);
+        assert!(parse_credentials(&HeaderMap::new()).unwrap().is_none());
     }
 
     #[test]
-    fn what_is_no_token_is_refused_without_repeating_it() {
+    fn malformed_token_is_rejected_without_being_echoed() {
         for value in [
             "hunter2",
             "Bearer hunter2",
@@ -90,10 +90,10 @@ mod tests {
             "Basic hunter2",
             "Bearer",
         ] {
-            let told = with(value).unwrap_err().to_string();
+            let message = parse_header(value).unwrap_err().to_string();
             assert!(
-                told.contains("authorization") && !told.contains("hunter2"),
-                "{told}"
+                message.contains("authorization") && !message.contains("hunter2"),
+                "{message}"
             );
         }
     }

@@ -21,7 +21,7 @@ use covey_state::registry::Artifact;
 use covey_state::{Key, RequestId};
 use futures::stream::{BoxStream, StreamExt as _};
 
-use super::{Door, Sight, Visitor};
+use super::{Authorizer, PiiPolicy, Requester};
 use owner::Decision;
 pub(super) use owner_cache::OwnerCache;
 use search::Search;
@@ -42,27 +42,27 @@ type Content = BoxStream<'static, Result<Bytes, Failure>>;
 /// One request's access to stored files.
 pub struct FileAccess {
     context: Context,
-    door: Door,
-    visitor: Visitor,
+    authorizer: Authorizer,
+    requester: Requester,
     caller: Caller,
-    sight: Sight,
+    pii_policy: PiiPolicy,
 }
 
 impl FileAccess {
     /// Creates the file access for a request.
-    pub fn new(door: &Door, visitor: &Visitor, caller: &Caller) -> Self {
+    pub fn new(authorizer: &Authorizer, requester: &Requester, caller: &Caller) -> Self {
         Self {
-            context: door.context().clone(),
-            door: door.clone(),
-            visitor: visitor.clone(),
+            context: authorizer.context().clone(),
+            authorizer: authorizer.clone(),
+            requester: requester.clone(),
             caller: caller.clone(),
-            sight: Sight::of(door, visitor, caller.request_id),
+            pii_policy: PiiPolicy::for_request(authorizer, requester, caller.request_id),
         }
     }
 
     /// Streams a file that the client has identified by its manifest.
     pub async fn download(&self, file: Artifact) -> Result<Content, Failure> {
-        if self.visitor.is_proved() {
+        if self.requester.is_authenticated() {
             let mut search = Search::new(self, &file);
             if self.may_back_up() {
                 // The owner is needed only for the audit record, so a backup does not depend on finding it.
@@ -82,7 +82,7 @@ impl FileAccess {
 
     /// Streams a file that this node has read from the record at `owner`.
     pub async fn download_from(&self, owner: &Key, file: Artifact) -> Result<Content, Failure> {
-        if self.visitor.is_proved() {
+        if self.requester.is_authenticated() {
             let record = self.record(owner).await?;
             let record = record.ok_or_else(|| Failure::not_found("file", &file.name))?;
             match self.decide(owner, &record, &file).await? {
@@ -95,7 +95,7 @@ impl FileAccess {
 
     /// Checks that the caller may read the files that its request attaches to an object or uses as inputs.
     pub async fn check_inputs(&self, files: &[Artifact]) -> Result<(), Failure> {
-        if !self.visitor.is_proved() || self.may_back_up() {
+        if !self.requester.is_authenticated() || self.may_back_up() {
             return Ok(());
         }
         for file in files {
@@ -115,19 +115,19 @@ impl FileAccess {
             return Ok(());
         }
         let needed = [(Action::Read, Object::named(ObjectKind::Model, from))];
-        self.door.judge(&self.visitor, self.caller.request_id, &needed)
+        self.authorizer.authorize(&self.requester, self.caller.request_id, &needed)
     }
 
     /// Audits a rejected request that would have copied the rows of a training set.
     pub fn audit_denied_dataset(&self, name: &str) {
         let dataset = Object::named(ObjectKind::Dataset, name);
-        self.door.was_denied(&self.visitor, dataset, self.request_id());
+        self.authorizer.audit_denied_read(&self.requester, dataset, self.request_id());
     }
 
     /// Caches the owner of a file that the caller is about to download.
     pub fn expect_download(&self, owner: &Key, file: &Artifact) {
-        if self.visitor.is_proved() {
-            self.door.owner_cache().insert(file, owner);
+        if self.requester.is_authenticated() {
+            self.authorizer.owner_cache().insert(file, owner);
         }
     }
 
@@ -155,23 +155,23 @@ impl FileAccess {
         control
             .access
             .rules
-            .decide(&self.visitor.principal, action, object)
+            .decide(&self.requester.principal, action, object)
             .is_allowed()
     }
 
     fn may_back_up(&self) -> bool {
-        let needed = covey_proto::access::call(BACKUP).and_then(|call| call.rights(&[]).ok());
+        let needed = covey_proto::access::call(BACKUP).and_then(|call| call.permissions(&[]).ok());
         needed.is_some_and(|needed| needed.iter().all(|(action, object)| self.may(*action, object)))
     }
 
     fn audit_read(&self, object: Object) {
-        self.door.was_shown(&self.visitor, object, self.request_id());
+        self.authorizer.audit_read(&self.requester, object, self.request_id());
     }
 
     /// Audits a denial and returns its error.
     fn deny(&self, object: Object, file: &Artifact, reason: &str) -> Failure {
-        self.door.was_denied(&self.visitor, object, self.request_id());
-        let (user, file) = (&self.visitor.principal.name, file.name.escape_debug());
+        self.authorizer.audit_denied_read(&self.requester, object, self.request_id());
+        let (user, file) = (&self.requester.principal.name, file.name.escape_debug());
         let reason = format!("`{user}` may not read file `{file}`: {reason}");
         Failure::Denied { reason }
     }

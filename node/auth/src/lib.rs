@@ -4,23 +4,23 @@
 //! Invariant: while authentication is on, an unauthenticated request has no effect and reaches no service.
 
 mod credentials;
-mod door;
+mod authorizer;
 mod files;
-mod observed;
+mod audit_buffer;
 mod pii_lineage;
 mod rules;
-mod shares;
-mod sight;
-mod trail;
+mod rate_limit;
+mod pii_policy;
+mod audit_trail;
 
-pub use door::{Arrival, Door, Visitor};
+pub use authorizer::{ConnectionInfo, Authorizer, Requester};
 pub use files::FileAccess;
-pub use observed::{Observed, keep_written};
+pub use audit_buffer::{AuditBuffer, run_audit_flusher};
 pub use pii_lineage::{HiddenInModel, spine_view};
 pub use rules::{
     apply_binding, apply_role, bindings, can_i, configure, create_token, identity, remove_binding,
     remove_role, revoke_token, roles, settings, tokens,
 };
-pub use shares::{Meter, Share, Shares};
-pub use sight::Sight;
-pub use trail::{Wanted, list as list_audit, newest as newest_audit, verify as verify_audit};
+pub use rate_limit::{ByteMeter, RatePermit, RateLimiter};
+pub use pii_policy::PiiPolicy;
+pub use audit_trail::{AuditFilter, list as list_audit, newest as newest_audit, verify as verify_audit};

@@ -12,7 +12,7 @@ use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::JobSpec;
 use covey_state::registry::VersionSpec;
 
-use super::Sight;
+use super::PiiPolicy;
 
 /// The columns that a model was trained on and that the caller may not read.
 #[derive(Debug, Default)]
@@ -30,12 +30,12 @@ impl HiddenInModel {
     }
 }
 
-impl Sight {
+impl PiiPolicy {
     /// Whether a column of a training set is hidden. It is either a feature or a column of the spine view.
     pub fn hides_column(&self, spine_view: Option<&str>, column: &str) -> bool {
         let is_hidden_in = |view| {
             let mut origins = self.origins(column).into_iter();
-            self.hides_of(view, column) || origins.any(|origin| self.hides_of(view, &origin))
+            self.hides_in_view(view, column) || origins.any(|origin| self.hides_in_view(view, &origin))
         };
         self.hides(column) || spine_view.is_some_and(is_hidden_in)
     }
@@ -56,7 +56,7 @@ impl Sight {
         caller: &Caller,
         spec: &VersionSpec,
     ) -> Result<HiddenInModel, Failure> {
-        let Some((name, version)) = spec.lineage.dataset.as_ref().filter(|_| !self.is_full()) else {
+        let Some((name, version)) = spec.lineage.dataset.as_ref().filter(|_| !self.is_unrestricted()) else {
             return Ok(HiddenInModel::default());
         };
         let manifest = stored_manifest(context, caller, name, *version).await?;
@@ -85,7 +85,7 @@ impl Sight {
         caller: &Caller,
         job: &JobSpec,
     ) -> Result<bool, Failure> {
-        if self.is_full() || !job.is_training() {
+        if self.is_unrestricted() || !job.is_training() {
             return Ok(false);
         }
         let manifest = stored_manifest(context, caller, &job.dataset, job.dataset_version).await?;

@@ -2,12 +2,12 @@
 //! propagated to the nodes.
 
 use covey_cluster::Consistency;
-use covey_proto::convert::access::{self as convert, parsed, token};
+use covey_proto::convert::access::{self as convert, parse_field, token};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::{AccessState, ControlState};
-use covey_runtime::declared::wait_until_known;
+use covey_runtime::declared::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{
@@ -15,10 +15,10 @@ use covey_state::access::{
 };
 use covey_state::{Command, GroupId, Key, Record, Rejection};
 
-use super::Door;
+use super::Authorizer;
 
 /// The prefix of `as` that selects a token instead of a user.
-const TOKEN: &str = "token:";
+const TOKEN_PREFIX: &str = "token:";
 
 /// Creates or updates a role.
 pub async fn apply_role(context: &Context, caller: &Caller, role: Role) -> Result<Role, Failure> {
@@ -80,7 +80,7 @@ pub async fn create_token(context: &Context, caller: &Caller, spec: TokenSpec) -
 /// Revokes a token.
 pub async fn revoke_token(context: &Context, caller: &Caller, name: String) -> Result<v1::Token, Failure> {
     if settings(context, caller).await?.authentication {
-        check_admin_can_prove(context, caller, Some(&name)).await?;
+        check_admin_lockout(context, caller, Some(&name)).await?;
     }
     change(context, caller, AccessCommand::RevokeToken(name.clone())).await?;
     token_named(context, caller, &name).await
@@ -93,7 +93,7 @@ pub async fn tokens(context: &Context, caller: &Caller) -> Result<Vec<v1::Token>
         context.clock.now(),
     );
     let tokens = found.into_iter().filter_map(|record| match record {
-        Record::Token(known) => Some(token(*known, now)),
+        Record::Token(stored) => Some(token(*stored, now)),
         _ => None,
     });
     Ok(tokens.collect())
@@ -105,7 +105,7 @@ async fn token_named(context: &Context, caller: &Caller, name: &str) -> Result<v
         .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
         .await?;
     match found {
-        Some(Record::Token(known)) => Ok(token(*known, context.clock.now())),
+        Some(Record::Token(stored)) => Ok(token(*stored, context.clock.now())),
         _ => Err(Failure::not_found("token", name)),
     }
 }
@@ -129,7 +129,7 @@ pub async fn configure(
     settings: AccessSettings,
 ) -> Result<AccessSettings, Failure> {
     if settings.authentication {
-        check_admin_can_prove(context, caller, None).await?;
+        check_admin_lockout(context, caller, None).await?;
     }
     change(context, caller, AccessCommand::Configure(settings)).await?;
     Ok(settings)
@@ -137,7 +137,7 @@ pub async fn configure(
 
 /// Rejects a change that leaves no valid `admin` token, ignoring the token `without`. The state machine also counts admin users,
 /// but they cannot authenticate without TLS or an identity provider.
-async fn check_admin_can_prove(
+async fn check_admin_lockout(
     context: &Context,
     caller: &Caller,
     without: Option<&str>,
@@ -150,14 +150,14 @@ async fn check_admin_can_prove(
         scan(context, caller, Key::Token(String::new())).await?,
         context.clock.now(),
     );
-    let gives = |record: &Record| match record {
+    let grants_admin = |record: &Record| match record {
         Record::Token(token) => {
-            let is_good = token.ended(now).is_none() && !token.spec.once && token.spec.job.is_none();
-            is_good && token.spec.role == ADMIN && without != Some(token.spec.name.as_str())
+            let is_valid = token.ended(now).is_none() && !token.spec.once && token.spec.job.is_none();
+            is_valid && token.spec.role == ADMIN && without != Some(token.spec.name.as_str())
         }
         _ => false,
     };
-    if found.iter().any(gives) {
+    if found.iter().any(grants_admin) {
         return Ok(());
     }
     Err(Failure::Rejected(Rejection::WrongState {
@@ -171,36 +171,36 @@ async fn check_admin_can_prove(
 }
 
 /// A principal's identity and roles.
-pub fn identity(context: &Context, who: Principal) -> v1::Identity {
-    convert::identity(who, &context.control.current().access.rules)
+pub fn identity(context: &Context, principal: Principal) -> v1::Identity {
+    convert::identity(principal, &context.control.current().access.rules)
 }
 
 /// Whether a principal may perform an action, and why.
 pub fn can_i(
-    door: &Door,
+    authorizer: &Authorizer,
     context: &Context,
     caller: &Principal,
     request: v1::CanIRequest,
 ) -> Result<v1::CanIReply, Failure> {
-    let action = parsed(&request.action, "action")?;
-    let object = parsed(&request.object, "object")?;
-    let copy = context.control.current();
-    if request.r#as.is_empty() && !door.is_guarded() {
+    let action = parse_field(&request.action, "action")?;
+    let object = parse_field(&request.object, "object")?;
+    let control = context.control.current();
+    if request.r#as.is_empty() && !authorizer.is_auth_enabled() {
         return Ok(v1::CanIReply {
             allowed: true,
             reason: "authentication is off, so all requests are allowed".to_owned(),
         });
     }
-    let who = match request.r#as.as_str() {
+    let principal = match request.r#as.as_str() {
         "" => caller.clone(),
-        name => asked_about(&copy.access, name, request.groups)?,
+        name => resolve_principal(&control.access, name, request.groups)?,
     };
-    Ok(copy.access.rules.decide(&who, action, &object).into())
+    Ok(control.access.rules.decide(&principal, action, &object).into())
 }
 
 /// Resolves `name` to a token or to a user with `groups`.
-fn asked_about(access: &AccessState, name: &str, groups: Vec<String>) -> Result<Principal, Failure> {
-    let Some(token) = name.strip_prefix(TOKEN) else {
+fn resolve_principal(access: &AccessState, name: &str, groups: Vec<String>) -> Result<Principal, Failure> {
+    let Some(token) = name.strip_prefix(TOKEN_PREFIX) else {
         return Ok(Principal {
             name: name.to_owned(),
             method: Method::Certificate,
@@ -208,32 +208,32 @@ fn asked_about(access: &AccessState, name: &str, groups: Vec<String>) -> Result<
             role: None,
         });
     };
-    let known = access.token_named(token);
-    let known = known.ok_or_else(|| Failure::not_found("token", token))?;
+    let stored = access.token_named(token);
+    let stored = stored.ok_or_else(|| Failure::not_found("token", token))?;
     Ok(Principal {
         name: token.to_owned(),
-        method: known.method(),
+        method: stored.method(),
         groups: [].into(),
-        role: Some(known.spec.role.clone()),
+        role: Some(stored.spec.role.clone()),
     })
 }
 
 /// Commits a change and waits for it to propagate to the nodes.
 async fn change(context: &Context, caller: &Caller, command: AccessCommand) -> Result<(), Failure> {
     let command = Command::Access(command);
-    let answered = context
+    let response = context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
-    let has_come = |copy: &ControlState| copy.index >= answered.position.index;
-    wait_until_known(context, caller, has_come).await.map(drop)
+    let is_applied = |control: &ControlState| control.index >= response.position.index;
+    wait_for_propagation(context, caller, is_applied).await.map(drop)
 }
 
 async fn scan(context: &Context, caller: &Caller, from: Key) -> Result<Vec<Record>, Failure> {
-    let fresh = Consistency::Linearizable;
+    let consistency = Consistency::Linearizable;
     let found = context
         .groups
-        .scan_all(caller, GroupId::CONTROL, from, same_kind, fresh)
+        .scan_all(caller, GroupId::CONTROL, from, same_kind, consistency)
         .await?;
     Ok(found.into_iter().map(|(_, record)| record).collect())
 }
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_about_a_token_is_answered_by_its_role_and_one_about_a_user_by_bindings() {
+    fn tokens_are_authorized_by_role_and_users_by_bindings() {
         let spec = TokenSpec {
             name: "ci".to_owned(),
             role: "viewer".to_owned(),
@@ -256,7 +256,7 @@ mod tests {
             parcel: None,
             job: None,
         };
-        let known = ApiToken {
+        let stored = ApiToken {
             spec,
             created_at: Timestamp::MIN,
             created_by: "ada".to_owned(),
@@ -264,17 +264,17 @@ mod tests {
             used_at: None,
         };
         let access = AccessState {
-            tokens: [(Digest::of(b"ci"), known)].into(),
+            tokens: [(Digest::of(b"ci"), stored)].into(),
             ..AccessState::default()
         };
         let may = |name: &str, action| {
-            let who = asked_about(&access, name, Vec::new()).unwrap();
+            let principal = resolve_principal(&access, name, Vec::new()).unwrap();
             let object: Object = "model/fraud".parse().unwrap();
-            access.rules.decide(&who, action, &object).is_allowed()
+            access.rules.decide(&principal, action, &object).is_allowed()
         };
         assert!(may("token:ci", Action::Describe) && !may("token:ci", Action::Alter));
         assert!(!may("ci", Action::Describe), "a user does not inherit a token's role");
-        let unknown = asked_about(&access, "token:cd", Vec::new()).unwrap_err();
+        let unknown = resolve_principal(&access, "token:cd", Vec::new()).unwrap_err();
         assert_eq!(unknown.to_string(), "token `cd` does not exist");
     }
 }

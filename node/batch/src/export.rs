@@ -8,18 +8,18 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_schema::{Field, Schema};
 use bytes::Bytes;
-use covey_auth::Sight;
+use covey_auth::PiiPolicy;
 use covey_cluster::Consistency;
 use covey_features::group::{self, Bounds, Query};
-use covey_features::served::{Labelled, PAGE_BYTES, Reach, Reader};
+use covey_features::served::{LabelledRows, PAGE_BYTES, PredictionLogRange, Reader};
 use covey_files::encode::DatasetWriter;
 use covey_files::{arrow_array, arrow_type};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{Purpose, TEXT_COPIES, VALUE_BYTES, text_bytes};
-use covey_state::served::ServedColumn;
+use covey_runtime::memory::{Purpose, STRING_COPIES, VALUE_BYTES, string_bytes};
+use covey_state::prediction_log::ServedColumn;
 use covey_state::{DataType, Timestamp, Value};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -32,11 +32,11 @@ const EXPORTING: Purpose = Purpose {
 };
 /// A row group is written when it has this many values, or this many bytes of text.
 const GROUP_VALUES: usize = 1 << 17;
-const GROUP_TEXTS: u64 = 4 << 20;
+const GROUP_STRING_BYTES: u64 = 4 << 20;
 /// The number of parts buffered for the caller.
-const PIECES_WAITING: usize = 4;
+const BUFFERED_CHUNKS: usize = 4;
 /// The first columns of each file.
-const OWN: [(&str, DataType); 6] = [
+const FIXED_COLUMNS: [(&str, DataType); 6] = [
     ("id", DataType::String),
     ("event_time", DataType::Timestamp),
     ("model", DataType::String),
@@ -46,15 +46,15 @@ const OWN: [(&str, DataType); 6] = [
 ];
 
 /// A part of the file.
-type Piece = Result<v1::ExportPredictionsReply, Failure>;
+type ExportChunk = Result<v1::ExportPredictionsReply, Failure>;
 
 /// Starts writing the file, masking hidden PII. A failure is sent as the last part.
 pub async fn export(
     ctx: &Context,
     caller: Caller,
     request: v1::ExportPredictionsRequest,
-    sight: Sight,
-) -> Result<ReceiverStream<Piece>, Failure> {
+    pii_policy: PiiPolicy,
+) -> Result<ReceiverStream<ExportChunk>, Failure> {
     let v1::ExportPredictionsRequest {
         deployment,
         from_micros,
@@ -65,19 +65,19 @@ pub async fn export(
     }
     let bounds = Bounds::fresh(Consistency::Linearizable);
     let group = ctx.groups.group_of_name(&deployment);
-    let (_, point) = group::ask(ctx, &caller, group, bounds, Query::Point).await?;
-    let reach = Reach {
+    let (_, point) = group::run_query(ctx, &caller, group, bounds, Query::Point).await?;
+    let range = PredictionLogRange {
         deployment,
         from: from_micros.map_or(Timestamp::MIN, Timestamp::from_micros),
         until: until_micros.map_or(Timestamp::MAX, Timestamp::from_micros),
         through: point.index,
     };
-    let (pieces, receiver) = mpsc::channel(PIECES_WAITING);
+    let (chunks, receiver) = mpsc::channel(BUFFERED_CHUNKS);
     let ctx = ctx.clone();
     let writing = async move {
-        if let Err(failure) = write(&ctx, &caller, (reach, &sight), &pieces).await {
+        if let Err(failure) = write(&ctx, &caller, (range, &pii_policy), &chunks).await {
             // An error means that the caller has closed the stream and needs no response.
-            let _ = pieces.send(Err(failure)).await;
+            let _ = chunks.send(Err(failure)).await;
         }
     };
     tokio::spawn(writing.in_current_span());
@@ -87,52 +87,52 @@ pub async fn export(
 async fn write(
     ctx: &Context,
     caller: &Caller,
-    (reach, sight): (Reach, &Sight),
-    pieces: &mpsc::Sender<Piece>,
+    (range, pii_policy): (PredictionLogRange, &PiiPolicy),
+    chunks: &mpsc::Sender<ExportChunk>,
 ) -> Result<(), Failure> {
-    let bytes = 2 * GROUP_VALUES as u64 * VALUE_BYTES + TEXT_COPIES * GROUP_TEXTS + PAGE_BYTES;
-    let _memory = ctx.memory.requests.take(caller.holder(), EXPORTING, bytes)?;
+    let bytes = 2 * GROUP_VALUES as u64 * VALUE_BYTES + STRING_COPIES * GROUP_STRING_BYTES + PAGE_BYTES;
+    let _memory = ctx.memory.requests.reserve(caller.holder(), EXPORTING, bytes)?;
     let mut columns = Columns::default();
-    let mut reader = Reader::new(reach.clone());
+    let mut reader = Reader::new(range.clone());
     while let Some(rows) = reader.next(ctx, caller).await? {
-        columns.see(&rows.keys);
-        columns.see(&rows.features);
+        columns.merge(&rows.keys);
+        columns.merge(&rows.features);
     }
     let schema = columns.schema();
     let mut writer = DatasetWriter::new(Arc::clone(&schema))?;
-    let (mut reader, mut rows) = (Reader::new(reach), 0);
-    let mut group = Group::new(&columns);
+    let (mut reader, mut rows) = (Reader::new(range), 0);
+    let mut group = RowGroup::new(&columns);
     loop {
         let found = reader.next_labelled(ctx, caller).await?;
         let is_last = found.is_none();
         if let Some(mut found) = found {
-            let given = found.rows.keys.iter_mut().chain(&mut found.rows.features);
-            given
-                .filter(|column| sight.hides(&column.name))
+            let inputs = found.rows.keys.iter_mut().chain(&mut found.rows.features);
+            inputs
+                .filter(|column| pii_policy.hides(&column.name))
                 .for_each(|column| column.values.fill(Value::Null));
             rows += found.labels.len() as u64;
             group.add(&columns, found);
         }
         if group.is_full() || (is_last && !group.is_empty()) {
-            let batch = std::mem::replace(&mut group, Group::new(&columns)).batch(&columns, &schema)?;
+            let batch = std::mem::replace(&mut group, RowGroup::new(&columns)).batch(&columns, &schema)?;
             let write = move || writer.write(&batch).map(|data| (writer, data));
-            let (back, data) = ctx.compute.run(write).await?;
-            writer = back;
-            if !tell(pieces, data, rows).await {
+            let (returned, data) = ctx.compute.run(write).await?;
+            writer = returned;
+            if !send_chunk(chunks, data, rows).await {
                 return Ok(());
             }
         }
         if is_last {
-            tell(pieces, writer.finish()?, rows).await;
+            send_chunk(chunks, writer.finish()?, rows).await;
             return Ok(());
         }
     }
 }
 
 /// Sends a part; returns false if the caller has closed the stream.
-async fn tell(pieces: &mpsc::Sender<Piece>, data: Bytes, rows: u64) -> bool {
-    let piece = v1::ExportPredictionsReply { data, rows };
-    pieces.send(Ok(piece)).await.is_ok()
+async fn send_chunk(chunks: &mpsc::Sender<ExportChunk>, data: Bytes, rows: u64) -> bool {
+    let chunk = v1::ExportPredictionsReply { data, rows };
+    chunks.send(Ok(chunk)).await.is_ok()
 }
 
 /// The columns after the fixed ones: the inputs of the requests, and the features of all versions.
@@ -140,7 +140,7 @@ async fn tell(pieces: &mpsc::Sender<Piece>, data: Bytes, rows: u64) -> bool {
 struct Columns(Vec<(String, DataType)>);
 
 impl Columns {
-    fn see(&mut self, found: &[ServedColumn]) {
+    fn merge(&mut self, found: &[ServedColumn]) {
         for column in found {
             match self.0.iter_mut().find(|(name, _)| *name == column.name) {
                 Some((_, known)) => *known = known.common(column.data_type),
@@ -151,11 +151,11 @@ impl Columns {
 
     /// A feature with the same name as a fixed column gets a longer name.
     fn schema(&self) -> Arc<Schema> {
-        let own = OWN
+        let fixed = FIXED_COLUMNS
             .iter()
             .map(|(name, data_type)| ((*name).to_owned(), *data_type));
         let others = self.0.iter().map(|(name, data_type)| {
-            let is_taken = OWN.iter().any(|(own, _)| own == name);
+            let is_taken = FIXED_COLUMNS.iter().any(|(fixed, _)| fixed == name);
             let name = if is_taken {
                 format!("asked__{name}")
             } else {
@@ -164,47 +164,47 @@ impl Columns {
             (name, *data_type)
         });
         let field = |(name, data_type): (String, DataType)| Field::new(name, arrow_type(data_type), true);
-        Arc::new(Schema::new(own.chain(others).map(field).collect::<Vec<_>>()))
+        Arc::new(Schema::new(fixed.chain(others).map(field).collect::<Vec<_>>()))
     }
 }
 
 /// The value in the common type of its column, because a feature may change its type between versions.
-fn as_common(value: &Value, wanted: DataType) -> Value {
-    let value = value.widened(wanted);
+fn as_common(value: &Value, target: DataType) -> Value {
+    let value = value.widened(target);
     match value.data_type() {
-        Some(found) if found != wanted => Value::String(value.to_string()),
+        Some(found) if found != target => Value::String(value.to_string()),
         _ => value,
     }
 }
 
 /// The rows of the next row group, column by column.
-struct Group {
-    own: [Vec<Value>; OWN.len()],
+struct RowGroup {
+    fixed: [Vec<Value>; FIXED_COLUMNS.len()],
     others: Vec<Vec<Value>>,
-    texts: u64,
+    string_bytes: u64,
 }
 
-impl Group {
+impl RowGroup {
     fn new(columns: &Columns) -> Self {
         Self {
-            own: Default::default(),
+            fixed: Default::default(),
             others: vec![Vec::new(); columns.0.len()],
-            texts: 0,
+            string_bytes: 0,
         }
     }
 
     fn is_empty(&self) -> bool {
-        self.own[0].is_empty()
+        self.fixed[0].is_empty()
     }
 
     fn is_full(&self) -> bool {
-        let values = self.own[0].len() * (OWN.len() + self.others.len());
-        values >= GROUP_VALUES || self.texts >= GROUP_TEXTS
+        let values = self.fixed[0].len() * (FIXED_COLUMNS.len() + self.others.len());
+        values >= GROUP_VALUES || self.string_bytes >= GROUP_STRING_BYTES
     }
 
-    fn add(&mut self, columns: &Columns, Labelled { rows, labels }: Labelled) {
+    fn add(&mut self, columns: &Columns, LabelledRows { rows, labels }: LabelledRows) {
         let count = rows.len();
-        let [ids, times, models, versions, predictions, outcomes] = &mut self.own;
+        let [ids, times, models, versions, predictions, outcomes] = &mut self.fixed;
         ids.extend(rows.ids.into_iter().map(Value::String));
         times.extend(rows.at.into_iter().map(Value::Timestamp));
         models.extend(vec![Value::String(rows.version.model); count]);
@@ -216,7 +216,7 @@ impl Group {
                 .map(|label| label.map_or(Value::Null, Value::Float64)),
         );
         let mut found: Vec<ServedColumn> = rows.keys.into_iter().chain(rows.features).collect();
-        self.texts += text_bytes(found.iter().flat_map(|column| &column.values));
+        self.string_bytes += string_bytes(found.iter().flat_map(|column| &column.values));
         for ((name, data_type), values) in columns.0.iter().zip(&mut self.others) {
             match found.iter().position(|column| column.name == *name) {
                 Some(position) => {
@@ -229,15 +229,15 @@ impl Group {
     }
 
     fn batch(&self, columns: &Columns, schema: &Arc<Schema>) -> Result<RecordBatch, Failure> {
-        let own = OWN
+        let fixed = FIXED_COLUMNS
             .iter()
             .map(|(name, data_type)| (*name, *data_type))
-            .zip(&self.own);
+            .zip(&self.fixed);
         let others = columns
             .0
             .iter()
             .map(|(name, data_type)| (name.as_str(), *data_type));
-        let all = own.chain(others.zip(&self.others));
+        let all = fixed.chain(others.zip(&self.others));
         let arrays = all.map(|((name, data_type), values)| arrow_array(name, data_type, values));
         RecordBatch::try_new(Arc::clone(schema), arrays.collect::<Result<_, _>>()?)
             .map_err(|error| Failure::internal("laying out predictions", error))
@@ -247,11 +247,11 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use covey_state::registry::VersionId;
-    use covey_state::served::ServedRows;
+    use covey_state::prediction_log::ServedRows;
 
     use super::*;
 
-    fn served(name: &str, value: Value) -> Labelled {
+    fn served(name: &str, value: Value) -> LabelledRows {
         let data_type = value.data_type().unwrap();
         let column = ServedColumn {
             name: name.to_owned(),
@@ -266,25 +266,25 @@ mod tests {
             keys: Vec::new(),
             features: vec![column],
         };
-        Labelled {
+        LabelledRows {
             rows,
             labels: vec![None],
         }
     }
 
     #[test]
-    fn versions_with_other_features_share_one_file() {
+    fn versions_with_different_features_share_one_file() {
         let all = [
             served("amount", Value::Int64(3)),
             served("amount", Value::Float64(0.5)),
             served("id", Value::Bool(true)),
         ];
         let mut columns = Columns::default();
-        all.iter().for_each(|found| columns.see(&found.rows.features));
+        all.iter().for_each(|found| columns.merge(&found.rows.features));
         let schema = columns.schema();
         assert_eq!(schema.field(6).name(), "amount");
         assert_eq!(schema.field(7).name(), "asked__id");
-        let mut group = Group::new(&columns);
+        let mut group = RowGroup::new(&columns);
         all.into_iter().for_each(|found| group.add(&columns, found));
         let amounts = [Value::Float64(3.0), Value::Float64(0.5), Value::Null];
         assert_eq!(group.others[0], amounts);

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType as ArrowType, Field, Schema, SchemaRef};
-use covey_files::pieces::PieceWriter;
-use covey_registry::scorer::Answers;
+use covey_files::chunks::ParquetChunkWriter;
+use covey_registry::scorer::ModelScores;
 use covey_runtime::error::Failure;
 use covey_serving::Prediction;
 
@@ -26,23 +26,23 @@ pub(super) struct Layout {
 
 /// The predictions for a batch of rows. Rejected rows have a reason, and their values are ignored.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Answered {
-    answers: Answers,
+pub(super) struct RowPredictions {
+    scores: ModelScores,
     reasons: Vec<String>,
 }
 
 impl Layout {
     /// The columns for a file with this schema, and a model with these additional outputs.
     pub(super) fn new(file: &Schema, outputs: &[String]) -> Self {
-        let answers = names(outputs);
-        let given = file.fields().iter().map(|field| {
+        let output_names = names(outputs);
+        let input = file.fields().iter().map(|field| {
             let mut name = field.name().clone();
-            while answers.contains(&name) {
+            while output_names.contains(&name) {
                 name = format!("given_{name}");
             }
             Arc::new(field.as_ref().clone().with_name(name).with_nullable(true))
         });
-        let added = answers.iter().map(|name| {
+        let added = output_names.iter().map(|name| {
             let data_type = match name.as_str() {
                 VERSION => ArrowType::Int64,
                 REASON => ArrowType::Utf8,
@@ -51,7 +51,7 @@ impl Layout {
             Arc::new(Field::new(name, data_type, true))
         });
         Self {
-            schema: Arc::new(Schema::new(given.chain(added).collect::<Vec<_>>())),
+            schema: Arc::new(Schema::new(input.chain(added).collect::<Vec<_>>())),
             width: outputs.len(),
         }
     }
@@ -63,28 +63,28 @@ impl Layout {
 
     /// Rejects a file with a column that cannot be written.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let unwritten = |error| {
+        let write_error = |error| {
             let reason = format!("a column cannot be written alongside the predictions: {error}");
             Failure::invalid("batch.file", reason)
         };
-        PieceWriter::new(self.schema()).map(drop).map_err(unwritten)
+        ParquetChunkWriter::new(self.schema()).map(drop).map_err(write_error)
     }
 
     /// Appends the predictions to the input rows.
     pub(super) fn batch(
         &self,
         rows: &RecordBatch,
-        Answered { answers, reasons }: &Answered,
+        RowPredictions { scores, reasons }: &RowPredictions,
         version: u64,
     ) -> Result<RecordBatch, Failure> {
-        let is_answered = |row: &usize| reasons[*row].is_empty();
-        let answer = |values: &[f64], place: usize, width: usize| -> ArrayRef {
-            let value = |row: usize| is_answered(&row).then(|| values[row * width + place]);
+        let is_predicted = |row: &usize| reasons[*row].is_empty();
+        let column = |values: &[f64], index: usize, width: usize| -> ArrayRef {
+            let value = |row: usize| is_predicted(&row).then(|| values[row * width + index]);
             Arc::new((0..rows.num_rows()).map(value).collect::<Float64Array>())
         };
         let mut columns = rows.columns().to_vec();
-        columns.push(answer(&answers.predictions, 0, 1));
-        columns.extend((0..self.width).map(|place| answer(&answers.all, place, self.width)));
+        columns.push(column(&scores.predictions, 0, 1));
+        columns.extend((0..self.width).map(|index| column(&scores.outputs, index, self.width)));
         let version = i64::try_from(version).unwrap_or(i64::MAX);
         columns.push(Arc::new(Int64Array::from(vec![version; rows.num_rows()])));
         let reasons = reasons
@@ -99,33 +99,33 @@ impl Layout {
 /// The unique names of the prediction columns.
 fn names(outputs: &[String]) -> Vec<String> {
     let fixed = [PREDICTION, VERSION, REASON];
-    let further = outputs.iter().map(|name| match fixed.contains(&name.as_str()) {
+    let additional = outputs.iter().map(|name| match fixed.contains(&name.as_str()) {
         true => format!("output_{name}"),
         false => name.clone(),
     });
     let (first, last) = (PREDICTION.to_owned(), [VERSION, REASON].map(str::to_owned));
-    std::iter::once(first).chain(further).chain(last).collect()
+    std::iter::once(first).chain(additional).chain(last).collect()
 }
 
-impl Answered {
+impl RowPredictions {
     /// Starts with each row's parse error, which is empty for valid rows. Their predictions are added later.
-    pub(super) fn new(faults: Vec<String>, width: usize) -> Self {
+    pub(super) fn new(errors: Vec<String>, width: usize) -> Self {
         Self {
-            answers: Answers::nothing(faults.len(), width),
-            reasons: faults,
+            scores: ModelScores::nan(errors.len(), width),
+            reasons: errors,
         }
     }
 
     /// Adds the predictions for the rows at these indexes.
-    pub(super) fn add(&mut self, rows: &[usize], answered: Prediction) {
-        self.answers.put(rows, &answered.answers, answered.outputs.len());
-        for (reason, to) in answered.reasons.into_iter().zip(rows) {
+    pub(super) fn add(&mut self, rows: &[usize], prediction: Prediction) {
+        self.scores.put(rows, &prediction.scores, prediction.outputs.len());
+        for (reason, to) in prediction.reasons.into_iter().zip(rows) {
             self.reasons[*to] = reason;
         }
     }
 
     /// The number of rows without a prediction.
-    pub(super) fn refused(&self) -> u64 {
+    pub(super) fn rejected_rows(&self) -> u64 {
         self.reasons.iter().filter(|reason| !reason.is_empty()).count() as u64
     }
 }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_stand_beside_the_columns_of_the_file_under_names_of_their_own() {
+    fn prediction_columns_are_appended_with_unique_names() {
         let columns = |names: &[&str]| {
             let layout = Layout::new(&rows().schema(), &outputs(names));
             layout.check().unwrap();
@@ -157,27 +157,27 @@ mod tests {
                 .map(|field| format!("{} {}", field.name(), field.data_type()))
                 .collect::<Vec<_>>()
         };
-        let given = ["id Int64", "given_reason Int64", "prediction Float64"];
+        let input = ["id Int64", "given_reason Int64", "prediction Float64"];
         let last = ["model_version Int64", "reason Utf8"];
-        assert_eq!(columns(&[]), [&given[..], &last].concat());
-        let further = ["cat Float64", "output_reason Float64"];
+        assert_eq!(columns(&[]), [&input[..], &last].concat());
+        let additional = ["cat Float64", "output_reason Float64"];
         assert_eq!(
             columns(&["cat", "reason"]),
-            [&given[..], &further, &last].concat()
+            [&input[..], &additional, &last].concat()
         );
     }
 
     #[test]
-    fn a_refused_row_has_a_reason_and_no_answers() {
+    fn rejected_row_has_a_reason_and_no_predictions() {
         let layout = Layout::new(&rows().schema(), &outputs(&["cat", "dog"]));
-        let faults = vec![String::new(), "it is no number".to_owned(), String::new()];
-        let mut answers = Answered::new(faults, 2);
-        answers.answers = Answers {
+        let errors = vec![String::new(), "it is no number".to_owned(), String::new()];
+        let mut results = RowPredictions::new(errors, 2);
+        results.scores = ModelScores {
             predictions: vec![0.5, f64::NAN, f64::NAN],
-            all: vec![0.5, 0.25, f64::NAN, f64::NAN, 0.0, 1.0],
+            outputs: vec![0.5, 0.25, f64::NAN, f64::NAN, 0.0, 1.0],
         };
-        assert_eq!(answers.refused(), 1);
-        let batch = layout.batch(&rows(), &answers, 7).unwrap();
+        assert_eq!(results.rejected_rows(), 1);
+        let batch = layout.batch(&rows(), &results, 7).unwrap();
         let numbers = |name: &str| {
             batch
                 .column_by_name(name)

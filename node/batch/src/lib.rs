@@ -8,36 +8,36 @@
 //! submission, so a partition can be retried on any node. Online requests have priority.
 
 mod coordinator;
-mod dealer;
+mod scheduler;
 pub mod export;
 mod layout;
-mod pace;
-mod piece;
-mod questions;
+mod throttle;
+mod partition;
+mod inputs;
 mod row_file;
-mod whole;
+mod merge;
 mod worker;
 
 use covey_features::consistency::Freshness;
-use covey_files::Types;
+use covey_files::ColumnTypes;
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::Holder;
+use covey_runtime::memory::LeaseOwner;
 use covey_runtime::service_plan::ServicePlan;
 use covey_runtime::supervisor;
-use covey_serving::{Pinned, PredictQuery};
+use covey_serving::{PinnedVersion, PredictQuery};
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
 use covey_state::registry::{FeatureKind, ModelVersion};
 use covey_state::{ClusterVersion, Command, DataType, Rejection};
 
-use questions::Questions;
+use inputs::InputColumns;
 use row_file::RowFile;
 
-pub use coordinator::keep_coordinating;
+pub use coordinator::run_coordinators;
 
 /// The name under which batch predictions read features and reserve memory.
 const NAME: &str = "batch prediction";
@@ -46,40 +46,40 @@ const JOB_PART: u32 = 1;
 
 /// Starts the worker of this node.
 pub async fn spawn(context: &Context) -> Result<(), Failure> {
-    let start = supervisor::start(worker::name(context), || worker::Worker, context.clone());
-    supervisor::keep(context.groups.node(), "batch", vec![start]).await
+    let start = supervisor::actor_factory(worker::name(context), || worker::Worker, context.clone());
+    supervisor::supervise(context.groups.node(), "batch", vec![start]).await
 }
 
 /// Validates and submits a batch prediction. Submitting the same one again returns the existing job; another job with the same id is
 /// rejected.
-pub async fn submit(context: &Context, caller: &Caller, id: &str, asked: JobSpec) -> Result<Job, Failure> {
-    let Some(batch) = asked.batch.clone() else {
+pub async fn submit(context: &Context, caller: &Caller, id: &str, requested: JobSpec) -> Result<Job, Failure> {
+    let Some(batch) = requested.batch.clone() else {
         return Err(Failure::invalid("spec.batch", "it is missing"));
     };
-    let asked = only_batch(asked);
-    if let Ok(known) = covey_training::job(context, caller, id).await {
-        return same(known, &asked);
+    let requested = only_batch(requested);
+    if let Ok(existing) = covey_training::job(context, caller, id).await {
+        return check_same_job(existing, &requested);
     }
     check_cluster(&context.control.current())?;
-    let mut spec = asked.clone();
+    let mut spec = requested.clone();
     let batch = match spec.dataset.is_empty() {
         true => batch,
         false => {
             let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
             let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
             spec.dataset_version = dataset.version;
-            of_dataset(batch, dataset)
+            with_dataset(batch, dataset)
         }
     };
     let version = covey_serving::version_of(context, caller, &batch.deployment).await?;
     let file = RowFile::open(context, &batch.file).await?;
-    let pinned = Pinned::load(context, caller, &version).await?;
+    let pinned = PinnedVersion::load(context, caller, &version).await?;
     check(context, caller, (&batch, &file), &pinned).await?;
     spec.model = version.model;
     spec.batch = Some(BatchPrediction {
         version: version.number,
         rows: file.rows(),
-        piece_rows: file.piece_rows(),
+        piece_rows: file.partition_rows(),
         ..batch
     });
     let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
@@ -87,12 +87,12 @@ pub async fn submit(context: &Context, caller: &Caller, id: &str, asked: JobSpec
         id: id.to_owned(),
         spec,
     };
-    match groups.ask(caller, groups.group_of_name(id), part, command).await {
+    match groups.propose(caller, groups.group_of_name(id), part, command).await {
         // Another request has created a job with this id in the meantime, possibly the same one.
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
         Err(failure) => return Err(failure),
     }
-    same(covey_training::job(context, caller, id).await?, &asked)
+    check_same_job(covey_training::job(context, caller, id).await?, &requested)
 }
 
 /// Handles `NodePeer.PredictPiece` from a coordinator on any node. Dropping this future stops the work soon after.
@@ -100,10 +100,10 @@ pub async fn predict_piece(
     context: &Context,
     request: node_v1::PredictPieceRequest,
 ) -> Result<node_v1::PredictPieceReply, Failure> {
-    let done = worker::ask(context, &request.job, request.piece).await?;
+    let done = worker::run_partition(context, &request.job, request.piece).await?;
     Ok(node_v1::PredictPieceReply {
         file: Some(done.file.into()),
-        refused: done.refused,
+        refused: done.rejected,
     })
 }
 
@@ -112,30 +112,30 @@ async fn check(
     context: &Context,
     caller: &Caller,
     (batch, file): (&BatchPrediction, &RowFile),
-    pinned: &Pinned,
+    pinned: &PinnedVersion,
 ) -> Result<(), Failure> {
     if file.rows() == 0 {
         return Err(Failure::invalid("batch.file", "it has no rows"));
     }
     // The largest row group must fit in the memory budget. A temporarily full budget is not an error.
-    let (budget, weight) = (&context.memory.requests, file.weight(&(0..file.rows())));
+    let (budget, memory) = (&context.memory.requests, file.memory_bytes(&(0..file.rows())));
     if let Err(failure @ Failure::TooLarge { .. }) =
-        budget.take(Holder::unnamed(NAME), piece::READING, weight)
+        budget.reserve(LeaseOwner::unique(NAME), partition::READING, memory)
     {
         return Err(failure);
     }
-    let types = types(context, pinned.version(), batch.raw)?;
-    let questions = Questions::new(&types, batch, context.clock.now(), file.schema())?;
+    let types = input_types(context, pinned.version(), batch.raw)?;
+    let input_columns = InputColumns::new(&types, batch, context.clock.now(), file.schema())?;
     layout::Layout::new(file.schema(), pinned.outputs()).check()?;
     // An empty query surfaces only the errors that would affect every row.
-    let rows = (questions.no_rows()?, batch.raw);
-    let nothing = PredictQuery::of_rows(&batch.deployment, rows, Vec::new(), Freshness::Local);
-    let checked = pinned.predict(context, caller, &nothing, &|| true).await;
+    let rows = (input_columns.empty_table()?, batch.raw);
+    let empty_query = PredictQuery::from_rows(&batch.deployment, rows, Vec::new(), Freshness::Local);
+    let checked = pinned.predict(context, caller, &empty_query, &|| true).await;
     checked.map(drop)
 }
 
 /// The columns that a row may have for the model: its inputs, or what its feature service needs.
-fn types(context: &Context, version: &ModelVersion, raw: bool) -> Result<Types, Failure> {
+fn input_types(context: &Context, version: &ModelVersion, raw: bool) -> Result<ColumnTypes, Failure> {
     if raw {
         let signature = version.spec.signature.iter();
         let data_type = |kind| match kind {
@@ -150,8 +150,8 @@ fn types(context: &Context, version: &ModelVersion, raw: bool) -> Result<Types, 
         let reason = "the model has no feature service; give its inputs with `raw`";
         return Err(Failure::invalid("batch.raw", reason));
     };
-    let plan = ServicePlan::declared(&context.control.current(), service);
-    let plan = plan.map_err(|failure| context.control.judge(failure))?;
+    let plan = ServicePlan::from_catalog(&context.control.current(), service);
+    let plan = plan.map_err(|failure| context.control.adjust_not_found(failure))?;
     let keys = plan.views.iter().flat_map(|view| &view.keys);
     let keys = keys.map(|key| (key.name.clone(), key.data_type));
     let request = plan.request.iter();
@@ -161,7 +161,7 @@ fn types(context: &Context, version: &ModelVersion, raw: bool) -> Result<Types, 
 }
 
 /// Uses a training set as the input, with each row's own timestamp.
-fn of_dataset(batch: BatchPrediction, dataset: DatasetManifest) -> BatchPrediction {
+fn with_dataset(batch: BatchPrediction, dataset: DatasetManifest) -> BatchPrediction {
     let time = match dataset.spec.spine {
         Spine::View { timestamp, .. } => timestamp,
         Spine::File { timestamp, .. } => Some(timestamp),
@@ -193,27 +193,27 @@ fn only_batch(spec: JobSpec) -> JobSpec {
 }
 
 /// The existing job, if it equals the requested one. Fields that the request leaves unset match any value.
-fn same(known: Job, asked: &JobSpec) -> Result<Job, Failure> {
-    let mut of_known = only_batch(known.spec.clone());
-    if asked.dataset_version == 0 {
-        of_known.dataset_version = 0;
+fn check_same_job(existing: Job, requested: &JobSpec) -> Result<Job, Failure> {
+    let mut normalized = only_batch(existing.spec.clone());
+    if requested.dataset_version == 0 {
+        normalized.dataset_version = 0;
     }
-    if let (Some(of_known), Some(asked)) = (&mut of_known.batch, &asked.batch) {
-        (of_known.version, of_known.rows, of_known.piece_rows) =
-            (asked.version, asked.rows, asked.piece_rows);
-        if asked.file.is_empty() {
-            of_known.file.clear();
+    if let (Some(normalized), Some(requested)) = (&mut normalized.batch, &requested.batch) {
+        (normalized.version, normalized.rows, normalized.piece_rows) =
+            (requested.version, requested.rows, requested.piece_rows);
+        if requested.file.is_empty() {
+            normalized.file.clear();
         }
-        if asked.as_of.is_none() {
-            of_known.as_of = None;
+        if requested.as_of.is_none() {
+            normalized.as_of = None;
         }
     }
-    if of_known == *asked {
-        return Ok(known);
+    if normalized == *requested {
+        return Ok(existing);
     }
     Err(Failure::Rejected(Rejection::Exists {
         kind: "another job".to_owned(),
-        name: known.id,
+        name: existing.id,
     }))
 }
 

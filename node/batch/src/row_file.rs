@@ -4,20 +4,20 @@ use std::ops::Range;
 
 use arrow_schema::SchemaRef;
 use covey_features::batches::Batches;
-use covey_runtime::artifacts::{KEPT_BYTES, Stored};
+use covey_runtime::artifacts::{CHUNK_CACHE_BYTES, LocalArtifact};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::registry::Artifact;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 
 /// The maximum rows per partition. A node failure loses one partition's work.
-const PIECE_ROWS_MAX: u64 = 65_536;
+const PARTITION_ROWS_MAX: u64 = 65_536;
 /// The target partition count for a small file, so that all nodes get work.
-const PIECES: u64 = 64;
+const TARGET_PARTITIONS: u64 = 64;
 /// The minimum rows per partition, unless the rows are large.
-const PIECE_ROWS_MIN: u64 = 1_024;
+const PARTITION_ROWS_MIN: u64 = 1_024;
 /// The uncompressed size limit of a partition.
-const PIECE_BYTES: u64 = 16 << 20;
+const PARTITION_BYTES: u64 = 16 << 20;
 /// The maximum rows read and written in one step.
 const STEP_ROWS_MAX: u64 = 1_024;
 /// The uncompressed size limit of a step.
@@ -26,7 +26,7 @@ const STEP_BYTES: u64 = 4 << 20;
 /// The file. Clones share it.
 #[derive(Clone)]
 pub(super) struct RowFile {
-    file: Stored,
+    file: LocalArtifact,
     head: ArrowReaderMetadata,
 }
 
@@ -37,8 +37,8 @@ impl RowFile {
             let reason = "name a training set, or upload a file of rows";
             return Err(Failure::invalid("batch.file", reason));
         }
-        let file = context.artifacts.in_parts(parts).await?;
-        let open = move || covey_files::head(&file).map(|head| Self { file, head });
+        let file = context.artifacts.open_multipart(parts).await?;
+        let open = move || covey_files::read_parquet_metadata(&file).map(|head| Self { file, head });
         let opened = context.compute.run(open).await;
         opened.map_err(|error| unreadable(&error))
     }
@@ -55,8 +55,8 @@ impl RowFile {
     }
 
     /// The number of rows in a partition.
-    pub(super) fn piece_rows(&self) -> u64 {
-        piece_rows(self.rows(), self.bytes())
+    pub(super) fn partition_rows(&self) -> u64 {
+        partition_rows(self.rows(), self.bytes())
     }
 
     /// The number of rows in a step.
@@ -67,7 +67,7 @@ impl RowFile {
 
     /// The rows of a range, in order.
     pub(super) fn read(&self, range: Range<u64>) -> Result<Batches, Failure> {
-        let (groups, skipped) = groups_of(&self.groups(), &range);
+        let (groups, skipped) = overlapping_groups(&self.groups(), &range);
         let rows = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         let builder =
             ParquetRecordBatchReaderBuilder::new_with_metadata(self.file.clone(), self.head.clone());
@@ -81,13 +81,13 @@ impl RowFile {
     }
 
     /// The memory needed to read a range. Uses its largest row group, because the metadata has no page sizes.
-    pub(super) fn weight(&self, range: &Range<u64>) -> u64 {
-        let (groups, _) = groups_of(&self.groups(), range);
+    pub(super) fn memory_bytes(&self, range: &Range<u64>) -> u64 {
+        let (groups, _) = overlapping_groups(&self.groups(), range);
         let groups = groups
             .into_iter()
             .map(|group| self.head.metadata().row_group(group));
         let bytes = groups.map(|group| u64::try_from(group.total_byte_size()).unwrap_or(0));
-        bytes.max().unwrap_or(0) + KEPT_BYTES
+        bytes.max().unwrap_or(0) + CHUNK_CACHE_BYTES
     }
 
     /// The uncompressed size of all rows in bytes.
@@ -112,9 +112,9 @@ pub(super) fn unreadable(error: &dyn std::error::Error) -> Failure {
 }
 
 /// The number of rows in a partition of a file with this number of rows and bytes.
-fn piece_rows(rows: u64, bytes: u64) -> u64 {
-    let even = rows.div_ceil(PIECES).clamp(PIECE_ROWS_MIN, PIECE_ROWS_MAX);
-    even.min(rows_within(PIECE_BYTES, rows, bytes))
+fn partition_rows(rows: u64, bytes: u64) -> u64 {
+    let even = rows.div_ceil(TARGET_PARTITIONS).clamp(PARTITION_ROWS_MIN, PARTITION_ROWS_MAX);
+    even.min(rows_within(PARTITION_BYTES, rows, bytes))
 }
 
 /// The number of rows of average length within a limit in bytes, and at least one.
@@ -124,7 +124,7 @@ fn rows_within(limit: u64, rows: u64, bytes: u64) -> u64 {
 }
 
 /// The row groups that overlap the range, and the range's offset into them.
-fn groups_of(sizes: &[u64], range: &Range<u64>) -> (Vec<usize>, usize) {
+fn overlapping_groups(sizes: &[u64], range: &Range<u64>) -> (Vec<usize>, usize) {
     let (mut start, mut first) = (0, None);
     let mut groups = Vec::new();
     for (group, size) in sizes.iter().enumerate() {
@@ -144,21 +144,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_as_many_as_nodes_can_use_and_never_too_large() {
-        assert_eq!(piece_rows(500, 8_000), 1_024);
-        assert_eq!(piece_rows(640_000, 6_400_000), 10_000);
-        assert_eq!(piece_rows(100_000_000, 20_000_000_000), 65_536);
-        assert_eq!(piece_rows(1_000, 1_000 * (8 << 20)), 2, "long rows");
-        assert_eq!(piece_rows(3, 3 << 40), 1);
+    fn partition_size_balances_parallelism_and_memory() {
+        assert_eq!(partition_rows(500, 8_000), 1_024);
+        assert_eq!(partition_rows(640_000, 6_400_000), 10_000);
+        assert_eq!(partition_rows(100_000_000, 20_000_000_000), 65_536);
+        assert_eq!(partition_rows(1_000, 1_000 * (8 << 20)), 2, "long rows");
+        assert_eq!(partition_rows(3, 3 << 40), 1);
     }
 
     #[test]
     fn a_range_is_read_from_the_row_groups_that_have_it() {
         let sizes = [10, 0, 5, 20];
-        assert_eq!(groups_of(&sizes, &(0..10)), (vec![0], 0));
-        assert_eq!(groups_of(&sizes, &(9..11)), (vec![0, 2], 9));
-        assert_eq!(groups_of(&sizes, &(12..14)), (vec![2], 2));
-        assert_eq!(groups_of(&sizes, &(15..35)), (vec![3], 0));
-        assert_eq!(groups_of(&sizes, &(35..36)), (Vec::new(), 0));
+        assert_eq!(overlapping_groups(&sizes, &(0..10)), (vec![0], 0));
+        assert_eq!(overlapping_groups(&sizes, &(9..11)), (vec![0, 2], 9));
+        assert_eq!(overlapping_groups(&sizes, &(12..14)), (vec![2], 2));
+        assert_eq!(overlapping_groups(&sizes, &(15..35)), (vec![3], 0));
+        assert_eq!(overlapping_groups(&sizes, &(35..36)), (Vec::new(), 0));
     }
 }

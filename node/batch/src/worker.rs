@@ -5,19 +5,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_runtime::artifacts::Piece;
+use covey_runtime::artifacts::FinishedPartition;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tokio::time::Instant;
 use tracing::{Instrument, Span};
 
-use super::piece::Opened;
+use super::partition::LoadedJob;
 
 /// The maximum number of jobs whose file and model stay loaded.
-const OPENED_MAX: usize = 3;
+const LOADED_JOBS_MAX: usize = 3;
 /// They are dropped when there was no work for this long.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The actor type.
 pub(super) struct Worker;
@@ -27,40 +27,40 @@ pub(super) enum Message {
     /// Runs a partition.
     Work(Work),
     /// Drops files and models that are no longer needed.
-    Tidy,
+    EvictIdle,
 }
 
 /// A request for a partition.
 pub(super) struct Work {
     job: String,
-    piece: u64,
+    partition: u64,
     /// The span of the request, for its log lines.
     span: Span,
-    reply: RpcReplyPort<Result<Piece, Failure>>,
+    reply: RpcReplyPort<Result<FinishedPartition, Failure>>,
 }
 
 /// The state of the actor.
-pub(super) struct Kept {
+pub(super) struct WorkerState {
     context: Context,
     /// The loaded jobs, most recently used last.
-    opened: Vec<Arc<Opened>>,
+    loaded: Vec<Arc<LoadedJob>>,
     worked_at: Instant,
 }
 
 impl Actor for Worker {
     type Msg = Message;
-    type State = Kept;
+    type State = WorkerState;
     type Arguments = Context;
 
     async fn pre_start(
         &self,
         myself: ActorRef<Message>,
         context: Context,
-    ) -> Result<Kept, ActorProcessingErr> {
-        myself.send_interval(IDLE, || Message::Tidy);
-        Ok(Kept {
+    ) -> Result<WorkerState, ActorProcessingErr> {
+        myself.send_interval(IDLE_TIMEOUT, || Message::EvictIdle);
+        Ok(WorkerState {
             context,
-            opened: Vec::new(),
+            loaded: Vec::new(),
             worked_at: Instant::now(),
         })
     }
@@ -69,15 +69,15 @@ impl Actor for Worker {
         &self,
         _myself: ActorRef<Message>,
         message: Message,
-        kept: &mut Kept,
+        state: &mut WorkerState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            Message::Tidy if kept.worked_at.elapsed() >= IDLE => kept.opened.clear(),
-            Message::Tidy => {}
+            Message::EvictIdle if state.worked_at.elapsed() >= IDLE_TIMEOUT => state.loaded.clear(),
+            Message::EvictIdle => {}
             Message::Work(work) if work.reply.is_closed() => {}
             Message::Work(work) => {
-                let done = kept.work(&work).instrument(work.span.clone()).await;
-                kept.worked_at = Instant::now();
+                let done = state.work(&work).instrument(work.span.clone()).await;
+                state.worked_at = Instant::now();
                 // An error means that the coordinator no longer waits.
                 let _ = work.reply.send(done);
             }
@@ -86,27 +86,27 @@ impl Actor for Worker {
     }
 }
 
-impl Kept {
-    async fn work(&mut self, work: &Work) -> Result<Piece, Failure> {
-        let opened = self.open(&work.job).await?;
+impl WorkerState {
+    async fn work(&mut self, work: &Work) -> Result<FinishedPartition, Failure> {
+        let loaded = self.open(&work.job).await?;
         let context = &self.context;
         let is_wanted = || !work.reply.is_closed();
-        let predicted = opened.predict(context, work.piece, &is_wanted);
+        let predicted = loaded.predict(context, work.partition, &is_wanted);
         context.jobs.unless_stopped(predicted).await
     }
 
-    async fn open(&mut self, job: &str) -> Result<Arc<Opened>, Failure> {
-        let known = self.opened.iter().position(|opened| opened.job == job);
-        let opened = match known {
-            Some(position) => self.opened.remove(position),
+    async fn open(&mut self, job: &str) -> Result<Arc<LoadedJob>, Failure> {
+        let cached = self.loaded.iter().position(|loaded| loaded.job == job);
+        let loaded = match cached {
+            Some(position) => self.loaded.remove(position),
             None => {
-                let surplus = (self.opened.len() + 1).saturating_sub(OPENED_MAX);
-                self.opened.drain(..surplus);
-                Arc::new(Opened::open(&self.context, job).await?)
+                let surplus = (self.loaded.len() + 1).saturating_sub(LOADED_JOBS_MAX);
+                self.loaded.drain(..surplus);
+                Arc::new(LoadedJob::open(&self.context, job).await?)
             }
         };
-        self.opened.push(Arc::clone(&opened));
-        Ok(opened)
+        self.loaded.push(Arc::clone(&loaded));
+        Ok(loaded)
     }
 }
 
@@ -116,12 +116,12 @@ pub(super) fn name(context: &Context) -> String {
 }
 
 /// Runs a partition on this node's worker. Dropping this future stops the work at the next slice.
-pub(super) async fn ask(context: &Context, job: &str, piece: u64) -> Result<Piece, Failure> {
+pub(super) async fn run_partition(context: &Context, job: &str, partition: u64) -> Result<FinishedPartition, Failure> {
     let gone = || Failure::unavailable(format!("the batch worker of {}", context.groups.node()));
     let worker: ActorRef<Message> = ActorRef::where_is(name(context)).ok_or_else(gone)?;
     call!(worker, |reply| Message::Work(Work {
         job: job.to_owned(),
-        piece,
+        partition,
         span: Span::current(),
         reply
     }))

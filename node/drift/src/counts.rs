@@ -28,14 +28,14 @@ pub(super) fn to_log(counts: &ProfileCounts) -> WindowCounts {
 /// Maps counters onto a profile's bins. Rejects counters from another profile.
 pub(super) fn from_log(profile: &ReferenceProfile, counts: &WindowCounts) -> Result<ProfileCounts, Failure> {
     let Some((prediction, features)) = counts.features.split_last() else {
-        return Err(misfit(format!(
+        return Err(mismatch(format!(
             "a window of {} rows has no counters",
             counts.rows
         )));
     };
     if features.len() != profile.features.len() {
         let (found, expected) = (features.len(), profile.features.len());
-        return Err(misfit(format!(
+        return Err(mismatch(format!(
             "{found} features are counted, the profile has {expected}"
         )));
     }
@@ -76,7 +76,7 @@ fn number_from_log(counts: &LoggedCounts) -> Result<NumericCounts, Failure> {
             over: *over,
             missing: counts.missing,
         }),
-        bins => Err(misfit(format!("a numeric feature has {} counters", bins.len()))),
+        bins => Err(mismatch(format!("a numeric feature has {} counters", bins.len()))),
     }
 }
 
@@ -94,7 +94,7 @@ fn category_to_log(counts: &CategoricalCounts) -> LoggedCounts {
 
 fn category_from_log(counts: &LoggedCounts) -> Result<CategoricalCounts, Failure> {
     let [categories @ .., other, new] = counts.bins.as_slice() else {
-        return Err(misfit(format!("a categorical feature has {} counters", counts.bins.len())));
+        return Err(mismatch(format!("a categorical feature has {} counters", counts.bins.len())));
     };
     Ok(CategoricalCounts {
         categories: categories.to_vec(),
@@ -105,7 +105,7 @@ fn category_from_log(counts: &LoggedCounts) -> Result<CategoricalCounts, Failure
     })
 }
 
-fn misfit(reason: String) -> Failure {
+fn mismatch(reason: String) -> Failure {
     Failure::invalid("drift window", reason)
 }
 
@@ -135,27 +135,27 @@ pub(super) mod tests {
         Frame::new(vec![Column::float("wind", wind), Column::text("origin", origin)]).unwrap()
     }
 
-    fn counted(profile: &ReferenceProfile, rows: &Frame) -> ProfileCounts {
+    fn count_rows(profile: &ReferenceProfile, rows: &Frame) -> ProfileCounts {
         let mut counts = ProfileCounts::zero(profile);
         counts.observe(profile, rows, &vec![0.25; rows.rows()]).unwrap();
         counts
     }
 
     #[test]
-    fn counters_survive_the_way_to_the_log_and_back() {
+    fn counters_round_trip_through_the_log_format() {
         let profile = profile();
-        let counts = counted(&profile, &rows(250, "ORD"));
+        let counts = count_rows(&profile, &rows(250, "ORD"));
         let logged = to_log(&counts);
         assert_eq!(logged.features.len(), 3);
         assert_eq!(from_log(&profile, &logged).unwrap(), counts);
     }
 
     #[test]
-    fn adding_up_in_the_log_is_adding_up_on_the_profile() {
+    fn merging_gives_the_same_result_in_both_formats() {
         let profile = profile();
         let (left, right) = (
-            counted(&profile, &rows(10, "EWR")),
-            counted(&profile, &rows(7, "LGA")),
+            count_rows(&profile, &rows(10, "EWR")),
+            count_rows(&profile, &rows(7, "LGA")),
         );
         let mut logged = to_log(&left);
         logged.merge(&to_log(&right));
@@ -165,9 +165,9 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn counters_of_another_profile_are_refused() {
+    fn counters_of_another_profile_are_rejected() {
         let profile = profile();
-        let mut logged = to_log(&counted(&profile, &rows(5, "EWR")));
+        let mut logged = to_log(&count_rows(&profile, &rows(5, "EWR")));
         logged.features.pop();
         assert!(from_log(&profile, &logged).is_err());
         assert!(from_log(&profile, &WindowCounts::default()).is_err());

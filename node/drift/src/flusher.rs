@@ -10,7 +10,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::monitor::FlushSource;
-use covey_state::served::{RECORD_KEPT_MICROS, ServedBatch};
+use covey_state::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch};
 use covey_state::{ClusterVersion, Command};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::Mutex;
@@ -20,9 +20,9 @@ use super::Tallies;
 use super::tally::Delta;
 
 /// How often counters are flushed.
-const FLUSH_EVERY: Duration = Duration::from_secs(2);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 /// How long one command may take; after that it is sent again with the next flush.
-const COMMAND_LIMIT: Duration = Duration::from_secs(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The actor.
 pub(super) struct Flusher;
@@ -34,11 +34,11 @@ pub(super) enum Message {
     /// Flush the counters of one deployment.
     Flush(String),
     /// Flush the counters of one deployment, or of all without a name, and reply how many rows the log has accepted.
-    FlushAndSay(Option<String>, RpcReplyPort<Result<u64, Failure>>),
+    FlushAndReply(Option<String>, RpcReplyPort<Result<u64, Failure>>),
 }
 
 /// The state of the flusher. It outlives the actor, because sequence numbers must not be reused.
-pub(super) struct Flushing {
+pub(super) struct FlusherState {
     context: Context,
     tallies: Tallies,
     source: FlushSource,
@@ -50,34 +50,34 @@ pub(super) struct Flushing {
 
 impl Actor for Flusher {
     type Msg = Message;
-    type State = Arc<Mutex<Flushing>>;
-    type Arguments = Arc<Mutex<Flushing>>;
+    type State = Arc<Mutex<FlusherState>>;
+    type Arguments = Arc<Mutex<FlusherState>>;
 
     async fn pre_start(
         &self,
         myself: ActorRef<Message>,
-        flushing: Arc<Mutex<Flushing>>,
+        state: Arc<Mutex<FlusherState>>,
     ) -> Result<Self::State, ActorProcessingErr> {
-        myself.send_after(FLUSH_EVERY, || Message::FlushAll);
-        Ok(flushing)
+        myself.send_after(FLUSH_INTERVAL, || Message::FlushAll);
+        Ok(state)
     }
 
     async fn handle(
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        flushing: &mut Self::State,
+        state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        let mut flushing = flushing.lock().await;
+        let mut state = state.lock().await;
         match message {
             Message::FlushAll => {
-                flushing.flush_or_say(None).await;
+                state.flush_or_warn(None).await;
                 // Scheduled only now: flushes that take longer than their interval would pile up and delay other messages.
-                myself.send_after(FLUSH_EVERY, || Message::FlushAll);
+                myself.send_after(FLUSH_INTERVAL, || Message::FlushAll);
             }
-            Message::Flush(deployment) => flushing.flush_or_say(Some(&deployment)).await,
-            Message::FlushAndSay(deployment, reply) => {
-                let rows = flushing.flush(deployment.as_deref()).await;
+            Message::Flush(deployment) => state.flush_or_warn(Some(&deployment)).await,
+            Message::FlushAndReply(deployment, reply) => {
+                let rows = state.flush(deployment.as_deref()).await;
                 // An error means that the caller has stopped waiting.
                 let _ = reply.send(rows);
             }
@@ -86,7 +86,7 @@ impl Actor for Flusher {
     }
 }
 
-impl Flushing {
+impl FlusherState {
     /// The state of a node that has flushed nothing since its start.
     pub(super) fn shared(context: Context, tallies: Tallies) -> Arc<Mutex<Self>> {
         let source = FlushSource {
@@ -102,8 +102,8 @@ impl Flushing {
         }))
     }
 
-    async fn flush_or_say(&mut self, asked: Option<&str>) {
-        if let Err(error) = self.flush(asked).await {
+    async fn flush_or_warn(&mut self, only: Option<&str>) {
+        if let Err(error) = self.flush(only).await {
             tracing::warn!(
                 error = chain(&error),
                 "drift counters not flushed; retrying"
@@ -112,14 +112,14 @@ impl Flushing {
     }
 
     /// Flushes one deployment, or all without a name; if some fail, returns the first failure after all have been tried.
-    async fn flush(&mut self, asked: Option<&str>) -> Result<u64, Failure> {
+    async fn flush(&mut self, only: Option<&str>) -> Result<u64, Failure> {
         let tallies = self.tallies.all();
-        let known = tallies
+        let candidates = tallies
             .iter()
             .map(|(name, _)| name.clone())
             .chain(self.pending.keys().cloned());
-        let names: BTreeSet<String> = known
-            .filter(|name| asked.is_none_or(|asked| asked == name))
+        let names: BTreeSet<String> = candidates
+            .filter(|name| only.is_none_or(|only| only == name))
             .collect();
         let (mut rows, mut failed) = (0, None);
         for name in names {
@@ -134,7 +134,7 @@ impl Flushing {
                     self.context
                         .metrics
                         .serving
-                        .uncounted
+                        .drift_dropped
                         .with_label_values(&[&name])
                         .inc_by(lost);
                 }
@@ -175,10 +175,10 @@ impl Flushing {
         let rows = delta.rows;
         let catalog = self.context.control.current();
         let is_recorded = catalog.version() >= ClusterVersion::V2;
-        let kept = catalog.deployments.get(name);
-        let kept = kept.and_then(|deployment| deployment.spec.log_retention_micros);
+        let retention = catalog.deployments.get(name);
+        let retention = retention.and_then(|deployment| deployment.spec.log_retention_micros);
         let served = ServedBatch {
-            kept_micros: kept.unwrap_or(RECORD_KEPT_MICROS),
+            kept_micros: retention.unwrap_or(PREDICTION_LOG_RETENTION_MICROS),
             rows: delta.served.clone(),
         };
         let command = Command::FlushDrift {
@@ -189,10 +189,10 @@ impl Flushing {
             predictions: if is_recorded { Vec::new() } else { delta.logged() },
             served: Some(served).filter(|served| is_recorded && !served.rows.is_empty()),
         };
-        let caller = Caller::internal("drift").by_deadline(Instant::now() + COMMAND_LIMIT);
+        let caller = Caller::internal("drift").with_deadline(Instant::now() + COMMAND_TIMEOUT);
         let groups = &self.context.groups;
         match groups
-            .ask_unique(&caller, groups.group_of_name(name), command)
+            .propose_unique(&caller, groups.group_of_name(name), command)
             .await
         {
             Ok(_) => {
@@ -205,7 +205,7 @@ impl Flushing {
                 self.context
                     .metrics
                     .serving
-                    .uncounted
+                    .drift_dropped
                     .with_label_values(&[name])
                     .inc_by(rows);
                 Ok(0)

@@ -5,13 +5,13 @@
 //! rows that a node had served and not yet flushed when it was killed are in none.
 
 mod counts;
-mod ending;
+mod window_close;
 mod flusher;
 mod outcomes;
 mod scorer;
 mod tallies;
 mod tally;
-mod unsent;
+mod prediction_buffer;
 mod verdict;
 
 use std::time::Duration;
@@ -22,7 +22,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::declared::wait_until_known;
+use covey_runtime::declared::wait_for_propagation;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::supervisor;
@@ -36,33 +36,33 @@ use tokio::time::Instant;
 
 pub use outcomes::{newest_performance, performance, record_labels};
 pub use tallies::Tallies;
-pub use tally::{Served, Tally};
-pub use unsent::Ingredients;
+pub use tally::{ScoredBatch, Tally};
+pub use prediction_buffer::LoggedColumns;
 
 /// The default window length: one day.
 pub(crate) const WINDOW_MICROS_DEFAULT: i64 = covey_state::window::DAY;
 /// How many windows to look back for a verdict. A window is scored only after later ones have begun.
-const VERDICTS_LATE: i64 = 10;
+const VERDICT_LOOKBACK_WINDOWS: i64 = 10;
 /// The maximum number of verdicts scanned.
 const VERDICTS_MAX: usize = 1_000;
 /// How long one node may take to flush and score.
-const FLUSH_LIMIT: Duration = Duration::from_secs(20);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for the final flush at shutdown.
-const LAST_FLUSH_LIMIT: Duration = Duration::from_secs(3);
+const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts the actors of drift monitoring on this node, which flush the counters in `tallies`.
 pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
-    let flushing = flusher::Flushing::shared(context.clone(), tallies);
+    let flusher_state = flusher::FlusherState::shared(context.clone(), tallies);
     let starts = vec![
-        supervisor::start(flusher_name(context), || flusher::Flusher, flushing),
-        supervisor::start(scorer_name(context), || scorer::Scorer, context.clone()),
+        supervisor::actor_factory(flusher_name(context), || flusher::Flusher, flusher_state),
+        supervisor::actor_factory(scorer_name(context), || scorer::Scorer, context.clone()),
     ];
-    supervisor::keep(context.groups.node(), "drift", starts).await
+    supervisor::supervise(context.groups.node(), "drift", starts).await
 }
 
 /// Flushes what has been counted before the node stops.
 pub async fn flush_before_stop(context: &Context) {
-    match tokio::time::timeout(LAST_FLUSH_LIMIT, flush(context, None)).await {
+    match tokio::time::timeout(SHUTDOWN_FLUSH_TIMEOUT, flush(context, None)).await {
         Ok(Ok(rows)) => tracing::info!(rows, "drift counters flushed"),
         Ok(Err(error)) => tracing::warn!(error = chain(&error), "drift counters of this node are lost"),
         Err(_) => tracing::warn!("drift counters were not flushed in time; they are lost"),
@@ -74,10 +74,10 @@ pub async fn apply_monitor(context: &Context, caller: &Caller, monitor: Monitor)
     let command = Command::PutMonitor(monitor.clone());
     context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
     let applied = |catalog: &ControlState| catalog.monitors.get(&monitor.name) == Some(&monitor);
-    wait_until_known(context, caller, applied).await?;
+    wait_for_propagation(context, caller, applied).await?;
     Ok(monitor)
 }
 
@@ -110,17 +110,17 @@ pub async fn newest_verdict(
     deployment: &str,
 ) -> Result<Option<DriftReport>, Failure> {
     let (groups, group) = (&context.groups, context.groups.group_of_name(deployment));
-    let (book, fresh) = (Key::DriftBook(deployment.to_owned()), Consistency::Linearizable);
-    let Some(Record::DriftBook(book)) = groups.get(caller, group, book, fresh).await? else {
+    let (book, consistency) = (Key::DriftBook(deployment.to_owned()), Consistency::Linearizable);
+    let Some(Record::DriftBook(book)) = groups.get(caller, group, book, consistency).await? else {
         return Ok(None);
     };
     let window_micros = window_micros_of(&context.control.current(), deployment);
     let recent = book
         .newest
-        .plus_micros(window_micros.saturating_mul(-VERDICTS_LATE));
+        .plus_micros(window_micros.saturating_mul(-VERDICT_LOOKBACK_WINDOWS));
     let from = Key::DriftReport(deployment.to_owned(), recent, VersionId::default());
     let found = groups
-        .scan(caller, group, from, same_named, VERDICTS_MAX, fresh)
+        .scan(caller, group, from, same_named, VERDICTS_MAX, consistency)
         .await?;
     let mut reports = found.into_iter().rev().filter_map(|(_, record)| match record {
         Record::DriftReport(report) if !report.is_preliminary() => Some(report),
@@ -141,7 +141,7 @@ pub async fn alerts(context: &Context, caller: &Caller, deployment: &str) -> Res
 }
 
 /// Flushes the counters of every responsive node and then scores the windows; returns the number of flushed rows.
-pub async fn flush_everywhere(context: &Context, caller: &Caller, deployment: &str) -> Result<u64, Failure> {
+pub async fn flush_cluster(context: &Context, caller: &Caller, deployment: &str) -> Result<u64, Failure> {
     let catalog = context.control.current();
     if !deployment.is_empty() && !catalog.deployments.contains_key(deployment) {
         return Err(context.control.missing("deployment", deployment));
@@ -151,35 +151,35 @@ pub async fn flush_everywhere(context: &Context, caller: &Caller, deployment: &s
         .values()
         .filter(|node| node.state != NodeState::Removed);
     let nodes: Vec<NodeId> = nodes.map(|node| node.id).collect();
-    let flush_on_each = async |nodes: Vec<NodeId>, verdicts: Verdicts| {
+    let flush_on_each = async |nodes: Vec<NodeId>, verdicts: ScoreWindows| {
         let flushed = nodes
             .into_iter()
             .map(|node| flush_on(context, caller, node, (deployment, verdicts)));
         join_all(flushed).await.iter().sum::<u64>()
     };
-    let rows = flush_on_each(nodes.clone(), Verdicts::Later).await;
+    let rows = flush_on_each(nodes.clone(), ScoreWindows::Later).await;
     // Windows are scored only when all counters are in the log, by the leaders of their groups.
     let scoring = match deployment {
         "" => nodes,
         name => context.groups.members(context.groups.group_of_name(name)),
     };
-    Ok(rows + flush_on_each(scoring, Verdicts::Now).await)
+    Ok(rows + flush_on_each(scoring, ScoreWindows::Now).await)
 }
 
 /// Whether windows are scored after a flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdicts {
+enum ScoreWindows {
     Now,
     Later,
 }
 
 /// Handles `NodePeer.FlushDrift`: flushes this node's counters, and scores the deployments whose group it leads.
-pub async fn flush_here(
+pub async fn flush_local(
     context: &Context,
     request: node_v1::FlushDriftRequest,
 ) -> Result<node_v1::FlushDriftReply, Failure> {
-    let asked = Some(request.deployment).filter(|name| !name.is_empty());
-    let rows = flush(context, asked.clone()).await?;
+    let requested = Some(request.deployment).filter(|name| !name.is_empty());
+    let rows = flush(context, requested.clone()).await?;
     if request.without_verdicts {
         return Ok(node_v1::FlushDriftReply { rows });
     }
@@ -188,7 +188,7 @@ pub async fn flush_here(
     let names = catalog
         .deployments
         .keys()
-        .filter(|name| asked.as_ref().is_none_or(|asked| asked == *name));
+        .filter(|name| requested.as_ref().is_none_or(|requested| requested == *name));
     for name in names.filter(|name| groups.leads(groups.group_of_name(name))) {
         let scorer: ActorRef<scorer::Message> = find(scorer_name(context))?;
         let scored = call!(scorer, |reply| scorer::Message::Score(name.clone(), reply));
@@ -220,7 +220,7 @@ pub fn window_micros_of(catalog: &ControlState, deployment: &str) -> i64 {
 
 async fn flush(context: &Context, deployment: Option<String>) -> Result<u64, Failure> {
     let flusher: ActorRef<flusher::Message> = find(flusher_name(context))?;
-    let flushed = call!(flusher, |reply| flusher::Message::FlushAndSay(deployment, reply));
+    let flushed = call!(flusher, |reply| flusher::Message::FlushAndReply(deployment, reply));
     flushed.map_err(|error| Failure::internal("calling the drift flusher", error.to_string()))?
 }
 
@@ -229,15 +229,15 @@ async fn flush_on(
     context: &Context,
     caller: &Caller,
     node: NodeId,
-    (deployment, verdicts): (&str, Verdicts),
+    (deployment, verdicts): (&str, ScoreWindows),
 ) -> u64 {
     let request = node_v1::FlushDriftRequest {
         deployment: deployment.to_owned(),
-        without_verdicts: verdicts == Verdicts::Later,
+        without_verdicts: verdicts == ScoreWindows::Later,
     };
-    let asked = async {
+    let call = async {
         if node == context.groups.node() {
-            return flush_here(context, request).await;
+            return flush_local(context, request).await;
         }
         let reply = context
             .peers
@@ -248,8 +248,8 @@ async fn flush_on(
             .map(tonic::Response::into_inner)
             .map_err(|status| Failure::from_peer(node, status))
     };
-    let answer = tokio::time::timeout_at(caller.deadline.min(Instant::now() + FLUSH_LIMIT), asked).await;
-    match answer {
+    let result = tokio::time::timeout_at(caller.deadline.min(Instant::now() + FLUSH_TIMEOUT), call).await;
+    match result {
         Ok(Ok(reply)) => reply.rows,
         Ok(Err(error)) => {
             tracing::warn!(%node, error = chain(&error), "drift counters not flushed");

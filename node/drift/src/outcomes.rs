@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::monitor::Outcome;
 use covey_state::plan::LABELS_MAX;
 use covey_state::registry::VersionId;
@@ -18,7 +18,7 @@ use covey_state::{Command, Key, Record, RequestId, Timestamp};
 use super::window_micros_of;
 
 /// Outcomes per page. All stored outcomes are read; the state machine limits their number.
-const PAGE: usize = 10_000;
+const PAGE_SIZE: usize = 10_000;
 
 /// Joins labels to logged predictions, and retains those whose predictions have not arrived yet. Returns both counts. A retry
 /// with the same `request_id` has no effect and gets the same response.
@@ -31,7 +31,7 @@ pub async fn record_labels(
 ) -> Result<v1::RecordLabelsReply, Failure> {
     let window_micros = window_micros_of(&context.control.current(), deployment);
     let group = context.groups.group_of_name(deployment);
-    let mut all = v1::RecordLabelsReply::default();
+    let mut totals = v1::RecordLabelsReply::default();
     for (part, labels) in (0_u32..).zip(labels.chunks(LABELS_MAX)) {
         let (deployment, labels) = (deployment.to_owned(), labels.to_vec());
         let command = Command::RecordLabels {
@@ -39,26 +39,26 @@ pub async fn record_labels(
             window_micros,
             labels,
         };
-        let answered = context
+        let response = context
             .groups
-            .ask(caller, group, RequestId::Unique(request_id, part), command)
+            .propose(caller, group, RequestId::Unique(request_id, part), command)
             .await?;
-        let Answer::Labels {
+        let CommandOutput::Labels {
             joined,
             unmatched,
             waiting,
             repeated,
-        } = answered.answer
+        } = response.response
         else {
-            let found = format!("unexpected response {:?}", answered.answer);
+            let found = format!("unexpected response {:?}", response.response);
             return Err(Failure::internal("recording labels", found));
         };
-        all.joined += u64::from(joined);
-        all.unmatched += u64::from(unmatched);
-        all.waiting += u64::from(waiting.unwrap_or_default());
-        all.repeated += u64::from(repeated.unwrap_or_default());
+        totals.joined += u64::from(joined);
+        totals.unmatched += u64::from(unmatched);
+        totals.waiting += u64::from(waiting.unwrap_or_default());
+        totals.repeated += u64::from(repeated.unwrap_or_default());
     }
-    Ok(all)
+    Ok(totals)
 }
 
 /// Quality per window and version, oldest first, from every labeled prediction.
@@ -81,10 +81,10 @@ pub async fn newest_performance(
     let (mut before, mut newest, mut from) = (since, since, since);
     loop {
         let key = Key::Outcome(deployment.to_owned(), from, String::new());
-        let fresh = Consistency::Linearizable;
+        let consistency = Consistency::Linearizable;
         let next = context
             .groups
-            .scan(caller, group, key, same_named, 1, fresh)
+            .scan(caller, group, key, same_named, 1, consistency)
             .await?;
         let Some((Key::Outcome(_, start, _), _)) = next.into_iter().next() else {
             return performance_since(context, caller, deployment, before).await;
@@ -101,7 +101,7 @@ async fn performance_since(
     since: Timestamp,
 ) -> Result<Vec<v1::Performance>, Failure> {
     let group = context.groups.group_of_name(deployment);
-    let mut windows: BTreeMap<(Timestamp, VersionId), Rows> = BTreeMap::new();
+    let mut windows: BTreeMap<(Timestamp, VersionId), LabeledScores> = BTreeMap::new();
     let mut from = Key::Outcome(deployment.to_owned(), since, String::new());
     loop {
         let page = context
@@ -111,11 +111,11 @@ async fn performance_since(
                 group,
                 from.clone(),
                 same_named,
-                PAGE,
+                PAGE_SIZE,
                 Consistency::Linearizable,
             )
             .await?;
-        let is_last = page.len() < PAGE;
+        let is_last = page.len() < PAGE_SIZE;
         for (key, record) in page {
             let (Key::Outcome(name, start, id), Record::Outcome(outcome)) = (key, record) else {
                 continue;
@@ -131,23 +131,23 @@ async fn performance_since(
             break;
         }
     }
-    let measured = move || {
+    let measure = move || {
         windows
             .into_iter()
             .map(|(window, rows)| rows.measure(window))
             .collect()
     };
-    Ok(context.compute.run(measured).await)
+    Ok(context.compute.run(measure).await)
 }
 
 /// Labels and their predicted scores.
 #[derive(Default)]
-struct Rows {
+struct LabeledScores {
     labels: Vec<f64>,
     scores: Vec<f64>,
 }
 
-impl Rows {
+impl LabeledScores {
     fn push(&mut self, outcome: &Outcome) {
         self.labels.push(outcome.label);
         self.scores.push(outcome.score);
@@ -175,8 +175,8 @@ impl Rows {
 mod tests {
     use super::*;
 
-    fn rows(outcomes: &[(f64, f64)]) -> Rows {
-        let mut rows = Rows::default();
+    fn rows(outcomes: &[(f64, f64)]) -> LabeledScores {
+        let mut rows = LabeledScores::default();
         for (score, label) in outcomes {
             rows.push(&Outcome {
                 version: VersionId::default(),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn quality_is_exact_and_not_a_number_where_it_is_not_defined() {
+    fn quality_is_exact_and_nan_where_undefined() {
         let version = VersionId {
             model: "m".to_owned(),
             number: 2,

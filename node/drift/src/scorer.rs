@@ -1,6 +1,6 @@
 //! An actor that scores windows on the leader of their deployment's group, after counters have been flushed.
 //!
-//! A window is scored when it is over ([`super::ending`]), or on request; one that is not over then gets a preliminary verdict,
+//! A window is scored when it is over ([`super::window_close`]), or on request; one that is not over then gets a preliminary verdict,
 //! which has no consequences. Rows that come later open a window again.
 //!
 //! Invariant: an alert starts its pipeline before the verdict is recorded, with a request id derived from the window. The
@@ -24,13 +24,13 @@ use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
 use tokio::time::Instant;
 
-use super::ending::{Due, Flow, is_over};
+use super::window_close::{Due, FlushTracker, is_over};
 use super::{counts, monitor_of, verdict, window_micros_of};
 
 /// How often the actor checks whether anything has been flushed.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Open windows per page.
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 /// The maximum number of cached profiles.
 const PROFILES_MAX: usize = 32;
 
@@ -40,36 +40,36 @@ pub(super) struct Scorer;
 /// The messages of the actor.
 pub(super) enum Message {
     /// Check what has been flushed.
-    Look,
+    Poll,
     /// Score the open windows of a deployment as they are now; replies with the number of verdicts.
     Score(String, RpcReplyPort<Result<usize, Failure>>),
 }
 
 /// The state of the actor.
-pub(super) struct Scoring {
+pub(super) struct ScorerState {
     context: Context,
     /// One for each deployment whose group this node leads.
-    flows: BTreeMap<String, Flow>,
+    trackers: BTreeMap<String, FlushTracker>,
     profiles: BTreeMap<VersionId, Arc<ReferenceProfile>>,
 }
 
 /// The version and the start of a window.
-type Place = (VersionId, Timestamp);
+type WindowId = (VersionId, Timestamp);
 
 impl Actor for Scorer {
     type Msg = Message;
-    type State = Scoring;
+    type State = ScorerState;
     type Arguments = Context;
 
     async fn pre_start(
         &self,
         myself: ActorRef<Message>,
         context: Context,
-    ) -> Result<Scoring, ActorProcessingErr> {
-        cast!(myself, Message::Look)?;
-        Ok(Scoring {
+    ) -> Result<ScorerState, ActorProcessingErr> {
+        cast!(myself, Message::Poll)?;
+        Ok(ScorerState {
             context,
-            flows: BTreeMap::new(),
+            trackers: BTreeMap::new(),
             profiles: BTreeMap::new(),
         })
     }
@@ -78,16 +78,16 @@ impl Actor for Scorer {
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        scoring: &mut Scoring,
+        state: &mut ScorerState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            Message::Look => {
-                scoring.look().await;
+            Message::Poll => {
+                state.poll().await;
                 // Scheduled only now: checks that take longer than their interval would pile up and delay other messages.
-                myself.send_after(LOOK_EVERY, || Message::Look);
+                myself.send_after(POLL_INTERVAL, || Message::Poll);
             }
             Message::Score(deployment, reply) => {
-                let scored = scoring.score(&deployment, Due::Asked).await;
+                let scored = state.score(&deployment, Due::All).await;
                 // An error means that the caller has stopped waiting.
                 let _ = reply.send(scored.map(|scored| scored.verdicts));
             }
@@ -98,23 +98,23 @@ impl Actor for Scorer {
 
 /// The result of scoring the open windows of a deployment.
 #[derive(Debug, Clone, Copy, Default)]
-struct Scored {
+struct ScoreSummary {
     /// How many got a verdict.
     verdicts: usize,
     /// How many still need a final verdict.
     open: usize,
 }
 
-impl Scoring {
-    async fn look(&mut self) {
+impl ScorerState {
+    async fn poll(&mut self) {
         let context = self.context.clone();
         let groups = &context.groups;
         for name in context.control.current().deployments.keys() {
             if !groups.leads(groups.group_of_name(name)) {
-                self.flows.remove(name);
+                self.trackers.remove(name);
                 continue;
             }
-            if let Err(error) = self.look_at(name).await {
+            if let Err(error) = self.poll_deployment(name).await {
                 tracing::warn!(
                     deployment = name,
                     error = chain(&error),
@@ -124,83 +124,83 @@ impl Scoring {
         }
     }
 
-    async fn look_at(&mut self, name: &str) -> Result<(), Failure> {
-        let (book, now) = (self.book(name).await?, Instant::now());
-        let flow = self
-            .flows
+    async fn poll_deployment(&mut self, name: &str) -> Result<(), Failure> {
+        let (flush_state, now) = (self.flush_state(name).await?, Instant::now());
+        let tracker = self
+            .trackers
             .entry(name.to_owned())
-            .or_insert_with(|| Flow::new(now));
-        let Some(due) = flow.next(&book, now) else {
+            .or_insert_with(|| FlushTracker::new(now));
+        let Some(due) = tracker.observe(&flush_state, now) else {
             return Ok(());
         };
         let scored = self.score(name, due).await?;
-        if let Some(flow) = self.flows.get_mut(name).filter(|_| scored.open == 0) {
-            flow.rest();
+        if let Some(tracker) = self.trackers.get_mut(name).filter(|_| scored.open == 0) {
+            tracker.suspend();
         }
         Ok(())
     }
 
-    async fn book(&self, name: &str) -> Result<DriftBook, Failure> {
+    async fn flush_state(&self, name: &str) -> Result<DriftBook, Failure> {
         let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
         let (group, key) = (groups.group_of_name(name), Key::DriftBook(name.to_owned()));
         // The leader's own state has every verdict that this actor has written.
         match groups.get(&caller, group, key, Consistency::Local).await? {
-            Some(Record::DriftBook(book)) => Ok(book),
+            Some(Record::DriftBook(flush_state)) => Ok(flush_state),
             _ => Ok(DriftBook::default()),
         }
     }
 
     /// A page of windows with unscored rows after `last`, oldest first, and the start of the next page.
-    async fn open(&self, name: &str, last: Option<Key>) -> Result<(Vec<Place>, Option<Key>), Failure> {
+    async fn open_windows(&self, name: &str, last: Option<Key>) -> Result<(Vec<WindowId>, Option<Key>), Failure> {
         let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
         let (group, oldest) = (groups.group_of_name(name), (Timestamp::MIN, VersionId::default()));
         let from = last
             .clone()
             .unwrap_or(Key::DriftOpen(name.to_owned(), oldest.0, oldest.1));
         let found = groups
-            .scan(&caller, group, from, same_named, PAGE, Consistency::Local)
+            .scan(&caller, group, from, same_named, PAGE_SIZE, Consistency::Local)
             .await?;
         let next = found
             .last()
-            .filter(|_| found.len() == PAGE)
+            .filter(|_| found.len() == PAGE_SIZE)
             .map(|(key, _)| key.clone());
         let opened = found.into_iter().map(|(key, _)| key);
-        let place = |key| match key {
+        let window_id = |key| match key {
             Key::DriftOpen(_, start, version) => Some((version, start)),
             _ => None,
         };
-        let places = opened.filter(|key| last.as_ref() != Some(key)).filter_map(place);
-        Ok((places.collect(), next))
+        let windows = opened.filter(|key| last.as_ref() != Some(key)).filter_map(window_id);
+        Ok((windows.collect(), next))
     }
 
     /// Scores the open windows that are due. One that cannot be scored does not hold up the others.
-    async fn score(&mut self, name: &str, due: Due) -> Result<Scored, Failure> {
+    async fn score(&mut self, name: &str, due: Due) -> Result<ScoreSummary, Failure> {
         let catalog = self.context.control.current();
         if !catalog.deployments.contains_key(name) {
-            return Ok(Scored::default());
+            return Ok(ScoreSummary::default());
         }
         let (monitor, now) = (monitor_of(&catalog, name), self.context.clock.now());
         let window_micros = window_micros_of(&catalog, name);
         // Cluster version 1 has no preliminary verdicts, so a request gets a final one.
-        let says_so = catalog.version() >= ClusterVersion::V2;
-        let (mut scored, mut last) = (Scored::default(), None);
+        let supports_preliminary = catalog.version() >= ClusterVersion::V2;
+        let (mut scored, mut last) = (ScoreSummary::default(), None);
         loop {
-            let (places, next) = self.open(name, last).await?;
-            for place in places {
-                let is_over = is_over(place.1, window_micros, now);
+            let (windows, next) = self.open_windows(name, last).await?;
+            for window_id in windows {
+                let is_over = is_over(window_id.1, window_micros, now);
                 let is_due = match due {
-                    Due::Asked => true,
-                    Due::Before(moment) => is_over && place.1 < moment,
+                    Due::All => true,
+                    Due::Before(cutoff) => is_over && window_id.1 < cutoff,
                 };
-                let counts = is_over || !says_so;
-                scored.open += usize::from(!is_due || !counts);
+                let is_final = is_over || !supports_preliminary;
+                scored.open += usize::from(!is_due || !is_final);
                 if !is_due {
                     continue;
                 }
-                let (version, start) = (place.0.clone(), place.1);
-                match self.judge(name, monitor, (place, counts)).await {
-                    Ok(judged) => scored.verdicts += usize::from(judged),
-                    Err(failure) if failure.may_pass() => return Err(failure),
+                let (version, start) = (window_id.0.clone(), window_id.1);
+                match self.score_window(name, monitor, (window_id, is_final)).await {
+                    Ok(is_scored) => scored.verdicts += usize::from(is_scored),
+                    Err(failure) if failure.is_transient() => return Err(failure),
                     Err(failure) => tracing::error!(
                         deployment = name,
                         %version,
@@ -219,19 +219,19 @@ impl Scoring {
 
     /// Scores a window and records the verdict; only a final one raises an alert. False if its version has no profile to compare
     /// it with.
-    async fn judge(
+    async fn score_window(
         &mut self,
         name: &str,
         monitor: Option<&Monitor>,
-        ((version, start), verdict_counts): (Place, bool),
+        ((version, start), is_final): (WindowId, bool),
     ) -> Result<bool, Failure> {
         let (caller, groups) = (Caller::internal("drift"), self.context.groups.clone());
         let group = groups.group_of_name(name);
         let Some(profile) = self.profile(&version).await? else {
             return Ok(false);
         };
-        let place = Key::DriftWindow(name.to_owned(), start, version.clone());
-        let found = groups.get(&caller, group, place, Consistency::Local).await?;
+        let key = Key::DriftWindow(name.to_owned(), start, version.clone());
+        let found = groups.get(&caller, group, key, Consistency::Local).await?;
         let Some(Record::DriftWindow(window)) = found else {
             return Ok(false);
         };
@@ -243,7 +243,7 @@ impl Scoring {
             .run(move || covey_ml::score(&profile, &counts, &thresholds))
             .await;
         let scored = scored.map_err(|error| Failure::internal("scoring a drift window", error))?;
-        let alert = monitor.filter(|_| verdict_counts);
+        let alert = monitor.filter(|_| is_final);
         let alert = alert.and_then(|monitor| verdict::alert(monitor, (version.clone(), start), &scored));
         if let (Some(monitor), Some(alert)) = (monitor, &alert) {
             self.raise(name, monitor, alert).await?;
@@ -253,12 +253,12 @@ impl Scoring {
             version,
             window: start,
             report: DriftReport {
-                preliminary: (!verdict_counts).then_some(true),
+                preliminary: (!is_final).then_some(true),
                 ..verdict::report(&scored)
             },
             alert,
         };
-        groups.ask_unique(&caller, group, command).await.map(|_| true)
+        groups.propose_unique(&caller, group, command).await.map(|_| true)
     }
 
     /// Starts the monitor's pipeline, as of the end of the window. A pipeline that is running or cooling down is not started

@@ -9,11 +9,11 @@ use super::Tally;
 /// The tallies of a node. Clones share them.
 #[derive(Clone, Default)]
 pub struct Tallies {
-    open: Arc<Mutex<Named>>,
+    open: Arc<Mutex<NamedTallies>>,
 }
 
 /// Tallies with their deployments.
-type Named = Vec<(String, Arc<Tally>)>;
+type NamedTallies = Vec<(String, Arc<Tally>)>;
 
 impl Tallies {
     /// Creates the tally of a deployment that is starting on this node.
@@ -25,7 +25,7 @@ impl Tallies {
     }
 
     /// Every tally with its deployment. Removes those that are empty and that no replica uses any more.
-    pub(super) fn all(&self) -> Named {
+    pub(super) fn all(&self) -> NamedTallies {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.retain(|(_, tally)| !tally.is_empty() || Arc::strong_count(tally) > 1);
         open.clone()

@@ -12,19 +12,19 @@ use covey_ml::{ProfileCounts, ReferenceProfile};
 use covey_state::Timestamp;
 use covey_state::monitor::{LoggedPrediction, WindowCounts};
 use covey_state::registry::VersionId;
-use covey_state::served::ServedRows;
+use covey_state::prediction_log::ServedRows;
 
 use super::counts;
-use super::unsent::{Ingredients, Made, Unsent};
+use super::prediction_buffer::{LoggedColumns, PredictionEntry, PredictionBuffer};
 
 /// The maximum number of windows per flush. The rest wait for the next.
 pub(super) const WINDOWS_PER_FLUSH_MAX: usize = 100;
 /// The maximum number of buffered windows. Rows for further windows are dropped.
-const WINDOWS_HELD_MAX: usize = 1_000;
+const BUFFERED_WINDOWS_MAX: usize = 1_000;
 
 /// Rows that were served together.
 #[derive(Debug, Clone, Copy)]
-pub struct Served<'a> {
+pub struct ScoredBatch<'a> {
     /// The version that served them.
     pub version: &'a VersionId,
     /// Its profile; without one the rows cannot be counted.
@@ -38,7 +38,7 @@ pub struct Served<'a> {
     /// The caller's id of each row, or none at all; an empty id is not logged.
     pub ids: &'a [String],
     /// The keys and features of the request, for the predictions with an id.
-    pub ingredients: &'a Ingredients,
+    pub columns: &'a LoggedColumns,
     /// Length of a window, in microseconds.
     pub window_micros: i64,
 }
@@ -56,8 +56,8 @@ impl Delta {
     pub(super) fn logged(&self) -> Vec<LoggedPrediction> {
         let each = |rows: &ServedRows| {
             let rows = rows.clone();
-            let made = rows.ids.into_iter().zip(rows.scores).zip(rows.at);
-            made.map(move |((id, score), at)| LoggedPrediction {
+            let entries = rows.ids.into_iter().zip(rows.scores).zip(rows.at);
+            entries.map(move |((id, score), at)| LoggedPrediction {
                 id,
                 version: rows.version.clone(),
                 score,
@@ -71,77 +71,77 @@ impl Delta {
 /// Counters and logged predictions of one deployment.
 #[derive(Debug, Default)]
 pub struct Tally {
-    held: Mutex<Held>,
+    state: Mutex<TallyState>,
     is_full: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct TallyState {
     windows: BTreeMap<(VersionId, Timestamp), ProfileCounts>,
-    predictions: Unsent,
+    predictions: PredictionBuffer,
     lost: u64,
 }
 
 impl Tally {
     /// Counts served rows. Returns true if the buffer should be flushed immediately.
-    pub fn count(&self, served: &Served<'_>) -> bool {
-        let mut held = self.held();
+    pub fn count(&self, served: &ScoredBatch<'_>) -> bool {
+        let mut state = self.lock();
         if let Some(profile) = served.profile {
-            held.count(served, profile);
+            state.count(served, profile);
         }
-        held.log(served);
-        let full = held.predictions.is_enough() || held.windows.len() >= WINDOWS_PER_FLUSH_MAX;
+        state.log(served);
+        let full = state.predictions.should_flush() || state.windows.len() >= WINDOWS_PER_FLUSH_MAX;
         full && !self.is_full.swap(true, Ordering::Relaxed)
     }
 
     /// Removes one flush's worth of data, if there is any.
     pub(super) fn take(&self) -> Option<Delta> {
-        let mut held = self.held();
+        let mut state = self.lock();
         self.is_full.store(false, Ordering::Relaxed);
         let mut delta = Delta::default();
         while delta.windows.len() < WINDOWS_PER_FLUSH_MAX {
-            let Some(((version, start), counts)) = held.windows.pop_first() else {
+            let Some(((version, start), counts)) = state.windows.pop_first() else {
                 break;
             };
             delta.rows += counts.rows;
             delta.windows.push((version, start, counts::to_log(&counts)));
         }
-        delta.served = held.predictions.take();
+        delta.served = state.predictions.take();
         (delta != Delta::default()).then_some(delta)
     }
 
     /// Whether there is nothing to be flushed.
     pub fn is_empty(&self) -> bool {
-        let held = self.held();
-        held.windows.is_empty() && held.predictions.is_empty()
+        let state = self.lock();
+        state.windows.is_empty() && state.predictions.is_empty()
     }
 
     /// Rows and predictions that were lost since the last call, because they did not fit.
     pub(super) fn take_lost(&self) -> u64 {
-        std::mem::take(&mut self.held().lost)
+        std::mem::take(&mut self.lock().lost)
     }
 
     /// A poisoned lock is ignored, because counters change all at once or not at all.
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, TallyState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Held {
-    fn count(&mut self, served: &Served<'_>, profile: &ReferenceProfile) {
+impl TallyState {
+    fn count(&mut self, served: &ScoredBatch<'_>, profile: &ReferenceProfile) {
         let start = |row: usize| at(served, row).floor_to(served.window_micros);
         let rows = served.inputs.rows();
-        let is_answered = |row: usize| !served.predictions[row].is_nan();
-        let are_answered = (0..rows).all(is_answered);
-        let are_alike = served.at.len() == 1 && are_answered;
-        let mut starts: Vec<Timestamp> = (0..if are_alike { rows.min(1) } else { rows })
+        let is_predicted = |row: usize| !served.predictions[row].is_nan();
+        let all_predicted = (0..rows).all(is_predicted);
+        let is_uniform = served.at.len() == 1 && all_predicted;
+        let mut starts: Vec<Timestamp> = (0..if is_uniform { rows.min(1) } else { rows })
             .map(start)
             .collect();
         let each = starts.clone();
         starts.sort_unstable();
         starts.dedup();
         for window in &starts {
-            if starts.len() == 1 && are_answered {
+            if starts.len() == 1 && all_predicted {
                 self.add(
                     (served.version.clone(), *window),
                     profile,
@@ -149,14 +149,14 @@ impl Held {
                 );
                 continue;
             }
-            let is_kept = |(row, start): (usize, &Timestamp)| start == window && is_answered(row);
-            let kept: Vec<bool> = each.iter().enumerate().map(is_kept).collect();
-            if !kept.contains(&true) {
+            let is_selected = |(row, start): (usize, &Timestamp)| start == window && is_predicted(row);
+            let mask: Vec<bool> = each.iter().enumerate().map(is_selected).collect();
+            if !mask.contains(&true) {
                 continue;
             }
-            let predictions = served.predictions.iter().zip(&kept).filter(|(_, kept)| **kept);
+            let predictions = served.predictions.iter().zip(&mask).filter(|(_, mask)| **mask);
             let predictions: Vec<f64> = predictions.map(|(prediction, _)| *prediction).collect();
-            match served.inputs.keep(&kept) {
+            match served.inputs.filter(&mask) {
                 Ok(inputs) => self.add(
                     (served.version.clone(), *window),
                     profile,
@@ -173,7 +173,7 @@ impl Held {
         profile: &ReferenceProfile,
         (inputs, predictions): (&Frame, &[f64]),
     ) {
-        if self.windows.len() >= WINDOWS_HELD_MAX && !self.windows.contains_key(&window) {
+        if self.windows.len() >= BUFFERED_WINDOWS_MAX && !self.windows.contains_key(&window) {
             self.lost += inputs.rows() as u64;
             return;
         }
@@ -187,26 +187,26 @@ impl Held {
         }
     }
 
-    fn log(&mut self, served: &Served<'_>) {
+    fn log(&mut self, served: &ScoredBatch<'_>) {
         for (row, (id, score)) in served.ids.iter().zip(served.predictions).enumerate() {
             if id.is_empty() || score.is_nan() {
                 continue;
             }
-            let made = Made {
+            let prediction = PredictionEntry {
                 version: served.version,
                 id,
                 at: at(served, row),
                 score: *score,
-                of: (served.ingredients, row),
+                source: (served.columns, row),
             };
-            if !self.predictions.add(&made) {
+            if !self.predictions.add(&prediction) {
                 self.lost += 1;
             }
         }
     }
 }
 
-fn at(served: &Served<'_>, row: usize) -> Timestamp {
+fn at(served: &ScoredBatch<'_>, row: usize) -> Timestamp {
     match served.at {
         [one] => *one,
         each => each[row],
@@ -226,24 +226,24 @@ mod tests {
         Timestamp::from_micros(hour * HOUR + 5)
     }
 
-    fn counted(tally: &Tally, times: &[Timestamp], ids: &[String]) {
-        counted_by("m", tally, times, ids);
+    fn count_rows(tally: &Tally, times: &[Timestamp], ids: &[String]) {
+        count_rows_for("m", tally, times, ids);
     }
 
-    fn counted_by(model: &str, tally: &Tally, times: &[Timestamp], ids: &[String]) {
+    fn count_rows_for(model: &str, tally: &Tally, times: &[Timestamp], ids: &[String]) {
         let (profile, inputs) = (profile(), rows(4, "EWR"));
         let version = VersionId {
             model: model.to_owned(),
             number: 2,
         };
-        let served = Served {
+        let served = ScoredBatch {
             version: &version,
             profile: Some(&profile),
             inputs: &inputs,
             predictions: &[0.1, 0.2, 0.3, 0.4],
             at: times,
             ids,
-            ingredients: &Ingredients::default(),
+            columns: &LoggedColumns::default(),
             window_micros: HOUR,
         };
         assert!(!tally.count(&served));
@@ -252,8 +252,8 @@ mod tests {
     #[test]
     fn each_row_is_counted_in_the_window_of_its_time_and_once() {
         let tally = Tally::default();
-        counted(&tally, &[at(1), at(2), at(1), at(3)], &[]);
-        counted(&tally, &[at(2)], &[]);
+        count_rows(&tally, &[at(1), at(2), at(1), at(3)], &[]);
+        count_rows(&tally, &[at(2)], &[]);
         let delta = tally.take().unwrap();
         let found: Vec<(i64, u64)> = delta
             .windows
@@ -266,18 +266,18 @@ mod tests {
     }
 
     #[test]
-    fn a_row_without_an_answer_is_neither_counted_nor_logged() {
+    fn row_without_a_prediction_is_neither_counted_nor_logged() {
         let (tally, profile, inputs) = (Tally::default(), profile(), rows(4, "EWR"));
         let ids = ["a", "b", "c", "d"].map(str::to_owned);
         for predictions in [[0.1, f64::NAN, 0.3, 0.4], [f64::NAN; 4]] {
-            tally.count(&Served {
+            tally.count(&ScoredBatch {
                 version: &VersionId::default(),
                 profile: Some(&profile),
                 inputs: &inputs,
                 predictions: &predictions,
                 at: &[at(1)],
                 ids: &ids,
-                ingredients: &Ingredients::default(),
+                columns: &LoggedColumns::default(),
                 window_micros: HOUR,
             });
         }
@@ -288,20 +288,20 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_no_label_can_name_does_not_swell_the_entry_of_a_flush() {
+    fn empty_and_oversized_ids_are_not_logged() {
         let tally = Tally::default();
         let ids = ["a", "", &"x".repeat(TEXT_BYTES_MAX + 1), "b"].map(str::to_owned);
-        counted(&tally, &[at(1)], &ids);
+        count_rows(&tally, &[at(1)], &ids);
         let logged = tally.take().unwrap().logged();
         let logged: Vec<&str> = logged.iter().map(|logged| logged.id.as_str()).collect();
         assert_eq!(logged, ["a", "b"]);
     }
 
     #[test]
-    fn versions_of_two_models_with_the_same_number_are_counted_apart() {
+    fn equal_version_numbers_of_different_models_are_counted_separately() {
         let tally = Tally::default();
-        counted_by("before", &tally, &[at(1)], &[]);
-        counted_by("after", &tally, &[at(1)], &[]);
+        count_rows_for("before", &tally, &[at(1)], &[]);
+        count_rows_for("after", &tally, &[at(1)], &[]);
         let windows = tally.take().unwrap().windows;
         let found: Vec<(&str, u64)> = windows
             .iter()
@@ -314,7 +314,7 @@ mod tests {
     fn predictions_are_logged_under_their_ids() {
         let tally = Tally::default();
         let ids = ["a", "", "c", "d"].map(str::to_owned);
-        counted(&tally, &[at(1)], &ids);
+        count_rows(&tally, &[at(1)], &ids);
         let logged = tally.take().unwrap().logged();
         let logged: Vec<(&str, f64)> = logged
             .iter()

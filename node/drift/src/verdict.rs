@@ -118,20 +118,20 @@ mod tests {
     }
 
     #[test]
-    fn a_monitor_may_alert_on_the_gap_of_kolmogorov_and_smirnov_or_on_new_categories_alone() {
-        let deaf = Monitor {
+    fn monitor_can_alert_on_ks_statistic_or_new_categories_alone() {
+        let without_psi = Monitor {
             psi_threshold: 1e9,
             ..monitor()
         };
-        let by_gap = Monitor {
+        let by_ks = Monitor {
             ks_threshold: Some(0.3),
             watch: vec!["wind".to_owned()],
-            ..deaf.clone()
+            ..without_psi.clone()
         };
-        let by_names = Monitor {
+        let by_categories = Monitor {
             new_category_share: Some(0.3),
             watch: vec!["origin".to_owned()],
-            ..deaf.clone()
+            ..without_psi.clone()
         };
         // Sixty rows contain only the lower part of the values of `wind`.
         let alerted = |monitor: &Monitor, count, origin: &str| {
@@ -139,13 +139,13 @@ mod tests {
             let alert = alert(monitor, (VersionId::default(), Timestamp::default()), &scored);
             alert.map(|alert| alert.features)
         };
-        assert_eq!(alerted(&deaf, 60, "ORD"), None);
+        assert_eq!(alerted(&without_psi, 60, "ORD"), None);
         // The model's prediction is always watched, and here it is constant.
         let both = ["prediction", "wind"].map(str::to_owned).to_vec();
-        assert_eq!(alerted(&by_gap, 60, "EWR"), Some(both));
-        assert_eq!(alerted(&by_gap, 100, "ORD"), None);
-        assert_eq!(alerted(&by_names, 100, "ORD"), Some(vec!["origin".to_owned()]));
-        assert_eq!(alerted(&by_names, 60, "EWR"), None);
+        assert_eq!(alerted(&by_ks, 60, "EWR"), Some(both));
+        assert_eq!(alerted(&by_ks, 100, "ORD"), None);
+        assert_eq!(alerted(&by_categories, 100, "ORD"), Some(vec!["origin".to_owned()]));
+        assert_eq!(alerted(&by_categories, 60, "EWR"), None);
     }
 
     #[test]

@@ -17,8 +17,8 @@ impl Batches {
         Self { reader, rest: None }
     }
 
-    /// The next rows: at least one and at most `most`; `None` at the end.
-    pub fn next(&mut self, most: usize) -> Result<Option<RecordBatch>, ArrowError> {
+    /// The next rows: at least one and at most `limit`; `None` at the end.
+    pub fn next(&mut self, limit: usize) -> Result<Option<RecordBatch>, ArrowError> {
         let found = match self.rest.take() {
             Some(rest) => rest,
             None => match self.reader.next().transpose()? {
@@ -26,10 +26,10 @@ impl Batches {
                 None => return Ok(None),
             },
         };
-        if found.num_rows() <= most {
+        if found.num_rows() <= limit {
             return Ok(Some(found));
         }
-        self.rest = Some(found.slice(most, found.num_rows() - most));
-        Ok(Some(found.slice(0, most)))
+        self.rest = Some(found.slice(limit, found.num_rows() - limit));
+        Ok(Some(found.slice(0, limit)))
     }
 }

@@ -4,11 +4,11 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::declared::wait_until_known;
+use covey_runtime::declared::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::catalog::{Entity, FeatureService, FeatureView, InstalledView, Phase, Removable};
 use covey_state::{Command, GroupId, Key, Record};
 
@@ -25,7 +25,7 @@ pub struct Declarations {
 
 /// The catalog, as stored by the control group.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Declared {
+pub struct StoredCatalog {
     /// Entities by name.
     pub entities: Vec<Entity>,
     /// Views by name.
@@ -36,7 +36,7 @@ pub struct Declared {
 
 /// An object after its declaration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Applied {
+pub struct AppliedObject {
     /// `entity`, `view` or `service`.
     pub kind: &'static str,
     /// Its name.
@@ -46,7 +46,7 @@ pub struct Applied {
 }
 
 /// Declares the objects in order, stops at the first rejection, and waits until the views are active.
-pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Result<Vec<Applied>, Failure> {
+pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Result<Vec<AppliedObject>, Failure> {
     let entities = declared
         .entities
         .into_iter()
@@ -61,20 +61,20 @@ pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Re
         .map(|it| (ObjectKind::Service, it.name.clone(), Command::PutService(it)));
     let (mut applied, mut through) = (Vec::new(), 0);
     for (kind, name, command) in entities.chain(views).chain(services) {
-        let caller = caller.on(Object::named(kind, name.clone()));
+        let caller = caller.for_object(Object::named(kind, name.clone()));
         let kind = kind.name();
-        let answered = ctx.groups.ask_unique(&caller, GroupId::CONTROL, command);
-        let answered = answered.await.map_err(|failure| failure.about(kind, &name))?;
-        through = through.max(answered.position.index);
-        let version = match answered.answer {
-            Answer::View(_, version) => u64::from(version),
-            Answer::Done
-            | Answer::Node(_)
-            | Answer::Number(_)
-            | Answer::Rows { .. }
-            | Answer::Labels { .. } => 0,
+        let response = ctx.groups.propose_unique(&caller, GroupId::CONTROL, command);
+        let response = response.await.map_err(|failure| failure.with_object(kind, &name))?;
+        through = through.max(response.position.index);
+        let version = match response.response {
+            CommandOutput::View(_, version) => u64::from(version),
+            CommandOutput::Done
+            | CommandOutput::Node(_)
+            | CommandOutput::Number(_)
+            | CommandOutput::Rows { .. }
+            | CommandOutput::Labels { .. } => 0,
         };
-        applied.push(Applied { kind, name, version });
+        applied.push(AppliedObject { kind, name, version });
     }
     wait_until_active(ctx, caller, (&applied, through)).await?;
     Ok(applied)
@@ -84,25 +84,25 @@ pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Re
 async fn wait_until_active(
     ctx: &Context,
     caller: &Caller,
-    (applied, through): (&[Applied], u64),
+    (applied, through): (&[AppliedObject], u64),
 ) -> Result<(), Failure> {
-    let wanted: Vec<&Applied> = applied.iter().filter(|it| it.kind == "view").collect();
+    let wanted: Vec<&AppliedObject> = applied.iter().filter(|it| it.kind == "view").collect();
     let is_active = |view: &InstalledView, version: u64| {
         let found = u64::from(view.schema_version);
         found > version || (found == version && view.phase == Phase::Active)
     };
-    let applied = |copy: &ControlState| {
-        let is_ready = |it: &&Applied| {
-            let view = copy.views.get(&it.name);
+    let applied = |snapshot: &ControlState| {
+        let is_ready = |it: &&AppliedObject| {
+            let view = snapshot.views.get(&it.name);
             view.is_some_and(|view| is_active(view, it.version))
         };
-        copy.index >= through && wanted.iter().all(is_ready)
+        snapshot.index >= through && wanted.iter().all(is_ready)
     };
-    wait_until_known(ctx, caller, applied).await.map(drop)
+    wait_for_propagation(ctx, caller, applied).await.map(drop)
 }
 
 /// Reads the catalog with linearizable consistency.
-pub async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Failure> {
+pub async fn read(ctx: &Context, caller: &Caller) -> Result<StoredCatalog, Failure> {
     let scan = async |from: Key| {
         let groups = &ctx.groups;
         groups
@@ -115,7 +115,7 @@ pub async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Failure> {
             )
             .await
     };
-    let mut declared = Declared::default();
+    let mut declared = StoredCatalog::default();
     for start in [
         Key::Entity(String::new()),
         Key::View(String::new()),
@@ -142,7 +142,7 @@ pub async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Failure> {
 pub async fn remove_service(ctx: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     let command = Command::Remove(Removable::Service, name);
     ctx.groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await
         .map(drop)
 }

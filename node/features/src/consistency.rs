@@ -29,9 +29,9 @@ impl Freshness {
             None | Some(Kind::Local(_)) => Self::Local,
             Some(Kind::Linearizable(_)) => Self::Linearizable,
             Some(Kind::BoundedMs(millis)) => Self::Bounded(Duration::from_millis(millis)),
-            Some(Kind::AtLeast(wanted)) => {
+            Some(Kind::AtLeast(at_least)) => {
                 let mut positions = BTreeMap::new();
-                for position in wanted.positions {
+                for position in at_least.positions {
                     let newest: &mut u64 = positions.entry(GroupId::new(position.group)).or_default();
                     *newest = position.index.max(*newest);
                 }
@@ -41,7 +41,7 @@ impl Freshness {
     }
 
     /// The consistency for one of the groups.
-    pub fn of(&self, group: GroupId) -> Consistency {
+    pub fn for_group(&self, group: GroupId) -> Consistency {
         match self {
             Self::Linearizable => Consistency::Linearizable,
             Self::AtLeast(positions) => positions
@@ -87,19 +87,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_of_ones_own_writes_waits_in_the_groups_written_to_and_in_no_other() {
+    fn read_your_writes_waits_only_in_the_written_groups() {
         let position = |group, index| v1::LogPosition { group, index };
         let positions = vec![position(1, 7), position(1, 5)];
-        let wanted = v1::consistency::AtLeast { positions };
+        let at_least = v1::consistency::AtLeast { positions };
         let freshness = Freshness::from_wire(Some(v1::Consistency {
-            kind: Some(Kind::AtLeast(wanted)),
+            kind: Some(Kind::AtLeast(at_least)),
         }));
-        assert_eq!(freshness.of(GroupId::new(1)), Consistency::AtLeast(7));
-        assert_eq!(freshness.of(GroupId::new(2)), Consistency::Local);
+        assert_eq!(freshness.for_group(GroupId::new(1)), Consistency::AtLeast(7));
+        assert_eq!(freshness.for_group(GroupId::new(2)), Consistency::Local);
     }
 
     #[test]
-    fn a_request_that_does_not_say_reads_what_is_there() {
+    fn default_consistency_is_local() {
         assert_eq!(Freshness::from_wire(None), Freshness::Local);
     }
 }

@@ -22,7 +22,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::erasure::Erasure;
 use covey_state::read::Cutoff;
@@ -35,19 +35,19 @@ use crate::plan;
 use crate::retention;
 use crate::schema;
 use assembly::assemble;
-use destination::Digested;
+use destination::HashingSink;
 
 /// The time limit of a single step of a build, which applies even if the caller's deadline is earlier.
 const STEP_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Selects the columns to mask, because the caller may not read their PII.
-pub type Hidden<'a> = &'a (dyn Fn(&str) -> bool + Send + Sync);
+pub type MaskPredicate<'a> = &'a (dyn Fn(&str) -> bool + Send + Sync);
 
 /// The fixed log index of each data group.
 type LogIndexes = BTreeMap<GroupId, u64>;
 
 /// The fixed inputs of a build, in addition to its specification.
-struct Fixed {
+struct BuildInputs {
     plan: Arc<ServicePlan>,
     /// The schemas of all views that are read, including the one with the examples.
     schemas: Schemas,
@@ -63,31 +63,31 @@ pub async fn build(
     ctx: &Context,
     caller: &Caller,
     mut spec: DatasetSpec,
-    hidden: Hidden<'_>,
+    hidden: MaskPredicate<'_>,
     progress: impl Fn(u64, u64) + Send + Sync,
 ) -> Result<DatasetManifest, Failure> {
-    let caller = &unhurried(caller);
-    let mut fixed = fix(ctx, caller, &spec).await?;
-    fixed.mask(&spec, hidden)?;
+    let caller = &with_step_deadline(caller);
+    let mut inputs = pin_inputs(ctx, caller, &spec).await?;
+    inputs.mask(&spec, hidden)?;
     let now = ctx.clock.now();
-    retention::begin(&mut spec.spine, &fixed.schemas, now);
-    retention::check_spine(&spec.spine, fixed.schemas.values().map(|view| &**view), now)?;
+    retention::set_default_start(&mut spec.spine, &inputs.schemas, now);
+    retention::check_spine(&spec.spine, inputs.schemas.values().map(|view| &**view), now)?;
     let name = spec.name.clone();
     let mut upload = Upload::new(ctx.artifacts.clone(), &format!("{name}.parquet"));
-    let built = assemble(ctx, caller, (&spec, &fixed), &mut upload, &progress).await?;
+    let built = assemble(ctx, caller, (&spec, &inputs), &mut upload, &progress).await?;
     let artifact = upload.finish().await?;
-    let log_indexes = fixed.log_indexes.clone();
+    let log_indexes = inputs.log_indexes.clone();
     let manifest = DatasetManifest {
         spec,
         version: 0,
-        log_indexes: fixed.log_indexes,
-        view_versions: fixed
+        log_indexes: inputs.log_indexes,
+        view_versions: inputs
             .schemas
             .iter()
             .map(|(name, view)| (name.clone(), view.schema_version))
             .collect(),
         rows: built.rows,
-        masked: fixed
+        masked: inputs
             .masked
             .into_iter()
             .filter(|name| built.columns.contains(name))
@@ -97,17 +97,17 @@ pub async fn build(
         content: artifact.digest,
         artifact,
         created_at: Timestamp::default(),
-        cutoff: fixed.cutoff,
+        cutoff: inputs.cutoff,
         erased_at: None,
     };
-    let caller = &unhurried(caller);
+    let caller = &with_step_deadline(caller);
     let group = ctx.groups.group_of_name(&name);
-    let answered = ctx
+    let response = ctx
         .groups
-        .ask_unique(caller, group, Command::PutDataset(manifest))
+        .propose_unique(caller, group, Command::PutDataset(manifest))
         .await?;
-    match answered.answer {
-        Answer::Number(version) => {
+    match response.response {
+        CommandOutput::Number(version) => {
             withdraw_if_erased(ctx, caller, (&name, version), &log_indexes).await?;
             self::manifest(ctx, caller, &name, Some(version)).await
         }
@@ -142,7 +142,7 @@ async fn withdraw_if_erased(
     };
     let group = ctx.groups.group_of_name(name);
     ctx.groups
-        .ask_unique(caller, group, Command::Erase(erasure))
+        .propose_unique(caller, group, Command::Erase(erasure))
         .await?;
     Err(Failure::Rejected(Rejection::WrongState {
         kind: "dataset".to_owned(),
@@ -153,42 +153,42 @@ async fn withdraw_if_erased(
 }
 
 /// Rebuilds a version from its manifest and returns the digest of the bytes.
-pub async fn rebuild(ctx: &Context, caller: &Caller, of: &DatasetManifest) -> Result<Digest, Failure> {
-    let caller = &unhurried(caller);
+pub async fn rebuild(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) -> Result<Digest, Failure> {
+    let caller = &with_step_deadline(caller);
     let mut schemas = Schemas::new();
     let catalog = ctx.control.current();
-    let views = of.view_versions.keys().filter_map(|name| catalog.views.get(name));
-    retention::check_spine(&of.spec.spine, views, ctx.clock.now())?;
-    for (name, version) in &of.view_versions {
-        let known = catalog.views.get(name).cloned();
-        let known = known.ok_or_else(|| ctx.control.missing("view", name))?;
+    let views = dataset.view_versions.keys().filter_map(|name| catalog.views.get(name));
+    retention::check_spine(&dataset.spec.spine, views, ctx.clock.now())?;
+    for (name, version) in &dataset.view_versions {
+        let view = catalog.views.get(name).cloned();
+        let view = view.ok_or_else(|| ctx.control.missing("view", name))?;
         schemas.insert(
             name.clone(),
-            schema::version(ctx, caller, &known, *version).await?,
+            schema::version(ctx, caller, &view, *version).await?,
         );
     }
-    let service = plan::declared(ctx, &of.spec.service)?;
-    let plan = Arc::new(ServicePlan::resolve(&service, &schemas).map_err(|_| changed(of))?);
-    let fixed = Fixed {
+    let service = plan::find_service(ctx, &dataset.spec.service)?;
+    let plan = Arc::new(ServicePlan::resolve(&service, &schemas).map_err(|_| service_changed(dataset))?);
+    let inputs = BuildInputs {
         plan,
         schemas,
-        log_indexes: of.log_indexes.clone(),
-        cutoff: of.cutoff,
-        masked: of.masked.clone(),
+        log_indexes: dataset.log_indexes.clone(),
+        cutoff: dataset.cutoff,
+        masked: dataset.masked.clone(),
     };
-    let mut digested = Digested::default();
-    let built = assemble(ctx, caller, (&of.spec, &fixed), &mut digested, &|_, _| {}).await?;
-    if built.columns != of.columns {
-        return Err(changed(of));
+    let mut hasher = HashingSink::default();
+    let built = assemble(ctx, caller, (&dataset.spec, &inputs), &mut hasher, &|_, _| {}).await?;
+    if built.columns != dataset.columns {
+        return Err(service_changed(dataset));
     }
-    if let Spine::Served { deployment, .. } = &of.spec.spine
-        && built.rows != of.rows
+    if let Spine::Served { deployment, .. } = &dataset.spec.spine
+        && built.rows != dataset.rows
     {
-        let (rows, left) = (of.rows, built.rows);
-        let reason = format!("deployment `{deployment}` retains only {left} of its {rows} predictions");
+        let (rows, retained) = (dataset.rows, built.rows);
+        let reason = format!("deployment `{deployment}` retains only {retained} of its {rows} predictions");
         return Err(Failure::invalid("spine.served", reason));
     }
-    Ok(digested.finish())
+    Ok(hasher.finish())
 }
 
 /// The manifest of a version; without a version number, that of the newest.
@@ -201,7 +201,7 @@ pub async fn manifest(
     let Some(version) = version else {
         let newest = list(ctx, caller, name).await?.pop();
         let newest = newest.ok_or_else(|| Failure::not_found("dataset", name))?;
-        return readable(newest);
+        return check_not_erased(newest);
     };
     let (group, key) = (
         ctx.groups.group_of_name(name),
@@ -212,13 +212,13 @@ pub async fn manifest(
         .get(caller, group, key, Consistency::Linearizable)
         .await?
     {
-        Some(Record::Dataset(manifest)) => readable(*manifest),
+        Some(Record::Dataset(manifest)) => check_not_erased(*manifest),
         _ => Err(Failure::not_found("dataset", format!("{name} version {version}"))),
     }
 }
 
 /// Rejects a version whose file was erased.
-fn readable(manifest: DatasetManifest) -> Result<DatasetManifest, Failure> {
+fn check_not_erased(manifest: DatasetManifest) -> Result<DatasetManifest, Failure> {
     if manifest.erased_at.is_none() {
         return Ok(manifest);
     }
@@ -244,25 +244,25 @@ pub async fn list(ctx: &Context, caller: &Caller, name: &str) -> Result<Vec<Data
         .collect())
 }
 
-fn changed(of: &DatasetManifest) -> Failure {
+fn service_changed(dataset: &DatasetManifest) -> Failure {
     Failure::Rejected(Rejection::WrongState {
         kind: "feature service".to_owned(),
-        name: of.spec.service.clone(),
+        name: dataset.spec.service.clone(),
         state: format!(
             "different from when dataset `{}` version {} was built",
-            of.spec.name, of.version
+            dataset.spec.name, dataset.version
         ),
         hint: "restore its earlier definition to verify this version".to_owned(),
     })
 }
 
 /// The same caller with enough time for one more step.
-fn unhurried(caller: &Caller) -> Caller {
-    caller.anew(caller.deadline.max(Instant::now() + STEP_DEADLINE))
+fn with_step_deadline(caller: &Caller) -> Caller {
+    caller.restart(caller.deadline.max(Instant::now() + STEP_DEADLINE))
 }
 
 /// Determines the schemas first and the log indexes afterwards, so that the indexes include every row with these schemas.
-async fn fix(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Result<Fixed, Failure> {
+async fn pin_inputs(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Result<BuildInputs, Failure> {
     let plan = plan::current(ctx, caller, &spec.service).await?;
     let views = plan
         .views
@@ -280,10 +280,10 @@ async fn fix(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Result<Fixed
     }
     let points = try_join_all(groups.into_iter().map(async |group| {
         let bounds = Bounds::fresh(Consistency::Linearizable);
-        let (_, point) = group::ask(ctx, caller, group, bounds, Query::Point).await?;
+        let (_, point) = group::run_query(ctx, caller, group, bounds, Query::Point).await?;
         Ok::<_, Failure>((group, point.index))
     }));
-    Ok(Fixed {
+    Ok(BuildInputs {
         plan,
         schemas,
         log_indexes: points.await?.into_iter().collect(),
@@ -292,9 +292,9 @@ async fn fix(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Result<Fixed
     })
 }
 
-impl Fixed {
+impl BuildInputs {
     /// Marks the hidden features and spine view columns as masked.
-    fn mask(&mut self, spec: &DatasetSpec, hidden: Hidden<'_>) -> Result<(), Failure> {
+    fn mask(&mut self, spec: &DatasetSpec, hidden: MaskPredicate<'_>) -> Result<(), Failure> {
         let view = match &spec.spine {
             Spine::View { view, .. } => self.schemas.get(view),
             Spine::File { .. } | Spine::Served { .. } => None,

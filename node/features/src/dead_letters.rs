@@ -8,7 +8,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::{Timestamp, Value};
 use futures::future::try_join_all;
 
-use crate::group::{self, Bounds, FoundLetter, Query, Reply};
+use crate::group::{self, Bounds, DeadLetterEntry, Query, Reply};
 
 /// The default number of dead letters in a response.
 pub(crate) const LETTERS_DEFAULT: usize = 100;
@@ -17,7 +17,7 @@ pub(crate) const LETTERS_MAX: usize = 10_000;
 
 /// A rejected row in readable form.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Letter {
+pub struct DeadLetterRow {
     /// Why the row was rejected.
     pub reason: String,
     /// When the row was rejected.
@@ -31,7 +31,7 @@ pub struct Letter {
 }
 
 /// The newest `limit` dead letters of a view across all groups, oldest first.
-pub async fn list(ctx: &Context, caller: &Caller, view: &str, limit: usize) -> Result<Vec<Letter>, Failure> {
+pub async fn list(ctx: &Context, caller: &Caller, view: &str, limit: usize) -> Result<Vec<DeadLetterRow>, Failure> {
     let catalog = ctx.control.current();
     let view = catalog
         .views
@@ -44,7 +44,7 @@ pub async fn list(ctx: &Context, caller: &Caller, view: &str, limit: usize) -> R
     };
     let found = try_join_all(view.span.iter().map(async |group| {
         let query = Query::Letters { view: view.id, limit };
-        let (reply, _) = group::ask(
+        let (reply, _) = group::run_query(
             ctx,
             caller,
             group,
@@ -66,15 +66,15 @@ pub async fn list(ctx: &Context, caller: &Caller, view: &str, limit: usize) -> R
     .await?;
     let mut letters: Vec<_> = found.into_iter().flatten().collect();
     letters.sort_by_key(|(group, found)| (found.letter.at, *group, found.place));
-    let surplus = letters.len().saturating_sub(limit);
+    let excess = letters.len().saturating_sub(limit);
     Ok(letters
         .into_iter()
-        .skip(surplus)
-        .map(|(_, found)| readable(view, found))
+        .skip(excess)
+        .map(|(_, found)| to_dead_letter_row(view, found))
         .collect())
 }
 
-fn readable(view: &InstalledView, found: FoundLetter) -> Letter {
+fn to_dead_letter_row(view: &InstalledView, found: DeadLetterEntry) -> DeadLetterRow {
     let row = found.letter.row;
     let keys = view.join_keys.iter().map(|key| &key.name).zip(row.key);
     // A row for an older schema version has values only for the first columns.
@@ -88,7 +88,7 @@ fn readable(view: &InstalledView, found: FoundLetter) -> Letter {
         .chain(columns)
         .map(|(name, value)| (name.clone(), value))
         .unzip();
-    Letter {
+    DeadLetterRow {
         reason: found.letter.reason,
         at: found.letter.at,
         event_time: row.event_time,

@@ -29,13 +29,13 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     /// Opens a file and reads its metadata.
     pub fn open(file: T) -> Result<Self, Failure> {
         let builder = ParquetRecordBatchReaderBuilder::try_new(file);
-        builder.map(Self).map_err(|error| unreadable(error.into()))
+        builder.map(Self).map_err(|error| read_error(error.into()))
     }
 
     /// The memory that the frames will need.
-    pub fn weight(&self) -> u64 {
+    pub fn memory_bytes(&self) -> u64 {
         let groups = self.0.metadata().row_groups().iter();
-        groups.flat_map(|group| group.columns()).map(column_weight).sum()
+        groups.flat_map(|group| group.columns()).map(column_memory_bytes).sum()
     }
 
     /// One frame for each logical partition, with the sizes from the manifest.
@@ -49,11 +49,11 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     }
 
     /// All rows in one frame.
-    pub fn whole(self) -> Result<Frame, Failure> {
+    pub fn read_all(self) -> Result<Frame, Failure> {
         let rows = self.rows();
         self.partitions(&[rows])?
             .pop()
-            .ok_or_else(|| unreadable("no frame was read".into()))
+            .ok_or_else(|| read_error("no frame was read".into()))
     }
 
     /// A frame with some of the rows.
@@ -67,16 +67,16 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
         let count = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX);
         let builder = self.0.with_offset(count(rows.start)).with_limit(count(size));
         let mut frames = read(builder, &[size])?;
-        frames.pop().ok_or_else(|| unreadable("no frame was read".into()))
+        frames.pop().ok_or_else(|| read_error("no frame was read".into()))
     }
 
     /// The smallest and the largest value of a time column, if the file has statistics.
     pub fn span(&self, column: &str) -> Option<(i64, i64)> {
         let groups = self.0.metadata().row_groups().iter();
         let chunks = groups.flat_map(|group| group.columns());
-        let of_column = chunks.filter(|chunk| chunk.column_path().string() == column);
-        let spans = of_column.filter_map(|chunk| match chunk.statistics()? {
-            Statistics::Int64(known) => Some((*known.min_opt()?, *known.max_opt()?)),
+        let column_chunks = chunks.filter(|chunk| chunk.column_path().string() == column);
+        let spans = column_chunks.filter_map(|chunk| match chunk.statistics()? {
+            Statistics::Int64(stats) => Some((*stats.min_opt()?, *stats.max_opt()?)),
             _ => None,
         });
         spans.reduce(|all, next| (all.0.min(next.0), all.1.max(next.1)))
@@ -89,7 +89,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
 
 /// The memory size of a column: 0 for lists, which no model reads; 8 bytes per number; 24 per string, plus its length. Files
 /// written by Covey record the total string length; for other files this is a lower bound.
-fn column_weight(column: &ColumnChunkMetaData) -> u64 {
+fn column_memory_bytes(column: &ColumnChunkMetaData) -> u64 {
     let is_list = column.column_path().parts().len() > 1;
     if is_list {
         return 0;
@@ -99,11 +99,11 @@ fn column_weight(column: &ColumnChunkMetaData) -> u64 {
     if column.column_type() != PhysicalType::BYTE_ARRAY {
         return rows * 8;
     }
-    let texts = column.unencoded_byte_array_data_bytes();
-    rows * 24 + bytes(texts.unwrap_or_else(|| column.uncompressed_size()))
+    let string_bytes = column.unencoded_byte_array_data_bytes();
+    rows * 24 + bytes(string_bytes.unwrap_or_else(|| column.uncompressed_size()))
 }
 
-fn unreadable(error: BoxError) -> Failure {
+fn read_error(error: BoxError) -> Failure {
     Failure::internal("reading a dataset", error)
 }
 
@@ -117,7 +117,7 @@ fn read<T: ChunkReader + 'static>(
     let inputs = fields.filter(|(_, field)| is_input(field.data_type()));
     let mask = ProjectionMask::roots(builder.parquet_schema(), inputs.map(|(position, _)| position));
     let reader = builder.with_projection(mask).build();
-    let reader = reader.map_err(|error| unreadable(error.into()))?;
+    let reader = reader.map_err(|error| read_error(error.into()))?;
     let schema = reader.schema();
     let mut batches = Batches::new(reader);
     let mut frames = Vec::with_capacity(sizes.len());
@@ -125,14 +125,14 @@ fn read<T: ChunkReader + 'static>(
         let size = usize::try_from(*size).unwrap_or(usize::MAX);
         let fields = schema.fields().iter();
         let mut columns = fields
-            .map(|field| Growing::new(field.name(), field.data_type(), size))
+            .map(|field| ColumnBuilder::new(field.name(), field.data_type(), size))
             .collect::<Result<Vec<_>, _>>()?;
         let mut missing = size;
         while missing > 0 {
-            let batch = batches.next(missing).map_err(|error| unreadable(error.into()))?;
-            let batch = batch.ok_or_else(|| unreadable("unexpected end of file".into()))?;
+            let batch = batches.next(missing).map_err(|error| read_error(error.into()))?;
+            let batch = batch.ok_or_else(|| read_error("unexpected end of file".into()))?;
             for (column, array) in columns.iter_mut().zip(batch.columns()) {
-                column.add(array).map_err(|error| unreadable(error.into()))?;
+                column.add(array).map_err(|error| read_error(error.into()))?;
             }
             missing -= batch.num_rows();
         }
@@ -144,17 +144,17 @@ fn read<T: ChunkReader + 'static>(
 }
 
 /// A column of a frame that is being read.
-enum Growing {
+enum ColumnBuilder {
     Numbers(Vec<f64>),
-    Texts(Vec<Option<String>>),
+    Strings(Vec<Option<String>>),
 }
 
-impl Growing {
+impl ColumnBuilder {
     fn new(name: &str, data_type: &ArrowType, rows: usize) -> Result<Self, Failure> {
         match written_type(data_type).and_then(DataType::feature_kind) {
-            Some(FeatureKind::Categorical) => Ok(Self::Texts(Vec::with_capacity(rows))),
+            Some(FeatureKind::Categorical) => Ok(Self::Strings(Vec::with_capacity(rows))),
             Some(FeatureKind::Numeric) => Ok(Self::Numbers(Vec::with_capacity(rows))),
-            None => Err(unreadable(format!("column `{name}` is {data_type}").into())),
+            None => Err(read_error(format!("column `{name}` is {data_type}").into())),
         }
     }
 
@@ -165,9 +165,9 @@ impl Growing {
                 let inputs = inputs(array)?;
                 numbers.extend(inputs.iter().map(|number| number.unwrap_or(f64::NAN)));
             }
-            Self::Texts(texts) => {
+            Self::Strings(strings) => {
                 let array = array.as_string::<i32>();
-                texts.extend(array.iter().map(|text| text.map(str::to_owned)));
+                strings.extend(array.iter().map(|text| text.map(str::to_owned)));
             }
         }
         Ok(())
@@ -176,7 +176,7 @@ impl Growing {
     fn finish(self, name: &str) -> Column {
         match self {
             Self::Numbers(numbers) => Column::float(name, numbers),
-            Self::Texts(texts) => Column::text(name, texts),
+            Self::Strings(strings) => Column::text(name, strings),
         }
     }
 }

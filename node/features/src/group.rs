@@ -3,12 +3,12 @@
 //! A query is served from one consistent view of the group. Invariant: every replica returns the same result, provided that it
 //! has applied the log up to the query's bound.
 
-mod books;
+mod usage;
 mod bounds;
 mod current;
 mod dead_letters;
 mod hosted;
-mod nearby;
+mod scan_cache;
 mod nearest;
 #[cfg(test)]
 mod replay;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use covey_cluster::ReadPoint;
 use covey_proto::node::v1::{ReadFeaturesReply, ReadFeaturesRequest};
 use covey_proto::v1;
-use covey_state::load::Retired;
+use covey_state::load::RetiredState;
 use covey_state::{Fault, GroupId, Rejection, StateReader, ViewId};
 use futures::future::{join, try_join_all};
 use serde::{Deserialize, Serialize};
@@ -30,11 +30,11 @@ use tokio::time::Instant;
 
 pub use bounds::Bounds;
 pub(crate) use current::CurrentRows;
-pub(crate) use dead_letters::FoundLetter;
-use hosted::Hosted;
-pub(crate) use nearest::{LOOKED_AT_MAX, Neighbours, Wanted as Nearest};
+pub(crate) use dead_letters::DeadLetterEntry;
+use hosted::LocalQuery;
+pub(crate) use nearest::{SCANNED_ROWS_MAX, Neighbours, NearestQuery as Nearest};
 pub use spine::{SpinePage, SpineRow, SpineRows};
-pub use traces::{Found, Search, text_of};
+pub use traces::{TraceMatches, Search, key_to_string};
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 
 use covey_runtime::caller::Caller;
@@ -89,9 +89,9 @@ pub enum Reply {
     /// See [`Query::Spine`] and [`Query::Newest`].
     Spine(SpineRows),
     /// See [`Query::Letters`]; oldest first.
-    Letters(Vec<FoundLetter>),
+    Letters(Vec<DeadLetterEntry>),
     /// See [`Query::Traces`].
-    Traces(Found),
+    Traces(TraceMatches),
     /// See [`Query::Current`].
     Current(CurrentRows),
     /// See [`Query::Nearest`].
@@ -100,84 +100,84 @@ pub enum Reply {
 
 /// Queries a group. Uses the local replica, voter or learner, if it can provide the consistency level and its store is healthy;
 /// otherwise uses the nearest remote replica.
-pub async fn ask(
+pub async fn run_query(
     ctx: &Context,
     caller: &Caller,
     group: GroupId,
     bounds: Bounds,
     query: Query,
 ) -> Result<(Reply, ReadPoint), Failure> {
-    let mut answers = ask_each(ctx, caller, vec![(group, bounds, query)]).await?;
-    answers
+    let mut replies = run_queries(ctx, caller, vec![(group, bounds, query)]).await?;
+    replies
         .pop()
         .ok_or_else(|| Failure::internal("querying a group", "no reply"))
 }
 
 /// Queries several groups and returns the replies in the same order. All groups with a local replica are read from one store
 /// snapshot, so their replies are mutually consistent.
-pub async fn ask_each(
+pub async fn run_queries(
     ctx: &Context,
     caller: &Caller,
-    asked: Vec<(GroupId, Bounds, Query)>,
+    queries: Vec<(GroupId, Bounds, Query)>,
 ) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
-    books::Books::of(ctx).asked(asked.iter().map(|(.., query)| query));
-    let asked: Vec<(GroupId, Bounds, Arc<Query>)> = asked
+    usage::UsageRecorder::new(ctx).record_requests(queries.iter().map(|(.., query)| query));
+    let queries: Vec<(GroupId, Bounds, Arc<Query>)> = queries
         .into_iter()
         .map(|(group, bounds, query)| (group, bounds, Arc::new(query)))
         .collect();
-    let mut answers = ask_replicas(ctx, caller, &asked).await?;
-    for ((group, bounds, query), answer) in asked.into_iter().zip(&mut answers) {
-        if let Some(bounds) = bounds.beyond(answer.1.index) {
-            *answer = ask_replicas(ctx, caller, &[(group, bounds, query)])
+    let mut replies = query_replicas(ctx, caller, &queries).await?;
+    for ((group, bounds, query), reply) in queries.into_iter().zip(&mut replies) {
+        if let Some(bounds) = bounds.for_retry(reply.1.index) {
+            *reply = query_replicas(ctx, caller, &[(group, bounds, query)])
                 .await?
                 .remove(0);
         }
     }
-    Ok(answers)
+    Ok(replies)
 }
 
 /// Queries one replica of each group.
-async fn ask_replicas(
+async fn query_replicas(
     ctx: &Context,
     caller: &Caller,
-    asked: &[(GroupId, Bounds, Arc<Query>)],
+    queries: &[(GroupId, Bounds, Arc<Query>)],
 ) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
-    let mut hosted = Vec::with_capacity(asked.len());
-    for (group, bounds, _) in asked {
+    let mut hosted = Vec::with_capacity(queries.len());
+    for (group, bounds, _) in queries {
         if ctx.groups.serves(*group, bounds.consistency).await {
             hosted.push((*group, bounds.consistency));
         }
     }
     let views = ctx.groups.views(hosted, caller.deadline).await?;
-    let here = asked.iter().filter_map(|(group, bounds, query)| {
+    let local = queries.iter().filter_map(|(group, bounds, query)| {
         let (view, _) = views.get(group)?;
-        Some(Hosted {
+        Some(LocalQuery {
             view: view.clone(),
             through: bounds.through,
             query: Arc::clone(query),
         })
     });
-    let here = hosted::read(ctx, caller, here.collect());
-    let there = asked.iter().filter(|(group, ..)| !views.contains_key(group));
-    let there = there.map(|(group, bounds, query)| elsewhere(ctx, caller, *group, *bounds, query));
-    let (here, there) = join(here, try_join_all(there)).await;
-    let (mut here, mut there) = (here.into_iter(), there?.into_iter());
-    let mut answers = Vec::with_capacity(asked.len());
-    for (group, bounds, query) in asked {
+    let local = hosted::read(ctx, caller, local.collect());
+    let remote = queries.iter().filter(|(group, ..)| !views.contains_key(group));
+    let remote = remote.map(|(group, bounds, query)| query_remote(ctx, caller, *group, *bounds, query));
+    let (local, remote) = join(local, try_join_all(remote)).await;
+    let (mut local, mut remote) = (local.into_iter(), remote?.into_iter());
+    let mut replies = Vec::with_capacity(queries.len());
+    for (group, bounds, query) in queries {
         let Some((_, point)) = views.get(group) else {
-            answers.extend(there.next());
+            replies.extend(remote.next());
             continue;
         };
-        answers.push(match here.next().expect("every query has a reply") {
+        replies.push(match local.next().expect("every query has a reply") {
             Ok(reply) => (reply, *point),
             Err(Failure::Storage(error)) => {
-                ctx.groups.not_here(*group, &error);
-                elsewhere(ctx, caller, *group, *bounds, query).await?
+                ctx.groups.on_local_read_error(*group, &error);
+                query_remote(ctx, caller, *group, *bounds, query).await?
             }
             Err(failure) => return Err(failure),
         });
     }
-    Ok(answers)
+    Ok(replies)
 }
 
 /// Serves a peer's query to a local group.
@@ -192,8 +192,8 @@ pub async fn serve(
         ..Bounds::fresh(group_client::consistency_of(group, request.consistency.as_ref()))
     };
     let query: Query = group_client::decode(&request.reads)?;
-    caller.take(&ctx.memory.requests, READING, query.weight())?;
-    let (reply, point) = here(ctx, caller, group, bounds, query).await?;
+    caller.reserve(&ctx.memory.requests, READING, query.reply_bytes())?;
+    let (reply, point) = query_local(ctx, caller, group, bounds, query).await?;
     let positions = vec![v1::LogPosition {
         group: group.get(),
         index: point.index,
@@ -215,7 +215,7 @@ pub async fn serve(
     Ok(ReadFeaturesReply { values, read_point })
 }
 
-async fn here(
+async fn query_local(
     ctx: &Context,
     caller: &Caller,
     group: GroupId,
@@ -229,18 +229,18 @@ async fn here(
     if let Query::Vectors(reads) = &mut query {
         reads.iter_mut().try_for_each(|read| read.use_schema_of(&view))?;
     }
-    let asked = Hosted {
+    let local_query = LocalQuery {
         view,
         through: bounds.through,
         query: Arc::new(query),
     };
-    let mut answers = hosted::read(ctx, caller, vec![asked]).await;
-    let reply = answers.pop().expect("the query has a reply")?;
+    let mut replies = hosted::read(ctx, caller, vec![local_query]).await;
+    let reply = replies.pop().expect("the query has a reply")?;
     Ok((reply, point))
 }
 
 /// Queries remote replicas, nearest first, until one responds.
-async fn elsewhere(
+async fn query_remote(
     ctx: &Context,
     caller: &Caller,
     group: GroupId,
@@ -253,31 +253,31 @@ async fn elsewhere(
         through: bounds.through.unwrap_or(0),
         reads: group_client::encode(query),
     };
-    let mut last = Failure::unavailable(format!("group {group}"));
+    let mut last_error = Failure::unavailable(format!("group {group}"));
     for node in ctx.groups.nearest(group, bounds.consistency) {
         let started = Instant::now();
-        let asked = async {
+        let call = async {
             let mut peer = ctx.peers.node_peer(node)?;
             let reply = peer.read_features(caller.request(request.clone())).await;
             reply.map_err(|status| Failure::from_peer(node, status))
         };
-        match asked.await {
+        match call.await {
             Ok(reply) => {
                 let reply = reply.into_inner();
-                ctx.peers.took(node, started.elapsed());
-                caller.take(&ctx.memory.requests, READING, reply.values.len() as u64)?;
+                ctx.peers.record_latency(node, started.elapsed());
+                caller.reserve(&ctx.memory.requests, READING, reply.values.len() as u64)?;
                 return Ok((
                     group_client::decode(&reply.values)?,
-                    point_of(group, reply.read_point.as_ref()),
+                    decode_read_point(group, reply.read_point.as_ref()),
                 ));
             }
-            Err(failure) => last = failure,
+            Err(failure) => last_error = failure,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-fn point_of(group: GroupId, wire: Option<&v1::ReadPoint>) -> ReadPoint {
+fn decode_read_point(group: GroupId, wire: Option<&v1::ReadPoint>) -> ReadPoint {
     let index = wire
         .and_then(|point| point.positions.first())
         .map_or(0, |position| position.index);
@@ -291,15 +291,15 @@ fn point_of(group: GroupId, wire: Option<&v1::ReadPoint>) -> ReadPoint {
 
 impl Query {
     /// An upper bound on the reply's memory, excluding strings.
-    fn weight(&self) -> u64 {
+    fn reply_bytes(&self) -> u64 {
         match self {
             Self::Vectors(reads) => {
-                let weight = |read: &ViewRead| memory::of_table(read.rows.len(), read.sources.len());
+                let weight = |read: &ViewRead| memory::estimate_table(read.rows.len(), read.sources.len());
                 reads.iter().map(weight).sum()
             }
             Self::Spine(_) | Self::Newest(_) => spine::PAGE_BYTES_MAX as u64,
             Self::Point | Self::Letters { .. } | Self::Traces(_) | Self::Current(_) => 0,
-            Self::Nearest(nearest) => memory::of_table(2 * nearest.count, 2),
+            Self::Nearest(nearest) => memory::estimate_table(2 * nearest.count, 2),
         }
     }
 
@@ -330,25 +330,25 @@ impl Query {
 }
 
 /// Reserves this many more bytes; an error stops the read.
-type Pay<'a> = &'a dyn Fn(u64) -> Result<(), Fault>;
+type ReserveMemory<'a> = &'a dyn Fn(u64) -> Result<(), Fault>;
 
 /// Executes a query against a view of the group.
-fn answer(view: &dyn StateReader, query: &Query, through: Option<u64>, pay: Pay<'_>) -> Result<Reply, Fault> {
+fn execute_query(view: &dyn StateReader, query: &Query, through: Option<u64>, reserve: ReserveMemory<'_>) -> Result<Reply, Fault> {
     for id in query.views() {
-        if Retired::of(view, id)? == Some(Retired::Cleared) {
+        if RetiredState::of(view, id)? == Some(RetiredState::Cleared) {
             return Err(Failure::unavailable("a view whose rows were replaced while they were read").into());
         }
     }
     Ok(match query {
         Query::Point => Reply::Point,
         Query::Vectors(reads) => {
-            let read = |wanted| vectors::read_values(view, wanted, through, pay);
+            let read = |view_read| vectors::read_values(view, view_read, through, reserve);
             Reply::Vectors(reads.iter().map(read).collect::<Result<_, _>>()?)
         }
         Query::Spine(page) => Reply::Spine(spine::read_page(view, page, through)?),
         Query::Newest(page) => Reply::Spine(spine::read_newest(view, page)?),
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
-        Query::Current(id) => Reply::Current(current::look_at(view, *id)?),
+        Query::Current(id) => Reply::Current(current::summarize(view, *id)?),
         Query::Nearest(nearest) => Reply::Nearest(nearest.search(view)?),
         Query::Letters { view: id, limit } => Reply::Letters(dead_letters::newest(view, *id, *limit)?),
     })

@@ -14,12 +14,12 @@ use futures::future::try_join_all;
 use tokio_util::sync::CancellationToken;
 
 /// How often to check for new schemas, in addition to each change of the catalog.
-const TICK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until `stop` is cancelled.
 pub async fn run(ctx: Context, stop: CancellationToken) {
     let mut changes = ctx.control.changes();
-    let mut tick = tokio::time::interval(TICK);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -53,13 +53,13 @@ async fn install(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
     let caller = &Caller::internal("schema-installer");
     try_join_all(view.span.iter().map(|group| {
         ctx.groups
-            .ask_unique(caller, group, Command::InstallSchema(view.clone()))
+            .propose_unique(caller, group, Command::InstallSchema(view.clone()))
     }))
     .await?;
     let activate = Command::ActivateView {
         name: view.definition.name.clone(),
         schema_version: view.schema_version,
     };
-    ctx.groups.ask_unique(caller, GroupId::CONTROL, activate).await?;
+    ctx.groups.propose_unique(caller, GroupId::CONTROL, activate).await?;
     Ok(())
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: once the end of a load is acknowledged, no push is acknowledged under the id that it retired.
 
-pub mod clearing;
+pub mod cleanup;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::declared::wait_until_known;
+use covey_runtime::declared::wait_for_propagation;
 use covey_runtime::error::Failure;
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;
 use covey_state::load::LoadCommand;
-use covey_state::source::SourceBook;
+use covey_state::source::SourceRecord;
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
 use futures::future::try_join_all;
 
@@ -24,37 +24,37 @@ use crate::group::{self, Bounds, Query};
 /// Opens a load, and returns its id once every group accepts its rows.
 pub async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId, Failure> {
     check_no_source(ctx, caller, name).await?;
-    let Answer::View(load, _) = decide(ctx, caller, LoadCommand::Begin(name.to_owned())).await? else {
+    let CommandOutput::View(load, _) = commit_step(ctx, caller, LoadCommand::Begin(name.to_owned())).await? else {
         return Err(Failure::internal("beginning a load", "the response has no load id"));
     };
-    let schema = declared(ctx, caller, name).await?.loading(load)?;
-    tell_groups(ctx, &schema, &Command::InstallSchema(schema.clone())).await?;
+    let schema = fetch_view(ctx, caller, name).await?.staging_view(load)?;
+    broadcast(ctx, &schema, &Command::InstallSchema(schema.clone())).await?;
     Ok(load)
 }
 
 /// Replaces a view's rows with those of a load. Returns the schema version that has them.
 pub async fn switch(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<u32, Failure> {
-    let span = declared(ctx, caller, name).await?.span;
+    let span = fetch_view(ctx, caller, name).await?.span;
     let points = try_join_all(span.iter().map(async |group| {
         let bounds = Bounds::fresh(Consistency::Linearizable);
-        let (_, point) = group::ask(ctx, caller, group, bounds, Query::Point).await?;
+        let (_, point) = group::run_query(ctx, caller, group, bounds, Query::Point).await?;
         Ok::<_, Failure>((group, point.index))
     }));
     let whole_from: BTreeMap<GroupId, u64> = points.await?.into_iter().collect();
     let switch = LoadCommand::Switch(name.to_owned(), load, whole_from);
-    let Answer::View(_, version) = decide(ctx, caller, switch).await? else {
+    let CommandOutput::View(_, version) = commit_step(ctx, caller, switch).await? else {
         return Err(Failure::internal("ending a load", "the response has no version"));
     };
-    let view = declared(ctx, caller, name).await?;
+    let view = fetch_view(ctx, caller, name).await?;
     for retired in view.loads.retired.keys() {
-        tell_groups(ctx, &view, &Command::Load(LoadCommand::Close(*retired))).await?;
+        broadcast(ctx, &view, &Command::Load(LoadCommand::Close(*retired))).await?;
     }
     Ok(version)
 }
 
 /// Discards the rows of a load if it is open.
 pub async fn abandon(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<(), Failure> {
-    decide(ctx, caller, LoadCommand::Abandon(name.to_owned(), load))
+    commit_step(ctx, caller, LoadCommand::Abandon(name.to_owned(), load))
         .await
         .map(drop)
 }
@@ -66,26 +66,26 @@ pub(super) async fn schema(
     name: &str,
     load: ViewId,
 ) -> Result<Arc<InstalledView>, Failure> {
-    let known = ctx
+    let cached = ctx
         .control
         .current()
         .views
         .get(name)
-        .map(|view| view.loading(load));
-    Ok(Arc::new(match known {
+        .map(|view| view.staging_view(load));
+    Ok(Arc::new(match cached {
         Some(Ok(schema)) => schema,
         // This node's catalog may be stale.
-        Some(Err(_)) | None => declared(ctx, caller, name).await?.loading(load)?,
+        Some(Err(_)) | None => fetch_view(ctx, caller, name).await?.staging_view(load)?,
     }))
 }
 
 /// A source never rereads its input, so a load would lose its rows.
 async fn check_no_source(ctx: &Context, caller: &Caller, view: &str) -> Result<(), Failure> {
     let records = ctx.groups.list(caller, Key::Source(String::new())).await?;
-    let mut books = records
+    let mut sources = records
         .into_iter()
-        .filter_map(|(_, record)| SourceBook::try_from(record).ok());
-    match books.find(|book| book.source.view == view) {
+        .filter_map(|(_, record)| SourceRecord::try_from(record).ok());
+    match sources.find(|book| book.source.view == view) {
         None => Ok(()),
         Some(book) => Err(Failure::Rejected(Rejection::WrongState {
             kind: "feature view".to_owned(),
@@ -97,17 +97,17 @@ async fn check_no_source(ctx: &Context, caller: &Caller, view: &str) -> Result<(
 }
 
 /// Commits a step to the control group and waits until the nodes have applied it.
-async fn decide(ctx: &Context, caller: &Caller, step: LoadCommand) -> Result<Answer, Failure> {
-    let answered = ctx
+async fn commit_step(ctx: &Context, caller: &Caller, step: LoadCommand) -> Result<CommandOutput, Failure> {
+    let applied = ctx
         .groups
-        .ask_unique(caller, GroupId::CONTROL, Command::Load(step))
+        .propose_unique(caller, GroupId::CONTROL, Command::Load(step))
         .await?;
-    wait_until_known(ctx, caller, |copy| copy.index >= answered.position.index).await?;
-    Ok(answered.answer)
+    wait_for_propagation(ctx, caller, |copy| copy.index >= applied.position.index).await?;
+    Ok(applied.response)
 }
 
 /// Reads a view's current definition from the control group.
-async fn declared(ctx: &Context, caller: &Caller, name: &str) -> Result<InstalledView, Failure> {
+async fn fetch_view(ctx: &Context, caller: &Caller, name: &str) -> Result<InstalledView, Failure> {
     let key = Key::View(name.to_owned());
     match ctx
         .groups
@@ -120,16 +120,16 @@ async fn declared(ctx: &Context, caller: &Caller, name: &str) -> Result<Installe
 }
 
 /// Proposes an idempotent command to every group of a view.
-async fn tell_groups(ctx: &Context, view: &InstalledView, command: &Command) -> Result<(), Failure> {
-    let caller = &driver();
-    let told = view
+async fn broadcast(ctx: &Context, view: &InstalledView, command: &Command) -> Result<(), Failure> {
+    let caller = &internal_caller();
+    let proposals = view
         .span
         .iter()
-        .map(|group| ctx.groups.ask_unique(caller, group, command.clone()));
-    try_join_all(told).await.map(drop)
+        .map(|group| ctx.groups.propose_unique(caller, group, command.clone()));
+    try_join_all(proposals).await.map(drop)
 }
 
 /// The internal caller for one step.
-fn driver() -> Caller {
+fn internal_caller() -> Caller {
     Caller::internal("loads")
 }

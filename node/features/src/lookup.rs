@@ -14,18 +14,18 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 use covey_state::catalog::RequestFeature;
 use covey_state::entity::EntityKey;
-use covey_state::read::{Cutoff, Moment};
+use covey_state::read::{Cutoff, ReadTime};
 use covey_state::{DataType, GroupId, Timestamp, Value};
 
 use crate::group::{FeatureStatus, ViewRead, ViewValues};
 use keys::{KeyColumns, RowKey, key_columns};
 
 /// The maximum number of keys to preallocate for.
-const KEYS_EXPECTED: usize = 1_024;
+const PREALLOCATED_KEYS_MAX: usize = 1_024;
 
 /// The times as of which the rows of a table are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moments {
+pub struct ReadTimes {
     /// The times.
     pub times: Times,
     /// Whether rows from exactly these times, and rows that became known later, are visible.
@@ -43,8 +43,8 @@ pub enum Times {
     Each(Vec<Timestamp>),
 }
 
-impl Moments {
-    fn of(&self, row: usize) -> Moment {
+impl ReadTimes {
+    fn for_row(&self, row: usize) -> ReadTime {
         match &self.times {
             Times::Now(at) => self.cutoff.now(*at),
             Times::One(at) => self.cutoff.as_of(*at),
@@ -54,7 +54,7 @@ impl Moments {
 
     /// The time as of which a row is read.
     pub fn at(&self, row: usize) -> Timestamp {
-        self.of(row).at()
+        self.for_row(row).at()
     }
 }
 
@@ -66,12 +66,12 @@ pub struct GroupReads {
     /// The reads, at most one for each view.
     pub reads: Vec<ViewRead>,
     /// For each read the destination of its values.
-    pub places: Vec<Places>,
+    pub destinations: Vec<ReadDestination>,
 }
 
 /// The destination of the values of one read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Places {
+pub struct ReadDestination {
     /// The position of the view's first feature in the vector.
     first: usize,
     /// For each row of the read the number of its row in the table.
@@ -87,14 +87,14 @@ pub struct Vectors {
     pub statuses: Vec<Vec<FeatureStatus>>,
 }
 
-/// Splits the rows of a table into reads for the groups. `moments` must have a time for each row of the whole table.
-pub fn cut(
+/// Splits the rows of a table into reads for the groups. `read_times` must have a time for each row of the whole table.
+pub fn split_by_group(
     plan: &ServicePlan,
     table: &TableRows,
     range: Range<usize>,
-    moments: &Moments,
+    read_times: &ReadTimes,
 ) -> Result<Vec<GroupReads>, Failure> {
-    let mut cut: Vec<GroupReads> = Vec::new();
+    let mut group_reads: Vec<GroupReads> = Vec::new();
     let end = plan
         .views
         .iter()
@@ -105,27 +105,27 @@ pub fn cut(
     for view in &plan.views {
         let keys = key_columns(view, table)?;
         // For each key seen so far: the position of its group and its entity index there.
-        let mut known: HashMap<RowKey<'_>, (usize, usize)> =
-            HashMap::with_capacity(range.len().min(KEYS_EXPECTED));
+        let mut seen: HashMap<RowKey<'_>, (usize, usize)> =
+            HashMap::with_capacity(range.len().min(PREALLOCATED_KEYS_MAX));
         for row in range.clone() {
-            let (position, entity) = match known.entry(keys.key(row)) {
-                Entry::Occupied(known) => *known.get(),
+            let (position, entity) = match seen.entry(keys.key(row)) {
+                Entry::Occupied(seen) => *seen.get(),
                 Entry::Vacant(new) => {
                     let Some(entity) = keys.entity(row)? else { continue };
                     let group = view.view.span.group_of_entity(&entity);
                     let slot = &mut position_of_group[usize::try_from(group.get()).unwrap_or(0)];
                     let position = *slot.get_or_insert_with(|| {
-                        cut.push(GroupReads::new(group));
-                        cut.len() - 1
+                        group_reads.push(GroupReads::new(group));
+                        group_reads.len() - 1
                     });
-                    *new.insert((position, cut[position].add_entity(view, entity)))
+                    *new.insert((position, group_reads[position].add_entity(view, entity)))
                 }
             };
-            cut[position].add_row((entity, moments.of(row)), row - range.start);
+            group_reads[position].add_row((entity, read_times.for_row(row)), row - range.start);
         }
     }
-    cut.sort_by_key(|reads| reads.group);
-    Ok(cut)
+    group_reads.sort_by_key(|reads| reads.group);
+    Ok(group_reads)
 }
 
 impl GroupReads {
@@ -133,17 +133,17 @@ impl GroupReads {
         Self {
             group,
             reads: Vec::new(),
-            places: Vec::new(),
+            destinations: Vec::new(),
         }
     }
 
     /// Adds an entity of a view, and returns its index in the read.
     fn add_entity(&mut self, plan: &ViewPlan, entity: EntityKey) -> usize {
         // Views are processed sequentially, so this view's read is either the group's last one or does not exist yet.
-        if self.places.last().is_none_or(|places| places.first != plan.first) {
+        if self.destinations.last().is_none_or(|destinations| destinations.first != plan.first) {
             let (view, sources) = (Arc::clone(&plan.view), Arc::clone(&plan.sources));
-            self.reads.push(ViewRead::of_rows(view, sources, Vec::new()));
-            self.places.push(Places {
+            self.reads.push(ViewRead::from_rows(view, sources, Vec::new()));
+            self.destinations.push(ReadDestination {
                 first: plan.first,
                 rows: Vec::new(),
             });
@@ -154,11 +154,11 @@ impl GroupReads {
     }
 
     /// Adds a row of the table to the last read.
-    fn add_row(&mut self, wanted: (usize, Moment), row: usize) {
-        let last = self.reads.last_mut().zip(self.places.last_mut());
-        let (read, places) = last.expect("its entity has been added");
-        read.rows.push(wanted);
-        places.rows.push(row);
+    fn add_row(&mut self, entity_at: (usize, ReadTime), row: usize) {
+        let last = self.reads.last_mut().zip(self.destinations.last_mut());
+        let (read, destinations) = last.expect("its entity has been added");
+        read.rows.push(entity_at);
+        destinations.rows.push(row);
     }
 }
 
@@ -169,7 +169,7 @@ impl Vectors {
         let ViewValues {
             mut columns,
             mut statuses,
-        } = ViewValues::not_found(plan.stored(), range.len());
+        } = ViewValues::not_found(plan.stored_count(), range.len());
         for feature in &plan.request {
             let column = request_column(feature, table, range.clone())?;
             statuses.push(column.iter().map(status_of).collect());
@@ -179,14 +179,14 @@ impl Vectors {
     }
 
     /// Fills in the results of a group.
-    pub fn place(&mut self, places: Vec<Places>, answers: Vec<ViewValues>) {
-        for (places, values) in places.into_iter().zip(answers) {
+    pub fn fill(&mut self, destinations: Vec<ReadDestination>, results: Vec<ViewValues>) {
+        for (destinations, values) in destinations.into_iter().zip(results) {
             let features = values.columns.into_iter().zip(values.statuses);
             for (feature, (column, statuses)) in features.enumerate() {
-                let position = places.first + feature;
+                let position = destinations.first + feature;
                 let (all_values, all_statuses) =
                     (&mut self.columns[position][..], &mut self.statuses[position][..]);
-                for ((row, value), status) in places.rows.iter().zip(column).zip(statuses) {
+                for ((row, value), status) in destinations.rows.iter().zip(column).zip(statuses) {
                     all_values[*row] = value;
                     all_statuses[*row] = status;
                 }
@@ -205,17 +205,17 @@ fn request_column(
     let column = table.column(name).ok_or_else(|| {
         let reason = format!(
             "request feature `{name}` ({data_type}) is missing; given: {}",
-            table.names_text()
+            table.quoted_names()
         );
         Failure::invalid("entities", reason)
     })?;
     range
-        .map(|row| typed(name, *data_type, row, &column[row]))
+        .map(|row| coerce(name, *data_type, row, &column[row]))
         .collect()
 }
 
 /// The validation error of each row, if any. A missing column fails the whole request.
-pub fn faults(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Failure>>, Failure> {
+pub fn row_errors(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Failure>>, Failure> {
     let keys = plan.views.iter().map(|view| key_columns(view, table));
     let keys: Vec<KeyColumns<'_>> = keys.collect::<Result<_, _>>()?;
     for feature in &plan.request {
@@ -229,7 +229,7 @@ pub fn faults(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Failur
     Ok((0..table.len()).map(|row| check(row).err()).collect())
 }
 
-fn typed(name: &str, data_type: DataType, row: usize, value: &Value) -> Result<Value, Failure> {
+fn coerce(name: &str, data_type: DataType, row: usize, value: &Value) -> Result<Value, Failure> {
     let value = value.widened(data_type);
     match value.data_type().filter(|found| *found != data_type) {
         None => Ok(value),
@@ -289,15 +289,15 @@ mod tests {
         Value::String(text.to_owned())
     }
 
-    fn now() -> Moments {
-        Moments {
+    fn now() -> ReadTimes {
+        ReadTimes {
             times: Times::Now(Timestamp::from_micros(1)),
             cutoff: Cutoff::Before,
         }
     }
 
     #[test]
-    fn answers_go_back_to_the_rows_that_they_belong_to() {
+    fn results_are_mapped_back_to_their_rows() {
         let (plan, now) = (plan(), now());
         let airports = ["JFK", "LGA", "JFK", "BOS", "LGA"];
         let origins: Vec<Value> = airports
@@ -307,12 +307,12 @@ mod tests {
             .collect();
         let table = table(origins, vec![Value::Int64(7); 6]);
         let mut vectors = Vectors::new(&plan, &table, 0..6).unwrap();
-        for reads in cut(&plan, &table, 0..6, &now).unwrap() {
+        for reads in split_by_group(&plan, &table, 0..6, &now).unwrap() {
             let found = |row| text(&reads.reads[0].entity(row).to_string());
             let column: Vec<Value> = (0..reads.reads[0].rows.len()).map(found).collect();
             let statuses = vec![FeatureStatus::Present; column.len()];
-            vectors.place(
-                reads.places,
+            vectors.fill(
+                reads.destinations,
                 vec![ViewValues {
                     columns: vec![column],
                     statuses: vec![statuses],
@@ -328,41 +328,41 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_placed_from_its_own_start() {
+    fn row_indexes_are_relative_to_the_range() {
         let (plan, now) = (plan(), now());
         let table = table(vec![text("JFK"); 3], vec![Value::Null; 3]);
-        let reads = cut(&plan, &table, 2..3, &now).unwrap();
-        assert_eq!(reads[0].places[0].rows, [0]);
+        let reads = split_by_group(&plan, &table, 2..3, &now).unwrap();
+        assert_eq!(reads[0].destinations[0].rows, [0]);
     }
 
     #[test]
-    fn each_row_has_its_own_faults() {
+    fn errors_are_reported_per_row() {
         let origins = vec![text("JFK"), Value::Int64(3), text("LGA"), Value::Null];
         let hours = vec![Value::Int64(7), Value::Int64(7), text("seven"), Value::Null];
-        let faults = faults(&plan(), &table(origins, hours)).unwrap();
-        let is_faulty: Vec<bool> = faults.iter().map(Option::is_some).collect();
-        assert_eq!(is_faulty, [false, true, true, false]);
+        let faults = row_errors(&plan(), &table(origins, hours)).unwrap();
+        let is_invalid: Vec<bool> = faults.iter().map(Option::is_some).collect();
+        assert_eq!(is_invalid, [false, true, true, false]);
     }
 
     #[test]
-    fn what_is_missing_or_of_the_wrong_type_is_named() {
+    fn errors_name_missing_and_mistyped_columns() {
         let (plan, now) = (plan(), now());
         let wrong = table(vec![Value::Int64(3)], vec![text("seven")]);
         assert_eq!(
-            cut(&plan, &wrong, 0..1, &now).unwrap_err().to_string(),
+            split_by_group(&plan, &wrong, 0..1, &now).unwrap_err().to_string(),
             "entities is invalid: join key `origin` of row 0 must be string and is int64"
         );
         assert_eq!(
             Vectors::new(&plan, &wrong, 0..1).unwrap_err().to_string(),
             "entities is invalid: request feature `hour` of row 0 must be float64 and is string"
         );
-        let nothing = TableRows::new("entities", vec!["x".to_owned()], vec![vec![Value::Null]]).unwrap();
+        let unrelated = TableRows::new("entities", vec!["x".to_owned()], vec![vec![Value::Null]]).unwrap();
         assert_eq!(
-            cut(&plan, &nothing, 0..1, &now).unwrap_err().to_string(),
+            split_by_group(&plan, &unrelated, 0..1, &now).unwrap_err().to_string(),
             "entities is invalid: join key `origin` (string) of view `weather` is missing; given: `x`"
         );
         assert_eq!(
-            Vectors::new(&plan, &nothing, 0..1).unwrap_err().to_string(),
+            Vectors::new(&plan, &unrelated, 0..1).unwrap_err().to_string(),
             "entities is invalid: request feature `hour` (float64) is missing; given: `x`"
         );
     }

@@ -12,7 +12,7 @@ use covey_state::value::vector::{Similarity, Vector};
 use covey_state::{DataType, Key, Record, Rejection, Value};
 
 use super::consistency::{Freshness, ReadPoints};
-use super::group::{self, Bounds, LOOKED_AT_MAX, Nearest, Neighbours, Query, Reply};
+use super::group::{self, Bounds, SCANNED_ROWS_MAX, Nearest, Neighbours, Query, Reply};
 use super::push::entity_key;
 use super::schema;
 
@@ -39,13 +39,13 @@ pub async fn find(
     let similarity = similarity(request.similarity)?;
     let freshness = Freshness::from_wire(request.consistency);
     let (vector, but) = match request.entity {
-        None => (given(&request.vector)?, None),
+        None => (parse_vector(&request.vector)?, None),
         Some(_) if !request.vector.is_empty() => {
             return Err(Failure::invalid("entity", "give a vector or an entity, not both"));
         }
         Some(entity) => {
-            let entity = entity_of(&view, &TableRows::from_wire("entity", entity)?)?;
-            let vector = stored(ctx, caller, (&view, column), (&entity, &freshness)).await?;
+            let entity = parse_entity(&view, &TableRows::from_wire("entity", entity)?)?;
+            let vector = read_stored_vector(ctx, caller, (&view, column), (&entity, &freshness)).await?;
             (vector, Some(entity))
         }
     };
@@ -55,7 +55,7 @@ pub async fn find(
         return Err(Failure::invalid("vector", reason));
     }
     let ttl = view.definition.ttl_micros;
-    let wanted = Nearest {
+    let query = Nearest {
         view: view.id,
         column,
         vector,
@@ -64,7 +64,7 @@ pub async fn find(
         since: ttl.map(|ttl| ctx.clock.now().plus_micros(-ttl)),
         but,
     };
-    let (nearest, read_point) = search(ctx, caller, (&view, &freshness), &wanted).await?;
+    let (nearest, read_point) = search(ctx, caller, (&view, &freshness), &query).await?;
     reply(&view, nearest, read_point)
 }
 
@@ -95,18 +95,18 @@ fn similarity(number: i32) -> Result<Similarity, Failure> {
     }
 }
 
-fn given(numbers: &[f32]) -> Result<Vector, Failure> {
+fn parse_vector(numbers: &[f32]) -> Result<Vector, Failure> {
     let reason = "give a vector of finite numbers, or an entity that has one";
     Vector::new(numbers).ok_or_else(|| Failure::invalid("vector", reason))
 }
 
 /// The entity in the only row of a table.
-fn entity_of(view: &InstalledView, table: &TableRows) -> Result<EntityKey, Failure> {
+fn parse_entity(view: &InstalledView, table: &TableRows) -> Result<EntityKey, Failure> {
     let columns = view.join_keys.iter().filter_map(|key| table.column(&key.name));
     let values: Vec<&Value> = columns.filter_map(<[Value]>::first).collect();
     let types = view.join_keys.iter().map(|key| key.data_type);
-    let is_whole = table.len() == 1 && values.len() == view.join_keys.len();
-    let entity = entity_key(values.into_iter(), types).filter(|_| is_whole);
+    let is_complete = table.len() == 1 && values.len() == view.join_keys.len();
+    let entity = entity_key(values.into_iter(), types).filter(|_| is_complete);
     entity.ok_or_else(|| {
         let keys = view.join_keys.iter();
         let keys: Vec<String> = keys
@@ -117,7 +117,7 @@ fn entity_of(view: &InstalledView, table: &TableRows) -> Result<EntityKey, Failu
 }
 
 /// The vector in the current row of an entity.
-async fn stored(
+async fn read_stored_vector(
     ctx: &Context,
     caller: &Caller,
     (view, column): (&InstalledView, usize),
@@ -127,7 +127,7 @@ async fn stored(
     let key = Key::Latest(entity.clone(), view.id);
     // Only the leader is guaranteed to have all rows of a bulk load.
     let consistency = match view.loads.since_version {
-        0 => freshness.of(group),
+        0 => freshness.for_group(group),
         _ => Consistency::Linearizable,
     };
     let found = ctx.groups.get(caller, group, key, consistency).await?;
@@ -145,15 +145,15 @@ async fn search(
     ctx: &Context,
     caller: &Caller,
     (view, freshness): (&InstalledView, &Freshness),
-    wanted: &Nearest,
+    query: &Nearest,
 ) -> Result<(Neighbours, ReadPoints), Failure> {
-    let ask = |group| {
-        let bounds = Bounds::fresh(freshness.of(group)).with_load_of(view, group);
-        (group, bounds, Query::Nearest(wanted.clone()))
+    let query_for = |group| {
+        let bounds = Bounds::fresh(freshness.for_group(group)).with_load_of(view, group);
+        (group, bounds, Query::Nearest(query.clone()))
     };
-    let answers = group::ask_each(ctx, caller, view.span.iter().map(ask).collect()).await?;
+    let replies = group::run_queries(ctx, caller, view.span.iter().map(query_for).collect()).await?;
     let (mut nearest, mut read_point) = (Neighbours::default(), ReadPoints::default());
-    for (reply, point) in answers {
+    for (reply, point) in replies {
         let Reply::Nearest(neighbours) = reply else {
             return Err(Failure::internal(
                 "searching vectors",
@@ -165,14 +165,14 @@ async fn search(
                 "rows scanned by a search in group {} (move the view's entity to its own namespace with more groups)",
                 point.group
             );
-            let limit = LOOKED_AT_MAX;
+            let limit = SCANNED_ROWS_MAX;
             return Err(Failure::Rejected(Rejection::Limit { what, limit }));
         }
         nearest.compared += neighbours.compared;
         nearest.found.extend(neighbours.found);
         read_point.add(&point);
     }
-    wanted.shorten(&mut nearest.found);
+    query.keep_top_k(&mut nearest.found);
     Ok((nearest, read_point))
 }
 
@@ -208,29 +208,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entity_is_named_by_all_of_its_join_keys() {
+    fn entity_requires_all_join_keys() {
         let view = sample::weather();
         let table = |name: &str, values: Vec<Value>| {
             TableRows::new("entity", vec![name.to_owned()], vec![values]).unwrap()
         };
         let text = || Value::String("JFK".to_owned());
-        let found = entity_of(&view, &table("origin", vec![text()])).unwrap();
+        let found = parse_entity(&view, &table("origin", vec![text()])).unwrap();
         assert_eq!(found, EntityKey::text("JFK"));
         for wrong in [
             table("airport", vec![text()]),
             table("origin", vec![text(), text()]),
             table("origin", vec![Value::Int64(1)]),
         ] {
-            let refused = entity_of(&view, &wrong).unwrap_err().to_string();
-            assert_eq!(refused, "entity is invalid: give one row with `origin` (string)");
+            let error = parse_entity(&view, &wrong).unwrap_err().to_string();
+            assert_eq!(error, "entity is invalid: give one row with `origin` (string)");
         }
     }
 
     #[test]
     fn only_columns_of_vectors_are_searched() {
-        let refused = vector_column(&sample::weather(), "wind").unwrap_err().to_string();
+        let error = vector_column(&sample::weather(), "wind").unwrap_err().to_string();
         assert_eq!(
-            refused,
+            error,
             "column is invalid: `wind` is float64; only a column of vectors can be searched"
         );
         assert!(vector_column(&sample::weather(), "map").is_err());

@@ -14,7 +14,7 @@ use covey_state::registry::SignatureField;
 
 use crate::consistency::{Freshness, ReadPoints};
 use crate::group::{self, Bounds, FeatureStatus, Query, Reply};
-use crate::lookup::{self, Moments, Times, Vectors};
+use crate::lookup::{self, ReadTimes, Times, Vectors};
 use crate::plan;
 use crate::{retention, transform};
 
@@ -51,14 +51,14 @@ pub struct OnlineRows {
 }
 
 /// Reads feature vectors: all groups on this node from one snapshot of its store, each other group from its own consistent view.
-pub async fn read(ctx: &Context, caller: &Caller, wanted: OnlineRead<'_>) -> Result<OnlineRows, Failure> {
+pub async fn read(ctx: &Context, caller: &Caller, request: OnlineRead<'_>) -> Result<OnlineRows, Failure> {
     let OnlineRead {
         service,
         rows,
         as_of,
         consistency,
         model,
-    } = wanted;
+    } = request;
     check_size(rows)?;
     let plan = plan(ctx, caller, service, (model, rows)).await?;
     read_planned(ctx, caller, plan, (rows, as_of, consistency)).await
@@ -72,34 +72,34 @@ pub async fn read_planned(
     (rows, as_of, consistency): (&TableRows, Vec<Timestamp>, Freshness),
 ) -> Result<OnlineRows, Failure> {
     check_size(rows)?;
-    let moments = moments(ctx, as_of, rows.len())?;
-    retention::check(&plan, &moments, 0..rows.len(), ctx.clock.now())?;
-    let bytes = memory::of_table(rows.len(), plan.names.len());
-    caller.take(&ctx.memory.requests, group::READING, bytes)?;
+    let read_times = resolve_read_times(ctx, as_of, rows.len())?;
+    retention::check(&plan, &read_times, 0..rows.len(), ctx.clock.now())?;
+    let bytes = memory::estimate_table(rows.len(), plan.names.len());
+    caller.reserve(&ctx.memory.requests, group::READING, bytes)?;
     let mut vectors = Vectors::new(&plan, rows, 0..rows.len())?;
-    let reads = lookup::cut(&plan, rows, 0..rows.len(), &moments)?;
-    let ask = |reads: lookup::GroupReads| {
+    let reads = lookup::split_by_group(&plan, rows, 0..rows.len(), &read_times)?;
+    let to_query = |reads: lookup::GroupReads| {
         let with_load = |bounds: Bounds, read: &group::ViewRead| bounds.with_load_of(&read.view, reads.group);
         let bounds = reads
             .reads
             .iter()
-            .fold(Bounds::fresh(consistency.of(reads.group)), with_load);
-        (reads.places, (reads.group, bounds, Query::Vectors(reads.reads)))
+            .fold(Bounds::fresh(consistency.for_group(reads.group)), with_load);
+        (reads.destinations, (reads.group, bounds, Query::Vectors(reads.reads)))
     };
-    let (places, asked): (Vec<_>, Vec<_>) = reads.into_iter().map(ask).unzip();
-    let answers = group::ask_each(ctx, caller, asked).await?;
+    let (destinations, queries): (Vec<_>, Vec<_>) = reads.into_iter().map(to_query).unzip();
+    let replies = group::run_queries(ctx, caller, queries).await?;
     let mut read_point = ReadPoints::default();
-    for (places, (reply, point)) in places.into_iter().zip(answers) {
+    for (destinations, (reply, point)) in destinations.into_iter().zip(replies) {
         let Reply::Vectors(values) = reply else {
             return Err(Failure::internal(
                 "reading features",
                 "unexpected reply type from a group",
             ));
         };
-        vectors.place(places, values);
+        vectors.fill(destinations, values);
         read_point.add(&point);
     }
-    let vectors = transform::complete(ctx, caller, (&plan, &moments, rows.len()), vectors).await?;
+    let vectors = transform::apply(ctx, caller, (&plan, &read_times, rows.len()), vectors).await?;
     let features = TableRows::new("features", plan.names.clone(), vectors.columns)?;
     Ok(OnlineRows {
         features,
@@ -126,13 +126,13 @@ pub async fn plan(
     (model, rows): (Option<&[SignatureField]>, &TableRows),
 ) -> Result<Arc<ServicePlan>, Failure> {
     let plan = plan::current(ctx, caller, service).await?;
-    let lean = model.and_then(|inputs| plan.without_missing(inputs, rows));
-    Ok(lean.map_or(plan, Arc::new))
+    let pruned = model.and_then(|inputs| plan.without_missing(inputs, rows));
+    Ok(pruned.map_or(plan, Arc::new))
 }
 
 /// The times as of which the rows are read.
-pub fn moments(ctx: &Context, as_of: Vec<Timestamp>, rows: usize) -> Result<Moments, Failure> {
-    Ok(Moments {
+pub fn resolve_read_times(ctx: &Context, as_of: Vec<Timestamp>, rows: usize) -> Result<ReadTimes, Failure> {
+    Ok(ReadTimes {
         times: times(as_of, rows, ctx.clock.now())?,
         cutoff: Cutoff::of(ctx.control.current().version()),
     })

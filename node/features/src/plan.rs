@@ -13,10 +13,10 @@ use super::schema;
 /// The plan of a service as currently declared, with the schemas that are in use.
 pub async fn current(ctx: &Context, caller: &Caller, service: &str) -> Result<Arc<ServicePlan>, Failure> {
     let catalog = ctx.control.current();
-    if let Some(plan) = ctx.plans.find(&catalog, service) {
+    if let Some(plan) = ctx.plans.get(&catalog, service) {
         return Ok(plan);
     }
-    let service = declared(ctx, service)?;
+    let service = find_service(ctx, service)?;
     let mut schemas = Schemas::new();
     for selection in &service.views {
         if !schemas.contains_key(&selection.view) {
@@ -27,12 +27,12 @@ pub async fn current(ctx: &Context, caller: &Caller, service: &str) -> Result<Ar
         }
     }
     let plan = Arc::new(ServicePlan::resolve(&service, &schemas)?);
-    ctx.plans.keep(catalog, service.name, Arc::clone(&plan));
+    ctx.plans.insert(catalog, service.name, Arc::clone(&plan));
     Ok(plan)
 }
 
 /// The declaration of a service.
-pub fn declared(ctx: &Context, service: &str) -> Result<FeatureService, Failure> {
+pub fn find_service(ctx: &Context, service: &str) -> Result<FeatureService, Failure> {
     let found = ctx.control.current().services.get(service).cloned();
     found.ok_or_else(|| ctx.control.missing("service", service))
 }

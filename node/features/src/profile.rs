@@ -18,12 +18,12 @@ use super::group::{self, Bounds, CurrentRows, Query, Reply};
 /// The number of histogram bins for numeric columns.
 const BINS: usize = 24;
 /// The number of most frequent values reported for other columns.
-const FREQUENT: usize = 10;
+const TOP_VALUES: usize = 10;
 /// The fraction of values in each tail that is ignored when choosing the bin width.
-const TAIL: f64 = 0.01;
+const TAIL_FRACTION: f64 = 0.01;
 
 /// Profiles a view across all its groups. Columns for which `is_hidden` is true are masked.
-pub async fn of(
+pub async fn compute(
     ctx: &Context,
     caller: &Caller,
     view: &str,
@@ -32,9 +32,9 @@ pub async fn of(
     let catalog = ctx.control.current();
     let installed = catalog.views.get(view);
     let installed = installed.ok_or_else(|| ctx.control.missing("view", view))?;
-    let asked = installed.span.iter().map(async |group| {
+    let queries = installed.span.iter().map(async |group| {
         let bounds = Bounds::fresh(Consistency::Local).with_load_of(installed, group);
-        let (reply, _) = group::ask(ctx, caller, group, bounds, Query::Current(installed.id)).await?;
+        let (reply, _) = group::run_query(ctx, caller, group, bounds, Query::Current(installed.id)).await?;
         match reply {
             Reply::Current(rows) => Ok(rows),
             _ => Err(Failure::internal(
@@ -43,7 +43,7 @@ pub async fn of(
             )),
         }
     });
-    Ok(profile(installed, &try_join_all(asked).await?, is_hidden))
+    Ok(profile(installed, &try_join_all(queries).await?, is_hidden))
 }
 
 fn profile(
@@ -65,14 +65,14 @@ fn profile(
                     masked: true,
                     ..v1::ColumnProfile::default()
                 },
-                false => describe(column, &weighed(groups, position)),
+                false => describe(column, &weighted_values(groups, position)),
             })
             .collect(),
     }
 }
 
 /// A column's sampled values, each with the number of rows it represents. Rows that predate the column yield null.
-fn weighed(groups: &[CurrentRows], position: usize) -> Vec<(&Value, u64)> {
+fn weighted_values(groups: &[CurrentRows], position: usize) -> Vec<(&Value, u64)> {
     let mut values = Vec::new();
     for rows in groups {
         let found = rows
@@ -85,19 +85,19 @@ fn weighed(groups: &[CurrentRows], position: usize) -> Vec<(&Value, u64)> {
 }
 
 fn describe(column: &Column, values: &[(&Value, u64)]) -> v1::ColumnProfile {
-    let rows = |of: &dyn Fn(&Value) -> bool| {
-        let counted = values.iter().filter(|(value, _)| of(value));
-        counted.map(|(_, rows)| rows).sum()
+    let rows = |predicate: &dyn Fn(&Value) -> bool| {
+        let matching = values.iter().filter(|(value, _)| predicate(value));
+        matching.map(|(_, rows)| rows).sum()
     };
-    let is_measured = column.data_type.is_number() || column.data_type == DataType::Timestamp;
-    let is_named = !is_measured && column.data_type.feature_kind().is_some();
+    let is_numeric = column.data_type.is_number() || column.data_type == DataType::Timestamp;
+    let is_categorical = !is_numeric && column.data_type.feature_kind().is_some();
     v1::ColumnProfile {
         column: column.name.clone(),
         rows: rows(&|_| true),
         nulls: rows(&Value::is_null),
         masked: false,
-        bins: if is_measured { bins(values) } else { Vec::new() },
-        frequent: if is_named { frequent(values) } else { Vec::new() },
+        bins: if is_numeric { bins(values) } else { Vec::new() },
+        frequent: if is_categorical { top_values(values) } else { Vec::new() },
     }
 }
 
@@ -105,7 +105,7 @@ fn describe(column: &Column, values: &[(&Value, u64)]) -> v1::ColumnProfile {
 fn bins(values: &[(&Value, u64)]) -> Vec<Bin> {
     let number = |value: &Value| match value {
         // Present-day timestamps in microseconds are exact in an f64.
-        #[allow(clippy::cast_precision_loss, reason = "see above")]
+        #[check_size(clippy::cast_precision_loss, reason = "see above")]
         Value::Timestamp(at) => Some(at.micros() as f64),
         other => other.as_number(),
     };
@@ -114,58 +114,58 @@ fn bins(values: &[(&Value, u64)]) -> Vec<Bin> {
         .filter_map(|(value, rows)| Some((number(value)?, *rows)));
     let mut numbers: Vec<(f64, u64)> = numbers.filter(|(number, _)| number.is_finite()).collect();
     numbers.sort_by(|(one, _), (other, _)| one.total_cmp(other));
-    let (Some((least, _)), Some((most, _))) = (numbers.first().copied(), numbers.last().copied()) else {
+    let (Some((min, _)), Some((max, _))) = (numbers.first().copied(), numbers.last().copied()) else {
         return Vec::new();
     };
-    #[allow(
+    #[check_size(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         clippy::cast_precision_loss,
         reason = "1% of a list's length"
     )]
-    let tail = (numbers.len() as f64 * TAIL) as usize;
+    let tail = (numbers.len() as f64 * TAIL_FRACTION) as usize;
     let (low, high) = (numbers[tail].0, numbers[numbers.len() - 1 - tail].0);
     if low >= high {
         let rows = numbers.iter().map(|(_, rows)| rows).sum();
         return vec![Bin {
-            from: least,
-            to: most,
+            from: min,
+            to: max,
             rows,
         }];
     }
-    #[allow(clippy::cast_precision_loss, reason = "there are few bins")]
-    let edge = |place: usize| match place {
-        0 => least,
-        BINS => most,
-        _ => low + (high - low) * place as f64 / BINS as f64,
+    #[check_size(clippy::cast_precision_loss, reason = "there are few bins")]
+    let edge = |index: usize| match index {
+        0 => min,
+        BINS => max,
+        _ => low + (high - low) * index as f64 / BINS as f64,
     };
     let mut bins: Vec<Bin> = (0..BINS)
-        .map(|place| Bin {
-            from: edge(place),
-            to: edge(place + 1),
+        .map(|index| Bin {
+            from: edge(index),
+            to: edge(index + 1),
             rows: 0,
         })
         .collect();
     for (number, rows) in numbers {
-        let place = bins.partition_point(|bin| bin.to <= number);
-        bins[place.min(BINS - 1)].rows += rows;
+        let index = bins.partition_point(|bin| bin.to <= number);
+        bins[index.min(BINS - 1)].rows += rows;
     }
     bins
 }
 
-fn frequent(values: &[(&Value, u64)]) -> Vec<Frequent> {
-    let mut counted: BTreeMap<String, (&Value, u64)> = BTreeMap::new();
+fn top_values(values: &[(&Value, u64)]) -> Vec<Frequent> {
+    let mut counts: BTreeMap<String, (&Value, u64)> = BTreeMap::new();
     for (value, rows) in values.iter().filter(|(value, _)| !value.is_null()) {
-        counted.entry(value.to_string()).or_insert((value, 0)).1 += rows;
+        counts.entry(value.to_string()).or_insert((value, 0)).1 += rows;
     }
-    let mut counted: Vec<(&Value, u64)> = counted.into_values().collect();
-    counted.sort_by_key(|(_, rows)| Reverse(*rows));
-    counted.truncate(FREQUENT);
-    let named = counted.into_iter().map(|(value, rows)| Frequent {
+    let mut counts: Vec<(&Value, u64)> = counts.into_values().collect();
+    counts.sort_by_key(|(_, rows)| Reverse(*rows));
+    counts.truncate(TOP_VALUES);
+    let top = counts.into_iter().map(|(value, rows)| Frequent {
         value: Some(value.clone().into()),
         rows,
     });
-    named.collect()
+    top.collect()
 }
 
 #[cfg(test)]
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_has_the_rows_of_all_groups_by_their_weight_and_nothing_of_hidden_columns() {
+    fn profile_weights_rows_of_all_groups_and_masks_hidden_columns() {
         let wind = |wind: f64| vec![Value::Float64(wind)];
         let groups = [
             rows((5, 30), 1, vec![wind(1.0), vec![Value::Null]]),
@@ -200,34 +200,34 @@ mod tests {
         );
         let column = &found.columns[0];
         assert_eq!((column.rows, column.nulls), (5, 1));
-        let counted: Vec<u64> = column
+        let counts: Vec<u64> = column
             .bins
             .iter()
             .map(|bin| bin.rows)
             .filter(|rows| *rows > 0)
             .collect();
-        assert_eq!(counted, [1, 3]);
+        assert_eq!(counts, [1, 3]);
         let hidden = profile(&view, &groups, |column| column == view.definition.columns[0].name);
         assert!(hidden.columns[0].masked && hidden.columns[0].bins.is_empty() && hidden.columns[0].rows == 0);
     }
 
     #[test]
-    fn one_number_far_away_does_not_leave_all_others_in_one_range() {
+    fn outlier_does_not_collapse_the_histogram() {
         let mut numbers: Vec<Value> = (0..1_000).map(|number| Value::Int64(number % 100)).collect();
         numbers.push(Value::Int64(1_000_000));
-        let weighed: Vec<(&Value, u64)> = numbers.iter().map(|value| (value, 1)).collect();
-        let bins = bins(&weighed);
+        let weighted: Vec<(&Value, u64)> = numbers.iter().map(|value| (value, 1)).collect();
+        let bins = bins(&weighted);
         assert!(bins.iter().all(|bin| bin.rows > 20), "{bins:?}");
         assert_eq!(bins.iter().map(|bin| bin.rows).sum::<u64>(), 1_001);
         assert!((bins[BINS - 1].to - 1e6).abs() < 1e-9);
     }
 
     #[test]
-    fn texts_are_named_by_how_often_they_are_there() {
-        let texts = ["b", "a", "b"].map(|text| Value::String(text.to_owned()));
-        let weighed: Vec<(&Value, u64)> = texts.iter().map(|value| (value, 2)).collect();
-        let found = frequent(&weighed);
+    fn strings_are_ranked_by_frequency() {
+        let strings = ["b", "a", "b"].map(|text| Value::String(text.to_owned()));
+        let weighted: Vec<(&Value, u64)> = strings.iter().map(|value| (value, 2)).collect();
+        let found = top_values(&weighted);
         assert_eq!(found.iter().map(|found| found.rows).collect::<Vec<_>>(), [4, 2]);
-        assert_eq!(found[0].value, Some(texts[0].clone().into()));
+        assert_eq!(found[0].value, Some(strings[0].clone().into()));
     }
 }

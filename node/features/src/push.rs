@@ -14,7 +14,7 @@ use std::fmt;
 use std::pin::pin;
 
 use covey_state::access::{Object, ObjectKind};
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;
 use covey_state::slot::slot_of;
 use covey_state::{ClusterVersion, Command, DataType, GroupId, RequestId, ViewId};
@@ -26,11 +26,11 @@ pub use routing::entity_key;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{self, Holder, Purpose};
+use covey_runtime::memory::{self, LeaseOwner, Purpose};
 use covey_runtime::rows::TableRows;
 
 use crate::{load, schema};
-use mapping::Mapped;
+use mapping::MappedRows;
 use routing::Part;
 use warnings::{AffectedRows, Warnings};
 
@@ -96,16 +96,16 @@ pub struct Push {
 
 impl Push {
     /// The memory that is needed while the rows are written, in addition to the push itself.
-    fn weight(&self) -> u64 {
+    fn memory_bytes(&self) -> u64 {
         let columns = self.rows.columns();
         let row = ROW_BYTES + VALUE_BYTES * columns.len() as u64;
-        self.rows.len() as u64 * row + memory::text_bytes(columns.iter().flatten())
+        self.rows.len() as u64 * row + memory::string_bytes(columns.iter().flatten())
     }
 }
 
 /// The result of a push.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Pushed {
+pub struct PushSummary {
     /// The number of written rows.
     pub accepted: u64,
     /// The number of rows that the view already had.
@@ -113,7 +113,7 @@ pub struct Pushed {
     /// Whether the rows were compared with existing ones.
     pub compared: bool,
     /// The rows that became dead letters, each with the reason, in the order of the request.
-    pub refused: Vec<(u64, String)>,
+    pub rejected: Vec<(u64, String)>,
     /// Likely mistakes in the rows that were not rejected.
     pub warnings: Warnings,
     /// The log positions of the rows.
@@ -121,12 +121,12 @@ pub struct Pushed {
 }
 
 /// Writes rows. When this returns, they are durable on a quorum of every group involved.
-pub async fn push(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Failure> {
-    caller.take(&ctx.memory.requests, PUSHING, push.weight())?;
+pub async fn push(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary, Failure> {
+    caller.reserve(&ctx.memory.requests, PUSHING, push.memory_bytes())?;
     write(ctx, caller, push).await
 }
 
-async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Failure> {
+async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary, Failure> {
     if push.rows.len() > PUSH_ROWS_MAX {
         let reason = format!(
             "{} rows in one request, the limit is {PUSH_ROWS_MAX}",
@@ -138,45 +138,45 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Fai
         let reason = format!("{} numbers for {} rows", push.copies.len(), push.rows.len());
         return Err(Failure::invalid("copies", reason));
     }
-    let caller = &caller.on(Object::named(ObjectKind::View, push.view.clone()));
+    let caller = &caller.for_object(Object::named(ObjectKind::View, push.view.clone()));
     let view = match push.load {
         Some(load) => load::schema(ctx, caller, &push.view, load).await?,
         None => schema::usable(ctx, caller, &push.view).await?,
     };
-    let (parts, marks) = cut(ctx.control.current().version(), &view, &push)?;
+    let (parts, metadata) = split_into_parts(ctx.control.current().version(), &view, &push)?;
     limit::admit(ctx, caller, &push.id, &parts).await?;
-    let account = ctx.metrics.spending.pushes.of(&push.view);
-    account.asked();
-    account.moved_values(push.rows.columns().iter().flatten());
-    let (id, view, marks) = (&push.id, &*view, &marks);
+    let account = ctx.metrics.usage.pushes.get_or_create(&push.view);
+    account.record_request();
+    account.record_values(push.rows.columns().iter().flatten());
+    let (id, view, metadata) = (&push.id, &*view, &metadata);
     // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
-    let in_turn = marks.copies.iter().any(|copy| *copy > 1);
-    let in_flight_max = if in_turn { 1 } else { PARTS_IN_FLIGHT_MAX };
-    let mut asked = pin!(
+    let sequential = metadata.copies.iter().any(|copy| *copy > 1);
+    let in_flight_max = if sequential { 1 } else { PARTS_IN_FLIGHT_MAX };
+    let mut results = pin!(
         stream::iter(parts)
-            .map(|part| async move { ask(ctx, caller, (view, marks), (id.part(part.number), part)).await })
+            .map(|part| async move { propose_part(ctx, caller, (view, metadata), (id.part(part.number), part)).await })
             .buffer_unordered(in_flight_max)
     );
-    let mut pushed = Pushed {
-        compared: !marks.copies.is_empty(),
-        ..Pushed::default()
+    let mut summary = PushSummary {
+        compared: !metadata.copies.is_empty(),
+        ..PushSummary::default()
     };
-    let mut failed = None;
-    while let Some(answer) = asked.next().await {
-        match answer {
-            Ok(answer) => pushed.add(answer, 0),
-            Err(failure) => drop(failed.get_or_insert(failure)),
+    let mut first_error = None;
+    while let Some(result) = results.next().await {
+        match result {
+            Ok(result) => summary.add(result, 0),
+            Err(failure) => drop(first_error.get_or_insert(failure)),
         }
-        if in_turn && failed.is_some() {
+        if sequential && first_error.is_some() {
             break;
         }
     }
-    pushed.refused.sort_unstable();
-    pushed.warnings = warnings::padded_keys(&view.join_keys, &push.rows, &pushed.refused);
-    match failed {
-        None => Ok(pushed),
-        Some(failure) if pushed.is_nothing() => Err(failure),
-        Some(failure) => Err(failure.in_part(pushed.accepted, format!("repeat the request with {id}"))),
+    summary.rejected.sort_unstable();
+    summary.warnings = warnings::padded_keys(&view.join_keys, &push.rows, &summary.rejected);
+    match first_error {
+        None => Ok(summary),
+        Some(failure) if summary.is_empty() => Err(failure),
+        Some(failure) => Err(failure.partial(summary.accepted, format!("repeat the request with {id}"))),
     }
 }
 
@@ -186,35 +186,35 @@ pub async fn push_all(
     ctx: &Context,
     caller: &Caller,
     batches: impl Stream<Item = Result<Push, Failure>>,
-) -> Result<Pushed, Failure> {
+) -> Result<PushSummary, Failure> {
     let mut offset = 0;
     let numbered = batches.map(|batch| {
         let start = offset;
         offset += batch.as_ref().map_or(0, |batch| batch.rows.len() as u64);
         batch.map(|batch| (start, batch))
     });
-    let mut answers = pin!(
+    let mut results = pin!(
         numbered
             .map(|batch| async move {
                 let (start, batch) = batch?;
                 // Each batch is a separate request, and waits for memory as such.
-                let (holder, deadline) = (Holder::unnamed(&caller.by), caller.deadline);
+                let (holder, deadline) = (LeaseOwner::unique(&caller.by), caller.deadline);
                 let budget = &ctx.memory.requests;
                 let _memory = budget
-                    .take_in_turn(holder, PUSHING, batch.weight(), deadline)
+                    .reserve_or_wait(holder, PUSHING, batch.memory_bytes(), deadline)
                     .await?;
                 Ok::<_, Failure>((start, write(ctx, caller, batch).await?))
             })
             .buffered(BATCHES_IN_FLIGHT_MAX)
     );
-    let mut totals = Pushed::default();
-    while let Some(answer) = answers.next().await {
-        match answer {
-            Ok((start, pushed)) => totals.add(pushed, start),
-            Err(failure) if totals.is_nothing() => return Err(failure),
+    let mut totals = PushSummary::default();
+    while let Some(result) = results.next().await {
+        match result {
+            Ok((start, summary)) => totals.add(summary, start),
+            Err(failure) if totals.is_empty() => return Err(failure),
             Err(failure) => {
                 let next = "resend the unacknowledged batches with their original ids";
-                return Err(failure.in_part(totals.accepted, next.to_owned()));
+                return Err(failure.partial(totals.accepted, next.to_owned()));
             }
         }
     }
@@ -222,7 +222,7 @@ pub async fn push_all(
 }
 
 /// Per-row metadata, by row number.
-struct Marks {
+struct RowMetadata {
     faults: BTreeMap<usize, String>,
     deleted: BTreeSet<usize>,
     copies: Vec<u32>,
@@ -230,42 +230,42 @@ struct Marks {
 
 /// Splits the rows into commands. In a cluster at version 1, rows cannot be marked as invalid before they reach their group, so
 /// an invalid row fails the whole request, and rows are not compared with existing ones.
-fn cut(version: ClusterVersion, view: &InstalledView, push: &Push) -> Result<(Vec<Part>, Marks), Failure> {
+fn split_into_parts(version: ClusterVersion, view: &InstalledView, push: &Push) -> Result<(Vec<Part>, RowMetadata), Failure> {
     let table = &push.rows;
-    let Mapped {
+    let MappedRows {
         rows,
         faults,
         deleted,
     } = mapping::incoming_rows(view, table)?;
-    let is_early = version < ClusterVersion::V2;
-    if let Some((row, fault)) = faults.first_key_value().filter(|_| is_early) {
+    let is_v1 = version < ClusterVersion::V2;
+    if let Some((row, fault)) = faults.first_key_value().filter(|_| is_v1) {
         return Err(Failure::invalid("rows", format!("row {row}: {fault}")));
     }
-    let copies = if is_early { Vec::new() } else { push.copies.clone() };
+    let copies = if is_v1 { Vec::new() } else { push.copies.clone() };
     let key_types: Vec<DataType> = view.join_keys.iter().map(|key| key.data_type).collect();
     let keyless = view.span.group_of_slot(slot_of(view.definition.name.as_bytes()));
     let group_of = |row: &_| routing::group_of_row(row, &key_types, view.span);
-    let parts = routing::cut(rows, &routing::row_sizes(table), group_of, keyless);
-    let marks = Marks {
+    let parts = routing::split(rows, &routing::row_sizes(table), group_of, keyless);
+    let metadata = RowMetadata {
         faults,
         deleted,
         copies,
     };
-    Ok((parts, marks))
+    Ok((parts, metadata))
 }
 
-async fn ask(
+async fn propose_part(
     ctx: &Context,
     caller: &Caller,
-    (view, marks): (&InstalledView, &Marks),
+    (view, metadata): (&InstalledView, &RowMetadata),
     (id, part): (RequestId, Part),
-) -> Result<Pushed, Failure> {
-    let fault = |(ordinal, origin)| Some((ordinal, marks.faults.get(origin)?.clone()));
-    let is_deleted = |(ordinal, origin)| marks.deleted.contains(origin).then_some(ordinal);
+) -> Result<PushSummary, Failure> {
+    let fault = |(ordinal, origin)| Some((ordinal, metadata.faults.get(origin)?.clone()));
+    let is_deleted = |(ordinal, origin)| metadata.deleted.contains(origin).then_some(ordinal);
     let copies = part
         .origins
         .iter()
-        .filter_map(|origin| marks.copies.get(*origin).copied());
+        .filter_map(|origin| metadata.copies.get(*origin).copied());
     let command = Command::PushRows {
         view: view.id,
         schema_version: view.schema_version,
@@ -274,14 +274,14 @@ async fn ask(
         deleted: (0..).zip(&part.origins).filter_map(is_deleted).collect(),
         copies: copies.collect(),
     };
-    let answered = ctx.groups.ask(caller, part.group, id, command).await?;
-    let Answer::Rows {
+    let applied = ctx.groups.propose(caller, part.group, id, command).await?;
+    let CommandOutput::Rows {
         accepted,
         refused,
         present,
-    } = answered.answer
+    } = applied.response
     else {
-        let source = format!("unexpected response to a push: {:?}", answered.answer);
+        let source = format!("unexpected response to a push: {:?}", applied.response);
         return Err(Failure::internal("pushing rows", source));
     };
     let origin = |ordinal: u32| {
@@ -289,22 +289,22 @@ async fn ask(
             .get(ordinal as usize)
             .map_or(u64::from(ordinal), |row| *row as u64)
     };
-    Ok(Pushed {
+    Ok(PushSummary {
         accepted: u64::from(accepted),
         present: u64::from(present),
-        compared: !marks.copies.is_empty(),
-        refused: refused
+        compared: !metadata.copies.is_empty(),
+        rejected: refused
             .into_iter()
             .map(|row| (origin(row.ordinal), row.reason))
             .collect(),
         warnings: Warnings::new(),
-        positions: BTreeMap::from([(answered.position.group, answered.position.index)]),
+        positions: BTreeMap::from([(applied.position.group, applied.position.index)]),
     })
 }
 
-impl Pushed {
+impl PushSummary {
     /// Whether no group has acknowledged any row.
-    fn is_nothing(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.positions.is_empty()
     }
 
@@ -313,9 +313,9 @@ impl Pushed {
         self.accepted += other.accepted;
         self.present += other.present;
         self.compared |= other.compared;
-        self.refused.extend(
+        self.rejected.extend(
             other
-                .refused
+                .rejected
                 .into_iter()
                 .map(|(row, reason)| (start + row, reason)),
         );
@@ -339,18 +339,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_add_up_with_the_rows_counted_over_all_batches() {
-        let answer = |accepted, index| Pushed {
+    fn summaries_merge_with_row_numbers_spanning_batches() {
+        let result = |accepted, index| PushSummary {
             accepted,
-            refused: vec![(1, "late".to_owned())],
+            rejected: vec![(1, "late".to_owned())],
             positions: BTreeMap::from([(GroupId::new(1), index)]),
-            ..Pushed::default()
+            ..PushSummary::default()
         };
-        let mut totals = Pushed::default();
-        totals.add(answer(3, 9), 0);
-        totals.add(answer(4, 8), 10);
+        let mut totals = PushSummary::default();
+        totals.add(result(3, 9), 0);
+        totals.add(result(4, 8), 10);
         assert_eq!(totals.accepted, 7);
-        assert_eq!(totals.refused, [(1, "late".to_owned()), (11, "late".to_owned())]);
+        assert_eq!(totals.rejected, [(1, "late".to_owned()), (11, "late".to_owned())]);
         assert_eq!(totals.positions, BTreeMap::from([(GroupId::new(1), 9)]));
     }
 }

@@ -14,33 +14,33 @@ use covey_state::catalog::InstalledView;
 use covey_state::dataset::Spine;
 use tokio_util::sync::CancellationToken;
 
-use crate::lookup::Moments;
+use crate::lookup::ReadTimes;
 
 /// How often the compaction filters are updated with the expired times.
-const EXPIRE_EVERY: Duration = Duration::from_secs(600);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Rejects timestamps for which a view of the plan no longer has all rows.
 pub fn check(
     plan: &ServicePlan,
-    moments: &Moments,
+    read_times: &ReadTimes,
     rows: Range<usize>,
     now: Timestamp,
 ) -> Result<(), Failure> {
     let views = plan.views.iter().map(|plan| &*plan.view);
-    let Some((view, since)) = told_since(views, now) else {
+    let Some((view, since)) = earliest_readable(views, now) else {
         return Ok(());
     };
-    match rows.map(|row| moments.at(row)).find(|at| *at < since) {
-        Some(at) => Err(gone("as_of", at, &view, since)),
+    match rows.map(|row| read_times.at(row)).find(|at| *at < since) {
+        Some(at) => Err(expired_error("as_of", at, &view, since)),
         None => Ok(()),
     }
 }
 
 /// Defaults a training set's start to the earliest time for which all views have their rows.
-pub fn begin(spine: &mut Spine, schemas: &Schemas, now: Timestamp) {
+pub fn set_default_start(spine: &mut Spine, schemas: &Schemas, now: Timestamp) {
     if let Spine::View { from, .. } = spine
         && *from <= Timestamp::default()
-        && let Some((_, since)) = told_since(schemas.values().map(|view| &**view), now)
+        && let Some((_, since)) = earliest_readable(schemas.values().map(|view| &**view), now)
     {
         *from = since;
     }
@@ -52,24 +52,24 @@ pub(crate) fn check_spine<'a>(
     views: impl Iterator<Item = &'a InstalledView>,
     now: Timestamp,
 ) -> Result<(), Failure> {
-    match (spine, told_since(views, now)) {
+    match (spine, earliest_readable(views, now)) {
         (Spine::View { from, .. }, Some((view, since))) if *from < since => {
-            Err(gone("spine.view.from", *from, &view, since))
+            Err(expired_error("spine.view.from", *from, &view, since))
         }
         _ => Ok(()),
     }
 }
 
 /// The earliest time for which all views have their rows, with the name of the view that determines it.
-fn told_since<'a>(
+fn earliest_readable<'a>(
     views: impl Iterator<Item = &'a InstalledView>,
     now: Timestamp,
 ) -> Option<(String, Timestamp)> {
-    let since = views.filter_map(|view| Some((view.told_since(now)?, &view.definition.name)));
+    let since = views.filter_map(|view| Some((view.readable_since(now)?, &view.definition.name)));
     since.max().map(|(since, view)| (view.clone(), since))
 }
 
-fn gone(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Failure {
+fn expired_error(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Failure {
     let reason = format!(
         "view `{view}` has limited retention: its features can be read as of {} or later, not as of {}",
         moment_text(since.micros()),
@@ -80,7 +80,7 @@ fn gone(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Failure {
 
 /// Lets the groups on this node remove expired rows, until `stop` is cancelled.
 pub async fn run(ctx: Context, stop: CancellationToken) {
-    let mut tick = tokio::time::interval(EXPIRE_EVERY);
+    let mut tick = tokio::time::interval(EXPIRY_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -93,7 +93,7 @@ pub async fn run(ctx: Context, stop: CancellationToken) {
             continue;
         }
         let statedb = ctx.groups.statedb().clone();
-        match tokio::task::spawn_blocking(move || statedb.let_expire()).await {
+        match tokio::task::spawn_blocking(move || statedb.refresh_retention()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "cannot delete expired rows yet"),
             Err(error) => tracing::error!(%error, "cannot delete expired rows yet"),

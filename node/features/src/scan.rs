@@ -25,7 +25,7 @@ const TABLE_BYTES: usize = 1 << 20;
 
 /// Which rows are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extent {
+pub enum ScanScope {
     /// The newest one of each entity.
     Newest,
     /// All rows, with their latest corrections.
@@ -37,7 +37,7 @@ pub struct Scan {
     ctx: Context,
     caller: Caller,
     view: Arc<InstalledView>,
-    extent: Extent,
+    scope: ScanScope,
     /// The remaining groups, with the current one last.
     groups: Vec<GroupId>,
     /// The log index at which the current group is read.
@@ -63,7 +63,7 @@ impl Scan {
     pub async fn begin(
         ctx: &Context,
         caller: &Caller,
-        (view, extent, times): (&str, Extent, Range<Timestamp>),
+        (view, scope, times): (&str, ScanScope, Range<Timestamp>),
         is_hidden: impl Fn(&str) -> bool,
     ) -> Result<Self, Failure> {
         let view = schema::usable(ctx, caller, view).await?;
@@ -85,11 +85,11 @@ impl Scan {
                 after: None,
             },
             groups: view.span.iter().collect(),
-            memory: ctx.memory.requests.take(caller.holder(), READING, 0)?,
+            memory: ctx.memory.requests.reserve(caller.holder(), READING, 0)?,
             ctx: ctx.clone(),
             caller: caller.clone(),
             view,
-            extent,
+            scope,
             index: None,
             rows: Vec::new().into_iter(),
         })
@@ -106,8 +106,8 @@ impl Scan {
             while scan.rows.len() == 0 && !scan.groups.is_empty() {
                 scan.read().await?;
             }
-            let is_over = scan.rows.len() == 0 && !is_first;
-            Ok((!is_over).then(|| (scan.table(), (scan, false))))
+            let is_done = scan.rows.len() == 0 && !is_first;
+            Ok((!is_done).then(|| (scan.table(), (scan, false))))
         })
     }
 
@@ -121,28 +121,28 @@ impl Scan {
             Some(index) => index,
             None => {
                 let fresh = Bounds::fresh(Consistency::Linearizable);
-                group::ask(ctx, caller, group, fresh, Query::Point).await?.1.index
+                group::run_query(ctx, caller, group, fresh, Query::Point).await?.1.index
             }
         };
-        let query = match self.extent {
-            Extent::Newest => Query::Newest(self.page.clone()),
-            Extent::History => Query::Spine(self.page.clone()),
+        let query = match self.scope {
+            ScanScope::Newest => Query::Newest(self.page.clone()),
+            ScanScope::History => Query::Spine(self.page.clone()),
         };
-        let (Reply::Spine(found), _) = group::ask(ctx, caller, group, Bounds::through(index), query).await?
+        let (Reply::Spine(page), _) = group::run_query(ctx, caller, group, Bounds::through(index), query).await?
         else {
             return Err(Failure::internal(
                 "reading rows",
                 "unexpected reply type from a group",
             ));
         };
-        let bytes: usize = found.rows.iter().map(SpineRow::bytes).sum();
+        let bytes: usize = page.rows.iter().map(SpineRow::bytes).sum();
         self.memory
-            .settle(READING, (bytes + 2 * bytes.min(TABLE_BYTES)) as u64)?;
-        self.index = found.next.is_some().then_some(index);
-        if found.next.is_none() {
+            .resize(READING, (bytes + 2 * bytes.min(TABLE_BYTES)) as u64)?;
+        self.index = page.next.is_some().then_some(index);
+        if page.next.is_none() {
             self.groups.pop();
         }
-        (self.page.after, self.rows) = (found.next, found.rows.into_iter());
+        (self.page.after, self.rows) = (page.next, page.rows.into_iter());
         Ok(())
     }
 

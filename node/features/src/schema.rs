@@ -25,9 +25,9 @@ pub async fn usable(ctx: &Context, caller: &Caller, name: &str) -> Result<Arc<In
             "view `{name}`, whose schema is being installed,"
         ))),
         (Phase::Installing, newest) => {
-            let mut former = version(ctx, caller, view, newest - 1).await?;
-            Arc::make_mut(&mut former).loads = view.loads.clone();
-            Ok(former)
+            let mut previous = version(ctx, caller, view, newest - 1).await?;
+            Arc::make_mut(&mut previous).loads = view.loads.clone();
+            Ok(previous)
         }
     }
 }

@@ -7,21 +7,21 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
-use covey_state::monitor::KeptPrediction;
-use covey_state::served::ServedRows;
+use covey_state::monitor::PredictionRecord;
+use covey_state::prediction_log::ServedRows;
 use covey_state::window::DAY;
 use covey_state::{Key, Record, Timestamp};
 
 /// The number of records that are read at once; each has the predictions of at most one flush.
-const PAGE: usize = 4;
+const PAGE_RECORDS: usize = 4;
 /// Limit for the size of such a page; a flush has at most 4 MiB.
 pub const PAGE_BYTES: u64 = 16 << 20;
 /// The number of labels that are looked up at once.
-const LABELS: usize = 1_000;
+const LABEL_BATCH_SIZE: usize = 1_000;
 
 /// The part of a prediction log to read.
 #[derive(Debug, Clone)]
-pub struct Reach {
+pub struct PredictionLogRange {
     /// The deployment.
     pub deployment: String,
     /// The earliest event time.
@@ -34,15 +34,15 @@ pub struct Reach {
 
 /// The unread part of a prediction log.
 pub struct Reader {
-    reach: Reach,
+    range: PredictionLogRange,
     /// The key with which the next page begins; `None` after the last page.
     next: Option<Key>,
-    found: VecDeque<ServedRows>,
+    buffered: VecDeque<ServedRows>,
 }
 
 /// Predictions with their labels.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Labelled {
+pub struct LabelledRows {
     /// The predictions.
     pub rows: ServedRows,
     /// For each prediction its label, if it is known.
@@ -51,30 +51,30 @@ pub struct Labelled {
 
 impl Reader {
     /// Begins with the first day.
-    pub fn new(reach: Reach) -> Self {
-        let first = reach.from.floor_to(DAY);
+    pub fn new(range: PredictionLogRange) -> Self {
+        let first = range.from.floor_to(DAY);
         Self {
-            next: Some(Key::Served(reach.deployment.clone(), first, 0, 0)),
-            reach,
-            found: VecDeque::new(),
+            next: Some(Key::Served(range.deployment.clone(), first, 0, 0)),
+            range,
+            buffered: VecDeque::new(),
         }
     }
 
     /// The next predictions, at least one; `None` at the end.
     pub async fn next(&mut self, ctx: &Context, caller: &Caller) -> Result<Option<ServedRows>, Failure> {
         loop {
-            if let Some(rows) = self.found.pop_front() {
+            if let Some(rows) = self.buffered.pop_front() {
                 return Ok(Some(rows));
             }
             let Some(from) = self.next.take() else {
                 return Ok(None);
             };
-            let group = ctx.groups.group_of_name(&self.reach.deployment);
+            let group = ctx.groups.group_of_name(&self.range.deployment);
             let page = ctx
                 .groups
-                .scan(caller, group, from, same_named, PAGE, Consistency::Linearizable)
+                .scan(caller, group, from, same_named, PAGE_RECORDS, Consistency::Linearizable)
                 .await?;
-            self.take_in(page);
+            self.buffer_page(page);
         }
     }
 
@@ -83,46 +83,46 @@ impl Reader {
         &mut self,
         ctx: &Context,
         caller: &Caller,
-    ) -> Result<Option<Labelled>, Failure> {
+    ) -> Result<Option<LabelledRows>, Failure> {
         let Some(rows) = self.next(ctx, caller).await? else {
             return Ok(None);
         };
         let (deployment, group) = (
-            &self.reach.deployment,
-            ctx.groups.group_of_name(&self.reach.deployment),
+            &self.range.deployment,
+            ctx.groups.group_of_name(&self.range.deployment),
         );
         let mut labels = Vec::with_capacity(rows.len());
-        for ids in rows.ids.chunks(LABELS) {
-            let places = ids
+        for ids in rows.ids.chunks(LABEL_BATCH_SIZE) {
+            let keys = ids
                 .iter()
                 .map(|id| Key::Prediction(deployment.clone(), id.clone()));
-            let found = ctx
+            let records = ctx
                 .groups
-                .get_many(caller, group, places.collect(), Consistency::Linearizable)
+                .get_many(caller, group, keys.collect(), Consistency::Linearizable)
                 .await?;
-            labels.extend(found.into_iter().map(|record| self.label(record)));
+            labels.extend(records.into_iter().map(|record| self.label(record)));
         }
-        Ok(Some(Labelled { rows, labels }))
+        Ok(Some(LabelledRows { rows, labels }))
     }
 
-    fn take_in(&mut self, page: Vec<(Key, Record)>) {
-        let is_last = page.len() < PAGE;
+    fn buffer_page(&mut self, page: Vec<(Key, Record)>) {
+        let is_last = page.len() < PAGE_RECORDS;
         for (key, record) in page {
             let (Key::Served(name, day, index, ordinal), Record::Served(mut rows)) = (key, record) else {
                 continue;
             };
-            if day >= self.reach.until {
+            if day >= self.range.until {
                 self.next = None;
                 return;
             }
             self.next = Some(Key::Served(name, day, index, ordinal + 1));
-            let is_wanted = |at: &Timestamp| {
-                index <= self.reach.through && (self.reach.from..self.reach.until).contains(at)
+            let in_range = |at: &Timestamp| {
+                index <= self.range.through && (self.range.from..self.range.until).contains(at)
             };
-            let wanted: Vec<bool> = rows.at.iter().map(is_wanted).collect();
-            rows.keep(&wanted);
+            let mask: Vec<bool> = rows.at.iter().map(in_range).collect();
+            rows.retain_by_mask(&mask);
             if !rows.is_empty() {
-                self.found.push_back(rows);
+                self.buffered.push_back(rows);
             }
         }
         if is_last {
@@ -132,8 +132,8 @@ impl Reader {
 
     fn label(&self, record: Option<Record>) -> Option<f64> {
         match record {
-            Some(Record::Prediction(KeptPrediction::Served(made))) => {
-                let label = made.label.filter(|label| label.log_index <= self.reach.through);
+            Some(Record::Prediction(PredictionRecord::Served(prediction))) => {
+                let label = prediction.label.filter(|label| label.log_index <= self.range.through);
                 label.map(|label| label.label)
             }
             _ => None,
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     fn reader(from: i64, until: i64, through: u64) -> Reader {
-        Reader::new(Reach {
+        Reader::new(PredictionLogRange {
             deployment: "d".to_owned(),
             from: Timestamp::from_micros(from),
             until: Timestamp::from_micros(until),
@@ -158,7 +158,7 @@ mod tests {
 
     fn record(day: i64, index: u64, hours: &[i64]) -> (Key, Record) {
         let day = Timestamp::from_micros(day * DAY);
-        let mut rows = ServedRows::like(VersionId::default(), &[], &[]);
+        let mut rows = ServedRows::empty_like(VersionId::default(), &[], &[]);
         for hour in hours {
             rows.ids.push(format!("{index}-{hour}"));
             rows.at.push(day.plus_micros(hour * DAY / 24));
@@ -168,34 +168,34 @@ mod tests {
     }
 
     fn ids(reader: &Reader) -> Vec<&str> {
-        let rows = reader.found.iter();
+        let rows = reader.buffered.iter();
         rows.flat_map(|rows| rows.ids.iter().map(String::as_str))
             .collect()
     }
 
     #[test]
-    fn only_the_wanted_times_are_read_and_nothing_that_came_later() {
-        let mut wanted = reader(DAY + DAY / 2, 3 * DAY, 7);
+    fn only_rows_within_time_range_and_log_index_are_read() {
+        let mut bounded = reader(DAY + DAY / 2, 3 * DAY, 7);
         assert_eq!(
-            wanted.next,
+            bounded.next,
             Some(Key::Served("d".to_owned(), Timestamp::from_micros(DAY), 0, 0))
         );
-        wanted.take_in(vec![
+        bounded.buffer_page(vec![
             record(1, 5, &[3, 12, 20]),
             record(2, 8, &[1]),
             record(3, 6, &[0]),
         ]);
-        assert_eq!(ids(&wanted), ["5-12", "5-20"]);
-        assert_eq!(wanted.next, None, "the third day is too late");
+        assert_eq!(ids(&bounded), ["5-12", "5-20"]);
+        assert_eq!(bounded.next, None, "the third day is too late");
     }
 
     #[test]
-    fn the_next_page_begins_after_the_last_record_of_a_full_one() {
+    fn next_page_starts_after_the_last_record_of_a_full_page() {
         let mut all = reader(i64::MIN, i64::MAX, u64::MAX);
-        all.take_in((0..4).map(|index| record(1, index, &[1])).collect());
+        all.buffer_page((0..4).map(|index| record(1, index, &[1])).collect());
         let after = Key::Served("d".to_owned(), Timestamp::from_micros(DAY), 3, 1);
         assert_eq!((all.next.clone(), ids(&all).len()), (Some(after), 4));
-        all.take_in(vec![record(4, 9, &[1])]);
+        all.buffer_page(vec![record(4, 9, &[1])]);
         assert_eq!(all.next, None, "a page that is not full is the last");
     }
 }

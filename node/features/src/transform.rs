@@ -6,40 +6,40 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
-use covey_runtime::service_plan::{Computed, ServicePlan};
+use covey_runtime::service_plan::{ComputedFeature, ServicePlan};
 use covey_state::{Timestamp, Value};
 
 use super::group::READING;
-use super::lookup::{Moments, Vectors, status_of};
+use super::lookup::{ReadTimes, Vectors, status_of};
 
 /// Up to this many operations run inline, because a thread handoff would take longer.
 const INLINE_OPERATIONS_MAX: u64 = 10_000;
 /// The number of string or vector bytes that cost as much as one numeric operation.
 const OPERATION_BYTES: u64 = 16;
 /// The number of rows between deadline checks.
-const ROWS_PER_LOOK: usize = 64;
+const ROWS_PER_DEADLINE_CHECK: usize = 64;
 
 /// Appends the computed features to the vectors.
-pub(super) async fn complete(
+pub(super) async fn apply(
     ctx: &Context,
     caller: &Caller,
-    (plan, moments, rows): (&Arc<ServicePlan>, &Moments, usize),
+    (plan, read_times, rows): (&Arc<ServicePlan>, &ReadTimes, usize),
     mut vectors: Vectors,
 ) -> Result<Vectors, Failure> {
     if plan.computed.is_empty() {
         return Ok(vectors);
     }
     let size: usize = plan.computed.iter().map(|computed| computed.formula.size).sum();
-    let bytes = memory::text_bytes(vectors.columns.iter().flatten());
+    let bytes = memory::string_bytes(vectors.columns.iter().flatten());
     let operations = size as u64 * (rows as u64 + bytes / OPERATION_BYTES);
-    let now: Vec<Timestamp> = (0..rows).map(|row| moments.at(row)).collect();
+    let now: Vec<Timestamp> = (0..rows).map(|row| read_times.at(row)).collect();
     let (plan, caller, budget) = (Arc::clone(plan), caller.clone(), ctx.memory.requests.clone());
     let work = move || {
         for computed in &plan.computed {
-            let column = column(computed, (&vectors.columns, &now), &caller)?;
-            match memory::of_texts(&column) {
+            let column = compute_column(computed, (&vectors.columns, &now), &caller)?;
+            match memory::estimate_strings(&column) {
                 0 => {}
-                bytes => caller.take(&budget, READING, bytes)?,
+                bytes => caller.reserve(&budget, READING, bytes)?,
             }
             vectors.statuses.push(column.iter().map(status_of).collect());
             vectors.columns.push(column);
@@ -52,8 +52,8 @@ pub(super) async fn complete(
     }
 }
 
-fn column(
-    computed: &Computed,
+fn compute_column(
+    computed: &ComputedFeature,
     (columns, now): (&[Vec<Value>], &[Timestamp]),
     caller: &Caller,
 ) -> Result<Vec<Value>, Failure> {
@@ -61,7 +61,7 @@ fn column(
     let inputs: Vec<&[Value]> = positions.map(|position| columns[*position].as_slice()).collect();
     let mut values = Vec::with_capacity(now.len());
     for (row, now) in now.iter().enumerate() {
-        if row % ROWS_PER_LOOK == 0 && caller.remaining().is_zero() {
+        if row % ROWS_PER_DEADLINE_CHECK == 0 && caller.remaining().is_zero() {
             let what = "computing transformations".to_owned();
             return Err(Failure::DeadlineExceeded { what });
         }

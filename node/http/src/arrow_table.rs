@@ -19,7 +19,7 @@ use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{Budget, Holder, Purpose};
+use covey_runtime::memory::{Budget, LeaseOwner, Purpose};
 use covey_state::value::Content;
 use covey_state::{DataType, Value};
 
@@ -29,7 +29,7 @@ const UNPACKING: Purpose = Purpose {
     what: "reading these Arrow rows",
     hint: "send fewer rows at a time",
 };
-/// The purpose of the memory that [`packing_weight`] estimates.
+/// The purpose of the memory that [`packing_bytes`] estimates.
 pub const PACKING: Purpose = Purpose {
     what: "writing this response as Arrow",
     hint: "request fewer rows at a time",
@@ -39,7 +39,7 @@ const PACKING_FACTOR: u64 = 9;
 
 /// The table format of a request and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum TableFormat {
     /// Protobuf columns.
     Columns,
     /// An Arrow IPC stream.
@@ -51,26 +51,26 @@ pub fn unpack(
     (budget, caller): (&Budget, &Caller),
     field: &str,
     table: &mut Option<v1::Table>,
-) -> Result<Form, Failure> {
+) -> Result<TableFormat, Failure> {
     let Some(table) = table.as_mut().filter(|table| !table.arrow.is_empty()) else {
-        return Ok(Form::Columns);
+        return Ok(TableFormat::Columns);
     };
     let stream = open(field, table)?;
-    caller.take(budget, UNPACKING, stream.weight())?;
+    caller.reserve(budget, UNPACKING, stream.memory_bytes())?;
     *table = columns(field, &stream)?;
-    Ok(Form::Arrow)
+    Ok(TableFormat::Arrow)
 }
 
 /// Like [`unpack`], for a stream message. Waits for memory, and holds it only during the conversion.
-pub async fn unpack_in_turn(
+pub async fn unpack_queued(
     (budget, caller): (&Budget, &Caller),
     field: &str,
     table: &mut Option<v1::Table>,
 ) -> Result<(), Failure> {
     if let Some(table) = table.as_mut().filter(|table| !table.arrow.is_empty()) {
-        let (stream, holder) = (open(field, table)?, Holder::unnamed(&caller.by));
+        let (stream, holder) = (open(field, table)?, LeaseOwner::unique(&caller.by));
         let _memory = budget
-            .take_in_turn(holder, UNPACKING, stream.weight(), caller.deadline)
+            .reserve_or_wait(holder, UNPACKING, stream.memory_bytes(), caller.deadline)
             .await?;
         *table = columns(field, &stream)?;
     }
@@ -79,17 +79,17 @@ pub async fn unpack_in_turn(
 
 /// Opens and validates a table's Arrow stream.
 fn open<'a>(field: &str, table: &'a v1::Table) -> Result<Stream<'a>, Failure> {
-    let refused = |reason| invalid(field, reason);
+    let reject = |reason| invalid(field, reason);
     if !table.columns.is_empty() {
-        return Err(refused("`columns` is also set; set only one of them".to_owned()));
+        return Err(reject("`columns` is also set; set only one of them".to_owned()));
     }
-    let stream = Stream::open(&table.arrow).map_err(refused)?;
+    let stream = Stream::open(&table.arrow).map_err(reject)?;
     let mut fields = stream.schema().fields().iter();
     fields
         .try_for_each(|field| values::check(field))
-        .map_err(refused)?;
+        .map_err(reject)?;
     match stream.rows() {
-        rows if rows > PUSH_ROWS_MAX as u64 => Err(refused(format!(
+        rows if rows > PUSH_ROWS_MAX as u64 => Err(reject(format!(
             "it has {rows} rows; the limit is {PUSH_ROWS_MAX}"
         ))),
         _ => Ok(stream),
@@ -99,10 +99,10 @@ fn open<'a>(field: &str, table: &'a v1::Table) -> Result<Stream<'a>, Failure> {
 fn columns(field: &str, stream: &Stream<'_>) -> Result<v1::Table, Failure> {
     let batches = stream.batches().map_err(|reason| invalid(field, reason))?;
     let mut table = v1::Table::default();
-    for (place, column) in stream.schema().fields().iter().enumerate() {
+    for (index, column) in stream.schema().fields().iter().enumerate() {
         let (name, mut values) = (column.name().clone(), Vec::new());
         for batch in &batches {
-            let read = values::append(batch.column(place), &mut values);
+            let read = values::append(batch.column(index), &mut values);
             read.map_err(|reason| invalid(field, format!("column `{name}`: {reason}")))?;
         }
         table.columns.push(v1::TableColumn { name, values });
@@ -114,12 +114,12 @@ fn invalid(field: &str, reason: String) -> Failure {
     Failure::invalid(format!("{field}.arrow"), reason)
 }
 
-impl Form {
+impl TableFormat {
     /// Encodes a response table in this format. A column has the type of its values, or `Float64` if they are mixed.
-    pub fn give(self, table: Option<v1::Table>) -> Result<Option<v1::Table>, Failure> {
+    pub fn encode(self, table: Option<v1::Table>) -> Result<Option<v1::Table>, Failure> {
         match (self, table) {
-            (Form::Arrow, Some(table)) => {
-                let (names, columns) = table::as_given(table);
+            (TableFormat::Arrow, Some(table)) => {
+                let (names, columns) = table::from_wire_unchecked(table);
                 let column = |(name, mut values): (String, Vec<Value>)| {
                     let mut types = values.iter().filter_map(Value::data_type);
                     let first = types.next();
@@ -133,13 +133,13 @@ impl Form {
                 };
                 pack(names.into_iter().zip(columns).map(column)).map(Some)
             }
-            (Form::Arrow | Form::Columns, table) => Ok(table),
+            (TableFormat::Arrow | TableFormat::Columns, table) => Ok(table),
         }
     }
 }
 
 /// The extra memory that [`pack`] needs for a column. Null vectors take their full size.
-pub fn packing_weight(data_type: DataType, values: &[Value]) -> u64 {
+pub fn packing_bytes(data_type: DataType, values: &[Value]) -> u64 {
     let bytes = |value: &Value| match (data_type, value.content()) {
         (DataType::Vector(length), _) => usize::from(length) * size_of::<f32>(),
         (DataType::List(_), Content::Bytes(items)) => items.len(),
@@ -164,7 +164,7 @@ pub fn pack(
     let options =
         RecordBatchOptions::new().with_row_count(Some(arrays.first().map_or(0, |array| array.len())));
     let batch = RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options);
-    let arrow = batch.and_then(|batch| written(&batch)).map_err(unwritten)?;
+    let arrow = batch.and_then(|batch| write_ipc(&batch)).map_err(encode_error)?;
     Ok(v1::Table {
         arrow: arrow.into(),
         ..v1::Table::default()
@@ -173,24 +173,24 @@ pub fn pack(
 
 /// Lists use Arrow's default list type, and vectors use fixed-size lists.
 fn array(name: &str, data_type: DataType, values: &[Value]) -> Result<ArrayRef, Failure> {
-    let array = covey_files::arrow_array(name, data_type, values).map_err(unwritten)?;
+    let array = covey_files::arrow_array(name, data_type, values).map_err(encode_error)?;
     let ArrowType::List(item) = array.data_type() else {
         return Ok(array);
     };
     let item = Arc::new(Field::new_list_field(item.data_type().clone(), true));
-    let wanted = match data_type {
+    let target_type = match data_type {
         DataType::Vector(length) => ArrowType::FixedSizeList(item, length.into()),
         _ => ArrowType::List(item),
     };
-    cast(&array, &wanted).map_err(unwritten)
+    cast(&array, &target_type).map_err(encode_error)
 }
 
-fn written(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
+fn write_ipc(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
     let mut writer = StreamWriter::try_new(Vec::new(), &batch.schema())?;
     writer.write(batch)?;
     writer.into_inner()
 }
 
-fn unwritten(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
+fn encode_error(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
     Failure::internal("writing a response as Arrow", error)
 }

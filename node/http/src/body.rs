@@ -18,7 +18,7 @@ use futures::StreamExt as _;
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status};
 
-use crate::idle::broken;
+use crate::idle::body_failure;
 use crate::inflate::Encoding;
 
 /// The error metadata key for the retry delay in milliseconds.
@@ -45,8 +45,8 @@ pub async fn receive(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, Failure> {
-    let room = (&context.memory.requests, &context.compute);
-    receive_within(room, caller, headers, body).await
+    let resources = (&context.memory.requests, &context.compute);
+    receive_within(resources, caller, headers, body).await
 }
 
 /// Like [`receive`], with memory from this budget, held by `caller`.
@@ -57,28 +57,28 @@ pub async fn receive_within(
     body: Body,
 ) -> Result<Bytes, Failure> {
     let (budget, holder) = (budget.clone(), caller.clone());
-    let pay = move |bytes: u64| holder.take(&budget, RECEIVING, bytes);
-    let announced: usize = text(headers, &CONTENT_LENGTH).parse().unwrap_or(0);
-    check(announced)?;
-    pay(announced as u64)?;
-    let mut whole = BytesMut::with_capacity(announced);
+    let reserve = move |bytes: u64| holder.reserve(&budget, RECEIVING, bytes);
+    let content_length: usize = text(headers, &CONTENT_LENGTH).parse().unwrap_or(0);
+    check_length(content_length)?;
+    reserve(content_length as u64)?;
+    let mut buffer = BytesMut::with_capacity(content_length);
     let mut parts = body.into_data_stream();
     while let Some(part) = parts.next().await {
-        let part = part.map_err(broken)?;
-        check(whole.len() + part.len())?;
-        if whole.len() + part.len() > announced {
-            pay(2 * part.len() as u64)?;
+        let part = part.map_err(body_failure)?;
+        check_length(buffer.len() + part.len())?;
+        if buffer.len() + part.len() > content_length {
+            reserve(2 * part.len() as u64)?;
         }
-        whole.extend_from_slice(&part);
+        buffer.extend_from_slice(&part);
     }
-    let Some(encoding) = Encoding::named(text(headers, &CONTENT_ENCODING))? else {
-        return Ok(whole.freeze());
+    let Some(encoding) = Encoding::from_name(text(headers, &CONTENT_ENCODING))? else {
+        return Ok(buffer.freeze());
     };
-    let inflate = move || encoding.inflate(&whole, MESSAGE_BYTES_MAX, pay);
+    let inflate = move || encoding.inflate(&buffer, MESSAGE_BYTES_MAX, reserve);
     compute.run_now(inflate).await.map(Bytes::from)
 }
 
-fn check(length: usize) -> Result<(), Failure> {
+fn check_length(length: usize) -> Result<(), Failure> {
     if length <= MESSAGE_BYTES_MAX {
         return Ok(());
     }
@@ -88,11 +88,11 @@ fn check(length: usize) -> Result<(), Failure> {
 
 /// A JSON response with status 200.
 pub fn reply(json: &Json) -> Response {
-    of_json(StatusCode::OK, json)
+    json_response(StatusCode::OK, json)
 }
 
 /// A JSON response with the given status.
-pub fn of_json(code: StatusCode, json: &Json) -> Response {
+pub fn json_response(code: StatusCode, json: &Json) -> Response {
     let mut response = with_length("application/json", json.to_string().into_bytes());
     *response.status_mut() = code;
     response
@@ -109,7 +109,7 @@ pub fn with_length(content_type: &'static str, body: Vec<u8>) -> Response {
 }
 
 /// Compresses the body with the first encoding that the client accepts, if that makes it smaller.
-pub fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'static str>, Vec<u8>) {
+pub fn compress(accepted: &str, body: Vec<u8>) -> (Option<&'static str>, Vec<u8>) {
     if body.len() < COMPRESSED_MIN {
         return (None, body);
     }
@@ -135,7 +135,7 @@ pub fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'static str>, Vec<u
 }
 
 /// An error response in the protocol's format, with Triton's status codes.
-pub fn refusal(status: &Status) -> Response {
+pub fn error_response(status: &Status) -> Response {
     let code = match status.code() {
         Code::Ok => StatusCode::OK,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -148,12 +148,12 @@ pub fn refusal(status: &Status) -> Response {
         Code::Internal | Code::DataLoss | Code::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::BAD_REQUEST,
     };
-    refused(status, code, &json!({ "error": status.message() }))
+    json_error(status, code, &json!({ "error": status.message() }))
 }
 
 /// An error response with this body and the standard HTTP error headers.
-pub fn refused(status: &Status, code: StatusCode, body: &Json) -> Response {
-    let mut response = of_json(code, body);
+pub fn json_error(status: &Status, code: StatusCode, body: &Json) -> Response {
+    let mut response = json_response(code, body);
     if status.code() == Code::Unauthenticated {
         // Browsers then prompt for credentials. The token is the password.
         let scheme = HeaderValue::from_static("Basic realm=\"covey\"");
@@ -161,9 +161,9 @@ pub fn refused(status: &Status, code: StatusCode, body: &Json) -> Response {
     }
     // The admission middleware counts requests by these codes.
     response.extensions_mut().insert(status.code());
-    let pause = status.metadata().get(RETRY_AFTER_MS);
-    let pause = pause.and_then(|pause| pause.to_str().ok()?.parse::<u64>().ok());
-    if let Some(millis) = pause {
+    let retry_after = status.metadata().get(RETRY_AFTER_MS);
+    let retry_after = retry_after.and_then(|retry_after| retry_after.to_str().ok()?.parse::<u64>().ok());
+    if let Some(millis) = retry_after {
         let seconds = millis.div_ceil(1_000);
         response.headers_mut().insert(RETRY_AFTER, seconds.into());
     }
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_answer_is_compressed_as_the_client_asks() {
+    fn large_response_is_compressed_per_accept_encoding() {
         let body = vec![b' '; COMPRESSED_MIN];
         for (accepted, encoding) in [
             ("", None),
@@ -183,18 +183,18 @@ mod tests {
             ("gzip, deflate, br", Some("gzip")),
             ("deflate;q=0.5", Some("deflate")),
         ] {
-            assert_eq!(compressed(accepted, body.clone()).0, encoding, "{accepted}");
+            assert_eq!(compress(accepted, body.clone()).0, encoding, "{accepted}");
         }
-        assert_eq!(compressed("gzip", vec![b' '; 100]).0, None);
+        assert_eq!(compress("gzip", vec![b' '; 100]).0, None);
     }
 
     #[test]
-    fn refusals_have_the_status_codes_of_other_servers() {
+    fn errors_use_tritons_status_codes() {
         let busy = Failure::Busy {
             what: "a replica".to_owned(),
             retry_after: std::time::Duration::from_millis(1_200),
         };
-        let response = refusal(&busy.into());
+        let response = error_response(&busy.into());
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers()[RETRY_AFTER], "2");
         let codes = [
@@ -206,7 +206,7 @@ mod tests {
             (Status::internal(""), 500),
         ];
         for (status, code) in codes {
-            assert_eq!(refusal(&status).status(), code);
+            assert_eq!(error_response(&status).status(), code);
         }
     }
 }

@@ -3,10 +3,10 @@
 //! Invariant: connections, requests per connection, idle time and stalled-read time are all bounded, so resources that clients
 //! abandon are eventually released.
 
-mod attendance;
+mod driver;
 mod delivery;
 mod path;
-mod room;
+mod limiter;
 
 use std::future::poll_fn;
 use std::io;
@@ -30,23 +30,23 @@ use tonic::service::Routes;
 use tonic::transport::server::Connected;
 use tower_service::Service as _;
 
-use crate::front::arrival;
-use crate::server::{Audience, KEEPALIVE_EVERY, KEEPALIVE_WITHIN};
-use attendance::{Attendance, Received};
-use delivery::Deliveries;
-pub(crate) use delivery::{Delivery, UNREAD_MAX};
-pub(crate) use room::Room;
+use crate::front::connection_info;
+use crate::server::{Audience, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
+use driver::{ConnectionDriver, RequestQueue};
+use delivery::DeliveryTracker;
+pub(crate) use delivery::{Delivery, STALL_TIMEOUT};
+pub(crate) use limiter::ConnectionLimiter;
 
 /// The delay after a failed accept, usually caused by the open file limit.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The maximum number of concurrent HTTP/2 streams per connection. The client queues further requests.
 const STREAMS_MAX: u32 = 1_024;
 /// Connections that are idle for this long are closed. Clients reconnect on demand.
-const UNUSED_MAX: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Serves connections up to the limit until `stopping` is cancelled, then drains in-flight requests.
 pub async fn serve<C>(
-    (connections, room): (impl Stream<Item = io::Result<C>>, Room),
+    (connections, limiter): (impl Stream<Item = io::Result<C>>, ConnectionLimiter),
     routes: Routes,
     stopping: CancellationToken,
 ) where
@@ -62,19 +62,19 @@ pub async fn serve<C>(
             match next {
                 Ok(connection) => {
                     // Without a permit, the connection is closed here.
-                    let Some(place) = room.take(source(&connection)) else {
+                    let Some(permit) = limiter.try_acquire(source(&connection)) else {
                         continue;
                     };
                     let (router, open, stopping) = (router.clone(), open.clone(), stopping.child_token());
                     tokio::spawn(async move {
-                        answer(connection, router, stopping).await;
-                        drop((open, place));
+                        serve_connection(connection, router, stopping).await;
+                        drop((open, permit));
                     });
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
                     // sleep: no event signals that OS resources are available again.
-                    sleep(PAUSE).await;
+                    sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -85,23 +85,23 @@ pub async fn serve<C>(
 
 /// The address that a connection comes from, without a port.
 fn source(connection: &impl Connected) -> String {
-    let mut about = Extensions::new();
-    about.insert(connection.connect_info());
-    arrival(&about).source
+    let mut extensions = Extensions::new();
+    extensions.insert(connection.connect_info());
+    connection_info(&extensions).source
 }
 
 /// Serves the requests of a connection until it is closed.
-async fn answer<C>(connection: C, router: Router, stopping: CancellationToken)
+async fn serve_connection<C>(connection: C, router: Router, stopping: CancellationToken)
 where
     C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let arrived = connection.connect_info();
-    let received = Received::default();
-    let deliveries = Deliveries::new(received.clone());
-    let begun = deliveries.clone();
+    let connect_info = connection.connect_info();
+    let received = RequestQueue::default();
+    let deliveries = DeliveryTracker::new(received.clone());
+    let tracker = deliveries.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(arrived.clone());
-        request.extensions_mut().insert(begun.begin());
+        request.extensions_mut().insert(connect_info.clone());
+        request.extensions_mut().insert(tracker.begin());
         if let Some(uri) = path::normalized(request.uri()) {
             *request.uri_mut() = uri;
         }
@@ -109,13 +109,13 @@ where
     });
     let http = http(deliveries.clone());
     let mut connection = pin!(http.serve_connection(TokioIo::new(connection), service));
-    let mut attendance = Attendance::new(received);
+    let mut driver = ConnectionDriver::new(received);
     let mut stopped = pin!(stopping.cancelled());
     let mut is_stopping = false;
-    let mut looks = interval_at(Instant::now() + UNUSED_MAX, UNUSED_MAX);
+    let mut idle_checks = interval_at(Instant::now() + IDLE_TIMEOUT, IDLE_TIMEOUT);
     let closed = poll_fn(|task| {
-        while looks.poll_tick(task).is_ready() {
-            if !deliveries.are_over() {
+        while idle_checks.poll_tick(task).is_ready() {
+            if !deliveries.is_idle() {
                 continue;
             }
             if is_stopping {
@@ -125,7 +125,7 @@ where
             is_stopping = true;
             connection.as_mut().graceful_shutdown();
         }
-        attendance.poll(task, |context| {
+        driver.poll(task, |context| {
             if !is_stopping && stopped.as_mut().poll(context).is_ready() {
                 is_stopping = true;
                 connection.as_mut().graceful_shutdown();
@@ -139,7 +139,7 @@ where
 }
 
 /// An HTTP/1 and HTTP/2 server that runs its requests on this executor.
-fn http(requests: Deliveries) -> auto::Builder<Deliveries> {
+fn http(requests: DeliveryTracker) -> auto::Builder<DeliveryTracker> {
     let (stream_window, connection_window) = Audience::Clients.windows();
     let mut http = auto::Builder::new(requests);
     http.http1().timer(TokioTimer::new());
@@ -147,8 +147,8 @@ fn http(requests: Deliveries) -> auto::Builder<Deliveries> {
         .timer(TokioTimer::new())
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
-        .keep_alive_interval(KEEPALIVE_EVERY)
-        .keep_alive_timeout(KEEPALIVE_WITHIN)
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .max_concurrent_streams(STREAMS_MAX)
         .max_local_error_reset_streams(None::<usize>);
     http
@@ -161,12 +161,12 @@ mod tests {
     use super::*;
 
     /// Starts a server with the given connection limit, and returns three client streams.
-    fn port(most: usize) -> [DuplexStream; 3] {
+    fn start_server(limit: usize) -> [DuplexStream; 3] {
         let (clients, nodes): (Vec<_>, Vec<_>) = (0..3).map(|_| duplex(1 << 10)).unzip();
         let connections = futures::stream::iter(nodes.into_iter().map(Ok)).chain(futures::stream::pending());
         let routes = Routes::from(Router::new());
         tokio::spawn(serve(
-            (connections, Room::new(most)),
+            (connections, ConnectionLimiter::new(limit)),
             routes,
             CancellationToken::new(),
         ));
@@ -174,21 +174,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_beyond_the_limit_is_closed_at_once_and_the_others_are_answered() {
-        let [mut first, mut second, _] = port(1);
+    async fn excess_connection_is_closed_and_others_are_served() {
+        let [mut first, mut second, _] = start_server(1);
         assert_eq!(second.read(&mut [0; 1]).await.unwrap(), 0, "it is closed");
         let request = b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
         first.write_all(request).await.unwrap();
-        let mut answer = String::new();
-        first.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
+        let mut response = String::new();
+        first.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 404"), "{response}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_asks_for_nothing_is_not_kept_for_ever() {
-        let begun = Instant::now();
-        let [mut silent, ..] = port(100);
+    async fn idle_connection_is_closed() {
+        let started = Instant::now();
+        let [mut silent, ..] = start_server(100);
         assert_eq!(silent.read(&mut [0; 1]).await.unwrap(), 0, "it is closed");
-        assert!((UNUSED_MAX..2 * UNUSED_MAX).contains(&begun.elapsed()));
+        assert!((IDLE_TIMEOUT..2 * IDLE_TIMEOUT).contains(&started.elapsed()));
     }
 }

@@ -6,8 +6,8 @@ mod connect;
 mod guard;
 mod outcomes;
 mod outgoing;
-mod place;
-mod site;
+mod slot;
+mod csrf;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use covey_auth::Door;
+use covey_auth::Authorizer;
 use covey_membership::Membership;
 use covey_proto::connect::TIMEOUT_HEADER;
 use covey_proto::metadata::{REQUEST_ID, USER};
@@ -33,37 +33,37 @@ use tracing::Instrument;
 use uuid::Uuid;
 
 use crate::connection::Delivery;
-use crate::idle::{Bounds, UNPROVED_BYTES_MAX, bounded};
+use crate::idle::{BodyLimits, PUBLIC_REQUEST_BYTES_MAX, bounded};
 use crate::inflate::Encoding;
 use crate::{body, intake};
 use call::{Call, METHODS, Streams};
-use guard::Entrance;
+use guard::PortKind;
 pub(crate) use guard::check_page;
-pub use guard::{Guard, arrival};
+pub use guard::{Guard, connection_info};
 use outcomes::{Outcomes, code_of};
 pub(crate) use outgoing::deliver;
-use place::Places;
+use slot::RequestSlots;
 
 /// The longest deadline that a request may have.
 const DEADLINE_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// The maximum margin by which the node responds before the caller's timeout. The node's error explains the delay better than a
 /// client-side timeout.
-const ANSWER_EARLIER_MAX: Duration = Duration::from_millis(100);
+const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The memory budget for operator and probe messages, which are small and exempt from client limits but must be read for
 /// authorization.
-const OPERATED_BYTES: u64 = 8 << 20;
+const OPERATOR_BUDGET_BYTES: u64 = 8 << 20;
 
 /// The header with the compression of gRPC messages.
 const ENCODING: &str = "grpc-encoding";
 
 /// How much of a rejected request's body is read, and for how long.
 const DISCARDED_MAX: usize = 1 << 20;
-const DISCARD_WITHIN: Duration = Duration::from_millis(100);
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The status codes for which operators are advised to set alerts.
-const ALARMING_CODES: [&str; 5] = [
+const ALERTING_CODES: [&str; 5] = [
     "DataLoss",
     "DeadlineExceeded",
     "Internal",
@@ -73,33 +73,33 @@ const ALARMING_CODES: [&str; 5] = [
 
 /// The state of the admission middleware.
 #[derive(Clone)]
-pub struct Gate {
+pub struct AdmissionControl {
     /// The parts of the running node.
     pub context: Context,
     /// Tracks whether this node still belongs to the cluster.
     pub membership: Membership,
     /// Authenticates and authorizes requests.
-    pub door: Door,
-    entrance: Entrance,
-    places: Places,
-    operated: Budget,
+    pub authorizer: Authorizer,
+    port: PortKind,
+    slots: RequestSlots,
+    operator_budget: Budget,
     outcomes: Outcomes,
     tracer: Tracer,
     /// Formats errors on MLflow routes.
     mlflow_error: fn(&Status) -> Response,
 }
 
-impl Gate {
+impl AdmissionControl {
     /// Creates the admission control for a node's client port, with all slots free.
     pub fn new(
         context: Context,
         membership: Membership,
-        door: Door,
+        authorizer: Authorizer,
         mlflow_error: fn(&Status) -> Response,
     ) -> Self {
         // Initialize the counters, because `rate()` misses the first event of a series that starts at one.
         for method in METHODS.keys() {
-            for code in ALARMING_CODES {
+            for code in ALERTING_CODES {
                 context
                     .metrics
                     .requests
@@ -108,46 +108,46 @@ impl Gate {
         }
         Self {
             tracer: Tracer::start(context.config.collector.as_ref(), context.groups.node()),
-            door,
+            authorizer,
             context,
             membership,
-            entrance: Entrance::Clients,
-            places: Places::default(),
+            port: PortKind::Clients,
+            slots: RequestSlots::default(),
             mlflow_error,
-            operated: Budget::new("requests of operators", OPERATED_BYTES, OPERATED_BYTES),
+            operator_budget: Budget::new("requests of operators", OPERATOR_BUDGET_BYTES, OPERATOR_BUDGET_BYTES),
             outcomes: Outcomes::default(),
         }
     }
 
     /// The node's authorizer.
-    pub fn door(&self) -> &Door {
-        &self.door
+    pub fn authorizer(&self) -> &Authorizer {
+        &self.authorizer
     }
 
     /// Adapts this admission control to the peer port.
     #[must_use]
     pub fn for_peers(self) -> Self {
-        let entrance = Entrance::Peers;
-        Self { entrance, ..self }
+        let port = PortKind::Peers;
+        Self { port, ..self }
     }
 }
 
 /// Determines the caller, runs the request in its own span until the deadline, and counts it.
-pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) -> Response {
+pub async fn admit(State(admission): State<Arc<AdmissionControl>>, mut request: Request, next: Next) -> Response {
     let started = Instant::now();
-    let call = match Call::of(&request) {
+    let call = match Call::from_request(&request) {
         Ok(call) => call,
-        Err(misfit) => {
+        Err(error) => {
             discard(request.into_body()).await;
-            return misfit.response();
+            return error.response();
         }
     };
     let (method, streams) = (call.method.as_str(), call.streams);
-    let (request_id, wrong) = match request_id_of(request.headers()) {
+    let (request_id, id_error) = match parse_request_id(request.headers()) {
         Ok(id) => (id, None),
         Err(failure) => (Uuid::new_v4(), call.writes().then_some(failure)),
     };
-    let mut caller = caller_of(request.headers(), request_id, streams, started);
+    let mut caller = parse_caller(request.headers(), request_id, streams, started);
     let mut digits = Uuid::encode_buffer();
     let id = &*request_id.simple().encode_lower(&mut digits);
     let parent = request
@@ -155,47 +155,47 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
         .get(PARENT)
         .and_then(|value| value.to_str().ok());
     // Background peer requests do not start traces.
-    let may_trace = parent.is_some() || gate.entrance == Entrance::Clients;
+    let may_trace = parent.is_some() || admission.port == PortKind::Clients;
     let (hop, trace) = may_trace
-        .then(|| gate.tracer.arrive(method, id, parent))
+        .then(|| admission.tracer.start_request(method, id, parent))
         .flatten()
         .unzip();
     caller.trace = trace;
     let (deadline, delivery) = (caller.deadline, request.extensions().get::<Delivery>().cloned());
-    let is_allowed = wrong.map_or_else(|| site::check(&request, gate.door.is_guarded()), Err);
-    let entered = match is_allowed.and_then(|()| gate.enter(&call)) {
-        Ok(place) => {
-            let guard = Guard::of((&gate.door, gate.entrance), &call, &mut request, &mut caller).await;
-            guard.and_then(|guard| Ok((gate.share(place, guard.as_deref())?, guard)))
+    let is_allowed = id_error.map_or_else(|| csrf::check(&request, admission.authorizer.is_auth_enabled()), Err);
+    let admitted = match is_allowed.and_then(|()| admission.acquire_slot(&call)) {
+        Ok(slot) => {
+            let guard = Guard::for_request((&admission.authorizer, admission.port), &call, &mut request, &mut caller).await;
+            guard.and_then(|guard| Ok((admission.apply_rate_limit(slot, guard.as_deref())?, guard)))
         }
         Err(failure) => Err(failure),
     };
     let span = tracing::info_span!("request", %method, %id, by = %caller.by);
     request.extensions_mut().insert(caller.clone());
 
-    let answer = match entered {
+    let result = match admitted {
         Err(failure) => {
             discard(request.into_body()).await;
-            Ok(refused(&gate, &call, failure))
+            Ok(error_response(&admission, &call, failure))
         }
-        Ok((place, guard)) => {
-            request = place.receive(request.map(|body| bounded(body, bounds(&call))), streams);
-            let answered = answer(&gate, &caller, (&call, guard), request, next);
-            let answered = timeout_at(deadline, answered).instrument(span.clone()).await;
-            answered.map(|response| place.send(response, (caller, delivery), streams))
+        Ok((slot, guard)) => {
+            request = slot.receive(request.map(|body| bounded(body, bounds(&call))), streams);
+            let handled = handle(&admission, &caller, (&call, guard), request, next);
+            let handled = timeout_at(deadline, handled).instrument(span.clone()).await;
+            handled.map(|response| slot.send(response, (caller, delivery), streams))
         }
     };
-    let late = || Failure::DeadlineExceeded {
+    let deadline_error = || Failure::DeadlineExceeded {
         what: method.to_owned(),
     };
-    let mut response = answer.unwrap_or_else(|_| refused(&gate, &call, late()));
+    let mut response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error()));
     if let Ok(id) = HeaderValue::from_str(id) {
         response.headers_mut().insert(REQUEST_ID, id);
     }
     let code = code_of(&response);
     let seconds = started.elapsed().as_secs_f64();
-    gate.outcomes
-        .count(&gate.context.metrics, (&call, &code), seconds);
+    admission.outcomes
+        .count(&admission.context.metrics, (&call, &code), seconds);
     if let Some(hop) = hop {
         hop.end(&code);
     }
@@ -204,8 +204,8 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
 }
 
 /// Receives a request body, subject to the memory budget and authorization, and calls the service.
-async fn answer(
-    gate: &Gate,
+async fn handle(
+    admission: &AdmissionControl,
     caller: &Caller,
     (call, guard): (&Call, Option<Arc<Guard>>),
     mut request: Request,
@@ -213,57 +213,57 @@ async fn answer(
 ) -> Response {
     let is_read = guard.as_ref().is_some_and(|guard| guard.reads_messages());
     let budget = match call.is_limited {
-        true => &gate.context.memory.requests,
-        false => &gate.operated,
+        true => &admission.context.memory.requests,
+        false => &admission.operator_budget,
     };
-    let room = (budget, &gate.context.compute);
-    if let Some(form) = &call.form {
-        request = match form.to_grpc(room, caller, request).await {
+    let resources = (budget, &admission.context.compute);
+    if let Some(connect_format) = &call.connect_format {
+        request = match connect_format.to_grpc(resources, caller, request).await {
             Ok(request) => request,
-            Err(failure) => return refused(gate, call, failure),
+            Err(failure) => return error_response(admission, call, failure),
         };
     }
     if call.is_limited || is_read {
         let (mut head, body) = request.into_parts();
-        let how = (call.method.as_str(), encoding_of(&mut head.headers));
-        let body = match intake::receive(budget, (caller, guard.clone()), how, body).await {
+        let framing = (call.method.as_str(), take_encoding(&mut head.headers));
+        let body = match intake::receive(budget, (caller, guard.clone()), framing, body).await {
             Ok(body) => body,
             Err((failure, rest)) => {
                 discard(rest).await;
-                return refused(gate, call, *failure);
+                return error_response(admission, call, *failure);
             }
         };
         request = Request::from_parts(head, body);
     }
     if let Some(guard) = guard {
-        if let Err(failure) = guard.spend().await {
+        if let Err(failure) = guard.consume_token().await {
             discard(request.into_body()).await;
-            return refused(gate, call, failure);
+            return error_response(admission, call, failure);
         }
         request.extensions_mut().insert(guard);
     }
     let mut response = next.run(request).await;
-    if let Some(form) = &call.form {
-        response = form.of_grpc(room, caller, response).await;
+    if let Some(connect_format) = &call.connect_format {
+        response = connect_format.convert_response(resources, caller, response).await;
     }
     response
 }
 
 /// The limits on a call's request body.
-fn bounds(call: &Call) -> Bounds {
-    let Bounds { silence, bytes } = Bounds::default();
-    Bounds {
+fn bounds(call: &Call) -> BodyLimits {
+    let BodyLimits { idle_timeout, bytes } = BodyLimits::default();
+    BodyLimits {
         // A bidirectional stream may be idle between requests.
-        silence: silence.filter(|_| !(call.streams.request && call.streams.reply)),
-        bytes: if call.is_open() { UNPROVED_BYTES_MAX } else { bytes },
+        idle_timeout: idle_timeout.filter(|_| !(call.streams.request && call.streams.reply)),
+        bytes: if call.is_public() { PUBLIC_REQUEST_BYTES_MAX } else { bytes },
     }
 }
 
 /// The message compression. Removes the header, because the service receives decompressed messages. An unknown encoding is left
 /// for the service to reject.
-fn encoding_of(headers: &mut HeaderMap) -> Option<Encoding> {
+fn take_encoding(headers: &mut HeaderMap) -> Option<Encoding> {
     let name = headers.get(ENCODING)?.to_str().ok()?;
-    let encoding = Encoding::named(name).ok()??;
+    let encoding = Encoding::from_name(name).ok()??;
     headers.remove(ENCODING);
     Some(encoding)
 }
@@ -281,12 +281,12 @@ async fn discard(body: Body) {
         }
     };
     // A body that takes longer resets the stream.
-    let _ = timeout(DISCARD_WITHIN, reading).await;
+    let _ = timeout(DISCARD_TIMEOUT, reading).await;
 }
 
 /// The request id, which is the same in all retries of a request. A write with an invalid id is rejected, because its retries
 /// would be applied again. A read is safe to repeat and accepts any id.
-fn request_id_of(headers: &HeaderMap) -> Result<Uuid, Failure> {
+fn parse_request_id(headers: &HeaderMap) -> Result<Uuid, Failure> {
     let Some(given) = headers.get(REQUEST_ID).filter(|id| !id.is_empty()) else {
         return Ok(Uuid::new_v4());
     };
@@ -299,13 +299,13 @@ fn request_id_of(headers: &HeaderMap) -> Result<Uuid, Failure> {
 
 /// The caller according to the headers. A stream without a deadline gets the longest one, because it may last as long as there is
 /// data.
-fn caller_of(headers: &HeaderMap, request_id: Uuid, streams: Streams, now: Instant) -> Caller {
+fn parse_caller(headers: &HeaderMap, request_id: Uuid, streams: Streams, now: Instant) -> Caller {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let by = text(USER).filter(|user| !user.is_empty()).unwrap_or("anonymous");
     let allowed = text("grpc-timeout")
-        .and_then(timeout_of)
-        .or_else(|| covey_proto::connect::timeout(text(TIMEOUT_HEADER)?))
-        .map(|timeout| timeout - (timeout / 20).min(ANSWER_EARLIER_MAX))
+        .and_then(parse_grpc_timeout)
+        .or_else(|| covey_proto::connect::parse_timeout(text(TIMEOUT_HEADER)?))
+        .map(|timeout| timeout - (timeout / 20).min(DEADLINE_MARGIN_MAX))
         .unwrap_or(match streams.request || streams.reply {
             true => DEADLINE_MAX,
             false => DEADLINE_DEFAULT,
@@ -315,7 +315,7 @@ fn caller_of(headers: &HeaderMap, request_id: Uuid, streams: Streams, now: Insta
 }
 
 /// Parses a gRPC timeout: up to eight digits and a unit.
-fn timeout_of(text: &str) -> Option<Duration> {
+fn parse_grpc_timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
     match unit {
@@ -329,12 +329,12 @@ fn timeout_of(text: &str) -> Option<Duration> {
     }
 }
 
-fn refused(gate: &Gate, call: &Call, failure: Failure) -> Response {
+fn error_response(gate: &AdmissionControl, call: &Call, failure: Failure) -> Response {
     let status = Status::from(failure);
-    match (&call.form, call.is_http) {
-        (Some(_), _) => connect::refusal(&status),
-        (None, true) if call.is_of_mlflow() => (gate.mlflow_error)(&status),
-        (None, true) => body::refusal(&status),
+    match (&call.connect_format, call.is_http) {
+        (Some(_), _) => connect::error_response(&status),
+        (None, true) if call.is_mlflow() => (gate.mlflow_error)(&status),
+        (None, true) => body::error_response(&status),
         (None, false) => status.into_http::<Body>().into_response(),
     }
 }

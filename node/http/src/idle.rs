@@ -14,24 +14,24 @@ use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
 /// The longest wait for the next part of a request.
-const SILENT_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of an unauthenticated request. Such calls take at most a name.
-pub(crate) const UNPROVED_BYTES_MAX: usize = 256 << 10;
+pub(crate) const PUBLIC_REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// Limits on a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub struct BodyLimits {
     /// The longest wait for the next frame, or `None` for no limit.
-    pub silence: Option<Duration>,
+    pub idle_timeout: Option<Duration>,
     /// The maximum total size.
     pub bytes: usize,
 }
 
-impl Default for Bounds {
+impl Default for BodyLimits {
     /// The limits for most calls, which enforce their own size limits.
     fn default() -> Self {
         Self {
-            silence: Some(SILENT_MAX),
+            idle_timeout: Some(IDLE_TIMEOUT),
             bytes: usize::MAX,
         }
     }
@@ -40,45 +40,45 @@ impl Default for Bounds {
 /// The error for a body that exceeds a limit. Its source is the client's status, because tonic looks for it there.
 #[derive(Debug, thiserror::Error)]
 #[error("the request body was not fully read")]
-struct Cut {
-    why: Why,
+struct BodyLimitError {
+    reason: ExceededLimit,
     #[source]
     status: Status,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Why {
+enum ExceededLimit {
     /// No data arrived for this long.
-    Silent(Duration),
+    Idle(Duration),
     /// The body exceeds this many bytes.
-    Large(usize),
+    Size(usize),
 }
 
-impl Why {
+impl ExceededLimit {
     fn failure(self) -> Failure {
         match self {
-            Self::Silent(limit) => Failure::DeadlineExceeded {
+            Self::Idle(limit) => Failure::DeadlineExceeded {
                 what: format!("the next part of the request, awaited for {} s,", limit.as_secs()),
             },
-            Self::Large(limit) => {
+            Self::Size(limit) => {
                 let reason = format!("it has more than {limit} bytes, and this call takes a name at most");
                 Failure::invalid("the request", reason)
             }
         }
     }
 
-    fn cut(self) -> BoxError {
+    fn into_error(self) -> BoxError {
         let status = self.failure().into();
-        Cut { why: self, status }.into()
+        BodyLimitError { reason: self, status }.into()
     }
 }
 
 /// Converts a body error to a [`Failure`].
-pub fn broken(error: axum::Error) -> Failure {
+pub fn body_failure(error: axum::Error) -> Failure {
     let mut cause: Option<&(dyn StdError + 'static)> = Some(&error);
     while let Some(found) = cause {
-        if let Some(cut) = found.downcast_ref::<Cut>() {
-            return cut.why.failure();
+        if let Some(exceeded) = found.downcast_ref::<BodyLimitError>() {
+            return exceeded.reason.failure();
         }
         cause = found.source();
     }
@@ -89,25 +89,25 @@ pub fn broken(error: axum::Error) -> Failure {
 }
 
 /// Wraps a body so that it fails when it exceeds these limits.
-pub(crate) fn bounded(body: Body, bounds: Bounds) -> Body {
-    Body::new(Bounded {
+pub(crate) fn bounded(body: Body, bounds: BodyLimits) -> Body {
+    Body::new(BoundedBody {
         body,
-        left: bounds.bytes,
+        remaining: bounds.bytes,
         bounds,
-        silence: None,
+        idle_timer: None,
     })
 }
 
-struct Bounded {
+struct BoundedBody {
     body: Body,
-    bounds: Bounds,
+    bounds: BodyLimits,
     /// The remaining byte allowance.
-    left: usize,
+    remaining: usize,
     /// The idle timer. `None` while data is arriving.
-    silence: Option<Pin<Box<Sleep>>>,
+    idle_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl HttpBody for Bounded {
+impl HttpBody for BoundedBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -117,26 +117,26 @@ impl HttpBody for Bounded {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = &mut *self;
         if let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) {
-            this.silence = None;
+            this.idle_timer = None;
             let bytes = match &frame {
                 Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len),
                 Some(Err(_)) | None => 0,
             };
-            return Poll::Ready(match this.left.checked_sub(bytes) {
-                Some(left) => {
-                    this.left = left;
+            return Poll::Ready(match this.remaining.checked_sub(bytes) {
+                Some(remaining) => {
+                    this.remaining = remaining;
                     frame.map(|frame| frame.map_err(axum::Error::into_inner))
                 }
-                None => Some(Err(Why::Large(this.bounds.bytes).cut())),
+                None => Some(Err(ExceededLimit::Size(this.bounds.bytes).into_error())),
             });
         }
-        let Some(limit) = this.bounds.silence else {
+        let Some(limit) = this.bounds.idle_timeout else {
             return Poll::Pending;
         };
         // sleep: an idle client produces no event.
-        let silence = this.silence.get_or_insert_with(|| Box::pin(sleep(limit)));
-        ready!(silence.as_mut().poll(context));
-        Poll::Ready(Some(Err(Why::Silent(limit).cut())))
+        let timer = this.idle_timer.get_or_insert_with(|| Box::pin(sleep(limit)));
+        ready!(timer.as_mut().poll(context));
+        Poll::Ready(Some(Err(ExceededLimit::Idle(limit).into_error())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -161,44 +161,44 @@ mod tests {
     const PARTS: u32 = 5;
 
     #[tokio::test(start_paused = true)]
-    async fn a_stream_may_take_longer_than_the_limit_as_long_as_something_comes() {
-        let nearly = SILENT_MAX - Duration::from_secs(1);
+    async fn active_stream_outlasts_the_idle_timeout() {
+        let delay = IDLE_TIMEOUT - Duration::from_secs(1);
         let parts = stream::unfold(0, move |sent| async move {
-            timeout(nearly, pending::<()>()).await.unwrap_err();
+            timeout(delay, pending::<()>()).await.unwrap_err();
             (sent < PARTS).then_some((Ok::<_, axum::Error>(Bytes::from_static(b"part")), sent + 1))
         });
-        let body = bounded(Body::from_stream(parts), Bounds::default());
-        let whole = to_bytes(body, usize::MAX).await;
-        assert_eq!(whole.unwrap().len(), 4 * PARTS as usize);
+        let body = bounded(Body::from_stream(parts), BodyLimits::default());
+        let bytes = to_bytes(body, usize::MAX).await;
+        assert_eq!(bytes.unwrap().len(), 4 * PARTS as usize);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_of_which_nothing_comes_ends_with_a_deadline() {
+    async fn idle_request_fails_with_deadline_exceeded() {
         let silent = || {
             let silent = Body::from_stream(stream::pending::<Result<Bytes, axum::Error>>());
-            to_bytes(bounded(silent, Bounds::default()), usize::MAX)
+            to_bytes(bounded(silent, BodyLimits::default()), usize::MAX)
         };
         let status = Status::from_error(Box::new(silent().await.unwrap_err()));
         assert_eq!(status.code(), tonic::Code::DeadlineExceeded, "{status}");
-        let failure = broken(silent().await.unwrap_err());
+        let failure = body_failure(silent().await.unwrap_err());
         assert!(matches!(failure, Failure::DeadlineExceeded { .. }), "{failure}");
     }
 
     #[tokio::test]
-    async fn of_somebody_who_proves_nothing_only_a_small_request_is_read() {
-        let bounds = Bounds {
-            bytes: UNPROVED_BYTES_MAX,
-            ..Bounds::default()
+    async fn unauthenticated_request_size_is_limited() {
+        let bounds = BodyLimits {
+            bytes: PUBLIC_REQUEST_BYTES_MAX,
+            ..BodyLimits::default()
         };
         let sent = |parts: usize| {
-            let part = || Ok::<_, axum::Error>(Bytes::from(vec![0; UNPROVED_BYTES_MAX / 2]));
+            let part = || Ok::<_, axum::Error>(Bytes::from(vec![0; PUBLIC_REQUEST_BYTES_MAX / 2]));
             let parts = stream::iter((0..parts).map(move |_| part()));
             to_bytes(bounded(Body::from_stream(parts), bounds), usize::MAX)
         };
-        assert_eq!(sent(2).await.unwrap().len(), UNPROVED_BYTES_MAX);
-        let refused = broken(sent(3).await.unwrap_err()).to_string();
+        assert_eq!(sent(2).await.unwrap().len(), PUBLIC_REQUEST_BYTES_MAX);
+        let message = body_failure(sent(3).await.unwrap_err()).to_string();
         assert_eq!(
-            refused,
+            message,
             "the request is invalid: it has more than 262144 bytes, and this call takes a name at most"
         );
     }

@@ -17,7 +17,7 @@ pub(crate) enum Encoding {
 
 impl Encoding {
     /// Parses an encoding name. Returns `None` for uncompressed data.
-    pub(crate) fn named(name: &str) -> Result<Option<Self>, Failure> {
+    pub(crate) fn from_name(name: &str) -> Result<Option<Self>, Failure> {
         match name {
             "" | "identity" => Ok(None),
             "gzip" => Ok(Some(Self::Gzip)),
@@ -29,16 +29,16 @@ impl Encoding {
         }
     }
 
-    /// Decompresses up to `limit` bytes. `pay` reserves additional memory.
+    /// Decompresses up to `limit` bytes. `reserve` reserves additional memory.
     pub(crate) fn inflate(
         self,
         data: &[u8],
         limit: usize,
-        pay: impl FnMut(u64) -> Result<(), Failure>,
+        reserve: impl FnMut(u64) -> Result<(), Failure>,
     ) -> Result<Vec<u8>, Failure> {
         match self {
-            Self::Gzip => read(GzDecoder::new(data), limit, pay),
-            Self::Deflate => read(ZlibDecoder::new(data), limit, pay),
+            Self::Gzip => read(GzDecoder::new(data), limit, reserve),
+            Self::Deflate => read(ZlibDecoder::new(data), limit, reserve),
         }
     }
 }
@@ -46,21 +46,21 @@ impl Encoding {
 fn read(
     mut data: impl Read,
     limit: usize,
-    mut pay: impl FnMut(u64) -> Result<(), Failure>,
+    mut reserve: impl FnMut(u64) -> Result<(), Failure>,
 ) -> Result<Vec<u8>, Failure> {
-    let mut original = Vec::new();
+    let mut output = Vec::new();
     loop {
-        let before = original.len();
+        let before = output.len();
         // Twice the bytes, because the buffer grows by doubling.
-        pay(2 * STEP_BYTES as u64)?;
-        let step = data.by_ref().take(STEP_BYTES as u64).read_to_end(&mut original);
+        reserve(2 * STEP_BYTES as u64)?;
+        let step = data.by_ref().take(STEP_BYTES as u64).read_to_end(&mut output);
         step.map_err(|error| Failure::invalid("compressed data", error.to_string()))?;
-        if original.len() > limit {
+        if output.len() > limit {
             let reason = format!("it has more than {limit} bytes when it is decompressed");
             return Err(Failure::invalid("compressed data", reason));
         }
-        if original.len() == before {
-            return Ok(original);
+        if output.len() == before {
+            return Ok(output);
         }
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_comes_out_as_it_went_in() {
+    fn compression_round_trips() {
         let data: Vec<u8> = (0..200_000_u32).flat_map(u32::to_le_bytes).collect();
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         gzip.write_all(&data).unwrap();
@@ -86,35 +86,35 @@ mod tests {
             ("deflate", deflate.finish().unwrap()),
         ];
         for (name, compressed) in cases {
-            let encoding = Encoding::named(name).unwrap().unwrap();
-            let mut paid = 0;
-            let pay = |bytes| {
-                paid += bytes;
+            let encoding = Encoding::from_name(name).unwrap().unwrap();
+            let mut reserved = 0;
+            let reserve = |bytes| {
+                reserved += bytes;
                 Ok(())
             };
-            assert_eq!(encoding.inflate(&compressed, 1 << 20, pay).unwrap(), data);
-            assert!(paid >= data.len() as u64);
+            assert_eq!(encoding.inflate(&compressed, 1 << 20, reserve).unwrap(), data);
+            assert!(reserved >= data.len() as u64);
         }
     }
 
     #[test]
-    fn data_that_grows_too_large_is_refused_before_it_is_all_there() {
+    fn decompression_bomb_is_rejected_early() {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         gzip.write_all(&vec![0; 32 << 20]).unwrap();
         let compressed = gzip.finish().unwrap();
-        let mut paid = 0;
-        let pay = |bytes| {
-            paid += bytes;
+        let mut reserved = 0;
+        let reserve = |bytes| {
+            reserved += bytes;
             Ok(())
         };
-        let refused = Encoding::Gzip.inflate(&compressed, 1 << 20, pay).unwrap_err();
+        let error = Encoding::Gzip.inflate(&compressed, 1 << 20, reserve).unwrap_err();
         assert!(
-            refused.to_string().contains("more than 1048576 bytes"),
-            "{refused}"
+            error.to_string().contains("more than 1048576 bytes"),
+            "{error}"
         );
-        assert!(paid < 4 << 20, "{paid}");
-        let broken = Encoding::Gzip.inflate(b"no gzip", 1 << 20, |_| Ok(()));
-        assert!(broken.is_err());
-        assert!(Encoding::named("br").is_err());
+        assert!(reserved < 4 << 20, "{reserved}");
+        let corrupt = Encoding::Gzip.inflate(b"no gzip", 1 << 20, |_| Ok(()));
+        assert!(corrupt.is_err());
+        assert!(Encoding::from_name("br").is_err());
     }
 }

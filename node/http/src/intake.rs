@@ -17,7 +17,7 @@ use futures::stream::{self, StreamExt as _};
 use tonic::Status;
 
 use crate::front::Guard;
-use crate::idle::broken;
+use crate::idle::body_failure;
 use crate::inflate::Encoding;
 use shapes::{Method, SHAPES};
 
@@ -61,13 +61,13 @@ pub(crate) async fn receive(
         decoding: None,
     };
     let first = match intake.first().await {
-        Ok((first, Whole::Yes)) => return Ok(first.map_or_else(Body::empty, Body::from)),
-        Ok((first, Whole::No)) => first,
+        Ok((first, EndOfBody::Yes)) => return Ok(first.map_or_else(Body::empty, Body::from)),
+        Ok((first, EndOfBody::No)) => first,
         Err(failure) => return Err((Box::new(failure), Body::from_stream(intake.parts))),
     };
     let following = stream::try_unfold(intake, |mut intake: Intake| async move {
-        intake.is_decoded();
-        let next = intake.next(Patience::UntilDeadline).await?;
+        intake.on_decoded();
+        let next = intake.next(MemoryWait::UntilDeadline).await?;
         Ok::<_, Status>(next.map(|message| (message, intake)))
     });
     let messages = stream::iter(first.map(Ok)).chain(following);
@@ -76,14 +76,14 @@ pub(crate) async fn receive(
 
 /// Whether to wait for free memory.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Patience {
+enum MemoryWait {
     None,
     UntilDeadline,
 }
 
 /// Whether a message is the entire request body.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Whole {
+enum EndOfBody {
     Yes,
     No,
 }
@@ -105,76 +105,76 @@ struct Intake {
 
 impl Intake {
     /// The first message, and whether it is known to be the only one.
-    async fn first(&mut self) -> Result<(Option<Bytes>, Whole), Failure> {
-        let first = self.next(Patience::None).await?;
+    async fn first(&mut self) -> Result<(Option<Bytes>, EndOfBody), Failure> {
+        let first = self.next(MemoryWait::None).await?;
         let is_small = first.as_ref().is_some_and(|message| message.len() <= SMALL_BYTES);
         if self.method.is_stream || !is_small || !self.rest.is_empty() {
-            return Ok((first, Whole::No));
+            return Ok((first, EndOfBody::No));
         }
-        while let Some(part) = self.part().await? {
+        while let Some(part) = self.next_part().await? {
             if !part.is_empty() {
                 self.rest = part;
-                return Ok((first, Whole::No));
+                return Ok((first, EndOfBody::No));
             }
         }
         if let Some((lease, _)) = self.decoding.take() {
             self.caller.hold(lease);
         }
-        Ok((first, Whole::Yes))
+        Ok((first, EndOfBody::Yes))
     }
 
     /// The next message as it was sent, with its header; `None` at the end.
-    async fn next(&mut self, patience: Patience) -> Result<Option<Bytes>, Failure> {
-        let mut found = std::mem::take(&mut self.rest);
-        while found.len() < HEADER_BYTES {
-            match self.part().await? {
-                Some(part) if found.is_empty() => found = part,
+    async fn next(&mut self, wait: MemoryWait) -> Result<Option<Bytes>, Failure> {
+        let mut frame = std::mem::take(&mut self.rest);
+        while frame.len() < HEADER_BYTES {
+            match self.next_part().await? {
+                Some(part) if frame.is_empty() => frame = part,
                 Some(part) => {
-                    let mut joined = BytesMut::from(&found[..]);
+                    let mut joined = BytesMut::from(&frame[..]);
                     joined.extend_from_slice(&part);
-                    found = joined.freeze();
+                    frame = joined.freeze();
                 }
-                None => return Ok(Some(found).filter(|found| !found.is_empty())),
+                None => return Ok(Some(frame).filter(|frame| !frame.is_empty())),
             }
         }
-        let length = HEADER_BYTES + (&found[1..HEADER_BYTES]).get_u32() as usize;
+        let length = HEADER_BYTES + (&frame[1..HEADER_BYTES]).get_u32() as usize;
         if length > HEADER_BYTES + MESSAGE_BYTES_MAX {
-            return Ok(Some(found));
+            return Ok(Some(frame));
         }
         // The bytes are in memory twice: in this buffer and in the decoder's.
-        let gathered = 2 * length as u64;
-        let lease = take(&self.budget, &self.caller, gathered, patience).await?;
-        if found.len() < length {
-            let mut whole = BytesMut::with_capacity(length);
-            whole.extend_from_slice(&found);
-            while whole.len() < length {
-                match self.part().await? {
-                    Some(part) => whole.extend_from_slice(&part),
+        let buffered = 2 * length as u64;
+        let lease = reserve_memory(&self.budget, &self.caller, buffered, wait).await?;
+        if frame.len() < length {
+            let mut buffer = BytesMut::with_capacity(length);
+            buffer.extend_from_slice(&frame);
+            while buffer.len() < length {
+                match self.next_part().await? {
+                    Some(part) => buffer.extend_from_slice(&part),
                     // The decoder reports the incomplete message.
                     None => break,
                 }
             }
-            found = whole.freeze();
+            frame = buffer.freeze();
         }
-        self.rest = found.split_off(length.min(found.len()));
-        let mut gathered = gathered;
-        if let Some(encoding) = self.encoding.filter(|_| found.first() == Some(&COMPRESSED)) {
-            found = plain(encoding, &found, &lease)?;
-            gathered = 2 * found.len() as u64;
+        self.rest = frame.split_off(length.min(frame.len()));
+        let mut buffered = buffered;
+        if let Some(encoding) = self.encoding.filter(|_| frame.first() == Some(&COMPRESSED)) {
+            frame = decompress(encoding, &frame, &lease)?;
+            buffered = 2 * frame.len() as u64;
         }
-        let message = &found[HEADER_BYTES.min(found.len())..];
+        let message = &frame[HEADER_BYTES.min(frame.len())..];
         if let Some(guard) = &self.guard {
             guard.check(message)?;
         }
-        let decoded = self.method.weigh(message);
-        lease.settle(RECEIVING, gathered + decoded)?;
+        let decoded = self.method.decoded_size(message);
+        lease.resize(RECEIVING, buffered + decoded)?;
         self.decoding = Some((lease, decoded));
-        Ok(Some(found))
+        Ok(Some(frame))
     }
 
     /// Called when the decoder has taken the last message. A single message is the whole request, and stays in memory until it is
     /// complete. For messages of a stream, the code that processes them reserves its own memory.
-    fn is_decoded(&mut self) {
+    fn on_decoded(&mut self) {
         if let Some((lease, decoded)) = self.decoding.take()
             && !self.method.is_stream
         {
@@ -183,16 +183,16 @@ impl Intake {
         }
     }
 
-    async fn part(&mut self) -> Result<Option<Bytes>, Failure> {
-        self.parts.next().await.transpose().map_err(broken)
+    async fn next_part(&mut self) -> Result<Option<Bytes>, Failure> {
+        self.parts.next().await.transpose().map_err(body_failure)
     }
 }
 
 /// Decompresses a framed message.
-fn plain(encoding: Encoding, message: &[u8], lease: &Lease) -> Result<Bytes, Failure> {
-    let pay = |bytes| lease.grow(RECEIVING, bytes);
+fn decompress(encoding: Encoding, message: &[u8], lease: &Lease) -> Result<Bytes, Failure> {
+    let reserve = |bytes| lease.grow(RECEIVING, bytes);
     let data = message.get(HEADER_BYTES..).unwrap_or_default();
-    let original = encoding.inflate(data, MESSAGE_BYTES_MAX, pay)?;
+    let original = encoding.inflate(data, MESSAGE_BYTES_MAX, reserve)?;
     let mut plain = BytesMut::with_capacity(HEADER_BYTES + original.len());
     plain.put_u8(0);
     plain.put_u32(u32::try_from(original.len()).unwrap_or(u32::MAX));
@@ -201,15 +201,15 @@ fn plain(encoding: Encoding, message: &[u8], lease: &Lease) -> Result<Bytes, Fai
 }
 
 /// Reserves memory for receiving a message. This is a separate function because a body cannot be shared between threads.
-async fn take(budget: &Budget, caller: &Caller, gathered: u64, patience: Patience) -> Result<Lease, Failure> {
+async fn reserve_memory(budget: &Budget, caller: &Caller, buffered: u64, wait: MemoryWait) -> Result<Lease, Failure> {
     let holder = caller.holder();
-    match patience {
-        Patience::None => budget.take(holder, RECEIVING, gathered),
-        Patience::UntilDeadline => {
+    match wait {
+        MemoryWait::None => budget.reserve(holder, RECEIVING, buffered),
+        MemoryWait::UntilDeadline => {
             // Waits for the memory that numbers need after decoding, so that the message is not rejected after the wait.
-            let expected = (gathered / 2 * EXPANSION).min(budget.share());
+            let expected = (buffered / 2 * EXPANSION).min(budget.caller_limit());
             budget
-                .take_in_turn(holder, RECEIVING, expected.max(gathered), caller.deadline)
+                .reserve_or_wait(holder, RECEIVING, expected.max(buffered), caller.deadline)
                 .await
         }
     }
@@ -257,17 +257,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_arrive_as_they_were_sent_and_only_a_whole_request_stays_paid_for() {
+    async fn messages_pass_unchanged_and_only_unary_requests_hold_memory() {
         let budget = Budget::new("requests", 1 << 20, 1 << 20);
         let sent = [message(100), message(3)].concat();
-        for (method, stays) in [(PUSH, true), (PUSH_STREAM, false)] {
+        for (method, holds_memory) in [(PUSH, true), (PUSH_STREAM, false)] {
             for size in [1, 7, 64, 10_000] {
                 let caller = Caller::internal("test");
                 let body = receive(&budget, (&caller, None), (method, None), body(&sent, size)).await;
-                let came: Vec<Bytes> = body.unwrap().into_data_stream().try_collect().await.unwrap();
-                let came: Vec<u8> = came.iter().flatten().copied().collect();
-                assert_eq!(came, sent);
-                assert_eq!(budget.used() > 0, stays, "{method}");
+                let output: Vec<Bytes> = body.unwrap().into_data_stream().try_collect().await.unwrap();
+                let output: Vec<u8> = output.iter().flatten().copied().collect();
+                assert_eq!(output, sent);
+                assert_eq!(budget.used() > 0, holds_memory, "{method}");
                 drop(caller);
                 assert_eq!(budget.used(), 0);
             }
@@ -275,23 +275,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_would_grow_too_large_when_decoded_is_refused_before_it_is() {
+    async fn oversized_message_is_rejected_before_decoding() {
         let budget = Budget::new("requests", 1 << 20, 1 << 20);
         let caller = Caller::internal("test");
         let sent = message(100_000);
         assert!(sent.len() < 256 << 10, "small on the wire");
-        let (refused, _) = receive(&budget, (&caller, None), (PUSH, None), body(&sent, 4_096))
+        let (error, _) = receive(&budget, (&caller, None), (PUSH, None), body(&sent, 4_096))
             .await
             .unwrap_err();
         assert!(
-            refused.to_string().contains("send it in smaller parts"),
-            "{refused}"
+            error.to_string().contains("send it in smaller parts"),
+            "{error}"
         );
         assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test]
-    async fn a_compressed_message_arrives_plain_and_pays_for_what_it_was() {
+    async fn compressed_message_is_decompressed_and_charged_at_full_size() {
         let budget = Budget::new("requests", 8 << 20, 8 << 20);
         let plain = message(10_000);
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
@@ -301,10 +301,10 @@ mod tests {
         let length = u32::try_from(data.len()).unwrap().to_be_bytes();
         let sent = [vec![COMPRESSED], length.to_vec(), data].concat();
         let caller = Caller::internal("test");
-        let how = (PUSH, Some(Encoding::Gzip));
-        let received = receive(&budget, (&caller, None), how, body(&sent, 64)).await;
-        let came: Vec<Bytes> = received.unwrap().into_data_stream().try_collect().await.unwrap();
-        assert_eq!(came.concat(), plain);
+        let framing = (PUSH, Some(Encoding::Gzip));
+        let received = receive(&budget, (&caller, None), framing, body(&sent, 64)).await;
+        let output: Vec<Bytes> = received.unwrap().into_data_stream().try_collect().await.unwrap();
+        assert_eq!(output.concat(), plain);
         assert!(budget.used() > 24 * 10_000, "{}", budget.used());
     }
 }

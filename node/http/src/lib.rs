@@ -13,6 +13,6 @@ pub mod page;
 pub mod secured;
 pub mod server;
 
-pub use front::Gate;
+pub use front::AdmissionControl;
 pub use health::Health;
-pub use server::{Audience, Ports, behind_front, public_routes, serve};
+pub use server::{Audience, Ports, with_admission, public_routes, serve};

@@ -1,8 +1,8 @@
-//! Masks PII in responses according to the caller's [`Sight`].
+//! Masks PII in responses according to the caller's [`PiiPolicy`].
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
-use covey_auth::{HiddenInModel, Sight};
+use covey_auth::{HiddenInModel, PiiPolicy};
 use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::v1;
 use covey_registry::registry;
@@ -14,11 +14,11 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
 
 /// Masks online features. A hidden feature has neither values nor a status.
-pub fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1::GetOnlineFeaturesReply {
+pub fn online(mut reply: v1::GetOnlineFeaturesReply, pii_policy: &PiiPolicy) -> v1::GetOnlineFeaturesReply {
     let hidden = reply
         .features
         .as_mut()
-        .map(|table| empty(table, sight))
+        .map(|table| clear_hidden_columns(table, pii_policy))
         .unwrap_or_default();
     for position in hidden {
         if let Some(column) = reply.statuses.get_mut(position) {
@@ -29,13 +29,13 @@ pub fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1::GetOn
 }
 
 /// Masks a prediction's input features and their contributions.
-pub fn prediction(mut reply: v1::PredictReply, sight: &Sight) -> v1::PredictReply {
+pub fn prediction(mut reply: v1::PredictReply, pii_policy: &PiiPolicy) -> v1::PredictReply {
     if let Some(table) = &mut reply.features {
-        empty(table, sight);
+        clear_hidden_columns(table, pii_policy);
     }
     if let Some(explained) = &mut reply.explanations {
         let inputs = explained.inputs.iter().enumerate();
-        let hidden = inputs.filter(|(_, input)| sight.hides(input));
+        let hidden = inputs.filter(|(_, input)| pii_policy.hides(input));
         // The last value of each row and margin belongs to no input.
         let width = explained.inputs.len() + 1;
         for position in hidden.map(|(position, _)| position).collect::<Vec<_>>() {
@@ -51,9 +51,9 @@ pub fn prediction(mut reply: v1::PredictReply, sight: &Sight) -> v1::PredictRepl
 }
 
 /// Masks a dead letter, whose reason may quote the rejected value.
-pub fn letter(mut letter: v1::DeadLetter, view: &str, sight: &Sight) -> v1::DeadLetter {
+pub fn dead_letter(mut letter: v1::DeadLetter, view: &str, pii_policy: &PiiPolicy) -> v1::DeadLetter {
     let columns = letter.row.iter_mut().flat_map(|row| &mut row.columns);
-    for column in columns.filter(|column| sight.hides_of(view, &column.name)) {
+    for column in columns.filter(|column| pii_policy.hides_in_view(view, &column.name)) {
         column.values.fill(v1::Value::default());
         let quoted = format!("`{}`", column.name);
         if letter.reason.contains(&quoted) {
@@ -69,9 +69,9 @@ pub async fn drift(
     context: &Context,
     caller: &Caller,
     mut reports: Vec<v1::DriftReport>,
-    sight: &Sight,
+    pii_policy: &PiiPolicy,
 ) -> Result<Vec<v1::DriftReport>, Failure> {
-    if sight.is_full() {
+    if pii_policy.is_unrestricted() {
         return Ok(reports);
     }
     let mut by_version = BTreeMap::new();
@@ -80,11 +80,11 @@ pub async fn drift(
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => {
                 let version = registry::version(context, caller, &report.model, report.version).await?;
-                unknown.insert(sight.hidden_in_model(context, caller, &version.spec).await?)
+                unknown.insert(pii_policy.hidden_in_model(context, caller, &version.spec).await?)
             }
         };
         for score in &mut report.scores {
-            if sight.hides(&score.feature) || hidden.inputs.contains(&score.feature) {
+            if pii_policy.hides(&score.feature) || hidden.inputs.contains(&score.feature) {
                 *score = v1::FeatureScore {
                     feature: std::mem::take(&mut score.feature),
                     masked: true,
@@ -97,8 +97,8 @@ pub async fn drift(
 }
 
 /// Masks a training set. The hashes that identify its file are omitted unless the caller may read all columns.
-pub fn dataset(manifest: DatasetManifest, sight: &Sight) -> v1::DatasetManifest {
-    let personal = sight.hidden_in_dataset(&manifest);
+pub fn dataset(manifest: DatasetManifest, pii_policy: &PiiPolicy) -> v1::DatasetManifest {
+    let personal = pii_policy.hidden_in_dataset(&manifest);
     let reply = v1::DatasetManifest::from(manifest);
     if personal.is_empty() {
         return reply;
@@ -128,10 +128,10 @@ pub fn version(mut version: ModelVersion, hidden: HiddenInModel) -> v1::ModelVer
 }
 
 /// The report of a version. Slices hold values of a feature; classes, calibration bins and slice means hold values of the label.
-pub fn report(mut report: v1::ModelReport, hidden: &HiddenInModel, sight: &Sight) -> v1::ModelReport {
+pub fn report(mut report: v1::ModelReport, hidden: &HiddenInModel, pii_policy: &PiiPolicy) -> v1::ModelReport {
     report
         .slices
-        .retain(|slice| !sight.hides(&slice.feature) && !hidden.inputs.contains(&slice.feature));
+        .retain(|slice| !pii_policy.hides(&slice.feature) && !hidden.inputs.contains(&slice.feature));
     if hidden.label.is_some() {
         remove_class_metrics(&mut report.metrics);
         if let Some(trained_on) = &mut report.trained_on {
@@ -149,16 +149,16 @@ pub async fn served_model(
     context: &Context,
     caller: &Caller,
     mut model: ServedModel,
-    sight: &Sight,
+    pii_policy: &PiiPolicy,
 ) -> Result<ServedModel, Failure> {
     if model.classes
-        && !sight.sees_predictions(&model.name)
+        && !pii_policy.allows_predictions(&model.name)
         && let Some(number) = model.versions.last()
     {
         let version = registry::version(context, caller, &model.model, *number).await?;
-        let hidden = sight.hidden_in_model(context, caller, &version.spec).await?;
+        let hidden = pii_policy.hidden_in_model(context, caller, &version.spec).await?;
         if hidden.label.is_some() {
-            model.answers = (0..model.answers.len()).map(|class| class.to_string()).collect();
+            model.output_names = (0..model.output_names.len()).map(|class| class.to_string()).collect();
         }
     }
     Ok(model)
@@ -190,12 +190,12 @@ pub fn job(mut job: v1::Job, hidden: HiddenInJob) -> v1::Job {
 }
 
 /// Rejects a declaration that would expose PII to the caller.
-pub fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &Sight) -> Result<(), Failure> {
+pub fn check_marks(views: &[covey_state::catalog::FeatureView], pii_policy: &PiiPolicy) -> Result<(), Failure> {
     for view in views {
-        let plain = view.columns.iter().filter(|column| !column.pii);
-        if let Some(column) = plain
+        let unmarked = view.columns.iter().filter(|column| !column.pii);
+        if let Some(column) = unmarked
             .into_iter()
-            .find(|column| sight.hides_of(&view.name, &column.name))
+            .find(|column| pii_policy.hides_in_view(&view.name, &column.name))
         {
             let (view, column) = (&view.name, &column.name);
             return Err(Failure::Denied {
@@ -210,10 +210,10 @@ pub fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &Sight) -
 }
 
 /// Rejects a transformation of PII that the caller may not read, because its name would be hidden from others permanently.
-pub fn check_transformations(services: &[FeatureService], sight: &Sight) -> Result<(), Failure> {
+pub fn check_transformations(services: &[FeatureService], pii_policy: &PiiPolicy) -> Result<(), Failure> {
     for transformation in services.iter().flat_map(|service| &service.transformations) {
         let mut inputs = transformation.expression.features().into_iter();
-        if let Some(input) = inputs.find(|input| sight.hides(input)) {
+        if let Some(input) = inputs.find(|input| pii_policy.hides(input)) {
             let name = &transformation.name;
             let reason = format!(
                 "transformation `{name}` reads `{input}`, which has personal data that you may not see"
@@ -230,9 +230,9 @@ fn remove_class_metrics(metrics: &mut BTreeMap<String, f64>) {
 }
 
 /// Empties the hidden columns, and returns their positions.
-fn empty(table: &mut v1::Table, sight: &Sight) -> Vec<usize> {
+fn clear_hidden_columns(table: &mut v1::Table, pii_policy: &PiiPolicy) -> Vec<usize> {
     let columns = table.columns.iter_mut().enumerate();
-    let hidden = columns.filter(|(_, column)| sight.hides(&column.name));
+    let hidden = columns.filter(|(_, column)| pii_policy.hides(&column.name));
     hidden
         .map(|(position, column)| {
             column.values.fill(v1::Value::default());

@@ -28,14 +28,14 @@ const HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 /// The file at `/`.
-const FIRST: &str = "index.html";
+const INDEX: &str = "index.html";
 
 /// A static asset.
-struct File {
+struct Asset {
     name: &'static str,
     text: &'static str,
     /// The ETag: a hash of the content.
-    tag: String,
+    etag: String,
 }
 
 macro_rules! files {
@@ -44,22 +44,22 @@ macro_rules! files {
     };
 }
 
-static FILES: LazyLock<Vec<File>> = LazyLock::new(|| {
+static FILES: LazyLock<Vec<Asset>> = LazyLock::new(|| {
     let files = files![
         "index.html" "style.css" "icon.svg"
         "app.js" "api.js" "dom.js" "words.js" "parts.js" "live.js" "chart.js" "heat.js" "rollout.js"
         "overview.js" "cluster.js" "features.js" "models.js" "deployments.js" "drift.js" "runs.js" "usage.js" "audit.js"
     ];
-    let hashed = files.into_iter().map(|(name, text)| File {
+    let hashed = files.into_iter().map(|(name, text)| Asset {
         name,
         text,
-        tag: format!("\"{}\"", hex::encode(Sha256::digest(text))),
+        etag: format!("\"{}\"", hex::encode(Sha256::digest(text))),
     });
     hashed.collect()
 });
 
-impl File {
-    fn named(name: &str) -> Option<&'static Self> {
+impl Asset {
+    fn find(name: &str) -> Option<&'static Self> {
         FILES.iter().find(|file| file.name == name)
     }
 
@@ -73,12 +73,12 @@ impl File {
     }
 
     /// Returns the asset, or 304 if the browser's copy is current.
-    fn answer(&self, asked: &HeaderMap) -> Response {
-        let tag = [(ETAG, self.tag.as_str())];
-        let is_known = asked
+    fn respond(&self, headers: &HeaderMap) -> Response {
+        let tag = [(ETAG, self.etag.as_str())];
+        let is_cached = headers
             .get(IF_NONE_MATCH)
-            .is_some_and(|tag| tag == self.tag.as_str());
-        if is_known {
+            .is_some_and(|tag| tag == self.etag.as_str());
+        if is_cached {
             return (StatusCode::NOT_MODIFIED, tag, HEADERS).into_response();
         }
         ([(CONTENT_TYPE, self.content_type())], tag, HEADERS, self.text).into_response()
@@ -88,22 +88,22 @@ impl File {
 /// Serves the UI to browsers, and a liveness status to other clients. KServe clients probe this route.
 pub async fn page(request: Request) -> Response {
     let headers = request.headers();
-    match File::named(FIRST) {
-        Some(first) if !is_program(headers) => first.answer(headers),
+    match Asset::find(INDEX) {
+        Some(index) if !is_api_client(headers) => index.respond(headers),
         _ => ([(CONTENT_TYPE, "application/json")], r#"{"status":"alive"}"#).into_response(),
     }
 }
 
 /// Serves a static asset.
 pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response {
-    match File::named(&name) {
-        Some(file) => file.answer(&headers),
+    match Asset::find(&name) {
+        Some(file) => file.respond(&headers),
         None => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
 /// Whether the request has an `Accept` header that does not list HTML.
-fn is_program(headers: &HeaderMap) -> bool {
+fn is_api_client(headers: &HeaderMap) -> bool {
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok());
     accepted.is_some_and(|accepted| !accepted.contains("text/html"))
 }
@@ -115,31 +115,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn browsers_get_the_page_and_programs_a_word() {
-        let asks = |accepted: &'static str| {
+    fn browsers_get_the_ui_and_api_clients_a_status() {
+        let gets_status = |accepted: &'static str| {
             let value = HeaderValue::from_static(accepted);
-            is_program(&HeaderMap::from_iter([(ACCEPT, value)]))
+            is_api_client(&HeaderMap::from_iter([(ACCEPT, value)]))
         };
-        assert!(asks("*/*") && asks("application/json"));
-        assert!(!asks("text/html,application/xhtml+xml,*/*;q=0.8"));
-        assert!(!is_program(&HeaderMap::new()));
+        assert!(gets_status("*/*") && gets_status("application/json"));
+        assert!(!gets_status("text/html,application/xhtml+xml,*/*;q=0.8"));
+        assert!(!is_api_client(&HeaderMap::new()));
     }
 
     #[test]
-    fn the_page_is_small_and_every_file_that_it_names_is_there() {
+    fn ui_is_small_and_all_referenced_assets_exist() {
         let bytes: usize = FILES.iter().map(|file| file.text.len()).sum();
         assert!(bytes < 300_000, "{bytes} bytes");
         for file in FILES.iter() {
             let quoted = file.text.split(['"', '\'']);
             let modules = quoted.filter_map(|text| text.strip_prefix("./").or(text.strip_prefix("page/")));
             for module in modules {
-                assert!(File::named(module).is_some(), "{} names {module}", file.name);
+                assert!(Asset::find(module).is_some(), "{} names {module}", file.name);
             }
         }
     }
 
     #[test]
-    fn no_file_makes_markup_of_texts_or_runs_them() {
+    fn no_asset_uses_unsafe_dom_apis_or_inline_code() {
         for file in FILES.iter() {
             for forbidden in [
                 "innerHTML",
@@ -154,23 +154,23 @@ mod tests {
                 assert!(!file.text.contains(forbidden), "{} has {forbidden}", file.name);
             }
         }
-        let first = File::named(FIRST).unwrap().text;
+        let index = Asset::find(INDEX).unwrap().text;
         assert_eq!(
-            first.matches("<script").count(),
-            first.matches("<script type=\"module\" src=").count()
+            index.matches("<script").count(),
+            index.matches("<script type=\"module\" src=").count()
         );
     }
 
     #[test]
-    fn a_browser_that_has_a_file_already_is_told_so() {
-        let file = File::named("app.js").unwrap();
-        let answer = file.answer(&HeaderMap::new());
-        assert_eq!(answer.status(), StatusCode::OK);
-        assert_eq!(answer.headers()[CONTENT_SECURITY_POLICY], POLICY);
-        let tag = answer.headers()[ETAG].clone();
-        let again = file.answer(&HeaderMap::from_iter([(IF_NONE_MATCH, tag)]));
+    fn cached_asset_returns_not_modified() {
+        let file = Asset::find("app.js").unwrap();
+        let response = file.respond(&HeaderMap::new());
+        assert_eq!(response.status(), StatusCode::OK);
+        assert_eq!(response.headers()[CONTENT_SECURITY_POLICY], POLICY);
+        let tag = response.headers()[ETAG].clone();
+        let again = file.respond(&HeaderMap::from_iter([(IF_NONE_MATCH, tag)]));
         assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
         let older = HeaderMap::from_iter([(IF_NONE_MATCH, HeaderValue::from_static("\"old\""))]);
-        assert_eq!(file.answer(&older).status(), StatusCode::OK);
+        assert_eq!(file.respond(&older).status(), StatusCode::OK);
     }
 }

@@ -4,16 +4,16 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use covey_tls::{Accepted, Arrived, Callers, Identity, TlsStream, accept};
+use covey_tls::{AcceptedConnection, TlsConnectInfo, Callers, Identity, TlsStream, accept};
 use futures::{Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::server::Connected;
 
 /// A connection after its handshake.
-pub struct Secured {
+pub struct TlsConnection {
     stream: TlsStream<TcpStream>,
-    arrived: Arrived,
+    info: TlsConnectInfo,
 }
 
 /// Accepts TLS connections from a listener.
@@ -21,36 +21,36 @@ pub(crate) fn incoming(
     listener: TcpListener,
     identity: Identity,
     callers: Callers,
-) -> impl Stream<Item = io::Result<Secured>> {
-    let secured = |Accepted { stream, arrived }| Secured { stream, arrived };
-    accept(listener, identity, callers).map(move |accepted| accepted.map(secured))
+) -> impl Stream<Item = io::Result<TlsConnection>> {
+    let wrap = |AcceptedConnection { stream, info }| TlsConnection { stream, info };
+    accept(listener, identity, callers).map(move |accepted| accepted.map(wrap))
 }
 
-impl Connected for Secured {
-    type ConnectInfo = Arrived;
+impl Connected for TlsConnection {
+    type ConnectInfo = TlsConnectInfo;
 
-    fn connect_info(&self) -> Arrived {
-        self.arrived.clone()
+    fn connect_info(&self) -> TlsConnectInfo {
+        self.info.clone()
     }
 }
 
-impl AsyncRead for Secured {
+impl AsyncRead for TlsConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, into)
+        Pin::new(&mut self.stream).poll_read(context, buf)
     }
 }
 
-impl AsyncWrite for Secured {
+impl AsyncWrite for TlsConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        from: &[u8],
+        buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, from)
+        Pin::new(&mut self.stream).poll_write(context, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -64,9 +64,9 @@ impl AsyncWrite for Secured {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        from: &[io::IoSlice<'_>],
+        buf: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, from)
+        Pin::new(&mut self.stream).poll_write_vectored(context, buf)
     }
 
     fn is_write_vectored(&self) -> bool {

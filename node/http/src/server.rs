@@ -10,7 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use covey_membership::report::certificate_ends_at;
+use covey_membership::report::certificate_expires_at;
 use covey_proto::openapi;
 use covey_runtime::error::chain;
 use covey_tls::{Callers, Identity};
@@ -20,19 +20,19 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
-use crate::body::refusal;
-use crate::connection::{self, Room, UNREAD_MAX};
-use crate::front::{self, Gate, check_page};
+use crate::body::error_response;
+use crate::connection::{self, ConnectionLimiter, STALL_TIMEOUT};
+use crate::front::{self, AdmissionControl, check_page};
 use crate::page::{file, page};
 use crate::secured;
 
 /// The content type of the metrics in Prometheus' text format.
 const METRICS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The interval of keep-alive pings on an idle connection.
-pub(crate) const KEEPALIVE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
+pub(crate) const KEEPALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// The ping timeout. It is generous, so that a busy client is not taken for dead.
-pub(crate) const KEEPALIVE_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
+pub(crate) const KEEPALIVE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// The flow-control windows of a client's stream and of its connection. The HTTP/2 library also limits the overhead of small
 /// frames that wait to be read: half of the connection's window, at up to 256 bytes for each frame. Beyond that it closes the
@@ -78,10 +78,10 @@ impl Ports {
     }
 }
 
-async fn listen(address: SocketAddr, whom: &str) -> anyhow::Result<TcpListener> {
+async fn listen(address: SocketAddr, audience: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address)
         .await
-        .with_context(|| format!("cannot listen for {whom} on {address}"))
+        .with_context(|| format!("cannot listen for {audience} on {address}"))
 }
 
 /// Serves `routes` on `listener` until `stopping` is cancelled, then drains in-flight requests. With an identity, the port
@@ -95,15 +95,15 @@ pub async fn serve(
     let address = listener.local_addr()?;
     if audience == Audience::Clients {
         end_unread(&listener)?;
-        let room = Room::of_this_process();
+        let limiter = ConnectionLimiter::from_open_file_limit();
         match tls {
             None => {
                 let connections = TcpIncoming::from(listener).with_nodelay(Some(true));
-                connection::serve((connections, room), routes, stopping).await;
+                connection::serve((connections, limiter), routes, stopping).await;
             }
             Some(identity) => {
                 let connections = secured::incoming(listener, identity, Callers::All);
-                connection::serve((connections, room), routes, stopping).await;
+                connection::serve((connections, limiter), routes, stopping).await;
             }
         }
         return Ok(());
@@ -111,8 +111,8 @@ pub async fn serve(
     let (stream_window, connection_window) = audience.windows();
     let server = Server::builder()
         .accept_http1(true)
-        .http2_keepalive_interval(Some(KEEPALIVE_EVERY))
-        .http2_keepalive_timeout(Some(KEEPALIVE_WITHIN))
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
         .add_routes(routes);
@@ -133,7 +133,7 @@ pub async fn serve(
 /// Sets `TCP_USER_TIMEOUT`, so that the OS closes connections whose client stops reading.
 #[cfg(target_os = "linux")]
 fn end_unread(listener: &TcpListener) -> anyhow::Result<()> {
-    let limit = u32::try_from(UNREAD_MAX.as_millis()).unwrap_or(u32::MAX);
+    let limit = u32::try_from(STALL_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     rustix::net::sockopt::set_tcp_user_timeout(listener, limit)
         .context("cannot set TCP_USER_TIMEOUT")
 }
@@ -145,7 +145,7 @@ fn end_unread(_: &TcpListener) -> anyhow::Result<()> {
 }
 
 /// The routes of the client port: `services`, gRPC health and reflection, and the web UI.
-pub fn public_routes(services: Routes, gate: Gate) -> anyhow::Result<Routes> {
+pub fn public_routes(services: Routes, admission: AdmissionControl) -> anyhow::Result<Routes> {
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(covey_proto::FILE_DESCRIPTOR_SET)
@@ -155,39 +155,39 @@ pub fn public_routes(services: Routes, gate: Gate) -> anyhow::Result<Routes> {
     let services = services
         .add_service(reflection().build_v1()?)
         .add_service(reflection().build_v1alpha()?);
-    Ok(behind_front(services, gate))
+    Ok(with_admission(services, admission))
 }
 
 /// Wraps the services in the admission middleware: each request gets a caller, a deadline and a span, and is counted.
-pub fn behind_front(services: Routes, gate: Gate) -> Routes {
+pub fn with_admission(services: Routes, admission: AdmissionControl) -> Routes {
     let pages = axum::Router::new()
         .route("/", get(page))
         .route("/page/{name}", get(file))
         .route("/metrics", get(metrics_page))
-        .route("/openapi.json", get(interface_page))
-        .with_state(gate.clone())
+        .route("/openapi.json", get(openapi_page))
+        .with_state(admission.clone())
         .layer(from_fn(front::deliver));
     let router = services
         .into_axum_router()
-        .layer(from_fn_with_state(Arc::new(gate), front::admit));
+        .layer(from_fn_with_state(Arc::new(admission), front::admit));
     Routes::from(router.merge(pages))
 }
 
 /// The OpenAPI document. Like gRPC reflection, it is public.
-async fn interface_page() -> Response {
+async fn openapi_page() -> Response {
     ([(CONTENT_TYPE, "application/json")], openapi::DOCUMENT.clone()).into_response()
 }
 
-async fn metrics_page(State(gate): State<Gate>, request: Request) -> Response {
-    if let Err(failure) = check_page(&gate.door, "metrics", (request.headers(), request.extensions())) {
-        return refusal(&failure.into());
+async fn metrics_page(State(admission): State<AdmissionControl>, request: Request) -> Response {
+    if let Err(failure) = check_page(&admission.authorizer, "metrics", (request.headers(), request.extensions())) {
+        return error_response(&failure.into());
     }
-    gate.membership.observe();
-    let context = &gate.context;
-    context.metrics.memory.show(&context.memory.parts());
-    let ends_at = certificate_ends_at(&context.config) / 1_000_000;
-    context.metrics.certificate_ends_at.set(ends_at);
-    match gate.context.metrics.text() {
+    admission.membership.observe();
+    let context = &admission.context;
+    context.metrics.memory.update(&context.memory.pool_usage());
+    let expires_at = certificate_expires_at(&context.config) / 1_000_000;
+    context.metrics.certificate_expires_at.set(expires_at);
+    match admission.context.metrics.text() {
         Ok(text) => ([(CONTENT_TYPE, METRICS_FORMAT)], text).into_response(),
         Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, chain(&failure)).into_response(),
     }

@@ -37,74 +37,74 @@ use crate::durability;
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 1 << 20;
 /// The number of parts buffered for the caller.
-const PARTS_WAITING: usize = 4;
+const BUFFERED_PARTS: usize = 4;
 /// The timeout for the replica to apply all writes acknowledged before the call.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Gives each export a unique directory.
-static NEXT: AtomicU64 = AtomicU64::new(0);
+static NEXT_EXPORT_ID: AtomicU64 = AtomicU64::new(0);
 
 type Parts = ReceiverStream<Result<v1::BackupPart, Status>>;
 type Sender = mpsc::Sender<Result<v1::BackupPart, Status>>;
 
 /// Exports a group from this node, or else from the nearest one that has it.
-pub async fn hand_out(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
+pub async fn export_group(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
     if !context.control.current().placements.contains_key(&group) {
         return Err(Failure::not_found("group", group.to_string()));
     }
-    let mut obstacle = match hand_out_here(context, caller, group).await {
+    let mut last_error = match export_local_group(context, caller, group).await {
         Err(failure) => failure,
-        handed_out => return handed_out,
+        exported => return exported,
     };
     for node in context.groups.nearest(group, Consistency::Linearizable) {
         let request = caller.request(v1::BackupGroupRequest { group: group.get() });
-        let asked = match context.peers.transfer_peer(node) {
+        let response = match context.peers.transfer_peer(node) {
             Ok(mut peer) => peer.backup_group(request).await,
             Err(failure) => {
-                obstacle = failure;
+                last_error = failure;
                 continue;
             }
         };
-        match asked {
-            Ok(reply) => return Ok(passed_on(reply.into_inner())),
-            Err(status) => obstacle = Failure::from_peer(node, status),
+        match response {
+            Ok(reply) => return Ok(forward(reply.into_inner())),
+            Err(status) => last_error = Failure::from_peer(node, status),
         }
     }
-    Err(obstacle)
+    Err(last_error)
 }
 
-fn passed_on(mut parts: tonic::Streaming<v1::BackupPart>) -> Parts {
-    let (taken, receiver) = mpsc::channel(PARTS_WAITING);
-    let passing = async move {
+fn forward(mut parts: tonic::Streaming<v1::BackupPart>) -> Parts {
+    let (sender, receiver) = mpsc::channel(BUFFERED_PARTS);
+    let forwarding = async move {
         while let Some(part) = parts.next().await {
             // An error means that the caller has closed the stream.
-            if taken.send(part).await.is_err() {
+            if sender.send(part).await.is_err() {
                 return;
             }
         }
     };
-    tokio::spawn(passing.in_current_span());
+    tokio::spawn(forwarding.in_current_span());
     ReceiverStream::new(receiver)
 }
 
 /// Exports a group from the replica on this node.
-pub async fn hand_out_here(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
+pub async fn export_local_group(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
     let host = context.groups.host();
-    let deadline = caller.deadline.min(Instant::now() + CATCH_UP_LIMIT);
+    let deadline = caller.deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
     let point = host.read(group, Consistency::Linearizable, deadline).await?;
     let state = context.groups.statedb().group(group);
     let view = state.read();
-    if !host.still_has(&point) {
+    if !host.is_read_valid(&point) {
         return Err(Failure::unavailable(format!("group {group}")));
     }
     let source = Source {
         statedb: context.groups.statedb().clone(),
-        folder: Folder::new(context.config.store_path("snapshots")),
-        end: end(group, point.index, &view)?,
+        directory: ExportDir::new(context.config.store_path("snapshots")),
+        end: end_part(group, point.index, &view)?,
         state,
         view,
     };
-    let (parts, receiver) = mpsc::channel(PARTS_WAITING);
+    let (parts, receiver) = mpsc::channel(BUFFERED_PARTS);
     let span = tracing::Span::current();
     tokio::task::spawn_blocking(move || {
         let _entered = span.enter();
@@ -118,7 +118,7 @@ pub async fn hand_out_here(context: &Context, caller: &Caller, group: GroupId) -
 }
 
 /// The final part, without the encoded log position. For the control group it includes cluster metadata.
-fn end(group: GroupId, index: u64, view: &GroupView) -> Result<v1::BackupEnd, Failure> {
+fn end_part(group: GroupId, index: u64, view: &GroupView) -> Result<v1::BackupEnd, Failure> {
     let end = v1::BackupEnd {
         index,
         ..v1::BackupEnd::default()
@@ -131,7 +131,7 @@ fn end(group: GroupId, index: u64, view: &GroupView) -> Result<v1::BackupEnd, Fa
         return Ok(end);
     };
     Ok(v1::BackupEnd {
-        groups: catalog.made().map(GroupId::get).collect(),
+        groups: catalog.created_groups().map(GroupId::get).collect(),
         cluster_id: Uuid::from_u128(cluster.id).to_string(),
         cluster_name: cluster.name.clone(),
         cluster_version: cluster.version.get(),
@@ -144,14 +144,14 @@ struct Source {
     statedb: StateDb,
     state: GroupState,
     view: GroupView,
-    folder: Folder,
+    directory: ExportDir,
     end: v1::BackupEnd,
 }
 
 impl Source {
     /// Sends everything; ends early if the caller has closed the stream.
     fn send(self, parts: &Sender) -> Result<(), Failure> {
-        let mut export = self.state.begin_export(self.view.clone(), &self.folder.0)?;
+        let mut export = self.state.begin_export(self.view.clone(), &self.directory.0)?;
         while export.step()?.is_some() {
             let file = export.written().last().expect("a step has written a file");
             if !self.send_file(file, parts)? {
@@ -166,59 +166,59 @@ impl Source {
             applied: manifest.applied.unwrap_or_default(),
             ..self.end
         };
-        tell(parts, Part::End(end));
+        send_part(parts, Part::End(end));
         Ok(())
     }
 
     /// Sends a file and removes it. False if the caller has closed the stream.
     fn send_file(&self, file: &SnapshotFile, parts: &Sender) -> Result<bool, Failure> {
-        let path = self.folder.0.join(&file.name);
-        let described = v1::BackupFile {
+        let path = self.directory.0.join(&file.name);
+        let header = v1::BackupFile {
             name: file.name.clone(),
             table: file.table.clone(),
             keys: file.keys,
             bytes: file.bytes,
             sha256: file.sha256.to_string(),
         };
-        let mut is_heard = tell(parts, Part::File(described));
-        let unreadable = |error| Failure::internal("reading a file for a backup", error);
-        let mut content = self.statedb.encryption().open(&path, 0).map_err(unreadable)?;
-        while is_heard {
+        let mut is_open = send_part(parts, Part::File(header));
+        let read_error = |error| Failure::internal("reading a file for a backup", error);
+        let mut content = self.statedb.encryption().open(&path, 0).map_err(read_error)?;
+        while is_open {
             let mut data = Vec::with_capacity(PART_BYTES);
             let mut next = (&mut content).take(PART_BYTES as u64);
-            if next.read_to_end(&mut data).map_err(unreadable)? == 0 {
+            if next.read_to_end(&mut data).map_err(read_error)? == 0 {
                 break;
             }
-            is_heard = tell(parts, Part::Data(data.into()));
+            is_open = send_part(parts, Part::Data(data.into()));
         }
-        fs::remove_file(&path).map_err(unreadable)?;
-        Ok(is_heard)
+        fs::remove_file(&path).map_err(read_error)?;
+        Ok(is_open)
     }
 
     /// Sends the names of the files that records refer to, each once. False if the caller has closed the stream.
     fn send_names(&self, parts: &Sender) -> Result<bool, Failure> {
-        let (mut told, mut is_heard) = (BTreeSet::<Digest>::new(), true);
+        let (mut sent, mut is_open) = (BTreeSet::<Digest>::new(), true);
         self.view.scan(&Key::Clock, &mut |key, record| {
-            for artifact in files::named_by(&record) {
-                if is_heard && told.insert(artifact.digest) {
+            for artifact in files::referenced_by(&record) {
+                if is_open && sent.insert(artifact.digest) {
                     let part = v1::BackupPart {
                         part: Some(Part::Artifact(artifact.clone().into())),
                         artifact_owner: Some(durability::owner(&key)),
                     };
-                    is_heard = parts.blocking_send(Ok(part)).is_ok();
+                    is_open = parts.blocking_send(Ok(part)).is_ok();
                 }
             }
-            match is_heard {
+            match is_open {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
         })?;
-        Ok(is_heard)
+        Ok(is_open)
     }
 }
 
 /// Sends a part; false if the caller has closed the stream.
-fn tell(parts: &Sender, part: Part) -> bool {
+fn send_part(parts: &Sender, part: Part) -> bool {
     parts
         .blocking_send(Ok(v1::BackupPart {
             part: Some(part),
@@ -228,16 +228,16 @@ fn tell(parts: &Sender, part: Part) -> bool {
 }
 
 /// A directory that is removed on drop. After a crash it is removed at the next start, because it belongs to no group.
-struct Folder(PathBuf);
+struct ExportDir(PathBuf);
 
-impl Folder {
+impl ExportDir {
     fn new(snapshots: impl AsRef<Path>) -> Self {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_EXPORT_ID.fetch_add(1, Ordering::Relaxed);
         Self(snapshots.as_ref().join(format!("backup-{number}")))
     }
 }
 
-impl Drop for Folder {
+impl Drop for ExportDir {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
             tracing::debug!(folder = %self.0.display(), %error, "failed to remove a backup's temporary directory");

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use covey_cluster::membership::{Act, Obstacle, Part, PeerReport};
+use covey_cluster::membership::{MembershipAction, MembershipError, MemberStatus, PeerReport};
 use covey_cluster::{Peer, PeerCalls, Probation};
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::caller::Caller;
@@ -32,8 +32,8 @@ impl NodeCalls {
 
 impl PeerCalls for NodeCalls {
     fn placed_groups(&self) -> Vec<GroupId> {
-        let copy = self.context.control.current();
-        copy.placements.keys().copied().collect()
+        let catalog = self.context.control.current();
+        catalog.placements.keys().copied().collect()
     }
 
     fn placement(&self, group: GroupId) -> Option<Placement> {
@@ -44,20 +44,20 @@ impl PeerCalls for NodeCalls {
         self.context.control.current().nodes.get(&node).map(peer_of)
     }
 
-    async fn claim(&self, group: GroupId) -> Result<bool, Obstacle> {
+    async fn claim(&self, group: GroupId) -> Result<bool, MembershipError> {
         let node = self.context.groups.node();
         let caller = Caller::internal("founding");
         let command = Command::FoundGroup { group, node };
-        let noted = self.context.groups.ask_unique(&caller, GroupId::CONTROL, command);
-        match noted.await {
+        let proposal = self.context.groups.propose_unique(&caller, GroupId::CONTROL, command);
+        match proposal.await {
             Ok(_) => Ok(true),
             Err(Failure::Rejected(Rejection::Conflict { .. })) => Ok(false),
-            Err(failure) => Err(obstacle(&failure)),
+            Err(failure) => Err(to_obstacle(&failure)),
         }
     }
 
     async fn report(&self, node: NodeId, limit: Duration) -> Option<PeerReport> {
-        let caller = Caller::internal("membership").by_deadline(Instant::now() + limit);
+        let caller = Caller::internal("membership").with_deadline(Instant::now() + limit);
         let request = caller.request(node_v1::ReportRequest {});
         let mut peer = self.context.peers.node_peer(node).ok()?;
         let reply = timeout(limit, peer.report(request))
@@ -81,8 +81,8 @@ impl PeerCalls for NodeCalls {
         group: GroupId,
         probation: Probation,
         deadline: Instant,
-    ) -> Result<(), Obstacle> {
-        let caller = Caller::internal("placement").by_deadline(deadline);
+    ) -> Result<(), MembershipError> {
+        let caller = Caller::internal("placement").with_deadline(deadline);
         let request = caller.request(node_v1::OpenReplicaRequest {
             group: group.get(),
             term: probation.term,
@@ -92,46 +92,46 @@ impl PeerCalls for NodeCalls {
             .context
             .peers
             .node_peer(node)
-            .map_err(|failure| obstacle(&failure))?;
+            .map_err(|failure| to_obstacle(&failure))?;
         let opened = peer.open_replica(request).await;
         opened
             .map(drop)
-            .map_err(|status| obstacle(&Failure::from_peer(node, status)))
+            .map_err(|status| to_obstacle(&Failure::from_peer(node, status)))
     }
 
-    async fn prepare_voters(&self, group: GroupId, voters: &BTreeSet<NodeId>) -> Result<(), Obstacle> {
+    async fn prepare_voters(&self, group: GroupId, voters: &BTreeSet<NodeId>) -> Result<(), MembershipError> {
         let planned = || {
             self.placement(group)
                 .map(|placement| (placement.voters, placement.learners))
         };
         let before = planned();
         let prepared = durability::prepare_voters(&self.context, group, voters).await;
-        prepared.map_err(|failure| obstacle(&failure))?;
+        prepared.map_err(|failure| to_obstacle(&failure))?;
         // A long copy can outlive the plan that the step was derived from.
         match planned() == before {
             true => Ok(()),
-            false => Err(Obstacle::Waits(format!("a stable placement of group {group}"))),
+            false => Err(MembershipError::Unavailable(format!("a stable placement of group {group}"))),
         }
     }
 
-    async fn part_here(&self, leader: NodeId, group: GroupId, deadline: Instant) -> Part {
-        let caller = Caller::internal("release").by_deadline(deadline);
+    async fn part_here(&self, leader: NodeId, group: GroupId, deadline: Instant) -> MemberStatus {
+        let caller = Caller::internal("release").with_deadline(deadline);
         let request = caller.request(node_v1::IsMemberRequest {
             group: group.get(),
             node: self.context.groups.node().to_string(),
         });
         let Ok(mut peer) = self.context.peers.node_peer(leader) else {
-            return Part::Unknown;
+            return MemberStatus::Unknown;
         };
         match peer.is_member(request).await.map(tonic::Response::into_inner) {
-            Ok(node_v1::IsMemberReply { known: true, member }) if member => Part::Member,
-            Ok(node_v1::IsMemberReply { known: true, .. }) => Part::Stranger,
-            Ok(_) | Err(_) => Part::Unknown,
+            Ok(node_v1::IsMemberReply { known: true, member }) if member => MemberStatus::Member,
+            Ok(node_v1::IsMemberReply { known: true, .. }) => MemberStatus::NonMember,
+            Ok(_) | Err(_) => MemberStatus::Unknown,
         }
     }
 
-    async fn dismiss(&self, leader: NodeId, group: GroupId, deadline: Instant) -> Result<(), Obstacle> {
-        ask_dismissal(
+    async fn dismiss(&self, leader: NodeId, group: GroupId, deadline: Instant) -> Result<(), MembershipError> {
+        request_dismissal(
             &self.context.peers,
             leader,
             (group, self.context.groups.node()),
@@ -141,33 +141,33 @@ impl PeerCalls for NodeCalls {
     }
 
     /// Does nothing, because the steps are logged where they are taken.
-    fn note(&self, _: GroupId, _: &Act) {}
+    fn note(&self, _: GroupId, _: &MembershipAction) {}
 }
 
 /// Asks a node that may lead a group to remove another node's corrupt replica from it.
-pub async fn ask_dismissal(
+pub async fn request_dismissal(
     peers: &Peers,
     leader: NodeId,
     (group, node): (GroupId, NodeId),
     deadline: Instant,
-) -> Result<(), Obstacle> {
-    let caller = Caller::internal("repair").by_deadline(deadline);
+) -> Result<(), MembershipError> {
+    let caller = Caller::internal("repair").with_deadline(deadline);
     let request = caller.request(node_v1::DismissRequest {
         group: group.get(),
         node: node.to_string(),
     });
-    let mut peer = peers.node_peer(leader).map_err(|failure| obstacle(&failure))?;
-    let asked = timeout_at(deadline, peer.dismiss(request)).await;
-    let asked = asked.map_err(|_| Obstacle::Waits(format!("a response from node {leader}")))?;
-    asked
+    let mut peer = peers.node_peer(leader).map_err(|failure| to_obstacle(&failure))?;
+    let result = timeout_at(deadline, peer.dismiss(request)).await;
+    let result = result.map_err(|_| MembershipError::Unavailable(format!("a response from node {leader}")))?;
+    result
         .map(drop)
-        .map_err(|status| obstacle(&Failure::from_peer(leader, status)))
+        .map_err(|status| to_obstacle(&Failure::from_peer(leader, status)))
 }
 
-fn obstacle(failure: &Failure) -> Obstacle {
-    if failure.may_pass() {
-        Obstacle::Waits(chain(failure))
+fn to_obstacle(failure: &Failure) -> MembershipError {
+    if failure.is_transient() {
+        MembershipError::Unavailable(chain(failure))
     } else {
-        Obstacle::Refused(chain(failure))
+        MembershipError::Rejected(chain(failure))
     }
 }

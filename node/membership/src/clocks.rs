@@ -13,34 +13,34 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use super::Membership;
 
 /// How often peer clocks are polled.
-const ASK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to respond.
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for transferring leadership; remaining groups are retried on the next pass.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Membership {
     /// Periodically compares this node's clock with those of its peers.
-    pub(super) async fn keep_clocks_compared(self) {
-        let mut copies = self.context.control.changes();
+    pub(super) async fn monitor_clocks(self) {
+        let mut changes = self.context.control.changes();
         // There are no peers to poll until the catalog has the cluster.
-        if copies.wait_for(|copy| copy.cluster.is_some()).await.is_err() {
+        if changes.wait_for(|catalog| catalog.cluster.is_some()).await.is_err() {
             return;
         }
-        let mut ticks = interval(ASK_EVERY);
+        let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut was_doubted = false;
+        let mut was_skewed = false;
         loop {
             ticks.tick().await;
-            self.ask_for_the_time().await;
+            self.poll_clocks().await;
             let clock = &self.context.clock;
-            clock.compared();
-            let judgement = clock.judgement();
-            let doubted = judgement.is_doubted();
-            self.context.metrics.clocks.show(&clock.offsets(), doubted);
+            clock.mark_compared();
+            let skew = clock.assessment();
+            let skewed = skew.is_suspect();
+            self.context.metrics.clocks.update(&clock.offsets(), skewed);
             let (ahead_micros, differing, heard) =
-                (judgement.ahead_micros, judgement.differing, judgement.heard);
-            match (was_doubted, doubted) {
+                (skew.ahead_micros, skew.differing, skew.peers);
+            match (was_skewed, skewed) {
                 (false, true) => {
                     tracing::error!(
                         ahead_micros,
@@ -54,44 +54,44 @@ impl Membership {
                 }
                 (false, false) | (true, true) => {}
             }
-            was_doubted = doubted;
+            was_skewed = skewed;
             let disks = &self.context.disks;
-            if doubted || (disks.here().1 && disks.others_have_room()) {
-                self.members.hand_over(HAND_OVER_LIMIT).await;
+            if skewed || (disks.local().1 && disks.any_peer_has_space()) {
+                self.members.hand_over(TRANSFER_TIMEOUT).await;
             }
         }
     }
 
-    async fn ask_for_the_time(&self) {
-        let copy = self.context.control.current();
-        let here = self.context.groups.node();
-        let others = copy.nodes.values();
-        let others = others.filter(|node| node.state != NodeState::Removed && node.id != here);
-        let asked = others.map(|node| {
+    async fn poll_clocks(&self) {
+        let catalog = self.context.control.current();
+        let local_id = self.context.groups.node();
+        let others = catalog.nodes.values();
+        let others = others.filter(|node| node.state != NodeState::Removed && node.id != local_id);
+        let polls = others.map(|node| {
             // Just after a start, the node's address may not be known yet. `keep_addresses` logs an address that is not usable.
-            let known = self.context.peers.listed(node).is_ok();
+            let known = self.context.peers.update_from_catalog(node).is_ok();
             async move {
                 if known {
-                    self.ask_one(node.id).await;
+                    self.poll_clock(node.id).await;
                 }
             }
         });
-        join_all(asked).await;
+        join_all(polls).await;
     }
 
     /// Polls one node's clock. Skips the node if it does not respond.
-    async fn ask_one(&self, node: NodeId) {
+    async fn poll_clock(&self, node: NodeId) {
         let Ok(mut peer) = self.context.peers.node_peer(node) else {
             return;
         };
-        let caller = Caller::internal("clocks").by_deadline(Instant::now() + ASK_LIMIT);
+        let caller = Caller::internal("clocks").with_deadline(Instant::now() + REQUEST_TIMEOUT);
         let request = caller.request(node_v1::TellTimeRequest {});
-        let asked = Instant::now();
-        if let Ok(Ok(reply)) = timeout(ASK_LIMIT, peer.tell_time(request)).await {
+        let sent_at = Instant::now();
+        if let Ok(Ok(reply)) = timeout(REQUEST_TIMEOUT, peer.tell_time(request)).await {
             let reply = reply.into_inner();
-            let said = Timestamp::from_micros(reply.micros);
-            self.context.clock.heard(node, said, asked);
-            self.context.disks.heard(node, reply.disk_full);
+            let peer_time = Timestamp::from_micros(reply.micros);
+            self.context.clock.record_sample(node, peer_time, sent_at);
+            self.context.disks.record_peer(node, reply.disk_full);
         }
     }
 }

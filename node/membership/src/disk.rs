@@ -7,20 +7,20 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::Membership;
 
 /// How often free space is measured. A lot can be written in a second.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Membership {
     /// Periodically measures free disk space, and logs when the disk fills up or recovers.
-    pub(super) async fn keep_disk_watched(self) {
-        let mut ticks = interval(LOOK_EVERY);
+    pub(super) async fn monitor_disk(self) {
+        let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut was_full = false;
         loop {
             ticks.tick().await;
             let disks = &self.context.disks;
-            disks.look();
-            let (volume, is_full) = disks.here();
-            self.context.metrics.disk.show(volume, is_full);
+            disks.refresh();
+            let (volume, is_full) = disks.local();
+            self.context.metrics.disk.update(volume, is_full);
             match (was_full, is_full) {
                 (false, true) => tracing::error!(
                     free_bytes = volume.free,

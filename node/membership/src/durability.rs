@@ -15,7 +15,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::{GroupId, NodeId};
 
-pub use monitor::keep_replicated;
+pub use monitor::run_replication_monitor;
 pub use references::owner;
 pub use survey::{Findings, Survey};
 

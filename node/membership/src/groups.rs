@@ -12,20 +12,20 @@ use covey_state::placement::{moves, place};
 use covey_state::topology::{Pins, Placement};
 use covey_state::{Command, GroupId, NodeId};
 
-use super::operate::{REPORT_LIMIT, fresh_catalog};
-use super::plan::{decide, problem};
+use super::admin::{REPORT_TIMEOUT, fresh_catalog};
+use super::plan::{propose_placements, build_problem};
 use super::report::{Reports, is_settled};
 
 /// Describes one group: its placement and current replicas.
 pub async fn show(context: &Context, caller: &Caller, group: GroupId) -> Result<v1::GroupDetail, Failure> {
-    let copy = fresh_catalog(context, caller).await?;
-    let placement = placement_of(&copy, group)?;
-    let reports = Reports::gather(context, caller, &copy, REPORT_LIMIT).await;
+    let catalog = fresh_catalog(context, caller).await?;
+    let placement = placement_of(&catalog, group)?;
+    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
     let settled = reports
         .leaders()
         .get(&group)
         .is_some_and(|leader| is_settled(leader, placement));
-    let namespace = copy
+    let namespace = catalog
         .namespaces
         .values()
         .find(|namespace| namespace.span.contains(group));
@@ -53,36 +53,36 @@ pub async fn move_replica(
 ) -> Result<v1::GroupDetail, Failure> {
     let (group, from, to) = (
         GroupId::new(request.group),
-        node(&request.from, "from")?,
-        node(&request.to, "to")?,
+        parse_node_id(&request.from, "from")?,
+        parse_node_id(&request.to, "to")?,
     );
-    let copy = fresh_catalog(context, caller).await?;
-    let known = placement_of(&copy, group)?;
-    if !known.holds(from) {
-        let holders: Vec<String> = known.members().map(|node| node.to_string()).collect();
+    let catalog = fresh_catalog(context, caller).await?;
+    let current = placement_of(&catalog, group)?;
+    if !current.contains(from) {
+        let holders: Vec<String> = current.members().map(|node| node.to_string()).collect();
         let reason = format!(
             "{from} has no replica of {group}, whose replicas are on {}",
             holders.join(", ")
         );
         return Err(Failure::invalid("from", reason));
     }
-    if known.voters.contains(&to) || (known.learners.contains(&to) && known.learners.contains(&from)) {
+    if current.voters.contains(&to) || (current.learners.contains(&to) && current.learners.contains(&from)) {
         return Err(Failure::invalid(
             "to",
             format!("{to} has a replica of {group} already"),
         ));
     }
-    let region = |node: NodeId| copy.nodes.get(&node).map(|known| known.region.as_str());
-    if known.learners.contains(&from) && region(from) != region(to) {
+    let region = |node: NodeId| catalog.nodes.get(&node).map(|current| current.region.as_str());
+    if current.learners.contains(&from) && region(from) != region(to) {
         let reason = format!("{to} is not in the region of {from}, whose learner it would take");
         return Err(Failure::invalid("to", reason));
     }
     let mut moved = Placement {
         pins: Pins {
             replicas: true,
-            ..known.pins
+            ..current.pins
         },
-        ..known.clone()
+        ..current.clone()
     };
     moved.learners.remove(&to);
     if moved.voters.remove(&from) {
@@ -96,7 +96,7 @@ pub async fn move_replica(
         moved.pins.leader = false;
     }
     moved.absent_leader = moved.absent_leader.filter(|leader| *leader != from);
-    set(context, caller, group, (known.revision, moved)).await
+    set_placement(context, caller, group, (current.revision, moved)).await
 }
 
 /// Makes a voter the preferred leader of a group, so that it leads whenever it can.
@@ -105,11 +105,11 @@ pub async fn transfer_leader(
     caller: &Caller,
     request: v1::TransferLeaderRequest,
 ) -> Result<v1::GroupDetail, Failure> {
-    let (group, to) = (GroupId::new(request.group), node(&request.to, "to")?);
-    let copy = fresh_catalog(context, caller).await?;
-    let known = placement_of(&copy, group)?;
-    if !known.voters.contains(&to) {
-        let voters: Vec<String> = known.voters.iter().map(NodeId::to_string).collect();
+    let (group, to) = (GroupId::new(request.group), parse_node_id(&request.to, "to")?);
+    let catalog = fresh_catalog(context, caller).await?;
+    let current = placement_of(&catalog, group)?;
+    if !current.voters.contains(&to) {
+        let voters: Vec<String> = current.voters.iter().map(NodeId::to_string).collect();
         let reason = format!(
             "{to} does not vote in {group}, whose voters are {}",
             voters.join(", ")
@@ -118,15 +118,15 @@ pub async fn transfer_leader(
     }
     let pins = Pins {
         leader: true,
-        ..known.pins
+        ..current.pins
     };
-    let led = Placement {
+    let updated = Placement {
         preferred_leader: Some(to),
         pins,
         absent_leader: None,
-        ..known.clone()
+        ..current.clone()
     };
-    set(context, caller, group, (known.revision, led)).await
+    set_placement(context, caller, group, (current.revision, updated)).await
 }
 
 /// Replans all groups. Returns the moves with their reasons, and applies them unless this is a dry run.
@@ -135,30 +135,30 @@ pub async fn rebalance(
     caller: &Caller,
     dry_run: bool,
 ) -> Result<v1::RebalanceReply, Failure> {
-    let copy = fresh_catalog(context, caller).await?;
-    let reports = Reports::gather(context, caller, &copy, REPORT_LIMIT).await;
+    let catalog = fresh_catalog(context, caller).await?;
+    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
     let observed = reports
         .observed()
         .ok_or_else(|| Failure::unavailable("the leader of the control group"))?;
     let problem =
-        problem(&copy, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
-    let before = copy.placements;
-    let loose = |(group, known): (&GroupId, &Placement)| {
+        build_problem(&catalog, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
+    let before = catalog.placements;
+    let unpin = |(group, current): (&GroupId, &Placement)| {
         let weight = problem
             .groups
             .get(group)
-            .map_or(known.weight, |demand| demand.weight);
+            .map_or(current.weight, |demand| demand.weight);
         (
             *group,
             Placement {
                 weight,
                 pins: Pins::default(),
                 absent_leader: None,
-                ..known.clone()
+                ..current.clone()
             },
         )
     };
-    let start: BTreeMap<GroupId, Placement> = before.iter().map(loose).collect();
+    let start: BTreeMap<GroupId, Placement> = before.iter().map(unpin).collect();
     let (after, moves) = context
         .compute
         .run_now({
@@ -172,23 +172,23 @@ pub async fn rebalance(
         .await;
     if !dry_run {
         // A placement that differs only in its revision has not changed.
-        let changed = after.into_iter().filter(|(group, placed)| {
-            let known = before.get(group);
-            known.is_none_or(|known| {
+        let changed = after.into_iter().filter(|(group, planned)| {
+            let current = before.get(group);
+            current.is_none_or(|current| {
                 Placement {
-                    revision: known.revision,
-                    ..placed.clone()
-                } != *known
+                    revision: current.revision,
+                    ..planned.clone()
+                } != *current
             })
         });
-        decide(context, caller, &before, changed.collect()).await?;
+        propose_placements(context, caller, &before, changed.collect()).await?;
     }
     Ok(v1::RebalanceReply {
         moves: moves.into_iter().map(Into::into).collect(),
     })
 }
 
-async fn set(
+async fn set_placement(
     context: &Context,
     caller: &Caller,
     group: GroupId,
@@ -201,17 +201,17 @@ async fn set(
     };
     context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
     show(context, caller, group).await
 }
 
-fn placement_of(copy: &ControlState, group: GroupId) -> Result<&Placement, Failure> {
-    let known = copy.placements.get(&group);
-    known.ok_or_else(|| Failure::not_found("group", group.to_string()))
+fn placement_of(catalog: &ControlState, group: GroupId) -> Result<&Placement, Failure> {
+    let current = catalog.placements.get(&group);
+    current.ok_or_else(|| Failure::not_found("group", group.to_string()))
 }
 
-fn node(text: &str, field: &str) -> Result<NodeId, Failure> {
+fn parse_node_id(text: &str, field: &str) -> Result<NodeId, Failure> {
     text.parse()
         .map_err(|error: ParseIdError| Failure::invalid(field, error.to_string()))
 }

@@ -25,17 +25,17 @@ use tokio::time::sleep;
 use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
-use super::{Meeting, Membership};
+use super::{PeerDiscovery, Membership};
 
-/// The initial backoff after all nodes were tried; it doubles up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(200);
+/// The initial backoff after all nodes were tried; it doubles up to [`BACKOFF_MAX`].
+const BACKOFF_INITIAL: Duration = Duration::from_millis(200);
 /// The maximum backoff.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// How long one member may take to respond.
-const ASK_LIMIT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How this node describes itself to the cluster.
-pub fn spec_of(config: &Config) -> NodeSpec {
+pub fn node_spec(config: &Config) -> NodeSpec {
     let subject = config.tls.as_ref().and_then(covey_tls::Identity::subject);
     NodeSpec {
         certificate: subject.as_ref().and_then(Subject::node).map(str::to_owned),
@@ -55,14 +55,14 @@ pub async fn join(
     (addresses, token): (&str, Option<&str>),
 ) -> anyhow::Result<Identity> {
     let request = data.join_request()?;
-    let mut pause = PAUSE;
+    let mut backoff = BACKOFF_INITIAL;
     loop {
-        for address in each_address(addresses) {
-            match ask(config, (address, token), request).await {
+        for address in split_addresses(addresses) {
+            match request_join(config, (address, token), request).await {
                 Ok(reply) => {
-                    return identity_of(reply).with_context(|| format!("{address} returned an invalid response"));
+                    return parse_identity(reply).with_context(|| format!("{address} returned an invalid response"));
                 }
-                Err(status) if is_final(&status) => {
+                Err(status) if is_permanent(&status) => {
                     bail!("{address} does not let this node join: {}", status.message());
                 }
                 Err(status) => {
@@ -78,23 +78,23 @@ pub async fn join(
             }
         }
         // sleep: no node could be reached, and no event signals when that changes.
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        sleep(backoff).await;
+        backoff = (backoff * 2).min(BACKOFF_MAX);
     }
 }
 
 /// Splits a comma-separated list of addresses.
-pub fn each_address(addresses: &str) -> impl Iterator<Item = &str> {
+pub fn split_addresses(addresses: &str) -> impl Iterator<Item = &str> {
     let addresses = addresses.split(',').map(str::trim);
     addresses.filter(|address| !address.is_empty())
 }
 
-async fn ask(
+async fn request_join(
     config: &Config,
     (address, token): (&str, Option<&str>),
     id: Uuid,
 ) -> Result<v1::JoinReply, Status> {
-    let mut client = Client::builder(address).timeout(ASK_LIMIT).without_retries();
+    let mut client = Client::builder(address).timeout(REQUEST_TIMEOUT).without_retries();
     if let Some(token) = token {
         client = client.token(token);
     }
@@ -107,7 +107,7 @@ async fn ask(
         }
         ConnectError::Unreachable { .. } => Status::unavailable(chain(&error)),
     })?;
-    let mut request = Request::new(v1::JoinRequest::from(spec_of(config)));
+    let mut request = Request::new(v1::JoinRequest::from(node_spec(config)));
     let id = id.simple().to_string();
     let id = id.parse().expect("hexadecimal digits are ASCII");
     request.metadata_mut().insert(REQUEST_ID, id);
@@ -119,7 +119,7 @@ async fn ask(
 }
 
 /// Whether a retry cannot help.
-fn is_final(status: &Status) -> bool {
+fn is_permanent(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::InvalidArgument
@@ -130,7 +130,7 @@ fn is_final(status: &Status) -> bool {
     ) || (status.code() == Code::FailedPrecondition && code_of(status) == "node_removed")
 }
 
-fn identity_of(reply: v1::JoinReply) -> anyhow::Result<Identity> {
+fn parse_identity(reply: v1::JoinReply) -> anyhow::Result<Identity> {
     let mut seeds = Vec::with_capacity(reply.nodes.len());
     for node in reply.nodes {
         seeds.push(Peer {
@@ -153,37 +153,37 @@ fn identity_of(reply: v1::JoinReply) -> anyhow::Result<Identity> {
 }
 
 /// Saves the peer addresses, cluster version and authentication setting in the identity whenever they change.
-pub async fn keep_seeds(
+pub async fn persist_seeds(
     mut changes: watch::Receiver<Arc<ControlState>>,
     data: Arc<DataDir>,
     mut identity: Identity,
 ) {
     loop {
-        let copy = Arc::clone(&changes.borrow_and_update());
-        let others = copy
+        let catalog = Arc::clone(&changes.borrow_and_update());
+        let others = catalog
             .nodes
             .values()
             .filter(|node| node.state != NodeState::Removed && node.id != identity.node_id);
         let seeds: Vec<Peer> = others.map(peer_of).collect();
-        let (version, known) = (copy.version(), !seeds.is_empty() && seeds != identity.seeds);
-        let authentication = match copy.cluster {
-            Some(_) => copy.access.settings.authentication,
+        let (version, seeds_changed) = (catalog.version(), !seeds.is_empty() && seeds != identity.seeds);
+        let authentication = match catalog.cluster {
+            Some(_) => catalog.access.settings.authentication,
             None => identity.authentication,
         };
-        if known || version > identity.cluster_version || authentication != identity.authentication {
+        if seeds_changed || version > identity.cluster_version || authentication != identity.authentication {
             identity.authentication = authentication;
-            let mut left = Vec::new();
-            if known {
-                let stays = |address: &String| seeds.iter().any(|seed| seed.peer_addr == *address);
+            let mut former = Vec::new();
+            if seeds_changed {
+                let is_current = |address: &String| seeds.iter().any(|seed| seed.peer_addr == *address);
                 let before = identity.seeds.iter().map(|seed| seed.peer_addr.clone());
-                left = before.filter(|address| !stays(address)).collect();
+                former = before.filter(|address| !is_current(address)).collect();
                 identity.seeds = seeds;
             }
             identity.cluster_version = version.max(identity.cluster_version);
             let (data, identity) = (Arc::clone(&data), identity.clone());
-            let store = move || match left.is_empty() {
+            let store = move || match former.is_empty() {
                 true => data.store(&identity),
-                false => data.note_left(left).and_then(|()| data.store(&identity)),
+                false => data.record_former_addresses(former).and_then(|()| data.store(&identity)),
             };
             match spawn_blocking(store).await {
                 Ok(Ok(())) => {}
@@ -204,12 +204,12 @@ pub async fn keep_seeds(
 
 impl Membership {
     /// Announces this node's addresses and binary version, and learns whether it is still a member. Until that succeeds, runs
-    /// peer discovery, which also tries `places`.
-    pub(super) async fn announce(self, places: Vec<String>) {
-        let meeting = Meeting::new(self.context.clone());
+    /// peer discovery, which also tries `seeds`.
+    pub(super) async fn announce(self, seeds: Vec<String>) {
+        let discovery = PeerDiscovery::new(self.context.clone());
         tokio::select! {
-            () = self.keep_announcing() => {}
-            () = meeting.keep_asking(&places) => {}
+            () = self.announce_with_retry() => {}
+            () = discovery.run(&seeds) => {}
         }
         self.announce_certificate().await;
     }
@@ -217,22 +217,22 @@ impl Membership {
     /// Announces the name in this node's certificate again once the cluster can record it, which version 1 cannot.
     async fn announce_certificate(&self) {
         let node = self.context.groups.node();
-        let is_wanted = |copy: &Arc<ControlState>| {
-            let known = copy.nodes.get(&node).map(|known| &known.certificate);
-            copy.version() >= ClusterVersion::V2 && known == Some(&None)
+        let is_missing = |catalog: &Arc<ControlState>| {
+            let known = catalog.nodes.get(&node).map(|known| &known.certificate);
+            catalog.version() >= ClusterVersion::V2 && known == Some(&None)
         };
         let mut changes = self.context.control.changes();
         // An error means that the node is shutting down.
-        if spec_of(&self.context.config).certificate.is_some() && changes.wait_for(is_wanted).await.is_ok() {
-            self.keep_announcing().await;
+        if node_spec(&self.context.config).certificate.is_some() && changes.wait_for(is_missing).await.is_ok() {
+            self.announce_with_retry().await;
         }
     }
 
-    async fn keep_announcing(&self) {
-        let (mut pause, mut is_told) = (PAUSE, false);
+    async fn announce_with_retry(&self) {
+        let (mut backoff, mut has_warned) = (BACKOFF_INITIAL, false);
         while let Err(failure) = self.announce_once().await {
             let reason = chain(&failure);
-            if matches!(failure, Failure::Rejected(_)) && !replace(&mut is_told, true) {
+            if matches!(failure, Failure::Rejected(_)) && !replace(&mut has_warned, true) {
                 tracing::warn!(reason, "the cluster rejected this node's announcement; trying again");
             } else {
                 tracing::debug!(
@@ -241,18 +241,18 @@ impl Membership {
                 );
             }
             // sleep: there is no leader, and no event signals when there is one.
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }
 
     pub(super) async fn announce_once(&self) -> Result<(), Failure> {
-        let command = Command::UpdateNode(self.context.groups.node(), spec_of(&self.context.config));
+        let command = Command::UpdateNode(self.context.groups.node(), node_spec(&self.context.config));
         let caller = Caller::internal("announce");
         match self
             .context
             .groups
-            .ask_unique(&caller, GroupId::CONTROL, command)
+            .propose_unique(&caller, GroupId::CONTROL, command)
             .await
         {
             Ok(_) => Ok(()),

@@ -10,9 +10,9 @@ pub mod durability;
 pub mod groups;
 mod join;
 mod machine;
-mod meet;
+mod discovery;
 pub mod namespaces;
-pub mod operate;
+pub mod admin;
 mod plan;
 mod removal;
 pub mod replication;
@@ -26,14 +26,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use covey_cluster::membership::Part;
+use covey_cluster::membership::MemberStatus;
 use covey_state::topology::{Node, NodeState};
 use covey_state::{GroupId, NodeId};
 use tokio::time::timeout;
 
-pub use calls::ask_dismissal;
-pub use join::{each_address, join, keep_seeds, spec_of};
-pub use meet::Meeting;
+pub use calls::request_dismissal;
+pub use join::{split_addresses, join, persist_seeds, node_spec};
+pub use discovery::PeerDiscovery;
 
 use covey_runtime::context::Context;
 use covey_runtime::error::chain;
@@ -43,10 +43,10 @@ use self::calls::NodeCalls;
 
 /// How often each pass runs when the catalog does not change. No event signals that a replica has caught up, that a leader is
 /// responding again, or that corruption was found.
-const CHANGE_EVERY: Duration = Duration::from_millis(500);
-const RELEASE_EVERY: Duration = Duration::from_secs(1);
-const REPAIR_EVERY: Duration = Duration::from_secs(1);
-const FOUND_EVERY: Duration = Duration::from_secs(2);
+const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
+const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
+const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Manages group membership on this node. Clones share state.
 #[derive(Clone)]
@@ -72,40 +72,40 @@ impl Membership {
         &self.members
     }
 
-    /// Starts the membership reconciliation tasks. `places` are used to discover the other nodes if their addresses have changed.
-    pub fn spawn(&self, root: &RootSupervisor, places: Vec<String>) {
+    /// Starts the membership reconciliation tasks. `seeds` are used to discover the other nodes if their addresses have changed.
+    pub fn spawn(&self, root: &RootSupervisor, seeds: Vec<String>) {
         let this = self.clone();
-        root.run("addresses", move || this.clone().keep_addresses());
+        root.run("addresses", move || this.clone().sync_addresses());
         let this = self.clone();
-        root.run("announce", move || this.clone().announce(places.clone()));
+        root.run("announce", move || this.clone().announce(seeds.clone()));
         let this = self.clone();
-        root.run("clocks", move || this.clone().keep_clocks_compared());
+        root.run("clocks", move || this.clone().monitor_clocks());
         let this = self.clone();
-        root.run("disk", move || this.clone().keep_disk_watched());
+        root.run("disk", move || this.clone().monitor_disk());
         let this = self.clone();
-        root.run("liveness", move || this.clone().keep_watched());
+        root.run("liveness", move || this.clone().monitor_liveness());
         let this = self.clone();
-        root.run("placement", move || this.clone().keep_placed());
-        self.repeat(root, ("members", CHANGE_EVERY), async |this| {
-            this.members.change_led()
+        root.run("placement", move || this.clone().run_placement());
+        self.spawn_periodic(root, ("members", CHANGE_INTERVAL), async |this| {
+            this.members.reconcile()
         });
-        self.repeat(root, ("founding", FOUND_EVERY), async |this| {
+        self.spawn_periodic(root, ("founding", BOOTSTRAP_INTERVAL), async |this| {
             // A catalog that is being replayed passes through states from before a group existed, which would bootstrap it again.
             if this.context.control.is_caught_up() {
-                this.members.found().await;
+                this.members.bootstrap_groups().await;
             }
         });
-        self.repeat(root, ("repair", REPAIR_EVERY), async |this| {
+        self.spawn_periodic(root, ("repair", REPAIR_INTERVAL), async |this| {
             this.members.repair().await
         });
-        self.repeat(root, ("release", RELEASE_EVERY), async |this| {
+        self.spawn_periodic(root, ("release", RELEASE_INTERVAL), async |this| {
             this.members.release().await;
-            this.ask_for_own_removal().await;
+            this.check_own_removal().await;
         });
     }
 
-    /// Runs a pass when the catalog changes, and at least once per `every`.
-    fn repeat<F, P>(&self, root: &RootSupervisor, (name, every): (&'static str, Duration), pass: F)
+    /// Runs a pass when the catalog changes, and at least once per `period`.
+    fn spawn_periodic<F, P>(&self, root: &RootSupervisor, (name, period): (&'static str, Duration), pass: F)
     where
         F: Fn(Self) -> P + Clone + Send + 'static,
         P: Future<Output = ()> + Send,
@@ -118,7 +118,7 @@ impl Membership {
                 loop {
                     pass(this.clone()).await;
                     // The channel closes when the node shuts down.
-                    if let Ok(Err(_)) = timeout(every, changes.changed()).await {
+                    if let Ok(Err(_)) = timeout(period, changes.changed()).await {
                         return;
                     }
                 }
@@ -129,11 +129,11 @@ impl Membership {
     /// This node, if it no longer belongs to the cluster.
     pub fn expelled(&self) -> Option<NodeId> {
         let node = self.context.groups.node();
-        let copy = self.context.control.current();
-        let removed = copy
+        let catalog = self.context.control.current();
+        let removed = catalog
             .nodes
             .get(&node)
-            .is_some_and(|known| known.state == NodeState::Removed);
+            .is_some_and(|entry| entry.state == NodeState::Removed);
         (removed || self.expelled.load(Ordering::Relaxed)).then_some(node)
     }
 
@@ -151,7 +151,7 @@ impl Membership {
 
     /// Asks the cluster whether it has removed this node. A node that has left the control group learns of its removal only in
     /// this way.
-    async fn ask_for_own_removal(&self) {
+    async fn check_own_removal(&self) {
         let node = self.context.groups.node();
         let state = self
             .context
@@ -164,7 +164,7 @@ impl Membership {
         if !is_leaving || !self.members.is_placed_elsewhere(GroupId::CONTROL) {
             return;
         }
-        if self.members.part_here(GroupId::CONTROL).await == Part::Stranger
+        if self.members.local_member_status(GroupId::CONTROL).await == MemberStatus::NonMember
             && let Err(failure) = self.announce_once().await
         {
             tracing::debug!(
@@ -175,17 +175,17 @@ impl Membership {
     }
 
     /// Passes the addresses of all nodes and the names in their certificates to the host, whenever the catalog changes.
-    async fn keep_addresses(self) {
+    async fn sync_addresses(self) {
         let mut changes = self.context.control.changes();
         loop {
-            let copy = Arc::clone(&changes.borrow_and_update());
-            let nodes = copy.nodes.values();
+            let catalog = Arc::clone(&changes.borrow_and_update());
+            let nodes = catalog.nodes.values();
             let present = nodes.filter(|node| node.state != NodeState::Removed);
-            let named = |node: &Node| Some((node.id, node.certificate.clone()?));
-            let names = present.clone().filter_map(named).collect();
-            self.context.groups.host().knows_certificates(names);
+            let certificate_name = |node: &Node| Some((node.id, node.certificate.clone()?));
+            let names = present.clone().filter_map(certificate_name).collect();
+            self.context.groups.host().set_certificate_names(names);
             for node in present {
-                if let Err(failure) = self.context.peers.listed(node) {
+                if let Err(failure) = self.context.peers.update_from_catalog(node) {
                     tracing::warn!(node = %node.id, reason = chain(&failure), "the node's address is not usable");
                 }
             }

@@ -10,15 +10,15 @@ use covey_state::namespace::{Namespace, Policy};
 use covey_state::placement::{feasible, score};
 use covey_state::{Command, GroupId};
 
-use super::operate::fresh_catalog;
+use super::admin::fresh_catalog;
 
 /// Lists all namespaces with linearizable consistency.
 pub async fn list(context: &Context, caller: &Caller) -> Result<v1::ListNamespacesReply, Failure> {
-    let copy = fresh_catalog(context, caller).await?;
-    let namespaces = copy
+    let catalog = fresh_catalog(context, caller).await?;
+    let namespaces = catalog
         .namespaces
         .values()
-        .map(|namespace| describe(&copy, namespace));
+        .map(|namespace| describe(&catalog, namespace));
     Ok(v1::ListNamespacesReply {
         namespaces: namespaces.collect(),
     })
@@ -37,52 +37,52 @@ pub async fn put(
     };
     context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
-    let copy = fresh_catalog(context, caller).await?;
-    let found = copy.namespaces.get(&request.name);
+    let catalog = fresh_catalog(context, caller).await?;
+    let found = catalog.namespaces.get(&request.name);
     let found = found.ok_or_else(|| Failure::not_found("namespace", request.name))?;
-    Ok(describe(&copy, found))
+    Ok(describe(&catalog, found))
 }
 
-fn describe(copy: &ControlState, namespace: &Namespace) -> v1::Namespace {
+fn describe(catalog: &ControlState, namespace: &Namespace) -> v1::Namespace {
     let placed = || {
         namespace
             .span
             .iter()
-            .filter_map(|group| copy.placements.get(&group).map(|placed| (group, placed)))
+            .filter_map(|group| catalog.placements.get(&group).map(|placed| (group, placed)))
     };
     v1::Namespace {
-        made: placed().all(|(_, placement)| placement.is_made()),
-        broken: broken(copy, namespace).unwrap_or_default(),
+        made: placed().all(|(_, placement)| placement.is_created()),
+        broken: policy_violation(catalog, namespace).unwrap_or_default(),
         ..namespace.clone().into()
     }
 }
 
 /// Why a namespace would not survive the failures that it must: because of the cluster's nodes, or of where its voters are
 /// placed.
-fn broken(copy: &ControlState, namespace: &Namespace) -> Option<String> {
+fn policy_violation(catalog: &ControlState, namespace: &Namespace) -> Option<String> {
     let policy = &namespace.policy;
-    if let Err(reason) = feasible(policy, copy.nodes.values()) {
+    if let Err(reason) = feasible(policy, catalog.nodes.values()) {
         return Some(reason);
     }
-    let factor = copy
+    let factor = catalog
         .cluster
         .as_ref()
         .map_or(1, |cluster| cluster.replication_factor);
-    let wanted = policy.voters(factor as usize);
+    let required = policy.voters(factor as usize);
     namespace.span.iter().find_map(|group| {
-        let placed = copy.placements.get(&group)?;
-        let voters = copy
+        let placed = catalog.placements.get(&group)?;
+        let voters = catalog
             .nodes
             .values()
             .filter(|node| placed.voters.contains(&node.id));
-        let [at_home, within, ..] = score(policy, voters);
-        let kept = match policy {
+        let [in_primary, within, ..] = score(policy, voters);
+        let satisfied = match policy {
             Policy::Anywhere => true,
-            Policy::SurviveZone { .. } => at_home == wanted && within >= 3,
-            Policy::SurviveRegion { .. } => at_home == 2 && within == placed.voters.len(),
+            Policy::SurviveZone { .. } => in_primary == required && within >= 3,
+            Policy::SurviveRegion { .. } => in_primary == 2 && within == placed.voters.len(),
         };
-        (!kept || placed.voters.len() < wanted).then(|| format!("group {group} is not yet placed according to the policy"))
+        (!satisfied || placed.voters.len() < required).then(|| format!("group {group} is not yet placed according to the policy"))
     })
 }

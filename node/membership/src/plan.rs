@@ -8,7 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
-use covey_runtime::liveness::Observed;
+use covey_runtime::liveness::LivenessSnapshot;
 use covey_state::placement::{Demand, Problem, place};
 use covey_state::topology::{NodeState, Placement};
 use covey_state::{Command, GroupId, Rejection};
@@ -17,19 +17,19 @@ use tokio::time::timeout;
 use super::Membership;
 
 /// How often the placement is checked when the catalog does not change.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A placement problem and its solution, which replanning would not change.
-type Solved = (Problem, BTreeMap<GroupId, Placement>);
+type CachedSolution = (Problem, BTreeMap<GroupId, Placement>);
 
 impl Membership {
     /// Periodically checks the placement and replans if necessary.
-    pub(super) async fn keep_placed(self) {
+    pub(super) async fn run_placement(self) {
         let mut changes = self.context.control.changes();
         let mut solved = None;
         loop {
             // Only the leader of the control group observes which nodes are alive.
-            if let Some(observed) = self.context.liveness.observed() {
+            if let Some(observed) = self.context.liveness.snapshot() {
                 match self.place(&observed, &mut solved).await {
                     // The group was placed by another request in the meantime; the next copy of the catalog shows it.
                     Ok(()) | Err(Failure::Rejected(Rejection::Conflict { .. })) => {}
@@ -38,17 +38,17 @@ impl Membership {
                     }
                 }
             }
-            if let Ok(Err(_)) = timeout(LOOK_EVERY, changes.changed()).await {
+            if let Ok(Err(_)) = timeout(POLL_INTERVAL, changes.changed()).await {
                 return;
             }
         }
     }
 
     /// Advances the removal of each dead serve-only node: it is decommissioned, then removed once it has left the control group.
-    async fn let_go(&self, copy: &ControlState, observed: &Observed) -> Result<(), Failure> {
-        let control = copy.placements.get(&GroupId::CONTROL);
-        for node in copy.nodes.values().filter(|node| node.serves_only) {
-            let follows = control.is_some_and(|placement| placement.holds(node.id));
+    async fn remove_dead_serving_nodes(&self, catalog: &ControlState, observed: &LivenessSnapshot) -> Result<(), Failure> {
+        let control = catalog.placements.get(&GroupId::CONTROL);
+        for node in catalog.nodes.values().filter(|node| node.serves_only) {
+            let follows = control.is_some_and(|placement| placement.contains(node.id));
             let next = match node.state {
                 _ if !observed.dead.contains(&node.id) => continue,
                 NodeState::Active | NodeState::Draining => NodeState::Decommissioning,
@@ -62,50 +62,50 @@ impl Membership {
             );
             self.context
                 .groups
-                .ask_unique(&caller, GroupId::CONTROL, command)
+                .propose_unique(&caller, GroupId::CONTROL, command)
                 .await?;
         }
         Ok(())
     }
 
-    async fn place(&self, observed: &Observed, solved: &mut Option<Solved>) -> Result<(), Failure> {
-        let copy = self.context.control.current();
-        let Some(problem) = problem(&copy, observed) else {
+    async fn place(&self, observed: &LivenessSnapshot, solved: &mut Option<CachedSolution>) -> Result<(), Failure> {
+        let catalog = self.context.control.current();
+        let Some(problem) = build_problem(&catalog, observed) else {
             return Ok(());
         };
-        self.let_go(&copy, observed).await?;
-        let before = copy.placements.clone();
-        let known = solved
+        self.remove_dead_serving_nodes(&catalog, observed).await?;
+        let before = catalog.placements.clone();
+        let is_solved = solved
             .as_ref()
-            .is_some_and(|(of, solution)| (of, solution) == (&problem, &before));
-        if known {
+            .is_some_and(|(input, solution)| (input, solution) == (&problem, &before));
+        if is_solved {
             return Ok(());
         }
-        let (of, from) = (problem.clone(), before.clone());
-        let after = self.context.compute.run_now(move || place(&of, &from)).await;
+        let (input, from) = (problem.clone(), before.clone());
+        let after = self.context.compute.run_now(move || place(&input, &from)).await;
         if after == before {
             *solved = Some((problem, before));
             return Ok(());
         }
-        decide(&self.context, &Caller::internal("placement"), &before, after).await
+        propose_placements(&self.context, &Caller::internal("placement"), &before, after).await
     }
 }
 
 /// Proposes every placement that changed. A rejected placement does not block the others; the first rejection is returned at the
 /// end.
-pub(super) async fn decide(
+pub(super) async fn propose_placements(
     context: &Context,
     caller: &Caller,
     before: &BTreeMap<GroupId, Placement>,
     after: BTreeMap<GroupId, Placement>,
 ) -> Result<(), Failure> {
-    let mut refused = Ok(());
+    let mut result = Ok(());
     for (group, placement) in after {
-        let known = before.get(&group);
-        if known == Some(&placement) {
+        let current = before.get(&group);
+        if current == Some(&placement) {
             continue;
         }
-        let expected = known.map_or(0, |known| known.revision);
+        let expected = current.map_or(0, |current| current.revision);
         tracing::info!(%group, voters = ?placement.voters, learners = ?placement.learners, leader = ?placement.preferred_leader, "placing the group");
         let command = Command::SetPlacement {
             group,
@@ -113,42 +113,42 @@ pub(super) async fn decide(
             placement,
         };
         crash_point!("move::placing");
-        match context.groups.ask_unique(caller, GroupId::CONTROL, command).await {
+        match context.groups.propose_unique(caller, GroupId::CONTROL, command).await {
             Ok(_) => {
                 crash_point!("move::placed");
             }
-            Err(refusal @ Failure::Rejected(_)) => refused = refused.and(Err(refusal)),
+            Err(rejection @ Failure::Rejected(_)) => result = result.and(Err(rejection)),
             Err(failure) => return Err(failure),
         }
     }
-    refused
+    result
 }
 
 /// The placement problem for the catalog and liveness observations; `None` before the cluster exists.
-pub(super) fn problem(copy: &ControlState, observed: &Observed) -> Option<Problem> {
-    let cluster = copy.cluster.as_ref()?;
+pub(super) fn build_problem(catalog: &ControlState, observed: &LivenessSnapshot) -> Option<Problem> {
+    let cluster = catalog.cluster.as_ref()?;
     let demand = |group: GroupId| {
-        let namespace = copy
+        let namespace = catalog
             .namespaces
             .values()
             .find(|namespace| namespace.span.contains(group));
         let weight = observed.weights.get(&group).copied();
-        let known = || {
-            copy.placements
+        let current = || {
+            catalog.placements
                 .get(&group)
-                .map(|placed| placed.weight)
+                .map(|placement| placement.weight)
                 .unwrap_or_default()
         };
         Demand {
             policy: namespace
                 .map(|namespace| namespace.policy.clone())
                 .unwrap_or_default(),
-            weight: weight.unwrap_or_else(known),
+            weight: weight.unwrap_or_else(current),
         }
     };
     Some(Problem {
-        nodes: copy.nodes.values().cloned().collect(),
-        silent: observed.silent.clone(),
+        nodes: catalog.nodes.values().cloned().collect(),
+        unresponsive: observed.silent.clone(),
         dead: observed.dead.clone(),
         groups: (0..cluster.next_group)
             .map(GroupId::new)

@@ -9,7 +9,7 @@ use covey_state::topology::{NodeState, Placement};
 use covey_state::{GroupId, NodeId, Rejection};
 use futures::stream::{self, StreamExt as _};
 
-use super::operate::{REPORT_LIMIT, fresh_catalog};
+use super::admin::{REPORT_TIMEOUT, fresh_catalog};
 use super::report::Reports;
 use crate::durability::Survey;
 
@@ -24,7 +24,7 @@ pub(super) async fn check(
     allow_artifact_loss: bool,
 ) -> Result<(), Failure> {
     let catalog = fresh_catalog(context, caller).await?;
-    let reports = Reports::gather(context, caller, &catalog, REPORT_LIMIT).await;
+    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
     let leaders = reports.leaders();
     let leaderless = catalog
         .placements

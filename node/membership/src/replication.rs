@@ -10,8 +10,8 @@ use covey_state::placement::{Problem, place};
 use covey_state::topology::NodeState;
 use covey_state::{Command, GroupId, Rejection};
 
-use super::operate::{REPORT_LIMIT, fresh_catalog};
-use super::plan::problem;
+use super::admin::{REPORT_TIMEOUT, fresh_catalog};
+use super::plan::build_problem;
 use super::report::Reports;
 
 /// Sets the replication factor. The leader of the control group then replans the groups.
@@ -21,53 +21,53 @@ pub async fn set_factor(
     request: v1::SetReplicationFactorRequest,
 ) -> Result<v1::SetReplicationFactorReply, Failure> {
     let factor = request.replication_factor;
-    let copy = fresh_catalog(context, caller).await?;
-    let reports = Reports::gather(context, caller, &copy, REPORT_LIMIT).await;
+    let catalog = fresh_catalog(context, caller).await?;
+    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
     let observed = reports.observed();
     let observed = observed.ok_or_else(|| Failure::unavailable("the leader of the control group"))?;
     let mut problem =
-        problem(&copy, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
+        build_problem(&catalog, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
     let previous = problem.replication_factor;
     if factor < previous {
         if factor == 1 && !request.force {
             let hint = "make a backup, and use force";
-            return Err(refusal(
+            return Err(wrong_state(
                 ("replication factor", "1"),
                 "one copy of everything, so that the loss of any node loses data",
                 hint,
             ));
         }
-        check_sound(&problem, &reports)?;
+        check_replicas_healthy(&problem, &reports)?;
     }
     let command = Command::SetReplicationFactor(factor);
     context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
     tracing::info!(previous, factor, "the replication factor is set");
     problem.replication_factor = factor;
     let planned = context
         .compute
-        .run_now(move || place(&problem, &copy.placements))
+        .run_now(move || place(&problem, &catalog.placements))
         .await;
-    let voters = planned.values().map(|placed| placed.voters.len() as u64).sum();
+    let voters = planned.values().map(|placement| placement.voters.len() as u64).sum();
     Ok(v1::SetReplicationFactorReply { previous, voters })
 }
 
 /// Fails if the planner might keep an unusable replica. It keeps none on dead or departing nodes.
-fn check_sound(problem: &Problem, reports: &Reports) -> Result<(), Failure> {
-    let mut staying = problem.nodes.iter().filter(|node| {
+fn check_replicas_healthy(problem: &Problem, reports: &Reports) -> Result<(), Failure> {
+    let mut remaining = problem.nodes.iter().filter(|node| {
         matches!(node.state, NodeState::Active | NodeState::Draining)
             && !node.serves_only
             && !problem.dead.contains(&node.id)
     });
-    if let Some(node) = staying.find(|node| !reports.has(node.id)) {
+    if let Some(node) = remaining.find(|node| !reports.has_responded(node.id)) {
         let hint = "start it, or wait until `covey status` reports it as dead; then lower the replication factor";
-        return Err(refusal(("node", &node.id.to_string()), "not responding", hint));
+        return Err(wrong_state(("node", &node.id.to_string()), "not responding", hint));
     }
     let mut replicas = reports.replicas();
     match replicas.find(|(_, replica)| !replica.fault.is_empty() || !replica.damaged.is_empty()) {
-        Some((node, replica)) => Err(refusal(
+        Some((node, replica)) => Err(wrong_state(
             ("group", &GroupId::new(replica.group).to_string()),
             &format!("corrupt or stopped on node {node}"),
             "see `covey group list --all-nodes`, and lower the replication factor when it is rebuilt",
@@ -76,7 +76,7 @@ fn check_sound(problem: &Problem, reports: &Reports) -> Result<(), Failure> {
     }
 }
 
-fn refusal((kind, name): (&str, &str), state: &str, hint: &str) -> Failure {
+fn wrong_state((kind, name): (&str, &str), state: &str, hint: &str) -> Failure {
     Failure::Rejected(Rejection::WrongState {
         kind: kind.to_owned(),
         name: name.to_owned(),

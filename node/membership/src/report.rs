@@ -11,7 +11,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::config::Config;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::liveness::{Observed, Said};
+use covey_runtime::liveness::{LivenessSnapshot, HeartbeatRound};
 use covey_state::topology::{Node, NodeState, Placement};
 use covey_state::{GroupId, NodeId};
 use covey_tls::Identity;
@@ -21,49 +21,49 @@ use tokio::time::Instant;
 use super::machine;
 
 /// The minimum silence that is reported for a node. Anything shorter is just the polling interval.
-const UNHEARD_MIN: Duration = Duration::from_secs(4);
+const SILENCE_MIN: Duration = Duration::from_secs(4);
 
 /// The reports of all reachable nodes.
 #[derive(Debug, Clone, Default)]
 pub struct Reports {
     by_node: BTreeMap<NodeId, node_v1::ReportReply>,
     /// The control group leader's liveness observations.
-    observed: Option<Observed>,
+    observed: Option<LivenessSnapshot>,
 }
 
 impl Reports {
     /// Queries all nodes in the catalog concurrently, omitting those that do not respond within `limit`.
-    pub async fn gather(context: &Context, caller: &Caller, copy: &ControlState, limit: Duration) -> Self {
-        let here = context.groups.node();
-        let caller = caller.clone().by_deadline(Instant::now() + limit);
-        let others = copy
+    pub async fn gather(context: &Context, caller: &Caller, catalog: &ControlState, limit: Duration) -> Self {
+        let local_id = context.groups.node();
+        let caller = caller.clone().with_deadline(Instant::now() + limit);
+        let others = catalog
             .nodes
             .values()
-            .filter(|node| node.state != NodeState::Removed && node.id != here);
-        let asked = others.map(|node| ask(context, &caller, node.id, limit));
+            .filter(|node| node.state != NodeState::Removed && node.id != local_id);
+        let requests = others.map(|node| fetch_report(context, &caller, node.id, limit));
         let mut reports = Self {
-            by_node: BTreeMap::from([(here, of_this_node(context))]),
-            observed: context.liveness.observed(),
+            by_node: BTreeMap::from([(local_id, local_report(context))]),
+            observed: context.liveness.snapshot(),
         };
-        for (node, mut reply) in join_all(asked).await.into_iter().flatten() {
-            reports.observed = reports.observed.or(reply.census.take().map(Observed::of_wire));
+        for (node, mut reply) in join_all(requests).await.into_iter().flatten() {
+            reports.observed = reports.observed.or(reply.census.take().map(LivenessSnapshot::from_wire));
             reports.by_node.insert(node, reply);
         }
         reports
     }
 
     /// The input for liveness tracking.
-    pub fn said(&self) -> Said<'_> {
+    pub fn heartbeat_round(&self) -> HeartbeatRound<'_> {
         let unfit = self.by_node.iter().filter(|(_, report)| !may_lead(report));
-        Said {
-            answered: self.by_node.keys().copied().collect(),
+        HeartbeatRound {
+            responded: self.by_node.keys().copied().collect(),
             unfit: unfit.map(|(node, _)| *node).collect(),
             replicas: self.replicas().collect(),
         }
     }
 
     /// The control group leader's liveness observations, if it responded.
-    pub fn observed(&self) -> Option<Observed> {
+    pub fn observed(&self) -> Option<LivenessSnapshot> {
         self.observed.clone()
     }
 
@@ -76,19 +76,19 @@ impl Reports {
     /// The desired number of members across all groups, and how many of them have caught up.
     pub fn progress(&self, placements: &BTreeMap<GroupId, Placement>) -> (u64, u64) {
         let leaders = self.leaders();
-        let (mut wanted, mut there) = (0, 0);
+        let (mut desired, mut caught_up) = (0, 0);
         for (group, placement) in placements {
             for node in placement.members() {
-                wanted += 1;
+                desired += 1;
                 let ready = |leader: &&Replica| leader.caught_up.contains(&node.to_string());
-                there += u64::from(leaders.get(group).is_some_and(ready));
+                caught_up += u64::from(leaders.get(group).is_some_and(ready));
             }
         }
-        (wanted, there)
+        (desired, caught_up)
     }
 
     /// Whether the node responded.
-    pub fn has(&self, node: NodeId) -> bool {
+    pub fn has_responded(&self, node: NodeId) -> bool {
         self.by_node.contains_key(&node)
     }
 
@@ -98,7 +98,7 @@ impl Reports {
             .nodes
             .keys()
             .copied()
-            .filter(|node| !self.has(*node))
+            .filter(|node| !self.has_responded(*node))
             .collect()
     }
 
@@ -123,9 +123,9 @@ impl Reports {
         let mut leaders: BTreeMap<GroupId, &Replica> = BTreeMap::new();
         let replicas = self.replicas().map(|(_, replica)| replica);
         for replica in replicas.filter(|replica| replica.role == "leader") {
-            let known = leaders.entry(GroupId::new(replica.group)).or_insert(replica);
-            if known.term < replica.term {
-                *known = replica;
+            let current = leaders.entry(GroupId::new(replica.group)).or_insert(replica);
+            if current.term < replica.term {
+                *current = replica;
             }
         }
         leaders
@@ -141,9 +141,9 @@ impl Reports {
             .count();
         let leads = leaders.values().filter(|leader| leader.node == id).count();
         let observed = self.observed.as_ref();
-        let unheard = observed.and_then(|known| known.unheard.get(&node.id)).copied();
-        let unheard = unheard
-            .filter(|unheard| *unheard >= UNHEARD_MIN)
+        let silence = observed.and_then(|current| current.since_last_response.get(&node.id)).copied();
+        let silence = silence
+            .filter(|silence| *silence >= SILENCE_MIN)
             .unwrap_or_default();
         let report = self.by_node.get(&node.id);
         let machine = self.machine(node.id);
@@ -154,9 +154,9 @@ impl Reports {
             disk_bytes: machine.map_or(0, |machine| machine.disk_bytes),
             disk_free_bytes: machine.map_or(0, |machine| machine.disk_free_bytes),
             disk_full: machine.is_some_and(|machine| machine.disk_full),
-            unheard_ms: u64::try_from(unheard.as_millis()).unwrap_or(u64::MAX),
-            dead: observed.is_some_and(|known| known.dead.contains(&node.id)),
-            reachable: self.has(node.id),
+            unheard_ms: u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
+            dead: observed.is_some_and(|current| current.dead.contains(&node.id)),
+            reachable: self.has_responded(node.id),
             replicas: votes as u64,
             leaders: leads as u64,
             ..node.clone().into()
@@ -182,16 +182,16 @@ pub fn is_settled(leader: &Replica, placement: &Placement) -> bool {
 }
 
 /// This node's report, without deployments.
-pub fn of_this_node(context: &Context) -> node_v1::ReportReply {
-    let clock = context.clock.judgement();
+pub fn local_report(context: &Context) -> node_v1::ReportReply {
+    let clock = context.clock.assessment();
     node_v1::ReportReply {
         deployments: Vec::new(),
-        groups: replicas_here(context),
-        census: context.liveness.observed().map(|observed| observed.to_wire()),
+        groups: local_replicas(context),
+        census: context.liveness.snapshot().map(|observed| observed.to_wire()),
         clock_ahead_ms: clock.ahead_micros / 1_000,
-        clock_doubted: clock.is_doubted(),
-        certificate_ends_at_micros: certificate_ends_at(&context.config),
-        machine: Some(machine::of_this_node(context)),
+        clock_doubted: clock.is_suspect(),
+        certificate_ends_at_micros: certificate_expires_at(&context.config),
+        machine: Some(machine::describe_local(context)),
         artifacts: Some(context.metrics.artifacts.total()),
     }
 }
@@ -202,13 +202,13 @@ pub fn may_lead(report: &node_v1::ReportReply) -> bool {
 }
 
 /// When this node's certificate expires, in Unix microseconds; 0 if it has none.
-pub fn certificate_ends_at(config: &Config) -> i64 {
+pub fn certificate_expires_at(config: &Config) -> i64 {
     let subject = config.tls.as_ref().and_then(Identity::subject);
-    subject.map_or(0, |subject| subject.ends_at.saturating_mul(1_000_000))
+    subject.map_or(0, |subject| subject.expires_at.saturating_mul(1_000_000))
 }
 
 /// The replicas on this node.
-pub fn replicas_here(context: &Context) -> Vec<Replica> {
+pub fn local_replicas(context: &Context) -> Vec<Replica> {
     let host = context.groups.host();
     let node = context.groups.node();
     let statuses = host.groups();
@@ -220,7 +220,7 @@ pub fn replicas_here(context: &Context) -> Vec<Replica> {
     replicas.collect()
 }
 
-async fn ask(
+async fn fetch_report(
     context: &Context,
     caller: &Caller,
     node: NodeId,
@@ -228,12 +228,12 @@ async fn ask(
 ) -> Option<(NodeId, node_v1::ReportReply)> {
     let mut peer = context.peers.node_peer(node).ok()?;
     let request = caller.request(node_v1::ReportRequest {});
-    let asked = Instant::now();
+    let started = Instant::now();
     let reply = tokio::time::timeout(limit, peer.report(request))
         .await
         .ok()?
         .ok()?;
-    context.peers.took(node, asked.elapsed());
+    context.peers.record_latency(node, started.elapsed());
     Some((node, reply.into_inner()))
 }
 
@@ -251,12 +251,12 @@ fn replica(node: NodeId, status: &GroupStatus) -> Replica {
         applied_index: status.applied_index.unwrap_or(0),
         snapshot_index: status.snapshot_index.unwrap_or(0),
         fault: status.fault.clone().unwrap_or_default(),
-        damaged: status.damaged.clone().unwrap_or_default(),
+        damaged: status.corruption.clone().unwrap_or_default(),
         joint: status.joint,
         bytes: 0,
         reads: 0,
         caught_up: match status.role {
-            Role::Leader => Members::of(node, status)
+            Role::Leader => Members::from_status(node, status)
                 .caught_up
                 .iter()
                 .map(NodeId::to_string)

@@ -16,59 +16,59 @@ use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection};
 use tokio_util::sync::CancellationToken;
 
-use crate::operate::fresh_catalog;
+use crate::admin::fresh_catalog;
 
 /// How often to check whether every node runs a newer release, if the operator has enabled automatic finalization.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The upgrade status, with the definitions whose values change on finalization.
 pub async fn status(context: &Context, caller: &Caller) -> Result<v1::Upgrade, Failure> {
-    let copy = fresh_catalog(context, caller).await?;
-    let changes = changes::list(context, caller, &copy).await;
+    let catalog = fresh_catalog(context, caller).await?;
+    let changes = changes::list(context, caller, &catalog).await;
     Ok(v1::Upgrade {
         changes,
-        ..describe(&copy)
+        ..describe(&catalog)
     })
 }
 
 /// Raises the cluster version to the newest one that this binary supports.
 pub async fn finalize(context: &Context, caller: &Caller) -> Result<v1::Upgrade, Failure> {
-    let copy = fresh_catalog(context, caller).await?;
-    if copy.version() >= ClusterVersion::CURRENT {
-        return Ok(describe(&copy));
+    let catalog = fresh_catalog(context, caller).await?;
+    if catalog.version() >= ClusterVersion::CURRENT {
+        return Ok(describe(&catalog));
     }
     // The state machine makes the same check. But an old release could not even decode the log entry of the rejected command.
-    if let Some(behind) = behind(&copy) {
+    if let Some(behind) = find_outdated_node(&catalog) {
         return Err(Failure::Rejected(Rejection::WrongState {
             kind: "cluster version".to_owned(),
-            name: copy.version().to_string(),
+            name: catalog.version().to_string(),
             state: format!("the newest that {behind} supports"),
             hint: "start the new release there, or remove the node; then finalize again".to_owned(),
         }));
     }
     let groups = &context.groups;
     groups
-        .ask_unique(caller, GroupId::CONTROL, Command::RaiseVersion)
+        .propose_unique(caller, GroupId::CONTROL, Command::RaiseVersion)
         .await?;
     tracing::info!(version = %ClusterVersion::CURRENT, by = %caller.by, "raised the cluster version");
     Ok(describe(&fresh_catalog(context, caller).await?))
 }
 
 /// Finalizes upgrades automatically, on the leader of the control group, until `stop` is cancelled.
-pub async fn keep_finalized(context: Context, stop: CancellationToken) {
+pub async fn auto_finalize(context: Context, stop: CancellationToken) {
     if !context.config.finalize_upgrades {
         return stop.cancelled().await;
     }
-    let mut tick = tokio::time::interval(LOOK_EVERY);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             _ = tick.tick() => {}
         }
-        let copy = context.control.current();
+        let catalog = context.control.current();
         let is_due =
-            copy.cluster.is_some() && copy.version() < ClusterVersion::CURRENT && behind(&copy).is_none();
+            catalog.cluster.is_some() && catalog.version() < ClusterVersion::CURRENT && find_outdated_node(&catalog).is_none();
         if is_due && context.groups.leads(GroupId::CONTROL) {
             // The next check tries again.
             if let Err(failure) = finalize(&context, &Caller::internal("upgrade")).await {
@@ -79,8 +79,8 @@ pub async fn keep_finalized(context: Context, stop: CancellationToken) {
 }
 
 /// A node that does not support the newest version, with its release; `None` if there is none.
-fn behind(copy: &ControlState) -> Option<String> {
-    let mut nodes = copy
+fn find_outdated_node(catalog: &ControlState) -> Option<String> {
+    let mut nodes = catalog
         .nodes
         .values()
         .filter(|node| node.state != NodeState::Removed);
@@ -88,8 +88,8 @@ fn behind(copy: &ControlState) -> Option<String> {
     behind.map(|node| format!("node {} of release {}", node.id, node.binary))
 }
 
-fn describe(copy: &ControlState) -> v1::Upgrade {
-    let nodes = copy
+fn describe(catalog: &ControlState) -> v1::Upgrade {
+    let nodes = catalog
         .nodes
         .values()
         .filter(|node| node.state != NodeState::Removed);
@@ -99,7 +99,7 @@ fn describe(copy: &ControlState) -> v1::Upgrade {
         understands: ClusterVersion::of_binary(&node.binary).get(),
     };
     v1::Upgrade {
-        version: copy.version().get(),
+        version: catalog.version().get(),
         newest: ClusterVersion::CURRENT.get(),
         nodes: nodes.map(release).collect(),
         changes: Vec::new(),

@@ -24,11 +24,11 @@ use tokio_util::sync::CancellationToken;
 use crate::durability::{Findings, Survey};
 
 /// How often to check whether the comparison of a group is due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for one comparison in the background.
-const BACKGROUND_LIMIT: Duration = Duration::from_secs(6 * 3_600);
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 /// Time limit for a node to accept the report that its replica differs.
-const REPORT_LIMIT: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// An odd constant that distributes the first comparisons of the groups over the interval (Fibonacci hashing).
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -43,29 +43,29 @@ pub async fn verify(
     replies: &Replies,
 ) -> Result<v1::VerifyGroupReply, Failure> {
     let group = GroupId::new(request.group);
-    let copy = context.control.current();
-    if !copy.placements.contains_key(&group) {
+    let catalog = context.control.current();
+    if !catalog.placements.contains_key(&group) {
         return Err(Failure::not_found("group", group.to_string()));
     }
     let bytes_expected = context.groups.statedb().group(group).bytes_in_files();
-    let progress = |so_far: Progress| {
+    let progress = |current: Progress| {
         let reply = v1::VerifyGroupReply {
             reply: Some(Reply::Progress(v1::VerifyProgress {
-                keys: so_far.keys,
-                bytes: so_far.bytes,
+                keys: current.keys,
+                bytes: current.bytes,
                 bytes_expected,
             })),
         };
         // An error means that the caller reads too slowly; this message is then dropped.
         let _ = replies.try_send(Ok(reply));
     };
-    let found = compare(context, group, caller.deadline, progress).await?;
-    let artifacts = verify_artifacts(context, &found).await?;
+    let verification = compare(context, group, caller.deadline, progress).await?;
+    let artifacts = verify_artifacts(context, &verification).await?;
     if request.repair {
-        report_damage(context, caller, &found).await?;
+        rebuild_divergent(context, caller, &verification).await?;
     }
     Ok(v1::VerifyGroupReply {
-        reply: Some(Reply::Verdict(verdict(&found, artifacts))),
+        reply: Some(Reply::Verdict(verdict(&verification, artifacts))),
     })
 }
 
@@ -86,13 +86,13 @@ async fn verify_artifacts(context: &Context, compared: &Verification) -> Result<
 }
 
 /// Compares each group that this node leads once per interval, sequentially, until the node stops.
-pub async fn keep_verified(context: Context, stop: CancellationToken) {
-    let every = context.config.verify_every;
-    if every.is_zero() {
+pub async fn run_periodic(context: Context, stop: CancellationToken) {
+    let period = context.config.verify_every;
+    if period.is_zero() {
         return;
     }
     let mut due: BTreeMap<GroupId, Instant> = BTreeMap::new();
-    let mut ticks = interval(LOOK_EVERY.min(every));
+    let mut ticks = interval(POLL_INTERVAL.min(period));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         let statuses = context.groups.host().groups();
@@ -101,12 +101,12 @@ pub async fn keep_verified(context: Context, stop: CancellationToken) {
         due.retain(|group, _| led.contains(group));
         for group in led {
             let now = Instant::now();
-            let at = *due.entry(group).or_insert_with(|| now + first_wait(group, every));
+            let at = *due.entry(group).or_insert_with(|| now + initial_delay(group, period));
             if at > now {
                 continue;
             }
-            due.insert(group, now + every);
-            let deadline = now + BACKGROUND_LIMIT;
+            due.insert(group, now + period);
+            let deadline = now + BACKGROUND_TIMEOUT;
             if let Err(failure) = compare(&context, group, deadline, |_| ()).await {
                 tracing::warn!(%group, reason = chain(&failure), "the replicas of a group could not be compared");
             }
@@ -115,9 +115,9 @@ pub async fn keep_verified(context: Context, stop: CancellationToken) {
 }
 
 /// The time until a new leader compares the group for the first time.
-fn first_wait(group: GroupId, every: Duration) -> Duration {
-    let place = group.get().wrapping_add(1).wrapping_mul(SPREAD) >> 32;
-    every.mul_f64(place as f64 / f64::from(u32::MAX))
+fn initial_delay(group: GroupId, period: Duration) -> Duration {
+    let hash = group.get().wrapping_add(1).wrapping_mul(SPREAD) >> 32;
+    period.mul_f64(hash as f64 / f64::from(u32::MAX))
 }
 
 /// Compares the replicas of a group, and counts and logs the result.
@@ -129,42 +129,42 @@ async fn compare(
 ) -> Result<Verification, Failure> {
     let nodes = members(context, group);
     let host = context.groups.host();
-    let found = host.verify(group, &nodes, deadline, progress).await?;
+    let verification = host.verify(group, &nodes, deadline, progress).await?;
     let metrics = &context.metrics.verify;
     let name = group.to_string();
-    metrics.bytes.inc_by(found.compared.bytes);
-    for (node, finding) in &found.replicas {
+    metrics.bytes.inc_by(verification.compared.bytes);
+    for (node, finding) in &verification.replicas {
         metrics.replicas.with_label_values(&[kind(finding)]).inc();
         match finding {
             Finding::Equal => {}
-            Finding::Missed { reason } => {
+            Finding::NotCompared { reason } => {
                 tracing::info!(%group, %node, reason, "a replica could not be compared");
             }
-            Finding::Different { place } | Finding::Disputed { place } | Finding::Damaged { place } => {
+            Finding::Different { location: place } | Finding::Disputed { location: place } | Finding::Corrupt { location: place } => {
                 metrics.differences.with_label_values(&[&name]).inc();
                 let verdict = kind(finding);
-                tracing::error!(%group, %node, verdict, place, index = found.position.index, "a replica failed verification");
+                tracing::error!(%group, %node, verdict, place, index = verification.position.index, "a replica failed verification");
             }
         }
     }
-    if found.is_equal() {
+    if verification.is_equal() {
         let now = context.clock.now().micros() / 1_000_000;
         metrics.last_equal.with_label_values(&[&name]).set(now);
     }
-    Ok(found)
+    Ok(verification)
 }
 
 /// The members of a group, as known to the replica on this node; without a replica, those of the planned placement.
 fn members(context: &Context, group: GroupId) -> Vec<NodeId> {
-    let here = context.groups.host().group(group);
-    let known = here.filter(|status| matches!(status.role, Role::Leader | Role::Follower));
-    let members: BTreeSet<NodeId> = match known {
+    let local = context.groups.host().group(group);
+    let active = local.filter(|status| matches!(status.role, Role::Leader | Role::Follower));
+    let members: BTreeSet<NodeId> = match active {
         Some(status) => status.voters.into_iter().chain(status.learners).collect(),
         None => {
-            let copy = context.control.current();
-            let placed = copy.placements.get(&group);
-            placed
-                .map(|placed| placed.members().collect())
+            let catalog = context.control.current();
+            let placement = catalog.placements.get(&group);
+            placement
+                .map(|placement| placement.members().collect())
                 .unwrap_or_default()
         }
     };
@@ -172,49 +172,49 @@ fn members(context: &Context, group: GroupId) -> Vec<NodeId> {
 }
 
 /// Informs the nodes whose replicas differ from the majority. Each node then rebuilds its replica.
-async fn report_damage(context: &Context, caller: &Caller, found: &Verification) -> Result<(), Failure> {
-    for (node, finding) in &found.replicas {
-        let Finding::Different { place } = finding else {
+async fn rebuild_divergent(context: &Context, caller: &Caller, verification: &Verification) -> Result<(), Failure> {
+    for (node, finding) in &verification.replicas {
+        let Finding::Different { location: place } = finding else {
             continue;
         };
         let reason = format!("it differs from the majority: {place}");
-        tracing::warn!(group = %found.position.group, %node, reason, "rebuilding a corrupt replica at an operator's request");
+        tracing::warn!(group = %verification.position.group, %node, reason, "rebuilding a corrupt replica at an operator's request");
         if *node == context.groups.node() {
             let host = context.groups.host();
-            host.condemn(found.position.group, &reason);
+            host.mark_diverged(verification.position.group, &reason);
             continue;
         }
-        let caller = caller.clone().by_deadline(Instant::now() + REPORT_LIMIT);
+        let caller = caller.clone().with_deadline(Instant::now() + REPORT_TIMEOUT);
         let request = caller.request(node_v1::CondemnRequest {
-            group: found.position.group.get(),
+            group: verification.position.group.get(),
             reason,
         });
-        let asked = context.peers.node_peer(*node)?.condemn(request).await;
-        asked.map_err(|status| Failure::from_peer(*node, status))?;
+        let result = context.peers.node_peer(*node)?.condemn(request).await;
+        result.map_err(|status| Failure::from_peer(*node, status))?;
     }
     Ok(())
 }
 
-fn verdict(found: &Verification, artifacts: Option<Findings>) -> v1::GroupVerdict {
-    let replicas = found.replicas.iter().map(|(node, finding)| v1::ReplicaVerdict {
+fn verdict(verification: &Verification, artifacts: Option<Findings>) -> v1::GroupVerdict {
+    let replicas = verification.replicas.iter().map(|(node, finding)| v1::ReplicaVerdict {
         node: node.to_string(),
         verdict: kind(finding).to_owned(),
         detail: match finding {
             Finding::Equal => String::new(),
-            Finding::Different { place } | Finding::Disputed { place } | Finding::Damaged { place } => {
+            Finding::Different { location: place } | Finding::Disputed { location: place } | Finding::Corrupt { location: place } => {
                 place.clone()
             }
-            Finding::Missed { reason } => reason.clone(),
+            Finding::NotCompared { reason } => reason.clone(),
         },
     });
     v1::GroupVerdict {
-        group: found.position.group.get(),
-        term: found.position.term,
-        index: found.position.index,
-        keys: found.compared.keys,
-        bytes: found.compared.bytes,
+        group: verification.position.group.get(),
+        term: verification.position.term,
+        index: verification.position.index,
+        keys: verification.compared.keys,
+        bytes: verification.compared.bytes,
         replicas: replicas.collect(),
-        equal: found.is_equal(),
+        equal: verification.is_equal(),
         artifacts: artifacts.as_ref().map(|findings| findings.health),
         artifact_copies_repaired: artifacts.as_ref().map_or(0, |findings| findings.repaired),
         artifact_problems: artifacts.map(|findings| findings.problems).unwrap_or_default(),
@@ -227,8 +227,8 @@ const fn kind(finding: &Finding) -> &'static str {
         Finding::Equal => "equal",
         Finding::Different { .. } => "different",
         Finding::Disputed { .. } => "disputed",
-        Finding::Damaged { .. } => "damaged",
-        Finding::Missed { .. } => "missed",
+        Finding::Corrupt { .. } => "damaged",
+        Finding::NotCompared { .. } => "missed",
     }
 }
 
@@ -240,7 +240,7 @@ mod tests {
     fn the_first_comparisons_of_many_groups_are_spread_over_the_interval() {
         let hour = Duration::from_secs(3_600);
         let waits: Vec<Duration> = (0..64)
-            .map(|group| first_wait(GroupId::new(group), hour))
+            .map(|group| initial_delay(GroupId::new(group), hour))
             .collect();
         assert!(waits.iter().all(|wait| *wait <= hour));
         for quarter in 0..4 {

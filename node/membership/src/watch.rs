@@ -11,30 +11,30 @@ use super::Membership;
 use super::report::Reports;
 
 /// How often all nodes are polled.
-const ASK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to respond.
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Membership {
     /// Polls all nodes for reports whenever this node leads the control group.
-    pub(super) async fn keep_watched(self) {
-        let mut ticks = interval(ASK_EVERY);
+    pub(super) async fn monitor_liveness(self) {
+        let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             if !self.context.groups.leads(GroupId::CONTROL) {
-                self.context.liveness.forget();
+                self.context.liveness.reset();
                 continue;
             }
-            let copy = self.context.control.current();
-            let present = copy
+            let catalog = self.context.control.current();
+            let present = catalog
                 .nodes
                 .values()
                 .filter(|node| node.state != NodeState::Removed);
             let present: Vec<NodeId> = present.map(|node| node.id).collect();
             let reports =
-                Reports::gather(&self.context, &Caller::internal("liveness"), &copy, ASK_LIMIT).await;
-            self.context.liveness.take(&reports.said(), &present);
+                Reports::gather(&self.context, &Caller::internal("liveness"), &catalog, REQUEST_TIMEOUT).await;
+            self.context.liveness.record(&reports.heartbeat_round(), &present);
         }
     }
 }

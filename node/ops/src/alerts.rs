@@ -2,11 +2,11 @@
 //!
 //! Invariant: delivery is at least once, and an alert keeps its id across nodes and retries.
 
-mod judge;
+mod evaluator;
 mod load;
 mod measure;
 mod message;
-mod telling;
+mod notification;
 
 use std::time::Duration;
 
@@ -14,24 +14,24 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
-use covey_runtime::config::{Receiver, Receivers, Way};
+use covey_runtime::config::{Receiver, Receivers, AlertTransport};
 use covey_runtime::context::Context;
 use covey_runtime::error::{BoxError, Failure, chain};
 use covey_runtime::group_client::same_kind;
-use covey_state::alerting::{AlertBook, AlertCommand, AlertRule};
+use covey_state::alerting::{AlertRuleState, AlertCommand, AlertRule};
 use covey_state::{Command, GroupId, Key, Record, Timestamp};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use self::judge::Lasting;
-use self::measure::Measures;
+use self::evaluator::RuleEvaluator;
+use self::measure::Measurements;
 use self::message::Message;
-use self::telling::{Errand, Telling};
+use self::notification::{Notification, Notifier};
 
 /// How often the rules are checked.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const EVALUATION_INTERVAL: Duration = Duration::from_secs(2);
 /// The timeout for a receiver's response.
-const SEND_LIMIT: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of rules evaluated per cluster.
 const RULES_MAX: usize = 1_000;
 
@@ -61,7 +61,7 @@ pub async fn list(
     context: &Context,
     caller: &Caller,
 ) -> Result<Vec<v1::list_alert_rules_reply::Listed>, Failure> {
-    let books = books(context, caller, Consistency::Linearizable).await?;
+    let books = read_rules(context, caller, Consistency::Linearizable).await?;
     Ok(books.into_iter().map(Into::into).collect())
 }
 
@@ -69,90 +69,90 @@ async fn change(context: &Context, caller: &Caller, command: AlertCommand) -> Re
     let command = Command::Alert(command);
     let groups = &context.groups;
     groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await
         .map(drop)
 }
 
-async fn books(
+async fn read_rules(
     context: &Context,
     caller: &Caller,
     consistency: Consistency,
-) -> Result<Vec<AlertBook>, Failure> {
+) -> Result<Vec<AlertRuleState>, Failure> {
     let from = Key::AlertRule(String::new());
     let groups = &context.groups;
     let found = groups.scan(caller, GroupId::CONTROL, from, same_kind, RULES_MAX, consistency);
     let books = found.await?.into_iter().filter_map(|(_, record)| match record {
-        Record::AlertRule(book) => Some(book),
+        Record::AlertRule(rule_state) => Some(rule_state),
         _ => None,
     });
     Ok(books.collect())
 }
 
 /// Evaluates the rules and notifies their receivers while this node leads the control group.
-pub async fn keep_told(context: Context) {
-    let mut ticks = interval(LOOK_EVERY);
+pub async fn run_alerting(context: Context) {
+    let mut ticks = interval(EVALUATION_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut watching = Watching::new(context);
+    let mut alert_loop = AlertLoop::new(context);
     loop {
         tokio::select! {
             _ = ticks.tick() => {
-                if !watching.context.groups.leads(GroupId::CONTROL) {
-                    watching = Watching::new(watching.context);
-                } else if let Err(failure) = watching.look().await {
+                if !alert_loop.context.groups.leads(GroupId::CONTROL) {
+                    alert_loop = AlertLoop::new(alert_loop.context);
+                } else if let Err(failure) = alert_loop.evaluate().await {
                     tracing::warn!(reason = chain(&failure), "failed to evaluate alert rules; retrying");
                 }
             }
-            Some(Ok((errand, has_arrived))) = watching.sending.join_next() => {
-                watching.telling.ended(errand, has_arrived, Instant::now());
+            Some(Ok((notification, is_delivered))) = alert_loop.deliveries.join_next() => {
+                alert_loop.notifier.record_result(notification, is_delivered, Instant::now());
             }
         }
     }
 }
 
 /// The leader's state between evaluations.
-struct Watching {
+struct AlertLoop {
     context: Context,
-    measures: Measures,
-    lasting: Lasting,
-    telling: Telling,
+    measures: Measurements,
+    evaluator: RuleEvaluator,
+    notifier: Notifier,
     /// In-flight notifications. Each task returns whether it was delivered.
-    sending: JoinSet<(Errand, bool)>,
+    deliveries: JoinSet<(Notification, bool)>,
 }
 
-impl Watching {
+impl AlertLoop {
     fn new(context: Context) -> Self {
         Self {
             context,
-            measures: Measures::default(),
-            lasting: Lasting::default(),
-            telling: Telling::default(),
-            sending: JoinSet::new(),
+            measures: Measurements::default(),
+            evaluator: RuleEvaluator::default(),
+            notifier: Notifier::default(),
+            deliveries: JoinSet::new(),
         }
     }
 
     /// Evaluates all rules once and sends due notifications.
-    async fn look(&mut self) -> Result<(), Failure> {
+    async fn evaluate(&mut self) -> Result<(), Failure> {
         let caller = Caller::internal("alerts");
-        let known = books(&self.context, &caller, Consistency::Local).await?;
-        if known.is_empty() {
-            self.measures = Measures::default();
+        let rules = read_rules(&self.context, &caller, Consistency::Local).await?;
+        if rules.is_empty() {
+            self.measures = Measurements::default();
             return Ok(());
         }
-        let troubles = self.measures.troubles(&self.context, &known).await;
+        let violations = self.measures.violations(&self.context, &rules).await;
         let now = Instant::now();
-        let checked = known
+        let checked = rules
             .iter()
-            .filter_map(|book| Some((book, troubles.get(&book.rule.name)?)));
+            .filter_map(|rule_state| Some((rule_state, violations.get(&rule_state.rule.name)?)));
         let mut changes: Vec<AlertCommand> = checked
-            .flat_map(|(book, troubles)| self.lasting.judge(book, troubles, now))
+            .flat_map(|(rule_state, violations)| self.evaluator.evaluate(rule_state, violations, now))
             .collect();
         let (receivers, clock) = (&self.context.config.receivers, self.context.clock.now());
-        for book in &known {
+        for rule_state in &rules {
             let settled = self
-                .telling
-                .settled(book, |name| receivers.get(name).is_some(), clock);
-            let forget = |subject| AlertCommand::Forget(book.rule.name.clone(), subject);
+                .notifier
+                .settled(rule_state, |name| receivers.get(name).is_some(), clock);
+            let forget = |subject| AlertCommand::Forget(rule_state.rule.name.clone(), subject);
             changes.extend(settled.into_iter().map(forget));
         }
         for command in changes {
@@ -162,60 +162,60 @@ impl Watching {
             change(&self.context, &caller, command).await?;
         }
         // Send new alerts now instead of at the next evaluation.
-        let present = books(&self.context, &caller, Consistency::Linearizable).await?;
-        self.telling.keep(&present);
-        self.send(&present);
+        let current = read_rules(&self.context, &caller, Consistency::Linearizable).await?;
+        self.notifier.prune(&current);
+        self.send(&current);
         Ok(())
     }
 
-    fn send(&mut self, books: &[AlertBook]) {
+    fn send(&mut self, rules: &[AlertRuleState]) {
         let clock = self.context.clock.now();
         let catalog = self.context.control.current();
         let cluster = catalog.cluster.as_ref().map_or("", |cluster| &cluster.name);
         let receivers = self.context.config.receivers.clone();
-        for book in books {
+        for rule_state in rules {
             let format = |name: &str| receivers.get(name).map(|receiver| receiver.format);
-            for errand in self.telling.due(book, format, (Instant::now(), clock)) {
-                let Some(alert) = book.raised.get_key_value(&errand.subject) else {
+            for notification in self.notifier.due(rule_state, format, (Instant::now(), clock)) {
+                let Some(alert) = rule_state.raised.get_key_value(&notification.subject) else {
                     continue;
                 };
-                let message = Message::of(book, alert, cluster);
-                self.sending
-                    .spawn(deliver(receivers.clone(), message, errand, clock));
+                let message = Message::new(rule_state, alert, cluster);
+                self.deliveries
+                    .spawn(deliver(receivers.clone(), message, notification, clock));
             }
         }
     }
 }
 
 /// Sends an alert to one receiver, and returns whether it was delivered.
-async fn deliver(receivers: Receivers, message: Message, errand: Errand, now: Timestamp) -> (Errand, bool) {
-    let Some(receiver) = receivers.get(&errand.receiver) else {
-        return (errand, false);
+async fn deliver(receivers: Receivers, message: Message, notification: Notification, now: Timestamp) -> (Notification, bool) {
+    let Some(receiver) = receivers.get(&notification.receiver) else {
+        return (notification, false);
     };
     let sent = send(receiver, &message, now).await;
     if let Err(error) = &sent {
-        let (receiver, reason) = (&errand.receiver, chain(&**error));
+        let (receiver, reason) = (&notification.receiver, chain(&**error));
         tracing::warn!(receiver, reason, "failed to deliver an alert; retrying");
     }
-    let has_arrived = sent.is_ok();
-    (errand, has_arrived)
+    let is_delivered = sent.is_ok();
+    (notification, is_delivered)
 }
 
 async fn send(receiver: &Receiver, message: &Message, now: Timestamp) -> Result<(), BoxError> {
-    match &receiver.way {
-        Way::Webhook(webhook) => {
-            let (headers, body) = message.letter(receiver, now);
+    match &receiver.transport {
+        AlertTransport::Webhook(webhook) => {
+            let (headers, body) = message.payload(receiver, now);
             let headers = headers.into_iter().filter_map(|(name, value)| {
                 let value = HeaderValue::try_from(value).ok()?;
                 Some((HeaderName::from_static(name), value))
             });
             Ok(webhook
-                .send(HeaderMap::from_iter(headers), body, SEND_LIMIT)
+                .send(HeaderMap::from_iter(headers), body, SEND_TIMEOUT)
                 .await?)
         }
-        Way::Mail(mail) => {
-            let (mail, letter) = (mail.clone(), message.mail());
-            tokio::task::spawn_blocking(move || mail.send(letter, SEND_LIMIT)).await?
+        AlertTransport::Mail(mail) => {
+            let (mail, email) = (mail.clone(), message.mail());
+            tokio::task::spawn_blocking(move || mail.send(email, SEND_TIMEOUT)).await?
         }
     }
 }

@@ -19,73 +19,73 @@ use covey_runtime::error::{Failure, chain};
 use covey_state::registry::Artifact;
 use covey_state::topology::NodeState;
 use covey_state::{Digest, NodeId};
-use covey_storage::Weights;
+use covey_storage::StateUsage;
 use futures::future::{join, join_all};
 use tokio::time::{Instant, timeout_at};
 
 use self::bill::{Bill, Files};
 
 /// The timeout for a node's report, and the part of it for measuring storage.
-const TELL_LIMIT: Duration = Duration::from_secs(20);
-const WEIGH_LIMIT: Duration = Duration::from_secs(15);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The approximate number of keys sampled per table to estimate its size.
-const WEIGHED_KEYS: usize = 500_000;
+const SAMPLE_KEYS: usize = 500_000;
 
 /// The costs in the whole cluster.
-pub async fn everywhere(context: &Context, caller: &Caller) -> Result<v1::GetCostsReply, Failure> {
+pub async fn cluster_costs(context: &Context, caller: &Caller) -> Result<v1::GetCostsReply, Failure> {
     let catalog = context.control.current();
     let nodes = catalog.nodes.values();
     let nodes = nodes.filter(|node| node.state != NodeState::Removed);
-    let asked = nodes.map(|node| ask(context, caller, node.id));
-    let (told, files) = join(join_all(asked), files(context, caller)).await;
-    Ok(Bill::new(&catalog, &told).reply(&files?))
+    let queries = nodes.map(|node| query_node(context, caller, node.id));
+    let (reports, files) = join(join_all(queries), files(context, caller)).await;
+    Ok(Bill::new(&catalog, &reports).reply(&files?))
 }
 
 /// This node's usage and storage.
-pub async fn here(context: &Context) -> node_v1::NodeCosts {
-    let weights = weigh(context).await;
-    let weighing = match &weights {
+pub async fn local_costs(context: &Context) -> node_v1::NodeCosts {
+    let sizes = measure_storage(context).await;
+    let weighing = match &sizes {
         None => v1::Weighing::Unspecified,
-        Some(weights) if weights.is_sampled => v1::Weighing::Sampled,
+        Some(sizes) if sizes.is_sampled => v1::Weighing::Sampled,
         Some(_) => v1::Weighing::Whole,
     };
-    let weights = weights.unwrap_or_default();
-    let (done, spending) = (activity::here(context), &context.metrics.spending);
-    let asked = done.deployments.into_iter().filter(|each| each.requests > 0);
-    let views = weights.views.iter();
+    let sizes = sizes.unwrap_or_default();
+    let (node_activity, spending) = (activity::collect_local(context), &context.metrics.usage);
+    let active = node_activity.deployments.into_iter().filter(|each| each.requests > 0);
+    let views = sizes.views.iter();
     node_v1::NodeCosts {
         counted_seconds: spending.since.elapsed().as_secs_f64(),
-        processor_seconds: done.processor_seconds,
-        models: spending.models.spent(),
-        reads: spending.reads.spent(),
-        pushes: spending.pushes.spent(),
-        asked_deployments: asked.map(|each| each.deployment).collect(),
+        processor_seconds: node_activity.processor_seconds,
+        models: spending.models.totals(),
+        reads: spending.reads.totals(),
+        pushes: spending.pushes.totals(),
+        asked_deployments: active.map(|each| each.deployment).collect(),
         weighing: weighing.into(),
         view_bytes: views.map(|(view, bytes)| (view.get(), *bytes)).collect(),
-        deployment_bytes: weights.deployments,
-        other_bytes: weights.other,
+        deployment_bytes: sizes.deployments,
+        other_bytes: sizes.other,
     }
 }
 
-async fn ask(context: &Context, caller: &Caller, node: NodeId) -> (NodeId, Option<node_v1::NodeCosts>) {
+async fn query_node(context: &Context, caller: &Caller, node: NodeId) -> (NodeId, Option<node_v1::NodeCosts>) {
     if node == context.groups.node() {
-        return (node, Some(here(context).await));
+        return (node, Some(local_costs(context).await));
     }
-    let caller = caller.clone().by_deadline(Instant::now() + TELL_LIMIT);
-    let asked = async {
+    let caller = caller.clone().with_deadline(Instant::now() + REPORT_TIMEOUT);
+    let query = async {
         let mut peer = context.peers.node_peer(node).ok()?;
-        let told = peer.tell_costs(caller.request(node_v1::TellCostsRequest {}));
-        Some(told.await.ok()?.into_inner())
+        let response = peer.tell_costs(caller.request(node_v1::TellCostsRequest {}));
+        Some(response.await.ok()?.into_inner())
     };
-    (node, timeout_at(caller.deadline, asked).await.ok().flatten())
+    (node, timeout_at(caller.deadline, query).await.ok().flatten())
 }
 
 /// Measures storage in a low-priority job.
-async fn weigh(context: &Context) -> Option<Weights> {
-    let (state, until) = (context.groups.statedb().clone(), Instant::now() + WEIGH_LIMIT);
-    let work = move || state.weigh(WEIGHED_KEYS, &|| Instant::now() < until);
-    let weighed = timeout_at(until, context.compute.run(work)).await.ok()?;
-    weighed
+async fn measure_storage(context: &Context) -> Option<StateUsage> {
+    let (state, until) = (context.groups.statedb().clone(), Instant::now() + MEASURE_TIMEOUT);
+    let work = move || state.estimate_usage(SAMPLE_KEYS, &|| Instant::now() < until);
+    let measured = timeout_at(until, context.compute.run(work)).await.ok()?;
+    measured
         .inspect_err(|error| tracing::warn!(reason = chain(error), "failed to measure storage usage"))
         .ok()?
 }
@@ -112,12 +112,12 @@ async fn files(context: &Context, caller: &Caller) -> Result<Vec<Files>, Failure
     sets.sort_by_key(|set| (set.spec.name.clone(), set.version));
     for versions in sets.chunk_by(|one, other| one.spec.name == other.spec.name) {
         let newest = &versions.last().expect("a chunk is not empty").spec;
-        let kept = versions.iter().filter(|version| version.erased_at.is_none());
+        let retained = versions.iter().filter(|version| version.erased_at.is_none());
         found.push(Files {
             kind: bill::DATASET,
             name: newest.name.clone(),
             service: Some(newest.service.clone()),
-            bytes: stored(&newest.name, kept.map(|version| &version.artifact).collect()),
+            bytes: stored(&newest.name, retained.map(|version| &version.artifact).collect()),
         });
     }
     Ok(found)

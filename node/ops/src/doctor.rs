@@ -2,7 +2,7 @@
 //! further calls.
 
 mod artifacts;
-mod evidence;
+mod diagnostics;
 mod groups;
 mod machines;
 mod settings;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use covey_membership::durability::{Survey, placed_members};
-use covey_membership::operate::fresh_catalog;
+use covey_membership::admin::fresh_catalog;
 use covey_membership::report::Reports;
 use covey_proto::node::v1::Machine;
 use covey_proto::v1;
@@ -25,12 +25,12 @@ use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
 use tokio::time::timeout;
 
-pub use evidence::{evidence_here, evidence_of};
+pub use diagnostics::{local_diagnostics, node_diagnostics};
 
 /// How long a node may take to report before it counts as unreachable.
-const REPORT_LIMIT: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a recount of artifact copies may take before the leaders' latest counts are used instead.
-const RECOUNT_LIMIT: Duration = Duration::from_secs(2);
+const RECOUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of names listed in a finding. The rest are counted.
 const NAMES_MAX: usize = 5;
 
@@ -72,11 +72,11 @@ pub async fn examine(
     caller: &Caller,
     counts: ArtifactCounts,
 ) -> Result<Vec<v1::Finding>, Failure> {
-    let copy = fresh_catalog(context, caller).await?;
-    let reports = Reports::gather(context, caller, &copy, REPORT_LIMIT).await;
-    let mut facts = Facts::of(&copy, &reports, context.clock.now());
+    let catalog = fresh_catalog(context, caller).await?;
+    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
+    let mut facts = Facts::from_reports(&catalog, &reports, context.clock.now());
     if counts == ArtifactCounts::Fresh
-        && let Ok(Ok(health)) = timeout(RECOUNT_LIMIT, recount(context, &reports.unreachable(&copy))).await
+        && let Ok(Ok(health)) = timeout(RECOUNT_TIMEOUT, recount(context, &reports.unreachable(&catalog))).await
     {
         facts.artifacts = health;
     }
@@ -105,10 +105,10 @@ fn findings(facts: &Facts) -> Vec<v1::Finding> {
 }
 
 impl Facts {
-    fn of(copy: &ControlState, reports: &Reports, now: Timestamp) -> Self {
+    fn from_reports(catalog: &ControlState, reports: &Reports, now: Timestamp) -> Self {
         let leaders = reports.leaders();
         let is_broken = |replica: &Replica| !(replica.damaged.is_empty() && replica.fault.is_empty());
-        let groups = copy.placements.iter().map(|(id, placement)| {
+        let groups = catalog.placements.iter().map(|(id, placement)| {
             let leader = leaders.get(id);
             let broken = reports
                 .replicas()
@@ -122,19 +122,19 @@ impl Facts {
                 broken: broken.map(|(node, _)| node.to_string()).collect(),
             }
         });
-        let present = copy
+        let present = catalog
             .nodes
             .values()
             .filter(|node| node.state != NodeState::Removed);
         let examined = |node| (reports.describe(node), reports.machine(node.id).cloned());
         Self {
             now,
-            version: copy.version(),
-            replication_factor: copy
+            version: catalog.version(),
+            replication_factor: catalog
                 .cluster
                 .as_ref()
                 .map_or(0, |cluster| cluster.replication_factor),
-            authentication: copy.access.settings.authentication,
+            authentication: catalog.access.settings.authentication,
             nodes: present.map(examined).collect(),
             groups: groups.collect(),
             artifacts: reports.artifacts(),
@@ -175,7 +175,7 @@ fn finding(
 }
 
 /// The first names, and how many more there are.
-fn named(names: &[String]) -> String {
+fn summarize_names(names: &[String]) -> String {
     let first = names[..names.len().min(NAMES_MAX)].join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => first,
@@ -188,10 +188,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_names_are_counted_and_the_worst_finding_comes_first() {
+    fn names_are_truncated_and_findings_sorted_by_severity() {
         let names: Vec<String> = (1..=7).map(|number| format!("g{number}")).collect();
-        assert_eq!(named(&names), "g1, g2, g3, g4, g5 and 2 more");
-        assert_eq!(named(&names[..2]), "g1, g2");
+        assert_eq!(summarize_names(&names), "g1, g2, g3, g4, g5 and 2 more");
+        assert_eq!(summarize_names(&names[..2]), "g1, g2");
         let full = v1::Node {
             id: "n1".to_owned(),
             reachable: true,

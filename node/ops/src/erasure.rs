@@ -8,13 +8,13 @@
 
 mod batches;
 mod chunks;
-mod cleaning;
+mod purge;
 mod columns;
 mod datasets;
 mod examples;
 mod models;
 mod target;
-mod traces;
+mod records;
 
 use std::collections::BTreeMap;
 
@@ -25,19 +25,19 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::Key;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::erasure::Erasure;
-use covey_state::source::{Source, SourceBook};
+use covey_state::source::{Source, SourceRecord};
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
 
 use target::Target;
 
-pub use cleaning::{clean, keep_clean};
+pub use purge::{purge_local, run_purger};
 
 /// Whether a file contains one of the entities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Held {
+enum ContainsEntity {
     /// At least one row matches.
     Yes,
     /// No row matches.
@@ -54,28 +54,28 @@ struct Report {
     /// The last entry of each group that has erased something.
     positions: BTreeMap<GroupId, u64>,
     /// Objects that may still hold the entities' data.
-    left: Vec<String>,
+    remaining: Vec<String>,
 }
 
 /// Describes the sources that could ingest the entities' rows again.
-async fn sources_of(ctx: &Context, caller: &Caller, target: &Target) -> Result<Vec<String>, Failure> {
+async fn describe_sources(ctx: &Context, caller: &Caller, target: &Target) -> Result<Vec<String>, Failure> {
     let records = ctx.groups.list(caller, Key::Source(String::new())).await?;
-    let books = records
+    let sources = records
         .into_iter()
-        .filter_map(|(_, record)| SourceBook::try_from(record).ok());
-    let feeds_them = |source: &Source| {
+        .filter_map(|(_, record)| SourceRecord::try_from(record).ok());
+    let feeds_target = |source: &Source| {
         target
             .views
             .iter()
             .any(|(view, _)| view.definition.name == source.view)
     };
-    let told = |Source { name, from, .. }| {
+    let describe = |Source { name, from, .. }| {
         format!("`{from}`, from which source `{name}` may ingest their rows again")
     };
-    Ok(books
-        .map(|book| book.source)
-        .filter(feeds_them)
-        .map(told)
+    Ok(sources
+        .map(|stored| stored.source)
+        .filter(feeds_target)
+        .map(describe)
         .collect())
 }
 
@@ -87,21 +87,21 @@ pub async fn erase(
 ) -> Result<v1::EraseEntitiesReply, Failure> {
     let catalog = ctx.control.current();
     check_cluster(catalog.version())?;
-    let target = Target::of(&catalog, entities).map_err(|failure| ctx.control.judge(failure))?;
+    let target = Target::resolve(&catalog, entities).map_err(|failure| ctx.control.adjust_not_found(failure))?;
     let mut report = Report {
-        left: target.relatives(&catalog),
+        remaining: target.related_objects(&catalog),
         ..Report::default()
     };
-    report.left.extend(sources_of(ctx, caller, &target).await?);
+    report.remaining.extend(describe_sources(ctx, caller, &target).await?);
     // Erase rows first, so that no later prediction or training set uses them.
-    traces::erase_rows(ctx, caller, &target, &mut report).await?;
+    records::erase_rows(ctx, caller, &target, &mut report).await?;
     // Nodes buffer their newest predictions for a few seconds.
-    covey_drift::flush_everywhere(ctx, caller, "").await?;
-    traces::erase_predictions(ctx, caller, &target, &mut report).await?;
+    covey_drift::flush_cluster(ctx, caller, "").await?;
+    records::erase_predictions(ctx, caller, &target, &mut report).await?;
     let sets = datasets::erase(ctx, caller, &target, &mut report).await?;
     batches::erase(ctx, caller, (&target, &sets), &mut report).await?;
-    models::name_affected(ctx, caller, &sets, &mut report).await?;
-    let nodes = cleaning::clean_everywhere(ctx, caller, &report.positions).await;
+    models::report_affected(ctx, caller, &sets, &mut report).await?;
+    let nodes = purge::purge_cluster(ctx, caller, &report.positions).await;
     let erased = report.erased.into_iter();
     Ok(v1::EraseEntitiesReply {
         erased: erased
@@ -112,7 +112,7 @@ pub async fn erase(
                 count,
             })
             .collect(),
-        left: report.left,
+        left: report.remaining,
         nodes,
     })
 }
@@ -133,7 +133,7 @@ impl Report {
     /// Proposes an erasure to a group, and returns the number of erased items.
     ///
     /// Each command gets a fresh id, because a repeated request finds different records and must not get cached responses.
-    async fn tell(
+    async fn propose(
         &mut self,
         ctx: &Context,
         caller: &Caller,
@@ -141,21 +141,21 @@ impl Report {
         erasure: Erasure,
     ) -> Result<u64, Failure> {
         let (kind, name) = (object.0, Some(object.1.to_owned()));
-        let caller = caller.on(Object { kind, name });
+        let caller = caller.for_object(Object { kind, name });
         let id = RequestId::Unique(Uuid::new_v4().as_u128(), 0);
-        let answered = ctx
+        let response = ctx
             .groups
-            .ask(&caller, group, id, Command::Erase(erasure))
+            .propose(&caller, group, id, Command::Erase(erasure))
             .await?;
-        self.positions.insert(group, answered.position.index);
-        match answered.answer {
-            Answer::Number(count) => Ok(count),
+        self.positions.insert(group, response.position.index);
+        match response.response {
+            CommandOutput::Number(count) => Ok(count),
             other => Err(Failure::internal("erasing", format!("{other:?} is not a number"))),
         }
     }
 
     /// Adds to an erased count.
-    fn note(&mut self, kind: &'static str, name: &str, count: u64) {
+    fn record(&mut self, kind: &'static str, name: &str, count: u64) {
         *self.erased.entry((kind, name.to_owned())).or_default() += count;
     }
 }

@@ -10,18 +10,18 @@
 
 mod container;
 mod description;
-mod folder;
+mod workdir;
 mod guard;
 mod job;
-mod keeper;
+mod watchdog;
 mod model;
 mod output;
 mod process;
 
 pub(crate) use description::Description;
-pub use folder::{Folder, clean};
+pub use workdir::{WorkDir, clean};
 pub use guard::{guard, own_binary};
-pub use job::{JobProcess, Way, has_container_engine};
+pub use job::{JobProcess, JobConnection, has_container_engine};
 pub use model::ExternalModel;
 
 /// The name under which versions with external models are registered, in place of an algorithm.

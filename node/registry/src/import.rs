@@ -20,7 +20,7 @@ use covey_state::plan::check_name;
 use covey_state::registry::{Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec};
 
 use crate::registry::{AliasChange, check_cluster, create_model, external, register, set_alias};
-use crate::scorer::{READ_LIMIT, Scorer};
+use crate::scorer::{READ_TIMEOUT, Scorer};
 
 /// The purpose of the reserved memory, for error messages.
 const IMPORTING: Purpose = Purpose {
@@ -52,17 +52,17 @@ pub struct Import {
 impl Import {
     /// Converts a request.
     pub fn from_wire(wire: v1::ImportModelRequest) -> Result<Self, Failure> {
-        let given = |text: String| Some(text).filter(|text| !text.is_empty());
+        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
         let file = wire
             .file
             .ok_or_else(|| Failure::invalid("file", "the model's file is missing"))?;
         Ok(Self {
             model: wire.model,
             file: Artifact::try_from(file)?,
-            service: given(wire.service),
+            service: non_empty(wire.service),
             inputs: wire.inputs,
             reference: wire.reference.map(Artifact::try_from).transpose()?,
-            alias: given(wire.alias),
+            alias: non_empty(wire.alias),
             files: wire
                 .files
                 .into_iter()
@@ -83,27 +83,27 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
         .try_for_each(|alias| check_name("alias", alias))?;
     check_uploaded(context, &import).await?;
     let budget = &context.memory.requests;
-    caller.take(budget, IMPORTING, import.file.bytes.saturating_mul(READ_FACTOR))?;
+    caller.reserve(budget, IMPORTING, import.file.bytes.saturating_mul(READ_FACTOR))?;
     let bytes = context.artifacts.load(&import.file).await?;
     let name = format!("reading model file {}", import.file.digest);
     let read = move || Scorer::import(&bytes);
-    let limit = caller.remaining().min(READ_LIMIT);
+    let limit = caller.remaining().min(READ_TIMEOUT);
     let scorer = context.background.run(&name, limit, read).await??;
     let signature = signature(&scorer, &import.inputs)?;
     let mut lineage = Lineage::default();
     if let Some(service) = &import.service {
-        let plan = ServicePlan::declared(&context.control.current(), service);
-        let plan = plan.map_err(|failure| context.control.judge(failure))?;
+        let plan = ServicePlan::from_catalog(&context.control.current(), service);
+        let plan = plan.map_err(|failure| context.control.adjust_not_found(failure))?;
         check_service(&signature, service, &plan)?;
         let versions = plan
             .views
             .iter()
-            .map(|of| (of.view.definition.name.clone(), of.view.schema_version));
+            .map(|view_plan| (view_plan.view.definition.name.clone(), view_plan.view.schema_version));
         lineage.view_versions = versions.collect();
     }
     let algorithm = scorer.algorithm().to_owned();
     let classes = scorer.class_names().to_vec();
-    let scorer = ready(context, caller, &import, scorer).await?;
+    let scorer = start_scorer(context, caller, &import, scorer).await?;
     let mut artifacts = vec![import.file];
     if let Some(reference) = &import.reference {
         let files = (artifacts[0].digest, reference);
@@ -161,7 +161,7 @@ async fn check_uploaded(context: &Context, import: &Import) -> Result<(), Failur
 }
 
 /// Makes the model ready to score, which starts an external model's process.
-async fn ready(
+async fn start_scorer(
     context: &Context,
     caller: &Caller,
     import: &Import,
@@ -174,7 +174,7 @@ async fn ready(
     let name = format!("the new version of model `{}`", import.model);
     let files: Vec<&Artifact> = import.files.iter().collect();
     let started = async {
-        let started = external::started(context, (name.clone(), &import.model), scorer, &files).await;
+        let started = external::start(context, (name.clone(), &import.model), scorer, &files).await;
         let started = started.map_err(|failure| match failure {
             // The executable or image itself failed, which the caller can fix.
             Failure::Internal { what, source } if what == name => {
@@ -196,15 +196,15 @@ async fn ready(
 }
 
 /// The inputs of the model under their names in the file, or under the given ones.
-fn signature(scorer: &Scorer, given: &[String]) -> Result<Vec<SignatureField>, Failure> {
+fn signature(scorer: &Scorer, names: &[String]) -> Result<Vec<SignatureField>, Failure> {
     let inputs = scorer.inputs();
-    if !given.is_empty() && given.len() != inputs.len() {
-        let reason = format!("{} names for a model with {} inputs", given.len(), inputs.len());
+    if !names.is_empty() && names.len() != inputs.len() {
+        let reason = format!("{} names for a model with {} inputs", names.len(), inputs.len());
         return Err(Failure::invalid("inputs", reason));
     }
     let mut signature: Vec<SignatureField> = Vec::with_capacity(inputs.len());
     for (position, (name, kind)) in inputs.into_iter().enumerate() {
-        let name = given.get(position).map(String::as_str).or(name);
+        let name = names.get(position).map(String::as_str).or(name);
         let name = name.ok_or_else(|| {
             let reason = "the file has no input names; specify them in the model's input order";
             Failure::invalid("inputs", reason)
@@ -222,10 +222,10 @@ fn signature(scorer: &Scorer, given: &[String]) -> Result<Vec<SignatureField>, F
 
 /// Rejects a model with inputs that the feature service does not provide, and lists them all.
 fn check_service(signature: &[SignatureField], service: &str, plan: &ServicePlan) -> Result<(), Failure> {
-    let yielded = plan.signature();
+    let provided = plan.signature();
     let unknown: Vec<&str> = signature
         .iter()
-        .filter(|field| !yielded.contains_key(field.name.as_str()))
+        .filter(|field| !provided.contains_key(field.name.as_str()))
         .map(|field| field.name.as_str())
         .collect();
     if !unknown.is_empty() {
@@ -236,21 +236,21 @@ fn check_service(signature: &[SignatureField], service: &str, plan: &ServicePlan
         );
         return Err(Failure::invalid("inputs", reason));
     }
-    let differing = signature.iter().find_map(|field| {
-        let kind = yielded.get(field.name.as_str())?;
+    let mismatch = signature.iter().find_map(|field| {
+        let kind = provided.get(field.name.as_str())?;
         (*kind != field.kind).then_some((&field.name, field.kind, *kind))
     });
-    let Some((name, read, kind)) = differing else {
+    let Some((name, read, kind)) = mismatch else {
         return Ok(());
     };
-    let word = |kind: FeatureKind| match kind {
+    let describe = |kind: FeatureKind| match kind {
         FeatureKind::Numeric => "a number",
         FeatureKind::Categorical => "a string",
     };
     let reason = format!(
         "the model reads `{name}` as {}, but service `{service}` provides {}",
-        word(read),
-        word(kind)
+        describe(read),
+        describe(kind)
     );
     Err(Failure::invalid("inputs", reason))
 }
@@ -264,10 +264,10 @@ async fn profile(
 ) -> Result<Bytes, Failure> {
     let name = format!("scoring the reference rows {} for {model}", reference.digest);
     let file = DatasetFile::open(context.artifacts.load(reference).await?)?;
-    caller.take(&context.memory.requests, IMPORTING, file.weight())?;
+    caller.reserve(&context.memory.requests, IMPORTING, file.memory_bytes())?;
     let specs: Vec<FeatureSpec> = signature.iter().map(spec).collect();
     let build = move || {
-        let frame = select(&file.whole()?, &specs)?;
+        let frame = select(&file.read_all()?, &specs)?;
         let predictions = scorer.predict(&frame)?.predictions;
         let profile = ReferenceProfile::build(&specs, &frame, scorer.output(), &predictions);
         let bytes = profile.and_then(|profile| profile.to_bytes());

@@ -13,7 +13,7 @@ use covey_ml::feature::{FeatureKind as MlKind, FeatureSpec};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::registry::{
     AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
 };
@@ -41,11 +41,11 @@ pub async fn create_model(
     name: &str,
     description: &str,
 ) -> Result<Model, Failure> {
-    create_model_as(context, caller, caller.next_request_id(), (name, description)).await
+    create_model_with_id(context, caller, caller.next_request_id(), (name, description)).await
 }
 
 /// Registers a model with a given request id.
-pub async fn create_model_as(
+pub async fn create_model_with_id(
     context: &Context,
     caller: &Caller,
     id: RequestId,
@@ -60,7 +60,7 @@ pub async fn create_model_as(
     };
     let groups = &context.groups;
     groups
-        .ask(caller, groups.group_of_name(name), id, command)
+        .propose(caller, groups.group_of_name(name), id, command)
         .await?;
     model(context, caller, name).await
 }
@@ -79,9 +79,9 @@ pub async fn models(
     caller: &Caller,
 ) -> Result<Vec<(Model, BTreeMap<String, u64>)>, Failure> {
     let from = Key::Model(String::new());
-    let found = context.groups.list(caller, from).await?;
+    let records = context.groups.list(caller, from).await?;
     let mut listed = Vec::new();
-    for (_, record) in found {
+    for (_, record) in records {
         if let Record::Model(model) = record {
             let aliases = aliases(context, caller, &model.name).await?;
             listed.push((model, aliases));
@@ -98,12 +98,12 @@ pub async fn aliases(
     model: &str,
 ) -> Result<BTreeMap<String, u64>, Failure> {
     let from = Key::Alias(model.to_owned(), String::new());
-    let found = context.groups.list(caller, from).await?;
-    let pointing = found.into_iter().filter_map(|(key, record)| match (key, record) {
+    let records = context.groups.list(caller, from).await?;
+    let targets = records.into_iter().filter_map(|(key, record)| match (key, record) {
         (Key::Alias(_, alias), Record::AliasMove(last)) => last.version.map(|version| (alias, version)),
         _ => None,
     });
-    Ok(pointing.collect())
+    Ok(targets.collect())
 }
 
 /// Registers a version after checking it completely. Repeating the request with the same `id` returns the same version number.
@@ -129,8 +129,8 @@ pub async fn register(
         model: model.to_owned(),
         spec,
     };
-    match context.groups.ask(caller, group, id, command).await?.answer {
-        Answer::Number(number) => version(context, caller, model, number).await,
+    match context.groups.propose(caller, group, id, command).await?.response {
+        CommandOutput::Number(number) => version(context, caller, model, number).await,
         other => Err(Failure::internal(
             "registering a version",
             format!("unexpected response {other:?}"),
@@ -161,8 +161,8 @@ pub async fn version(
 /// All versions of a model, oldest first.
 pub async fn versions(context: &Context, caller: &Caller, model: &str) -> Result<Vec<ModelVersion>, Failure> {
     let from = Key::ModelVersion(model.to_owned(), 0);
-    let found = context.groups.list(caller, from).await?;
-    let versions = found.into_iter().filter_map(|(_, record)| match record {
+    let records = context.groups.list(caller, from).await?;
+    let versions = records.into_iter().filter_map(|(_, record)| match record {
         Record::ModelVersion(version) => Some(*version),
         _ => None,
     });
@@ -203,16 +203,16 @@ pub async fn by_alias(
 }
 
 /// Rejects deleting an alias that deployments serve. The error lists those deployments.
-pub async fn check_unserved(context: &Context, caller: &Caller, change: &AliasChange) -> Result<(), Failure> {
+pub async fn check_alias_unused(context: &Context, caller: &Caller, change: &AliasChange) -> Result<(), Failure> {
     let AliasChange {
         model, alias: name, ..
     } = change;
-    let is_away = change.version.is_some() || alias(context, caller, model, name).await?.is_none();
+    let deletes_nothing = change.version.is_some() || alias(context, caller, model, name).await?.is_none();
     let catalog = context.control.current();
     let served = catalog.deployments.values().map(|record| &record.spec);
     let served = served.filter(|spec| spec.follows(model, name));
     let users: Vec<String> = served.map(|spec| format!("`{}`", spec.name)).collect();
-    if is_away || users.is_empty() {
+    if deletes_nothing || users.is_empty() {
         return Ok(());
     }
     Err(Failure::Rejected(Rejection::WrongState {
@@ -227,7 +227,7 @@ pub async fn check_unserved(context: &Context, caller: &Caller, change: &AliasCh
 
 /// Changes an alias if its precondition holds.
 pub async fn set_alias(context: &Context, caller: &Caller, change: AliasChange) -> Result<(), Failure> {
-    set_alias_as(context, caller, caller.next_request_id(), change).await
+    set_alias_with_id(context, caller, caller.next_request_id(), change).await
 }
 
 /// Protects an alias, unprotects it, or approves a move of it.
@@ -235,13 +235,13 @@ pub async fn protect(context: &Context, caller: &Caller, command: ProtectionComm
     let group = context.groups.group_of_name(&command.model);
     context
         .groups
-        .ask_unique(caller, group, Command::Protect(command))
+        .propose_unique(caller, group, Command::Protect(command))
         .await
         .map(drop)
 }
 
 /// Changes an alias with a given request id, so that a retry changes nothing.
-pub async fn set_alias_as(
+pub async fn set_alias_with_id(
     context: &Context,
     caller: &Caller,
     id: RequestId,
@@ -262,7 +262,7 @@ pub async fn set_alias_as(
         expected,
         reason,
     };
-    context.groups.ask(caller, group, id, command).await.map(|_| ())
+    context.groups.propose(caller, group, id, command).await.map(|_| ())
 }
 
 /// All moves of an alias, oldest first.
@@ -273,8 +273,8 @@ pub async fn alias_history(
     alias: &str,
 ) -> Result<Vec<AliasMove>, Failure> {
     let from = Key::AliasMove(model.to_owned(), alias.to_owned(), 0);
-    let found = context.groups.list(caller, from).await?;
-    let moves = found.into_iter().filter_map(|(key, record)| match (key, record) {
+    let records = context.groups.list(caller, from).await?;
+    let moves = records.into_iter().filter_map(|(key, record)| match (key, record) {
         (Key::AliasMove(_, name, _), Record::AliasMove(moved)) if name == alias => Some(moved),
         _ => None,
     });
@@ -282,7 +282,7 @@ pub async fn alias_history(
 }
 
 /// The move of an alias that determined its version at a given time; `None` if the alias did not exist then.
-pub fn in_force(moves: Vec<AliasMove>, at: Timestamp) -> Option<AliasMove> {
+pub fn effective_move(moves: Vec<AliasMove>, at: Timestamp) -> Option<AliasMove> {
     let last = moves.into_iter().rfind(|moved| moved.at <= at)?;
     last.version.is_some().then_some(last)
 }
@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_alias_pointed_to_at_a_time_is_its_last_move_until_then() {
+    fn alias_at_a_time_is_its_latest_earlier_move() {
         let moved = |at, version| AliasMove {
             version,
             previous: None,
@@ -344,7 +344,7 @@ mod tests {
             moved(30, None),
             moved(40, Some(2)),
         ];
-        let at = |at| in_force(moves.clone(), Timestamp::from_micros(at)).and_then(|moved| moved.version);
+        let at = |at| effective_move(moves.clone(), Timestamp::from_micros(at)).and_then(|moved| moved.version);
         assert_eq!(
             [9, 10, 19, 20, 29, 30, 40].map(at),
             [None, Some(1), Some(1), Some(2), Some(2), None, Some(2)]

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use covey_formats::{Format, ImportError, ImportedModel, InputKind, Meaning};
+use covey_formats::{Format, ImportError, ImportedModel, InputKind, OutputSemantics};
 use covey_ml::feature::FeatureKind as MlKind;
 use covey_ml::profile::ReferenceProfile;
 use covey_ml::{Frame, Model, Output};
@@ -14,16 +14,16 @@ use tokio::time::Instant;
 use crate::external::{self, Description, ExternalModel};
 
 /// Time limit for reading a model file.
-pub const READ_LIMIT: Duration = Duration::from_secs(600);
+pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The algorithm of versions that only store files and have no readable model. The first file explains why and what to do.
-pub const KEPT: &str = "kept_files";
+pub const FILES_ONLY_ALGORITHM: &str = "kept_files";
 
 /// A native, imported or external model.
 #[derive(Debug)]
 pub enum Scorer {
     /// Trained by Covey.
-    Own(Box<Model>),
+    Native(Box<Model>),
     /// Read from the file of another library.
     Imported(Box<ImportedModel>),
     /// A process that implements the Open Inference Protocol.
@@ -32,26 +32,26 @@ pub enum Scorer {
 
 /// The outputs of a model for a batch of rows.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Answers {
+pub struct ModelScores {
     /// One prediction per row: a probability, a value, or the index of the cluster or most probable class.
     pub predictions: Vec<f64>,
     /// All outputs in row-major order, if the model has several per row.
-    pub all: Vec<f64>,
+    pub outputs: Vec<f64>,
 }
 
-impl Answers {
+impl ModelScores {
     /// Wraps a model's raw outputs and derives each row's prediction.
-    fn of(meaning: Meaning, answers: covey_formats::Answers) -> Self {
-        let rows = answers.values.chunks_exact(answers.width.max(1));
+    fn new(meaning: OutputSemantics, scores: covey_formats::PredictionMatrix) -> Self {
+        let rows = scores.values.chunks_exact(scores.width.max(1));
         let predictions = rows.map(|row| match (meaning, row) {
-            (Meaning::Classes, [_, positive]) => *positive,
-            (Meaning::Classes, classes) => greatest(classes),
-            (Meaning::Probability | Meaning::Numbers, values) => values[0],
+            (OutputSemantics::Classes, [_, positive]) => *positive,
+            (OutputSemantics::Classes, classes) => argmax(classes),
+            (OutputSemantics::Probability | OutputSemantics::Numbers, values) => values[0],
         });
         Self {
             predictions: predictions.collect(),
-            all: if answers.width > 1 {
-                answers.values
+            outputs: if scores.width > 1 {
+                scores.values
             } else {
                 Vec::new()
             },
@@ -59,27 +59,27 @@ impl Answers {
     }
 
     /// NaN for `rows` rows, with `width` outputs each for a multi-output model.
-    pub fn nothing(rows: usize, width: usize) -> Self {
+    pub fn nan(rows: usize, width: usize) -> Self {
         Self {
             predictions: vec![f64::NAN; rows],
-            all: vec![f64::NAN; rows * width],
+            outputs: vec![f64::NAN; rows * width],
         }
     }
 
-    /// Copies the scores of some rows to the indexes in `places`. A multi-output model has `width` outputs per row.
-    pub fn put(&mut self, places: &[usize], answers: &Self, width: usize) {
-        for (from, to) in places.iter().enumerate().take(answers.predictions.len()) {
-            self.predictions[*to] = answers.predictions[from];
-            let answers = &answers.all[from * width..(from + 1) * width];
-            self.all[to * width..(to + 1) * width].copy_from_slice(answers);
+    /// Copies the scores of some rows to the indexes in `indexes`. A multi-output model has `width` outputs per row.
+    pub fn put(&mut self, indexes: &[usize], scores: &Self, width: usize) {
+        for (from, to) in indexes.iter().enumerate().take(scores.predictions.len()) {
+            self.predictions[*to] = scores.predictions[from];
+            let scores = &scores.outputs[from * width..(from + 1) * width];
+            self.outputs[to * width..(to + 1) * width].copy_from_slice(scores);
         }
     }
 
     /// The scores for some of the rows.
-    pub fn of_rows(&self, rows: Range<usize>) -> Self {
-        let width = self.all.len().checked_div(self.predictions.len()).unwrap_or(0);
+    pub fn slice(&self, rows: Range<usize>) -> Self {
+        let width = self.outputs.len().checked_div(self.predictions.len()).unwrap_or(0);
         Self {
-            all: self.all[rows.start * width..rows.end * width].to_vec(),
+            outputs: self.outputs[rows.start * width..rows.end * width].to_vec(),
             predictions: self.predictions[rows].to_vec(),
         }
     }
@@ -87,24 +87,24 @@ impl Answers {
     /// Adds the scores for more rows.
     pub fn append(&mut self, more: Self) {
         self.predictions.extend(more.predictions);
-        self.all.extend(more.all);
+        self.outputs.extend(more.outputs);
     }
 
     /// Whether the scores are bitwise equal.
-    pub fn has_bits_of(&self, others: &Self) -> bool {
+    pub fn bitwise_eq(&self, others: &Self) -> bool {
         let equal = |these: &[f64], others: &[f64]| {
             let bits = |values: &[f64]| values.iter().map(|value| value.to_bits()).collect::<Vec<_>>();
             bits(these) == bits(others)
         };
-        equal(&self.predictions, &others.predictions) && equal(&self.all, &others.all)
+        equal(&self.predictions, &others.predictions) && equal(&self.outputs, &others.outputs)
     }
 
-    /// Expands the scores, `width` for each row if there are several, to `rows` rows of which only those at `places` were scored.
+    /// Expands the scores, `width` for each row if there are several, to `rows` rows of which only those at `indexes` were scored.
     /// The others are NaN.
-    pub fn spread(&self, places: &[usize], (rows, width): (usize, usize)) -> Self {
-        let mut spread = Self::nothing(rows, width);
-        spread.put(places, self, width);
-        spread
+    pub fn scatter(&self, indexes: &[usize], (rows, width): (usize, usize)) -> Self {
+        let mut scattered = Self::nan(rows, width);
+        scattered.put(indexes, self, width);
+        scattered
     }
 }
 
@@ -114,13 +114,13 @@ impl Scorer {
         if algorithm == external::ALGORITHM {
             return Ok(Self::External(Box::new(ExternalModel::read(bytes)?)));
         }
-        if algorithm == KEPT {
+        if algorithm == FILES_ONLY_ALGORITHM {
             return Err(Failure::invalid("model", String::from_utf8_lossy(bytes)));
         }
-        if Format::named(algorithm).is_none() {
+        if Format::from_name(algorithm).is_none() {
             let model = Model::from_bytes(bytes);
             let model = model.map_err(|error| Failure::invalid("model", error.to_string()))?;
-            return Ok(Self::Own(Box::new(model)));
+            return Ok(Self::Native(Box::new(model)));
         }
         Self::import(bytes)
     }
@@ -129,7 +129,7 @@ impl Scorer {
     pub fn import(bytes: &[u8]) -> Result<Self, Failure> {
         match ImportedModel::read(bytes) {
             Ok(model) => Ok(Self::Imported(Box::new(model))),
-            Err(ImportError::UnknownFormat(_)) if Description::is_it(bytes) => {
+            Err(ImportError::UnknownFormat(_)) if Description::detect(bytes) => {
                 Self::read(external::ALGORITHM, bytes)
             }
             Err(error) => Err(Failure::invalid("file", error.to_string())),
@@ -139,7 +139,7 @@ impl Scorer {
     /// The name under which its version is registered, by which [`Scorer::read`] finds the reader.
     pub fn algorithm(&self) -> &str {
         match self {
-            Self::Own(model) => model.artifact().algorithm.known().name,
+            Self::Native(model) => model.artifact().algorithm.info().name,
             Self::Imported(model) => model.format.name(),
             Self::External(_) => external::ALGORITHM,
         }
@@ -148,7 +148,7 @@ impl Scorer {
     /// The name, if the file has it, and the kind of every input, in order.
     pub fn inputs(&self) -> Vec<(Option<&str>, FeatureKind)> {
         match self {
-            Self::Own(model) => {
+            Self::Native(model) => {
                 let features = model.artifact().features.iter();
                 let input = |feature: &covey_ml::FeatureSpec| match feature.kind {
                     MlKind::Numeric => FeatureKind::Numeric,
@@ -184,7 +184,7 @@ impl Scorer {
         }
         for (position, (field, (name, kind))) in declared.iter().zip(actual).enumerate() {
             let name = name
-                .filter(|_| matches!(self, Self::Own(_)))
+                .filter(|_| matches!(self, Self::Native(_)))
                 .unwrap_or(&field.name);
             if field.name != name || field.kind != kind {
                 let reason = format!(
@@ -198,60 +198,60 @@ impl Scorer {
     }
 
     /// The meaning and names of a row's outputs. A native model without classes has one output, whose meaning is in its file.
-    fn answers(&self) -> Option<(Meaning, &[String])> {
+    fn output_schema(&self) -> Option<(OutputSemantics, &[String])> {
         match self {
-            Self::Own(model) => {
+            Self::Native(model) => {
                 let classes = model.classes();
-                (!classes.is_empty()).then_some((Meaning::Classes, classes))
+                (!classes.is_empty()).then_some((OutputSemantics::Classes, classes))
             }
             Self::Imported(model) => Some((model.meaning, model.outputs.as_slice())),
-            Self::External(model) => Some(model.description().answers()),
+            Self::External(model) => Some(model.description().output_schema()),
         }
     }
 
     /// The meaning of a row's first output.
     pub fn output(&self) -> Output {
-        match (self, self.answers()) {
-            (Self::Own(model), None) => model.artifact().output,
-            (_, Some((Meaning::Probability, _))) => Output::Probability,
-            (_, Some((Meaning::Classes, [_, _]))) => Output::Probability,
-            (_, Some((Meaning::Classes, _))) => Output::Cluster,
-            (_, Some((Meaning::Numbers, _)) | None) => Output::Number,
+        match (self, self.output_schema()) {
+            (Self::Native(model), None) => model.artifact().output,
+            (_, Some((OutputSemantics::Probability, _))) => Output::Probability,
+            (_, Some((OutputSemantics::Classes, [_, _]))) => Output::Probability,
+            (_, Some((OutputSemantics::Classes, _))) => Output::Cluster,
+            (_, Some((OutputSemantics::Numbers, _)) | None) => Output::Number,
         }
     }
 
     /// The names of a row's outputs; empty if there is only one.
     pub fn outputs(&self) -> &[String] {
-        let names = self.answers().map(|(_, names)| names);
+        let names = self.output_schema().map(|(_, names)| names);
         names.filter(|names| names.len() > 1).unwrap_or_default()
     }
 
     /// Whether the outputs are class probabilities.
-    pub fn gives_classes(&self) -> bool {
-        matches!(self.answers(), Some((Meaning::Classes, names)) if names.len() > 1)
+    pub fn has_class_outputs(&self) -> bool {
+        matches!(self.output_schema(), Some((OutputSemantics::Classes, names)) if names.len() > 1)
     }
 
     /// The class names; empty unless the outputs are class probabilities.
     pub fn class_names(&self) -> &[String] {
-        if self.gives_classes() { self.outputs() } else { &[] }
+        if self.has_class_outputs() { self.outputs() } else { &[] }
     }
 
     /// Whether the model is known to be deterministic.
-    pub fn is_pure(&self) -> bool {
+    pub fn is_deterministic(&self) -> bool {
         !matches!(self, Self::External(_))
     }
 
     /// The names of a row's margins, which explanations apply to.
     pub fn margins(&self) -> Vec<String> {
         match self {
-            Self::Own(model) => match model.classes() {
+            Self::Native(model) => match model.classes() {
                 [] => vec!["prediction".to_owned()],
                 // Two classes have one margin, for the positive class.
                 [_, positive] => vec![positive.clone()],
                 classes => classes.to_vec(),
             },
             Self::Imported(model) => model.outputs.clone(),
-            Self::External(model) => model.description().answers().1.to_vec(),
+            Self::External(model) => model.description().output_schema().1.to_vec(),
         }
     }
 
@@ -259,11 +259,11 @@ impl Scorer {
     /// the base value. A native linear model needs its reference profile.
     pub fn explain(&self, inputs: &Frame, profile: Option<&ReferenceProfile>) -> Result<Vec<f64>, Failure> {
         let values = match (self, profile) {
-            (Self::Own(model), Some(profile)) => {
+            (Self::Native(model), Some(profile)) => {
                 let values = model.explain(inputs, profile);
                 values.map_err(|error| error.to_string())
             }
-            (Self::Own(_), None) => Err("the version has no reference profile".to_owned()),
+            (Self::Native(_), None) => Err("the version has no reference profile".to_owned()),
             (Self::External(_), _) => Err("an external model has no exact explanations".to_owned()),
             (Self::Imported(model), _) => {
                 let explained = model.explain(inputs);
@@ -276,77 +276,77 @@ impl Scorer {
     }
 
     /// Whether a row has a prediction. No format treats NaN as one. With multiple targets, some may be missing.
-    pub fn has_answered(&self, answers: &Answers, row: usize) -> bool {
+    pub fn has_prediction(&self, scores: &ModelScores, row: usize) -> bool {
         let width = self.outputs().len();
-        let all = &answers.all[row * width..(row + 1) * width];
-        match self.gives_classes() {
-            true => !all.iter().any(|answer| answer.is_nan()),
-            false if width > 0 => !all.iter().all(|answer| answer.is_nan()),
-            false => !answers.predictions[row].is_nan(),
+        let all = &scores.outputs[row * width..(row + 1) * width];
+        match self.has_class_outputs() {
+            true => !all.iter().any(|score| score.is_nan()),
+            false if width > 0 => !all.iter().all(|score| score.is_nan()),
+            false => !scores.predictions[row].is_nan(),
         }
     }
 
     /// Scores every row of a frame with the inputs in order. This blocks for an external model, so async code must use
-    /// [`Self::ask`] instead.
-    pub fn predict(&self, inputs: &Frame) -> Result<Answers, Failure> {
-        let refused = |reason: String| Failure::invalid("rows", reason);
+    /// [`Self::predict_external`] instead.
+    pub fn predict(&self, inputs: &Frame) -> Result<ModelScores, Failure> {
+        let invalid = |reason: String| Failure::invalid("rows", reason);
         match self {
-            Self::Own(model) => {
-                let answers = model.answer(inputs);
-                let answers = answers.map_err(|error| refused(error.to_string()))?;
-                Ok(Answers {
-                    predictions: answers.predictions,
-                    all: answers.shares,
+            Self::Native(model) => {
+                let scores = model.predict_with_probabilities(inputs);
+                let scores = scores.map_err(|error| invalid(error.to_string()))?;
+                Ok(ModelScores {
+                    predictions: scores.predictions,
+                    outputs: scores.probabilities,
                 })
             }
             Self::Imported(model) => {
-                let answers = model.predict(inputs);
-                let answers = answers.map_err(|error| refused(error.to_string()))?;
-                Ok(Answers::of(model.meaning, answers))
+                let scores = model.predict(inputs);
+                let scores = scores.map_err(|error| invalid(error.to_string()))?;
+                Ok(ModelScores::new(model.meaning, scores))
             }
             Self::External(model) => {
-                let answers = model.predict_and_wait(inputs)?;
-                Ok(Answers::of(model.description().answers().0, answers))
+                let scores = model.predict_blocking(inputs)?;
+                Ok(ModelScores::new(model.description().output_schema().0, scores))
             }
         }
     }
 
     /// Scores the rows in an external model's process, with a deadline. `None` for in-process models.
-    pub async fn ask(&self, inputs: &Frame, until: Instant) -> Option<Result<Answers, Failure>> {
+    pub async fn predict_external(&self, inputs: &Frame, deadline: Instant) -> Option<Result<ModelScores, Failure>> {
         let Self::External(model) = self else {
             return None;
         };
         // Boxed, so that it does not enlarge the future for other models.
-        let answers = Box::pin(model.predict(inputs, until)).await;
-        let (meaning, _) = model.description().answers();
-        Some(answers.map(|answers| Answers::of(meaning, answers)))
+        let scores = Box::pin(model.predict(inputs, deadline)).await;
+        let (meaning, _) = model.description().output_schema();
+        Some(scores.map(|scores| ModelScores::new(meaning, scores)))
     }
 
     /// The external model, if it is one.
     pub fn external(&self) -> Option<&ExternalModel> {
         match self {
             Self::External(model) => Some(model),
-            Self::Own(_) | Self::Imported(_) => None,
+            Self::Native(_) | Self::Imported(_) => None,
         }
     }
 
     /// Waits until an external model's exited process is available again, or until the deadline.
-    pub async fn recovered(&self, until: Instant) {
+    pub async fn wait_for_recovery(&self, deadline: Instant) {
         if let Self::External(model) = self {
-            Box::pin(model.recovered(until)).await;
+            Box::pin(model.wait_for_recovery(deadline)).await;
         }
     }
 }
 
 /// The index of the first maximum; NaN if any value is missing.
-pub fn greatest(classes: &[f64]) -> f64 {
+pub fn argmax(classes: &[f64]) -> f64 {
     let mut best = 0;
-    for (place, value) in classes.iter().enumerate() {
+    for (index, value) in classes.iter().enumerate() {
         if value.is_nan() {
             return f64::NAN;
         }
         if *value > classes[best] {
-            best = place;
+            best = index;
         }
     }
     best as f64

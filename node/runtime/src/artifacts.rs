@@ -4,11 +4,11 @@
 //! Content that is returned always matches its hash. Once a record references a file, the `durability` module keeps it on the
 //! members of that record's group.
 
-mod ahead;
+mod prefetch;
 mod copies;
-mod pieces;
+mod partitions;
 mod scrub;
-mod stored;
+mod local_file;
 mod upload;
 
 use std::collections::BTreeSet;
@@ -33,9 +33,9 @@ use crate::error::{Failure, MissingChunk};
 use crate::peers::Peers;
 
 pub use copies::{Check, WriteKind};
-pub use pieces::{Finished, Piece};
-pub use scrub::keep_sound;
-pub use stored::{KEPT_BYTES, Stored};
+pub use partitions::{BatchCheckpoint, FinishedPartition};
+pub use scrub::run_scrubber;
+pub use local_file::{CHUNK_CACHE_BYTES, LocalArtifact};
 pub use upload::Upload;
 
 /// The largest file that a node reads itself, in bytes.
@@ -43,9 +43,9 @@ pub const ARTIFACT_BYTES_MAX: u64 = 1 << 30;
 /// The maximum size of a run's file, which a node only streams. Its manifest of chunk hashes is one 2 MiB entry.
 const RUN_FILE_BYTES_MAX: u64 = 64 << 30;
 /// The timeout for transferring one chunk to or from a peer, while others are transferred at the same time.
-const CHUNK_LIMIT: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Chunks of one file that are transferred concurrently: enough to fill a connection of 1 Gbit/s with a latency of 130 ms.
-pub const CHUNKS_AT_ONCE: usize = 16;
+pub const CHUNK_CONCURRENCY: usize = 16;
 /// Chunks of all files that a node stores or fetches concurrently. Others wait.
 const CHUNKS_MAX: usize = 64;
 /// The maximum number of chunks still being sent after a majority has them. Beyond it, the remaining nodes get a chunk when a
@@ -60,8 +60,8 @@ pub struct Artifacts {
     peers: Peers,
     control: ControlWatch,
     disks: Disks,
-    turns: Arc<Semaphore>,
-    late: Arc<Semaphore>,
+    transfers: Arc<Semaphore>,
+    late_transfers: Arc<Semaphore>,
     corrupt: Arc<scrub::CorruptChunks>,
 }
 
@@ -80,8 +80,8 @@ impl Artifacts {
             peers,
             control,
             disks,
-            turns: Arc::new(Semaphore::new(CHUNKS_MAX)),
-            late: Arc::new(Semaphore::new(LATE_CHUNKS_MAX)),
+            transfers: Arc::new(Semaphore::new(CHUNKS_MAX)),
+            late_transfers: Arc::new(Semaphore::new(LATE_CHUNKS_MAX)),
             corrupt: Arc::default(),
         }
     }
@@ -96,7 +96,7 @@ impl Artifacts {
     /// Reads a whole file and verifies it against its manifest.
     pub async fn load(&self, artifact: &Artifact) -> Result<Bytes, Failure> {
         check_size(artifact)?;
-        let mut whole = BytesMut::with_capacity(usize::try_from(artifact.bytes).unwrap_or(0));
+        let mut content = BytesMut::with_capacity(usize::try_from(artifact.bytes).unwrap_or(0));
         let mut chunks = std::pin::pin!(self.chunks(artifact.chunks.clone()));
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk?;
@@ -104,11 +104,11 @@ impl Artifacts {
                 let reason = format!("a chunk has {} bytes, more than {CHUNK_BYTES}", chunk.len());
                 return Err(Failure::invalid("artifact.chunks", reason));
             }
-            whole.extend_from_slice(&chunk);
+            content.extend_from_slice(&chunk);
         }
-        let found = Digest::of(&whole);
+        let found = Digest::of(&content);
         if found == artifact.digest {
-            Ok(whole.freeze())
+            Ok(content.freeze())
         } else {
             Err(Failure::invalid(
                 "artifact.sha256",
@@ -129,7 +129,7 @@ impl Artifacts {
             match self.fetch(node, digest).await {
                 Ok(bytes) => {
                     let (store, chunk) = (self.store.clone(), bytes.clone());
-                    blocking(move || store.keep(&chunk)).await?;
+                    blocking(move || store.cache(&chunk)).await?;
                     return Ok(bytes);
                 }
                 Err(error) => {
@@ -176,7 +176,7 @@ impl Artifacts {
         let store = self.store.clone();
         let write = move || match kind {
             WriteKind::Upload => store.put(&bytes),
-            WriteKind::Repair => store.keep(&bytes),
+            WriteKind::Repair => store.cache(&bytes),
         };
         blocking(write).await
     }
@@ -224,10 +224,10 @@ impl Artifacts {
                 }
             }
         }
-        if let Ok(room) = Arc::clone(&self.late).try_acquire_owned() {
+        if let Ok(permit) = Arc::clone(&self.late_transfers).try_acquire_owned() {
             tokio::spawn(async move {
                 while pending.next().await.is_some() {}
-                drop(room);
+                drop(permit);
             });
         }
         Ok(digest)
@@ -258,13 +258,13 @@ impl Artifacts {
 }
 
 /// Awaits a peer's response with a timeout, because a live peer can be unresponsive.
-async fn in_time<T>(
+async fn with_timeout<T>(
     node: NodeId,
     limit: Duration,
-    asked: impl Future<Output = Result<Response<T>, Status>>,
+    request: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Failure> {
-    match timeout(limit, asked).await {
-        Ok(answer) => answer
+    match timeout(limit, request).await {
+        Ok(response) => response
             .map(Response::into_inner)
             .map_err(|status| Failure::from_peer(node, status)),
         Err(_) => Err(Failure::DeadlineExceeded {
@@ -311,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_that_names_one_chunk_many_times_is_refused_before_anything_is_read() {
+    fn manifest_with_inconsistent_size_is_rejected() {
         let chunk = Digest::of(b"chunk");
         let artifact = |bytes, chunks| Artifact {
             name: "model".to_owned(),
@@ -320,13 +320,13 @@ mod tests {
             chunks: vec![chunk; chunks],
         };
         let megabyte = CHUNK_BYTES as u64;
-        for right in [
+        for valid in [
             artifact(0, 0),
             artifact(1, 1),
             artifact(megabyte, 1),
             artifact(megabyte + 1, 2),
         ] {
-            check_size(&right).unwrap();
+            check_size(&valid).unwrap();
         }
         for (bytes, chunks) in [
             (megabyte, 100_000),
@@ -334,19 +334,19 @@ mod tests {
             (megabyte + 1, 1),
             (2 << 30, 2_048),
         ] {
-            let refused = check_size(&artifact(bytes, chunks)).unwrap_err();
-            assert!(matches!(refused, Failure::Invalid { .. }), "{refused}");
+            let error = check_size(&artifact(bytes, chunks)).unwrap_err();
+            assert!(matches!(error, Failure::Invalid { .. }), "{error}");
         }
     }
 
     #[tokio::test]
-    async fn a_peer_that_is_silent_is_given_up() {
+    async fn unresponsive_peer_times_out() {
         let silent = std::future::pending::<Result<Response<()>, Status>>();
-        let failure = in_time(NodeId::new(2), Duration::from_millis(1), silent)
+        let failure = with_timeout(NodeId::new(2), Duration::from_millis(1), silent)
             .await
             .unwrap_err();
         assert!(
-            matches!(failure, Failure::DeadlineExceeded { .. }) && failure.may_pass(),
+            matches!(failure, Failure::DeadlineExceeded { .. }) && failure.is_transient(),
             "{failure}"
         );
     }

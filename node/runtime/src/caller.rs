@@ -13,7 +13,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use uuid::Uuid;
 
 use crate::error::Failure;
-use crate::memory::{Budget, Holder, Lease, Purpose};
+use crate::memory::{Budget, LeaseOwner, Lease, Purpose};
 use crate::trace::{PARENT, Trace};
 
 /// The timeout of requests that set no deadline of their own.
@@ -45,13 +45,13 @@ pub struct Caller {
     pub trace: Option<Arc<Trace>>,
     parts: Arc<AtomicU32>,
     /// The reserved memory. It is released with the last clone; one clone is kept until the response has been sent.
-    held: Arc<Mutex<Option<Lease>>>,
+    lease: Arc<Mutex<Option<Lease>>>,
     /// The sender; `None` for the internal drivers.
     sender: Option<Arc<Sender>>,
     /// The request's action and object: the first permission that it needs.
-    does: Arc<OnceLock<(Action, Object)>>,
+    operation: Arc<OnceLock<(Action, Object)>>,
     /// The object of this part of the request, if it has several.
-    on: Option<Object>,
+    object: Option<Object>,
 }
 
 impl Caller {
@@ -63,15 +63,15 @@ impl Caller {
             deadline,
             trace: None,
             parts: Arc::new(AtomicU32::new(FIRST_PART)),
-            held: Arc::default(),
+            lease: Arc::default(),
             sender: None,
-            does: Arc::default(),
-            on: None,
+            operation: Arc::default(),
+            object: None,
         }
     }
 
     /// Sets the caller's authenticated identity.
-    pub fn known_as(&mut self, by: &str, sender: Sender) {
+    pub fn set_identity(&mut self, by: &str, sender: Sender) {
         if *self.by != *by {
             self.by = by.into();
         }
@@ -79,16 +79,16 @@ impl Caller {
     }
 
     /// Records the request's action and object. Only the first call takes effect.
-    pub fn does(&self, action: Action, object: Object) {
+    pub fn set_operation(&self, action: Action, object: Object) {
         // A stream may act on several objects. Writers override the object for each part.
-        let _ = self.does.set((action, object));
+        let _ = self.operation.set((action, object));
     }
 
     /// The same caller for the part of the request that concerns this object.
     #[must_use]
-    pub fn on(&self, object: Object) -> Self {
+    pub fn for_object(&self, object: Object) -> Self {
         Self {
-            on: Some(object),
+            object: Some(object),
             ..self.clone()
         }
     }
@@ -96,14 +96,14 @@ impl Caller {
     /// The caller's quota account and stored row quota, if it has one.
     pub fn stored_rows_max(&self) -> Option<(String, u64)> {
         let sender = self.sender.as_ref()?;
-        let most = sender.stored_rows_max?;
-        Some((sender.method.account(&self.by)?, most))
+        let quota = sender.stored_rows_max?;
+        Some((sender.method.account(&self.by)?, quota))
     }
 
     /// What the audit trail records about a change by this request; `None` for the internal drivers.
     pub fn origin(&self, kept_micros: i64) -> Option<Origin> {
-        let (sender, (action, object)) = (self.sender.as_ref()?, self.does.get()?);
-        let object = self.on.as_ref().unwrap_or(object).clone();
+        let (sender, (action, object)) = (self.sender.as_ref()?, self.operation.get()?);
+        let object = self.object.as_ref().unwrap_or(object).clone();
         Some(Origin {
             method: sender.method,
             source: sender.source.clone(),
@@ -115,11 +115,11 @@ impl Caller {
 
     /// The same request with its part numbers reset and a new deadline.
     #[must_use]
-    pub fn anew(&self, deadline: Instant) -> Self {
+    pub fn restart(&self, deadline: Instant) -> Self {
         Self {
             sender: self.sender.clone(),
-            does: Arc::clone(&self.does),
-            on: self.on.clone(),
+            operation: Arc::clone(&self.operation),
+            object: self.object.clone(),
             trace: self.trace.clone(),
             ..Self::new(self.request_id, self.by.clone(), deadline)
         }
@@ -139,28 +139,28 @@ impl Caller {
     }
 
     /// The name under which this request reserves memory.
-    pub fn holder(&self) -> Holder<'_> {
-        Holder {
+    pub fn holder(&self) -> LeaseOwner<'_> {
+        LeaseOwner {
             caller: &self.by,
             request: self.request_id,
         }
     }
 
     /// Reserves memory for this request until its response has been sent. Fails immediately if there is not enough.
-    pub fn take(&self, budget: &Budget, purpose: Purpose, bytes: u64) -> Result<(), Failure> {
-        let mut held = self.held();
+    pub fn reserve(&self, budget: &Budget, purpose: Purpose, bytes: u64) -> Result<(), Failure> {
+        let mut held = self.lock_lease();
         match &*held {
             Some(lease) => lease.grow(purpose, bytes)?,
-            None => *held = Some(budget.take(self.holder(), purpose, bytes)?),
+            None => *held = Some(budget.reserve(self.holder(), purpose, bytes)?),
         }
         Ok(())
     }
 
     /// Keeps this reserved memory as well until the response has been sent.
     pub fn hold(&self, lease: Lease) {
-        let mut held = self.held();
+        let mut held = self.lock_lease();
         match &*held {
-            Some(known) => known.absorb(&lease),
+            Some(existing) => existing.absorb(&lease),
             None => *held = Some(lease),
         }
     }
@@ -169,26 +169,26 @@ impl Caller {
     #[must_use]
     pub fn attempt(&self) -> Self {
         Self {
-            held: Arc::default(),
+            lease: Arc::default(),
             ..self.clone()
         }
     }
 
     /// Takes over the memory that a successful attempt has reserved.
     pub fn adopt(&self, attempt: &Self) {
-        let taken = attempt.held().take();
+        let taken = attempt.lock_lease().take();
         if let Some(lease) = taken {
             self.hold(lease);
         }
     }
 
-    fn held(&self) -> MutexGuard<'_, Option<Lease>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_lease(&self) -> MutexGuard<'_, Option<Lease>> {
+        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The same caller, with the earlier of its deadline and this one.
     #[must_use]
-    pub fn by_deadline(mut self, deadline: Instant) -> Self {
+    pub fn with_deadline(mut self, deadline: Instant) -> Self {
         self.deadline = self.deadline.min(deadline);
         self
     }

@@ -7,8 +7,8 @@ mod key;
 mod mail;
 mod options;
 mod receivers;
-mod same;
-mod shown;
+mod cluster_wide;
+mod display;
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -20,17 +20,17 @@ use serde::{Deserialize, Serialize};
 pub use certificate::received_files;
 pub use key::KeySource;
 pub use options::Options;
-pub use receivers::{AlertFormat, Receiver, Receivers, Way};
+pub use receivers::{AlertFormat, Receiver, Receivers, AlertTransport};
 
 use covey_files::address::Address;
 use covey_proto::API_PORT;
-use covey_state::Length;
-use covey_tls::{Identity, Oldest};
+use covey_state::TimeSpan;
+use covey_tls::{Identity, MinTlsVersion};
 
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
 use crate::issuer::Issuer;
-use crate::memory::{MEMORY_MIN, memory_of_this_machine};
+use crate::memory::{MEMORY_MIN, default_memory_limit};
 use crate::trace::Collector;
 
 /// The default port for peers.
@@ -54,7 +54,7 @@ const DISK_FULL_AT: u8 = 95;
 /// The allowed range. At 100 the node continues until a write fails, and then exits.
 const DISK_FULL_AT_RANGE: RangeInclusive<u8> = 50..=100;
 /// The default interval between comparisons of a group's replicas.
-const VERIFY_EVERY: Duration = Duration::from_secs(3_600);
+const VERIFY_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The default log filter: events on which an operator should act. The consensus library logs every step of every group at
 /// `info`, and every failed attempt to reach a node at `warn`; the node logs its own summary of both. The Kafka client does the same
@@ -143,12 +143,12 @@ impl Config {
         let (issuer, data_dir, files) = (options.issuer()?, options.data_dir(), options.certificate_files());
         let api_listen = options.api_listen.unwrap_or(([127, 0, 0, 1], API_PORT).into());
         let peer_listen = options.peer_listen.unwrap_or(([127, 0, 0, 1], PEER_PORT).into());
-        let oldest = if options.allow_tls12 {
-            Oldest::Tls12
+        let min_version = if options.allow_tls12 {
+            MinTlsVersion::Tls12
         } else {
-            Oldest::Tls13
+            MinTlsVersion::Tls13
         };
-        let allowed_sources = options.allow_source.iter().map(|place| place.parse());
+        let allowed_sources = options.allow_source.iter().map(|location| location.parse());
         let allowed_sources = allowed_sources.collect::<Result<_, String>>();
         let config = Self {
             allowed_sources: allowed_sources.map_err(|reason| Failure::invalid("allow-source", reason))?,
@@ -161,19 +161,19 @@ impl Config {
             region: options.region.unwrap_or_else(|| "local".to_owned()),
             zone: options.zone.unwrap_or_else(|| "a".to_owned()),
             serve_only: options.serve_only,
-            collector: Collector::given(options.otlp_endpoint, options.trace_one_in)?,
-            memory: options.memory.unwrap_or_else(memory_of_this_machine),
+            collector: Collector::from_options(options.otlp_endpoint, options.trace_one_in)?,
+            memory: options.memory.unwrap_or_else(default_memory_limit),
             snapshot_every: options.snapshot_every,
-            dead_after: options.dead_after.map_or(DEAD_AFTER, Length::duration),
-            max_clock_skew: options.max_clock_skew.map_or(MAX_CLOCK_SKEW, Length::duration),
+            dead_after: options.dead_after.map_or(DEAD_AFTER, TimeSpan::duration),
+            max_clock_skew: options.max_clock_skew.map_or(MAX_CLOCK_SKEW, TimeSpan::duration),
             disk_full_at: options.disk_full_at.unwrap_or(DISK_FULL_AT),
-            verify_every: options.verify_every.map_or(VERIFY_EVERY, Length::duration),
+            verify_every: options.verify_every.map_or(VERIFY_INTERVAL, TimeSpan::duration),
             lease_reads: options.lease_reads,
             finalize_upgrades: options.finalize_upgrades,
             allow_external_models: options.allow_external_models,
             allow_job_commands: options.allow_job_commands,
             allow_job_images: options.allow_job_images,
-            tls: certificate::open(files, oldest)?,
+            tls: certificate::open(files, min_version)?,
             receivers: Receivers::open(options.alert_receivers.as_deref())?,
             issuer,
             insecure: options.insecure,
@@ -188,21 +188,21 @@ impl Config {
     fn validate(&self) -> Result<(), Failure> {
         self.validate_addresses()?;
         if self.dead_after < DEAD_AFTER_MIN {
-            let (given, least) = (self.dead_after.as_secs(), DEAD_AFTER_MIN.as_secs());
+            let (given, min) = (self.dead_after.as_secs(), DEAD_AFTER_MIN.as_secs());
             let reason =
-                format!("{given} s is shorter than an election and a restart may take; use at least {least} s");
+                format!("{given} s is shorter than an election and a restart may take; use at least {min} s");
             return Err(Failure::invalid("dead-after", reason));
         }
         if self.max_clock_skew < MAX_CLOCK_SKEW_MIN {
-            let (given, least) = (self.max_clock_skew.as_millis(), MAX_CLOCK_SKEW_MIN.as_millis());
+            let (given, min) = (self.max_clock_skew.as_millis(), MAX_CLOCK_SKEW_MIN.as_millis());
             let reason =
-                format!("{given} ms is less than synchronized clocks may differ; use at least {least} ms");
+                format!("{given} ms is less than synchronized clocks may differ; use at least {min} ms");
             return Err(Failure::invalid("max-clock-skew", reason));
         }
         if !DISK_FULL_AT_RANGE.contains(&self.disk_full_at) {
-            let (least, most) = (DISK_FULL_AT_RANGE.start(), DISK_FULL_AT_RANGE.end());
+            let (min, max) = (DISK_FULL_AT_RANGE.start(), DISK_FULL_AT_RANGE.end());
             let reason = format!(
-                "`{}` is not a percentage from {least} to {most}",
+                "`{}` is not a percentage from {min} to {max}",
                 self.disk_full_at
             );
             return Err(Failure::invalid("disk-full-at", reason));
@@ -217,8 +217,8 @@ impl Config {
         if let Some(every) = self.snapshot_every
             && !SNAPSHOT_EVERY_RANGE.contains(&every)
         {
-            let (least, most) = (SNAPSHOT_EVERY_RANGE.start(), SNAPSHOT_EVERY_RANGE.end());
-            let reason = format!("`{every}` is not a number from {least} to {most}");
+            let (min, max) = (SNAPSHOT_EVERY_RANGE.start(), SNAPSHOT_EVERY_RANGE.end());
+            let reason = format!("`{every}` is not a number from {min} to {max}");
             return Err(Failure::invalid("snapshot-every", reason));
         }
         for (field, label) in [("region", &self.region), ("zone", &self.zone)] {

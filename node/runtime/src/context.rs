@@ -24,36 +24,36 @@ use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::running_jobs::RunningJobs;
-use crate::service_plan::Plans;
+use crate::service_plan::PlanCache;
 use crate::stored_rows::StoredRows;
 
 /// The components of a running node. Cheap to clone, because every request does so.
 #[derive(Clone)]
-pub struct Context(Arc<Parts>);
+pub struct Context(Arc<NodeComponents>);
 
 impl Context {
     /// The context of a node with these parts.
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: NodeComponents) -> Self {
         Self(Arc::new(parts))
     }
 }
 
 impl Deref for Context {
-    type Target = Parts;
+    type Target = NodeComponents;
 
-    fn deref(&self) -> &Parts {
+    fn deref(&self) -> &NodeComponents {
         &self.0
     }
 }
 
 /// The components behind a [`Context`].
-pub struct Parts {
+pub struct NodeComponents {
     /// The client for all groups, which hold all durable state.
     pub groups: GroupClient,
     /// This node's copy of the control group's state.
     pub control: ControlWatch,
     /// The plans for reading feature services.
-    pub plans: Plans,
+    pub plans: PlanCache,
     /// Connections to the other nodes.
     pub peers: Peers,
     /// The artifact store of the cluster.

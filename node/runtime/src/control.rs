@@ -5,8 +5,8 @@
 //! not report that an object does not exist.
 
 mod access;
-mod confirmation;
-mod feeder;
+mod catch_up;
+mod updater;
 mod state;
 
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 pub use access::AccessState;
-pub use confirmation::confirm;
-pub use feeder::feed;
+pub use catch_up::confirm_caught_up;
+pub use updater::run_updater;
 pub use state::ControlState;
 
 use crate::error::Failure;
@@ -25,7 +25,7 @@ use crate::error::Failure;
 /// Access to the latest copy. Clones share it.
 #[derive(Clone)]
 pub struct ControlWatch {
-    copies: watch::Receiver<Arc<ControlState>>,
+    snapshots: watch::Receiver<Arc<ControlState>>,
     /// Whether the copy has caught up since the node started.
     caught_up: Arc<AtomicBool>,
 }
@@ -33,18 +33,18 @@ pub struct ControlWatch {
 impl ControlWatch {
     /// Creates a watch and the sender that updates it.
     pub fn channel() -> (watch::Sender<Arc<ControlState>>, Self) {
-        let (sender, copies) = watch::channel(Arc::default());
+        let (sender, snapshots) = watch::channel(Arc::default());
         let caught_up = Arc::default();
-        (sender, Self { copies, caught_up })
+        (sender, Self { snapshots, caught_up })
     }
 
     /// The failure for an object that the copy does not contain.
     pub fn missing(&self, kind: &'static str, name: impl Into<String>) -> Failure {
-        self.judge(Failure::not_found(kind, name))
+        self.adjust_not_found(Failure::not_found(kind, name))
     }
 
     /// Corrects a failure that is based on the copy: before the copy has caught up, "not found" becomes "unavailable".
-    pub fn judge(&self, failure: Failure) -> Failure {
+    pub fn adjust_not_found(&self, failure: Failure) -> Failure {
         match failure {
             Failure::NotFound { kind, name } if !self.caught_up.load(Ordering::Acquire) => {
                 Failure::Unavailable {
@@ -63,19 +63,19 @@ impl ControlWatch {
 
     /// The latest copy.
     pub fn current(&self) -> Arc<ControlState> {
-        Arc::clone(&self.copies.borrow())
+        Arc::clone(&self.snapshots.borrow())
     }
 
-    /// The current copy, or the first later one, that satisfies `wanted`.
+    /// The current copy, or the first later one, that satisfies `predicate`.
     pub async fn wait_for(
         &self,
-        mut wanted: impl FnMut(&ControlState) -> bool,
+        mut predicate: impl FnMut(&ControlState) -> bool,
         deadline: Instant,
     ) -> Result<Arc<ControlState>, Failure> {
-        let mut copies = self.copies.clone();
-        let found = timeout_at(deadline, copies.wait_for(|copy| wanted(copy))).await;
+        let mut snapshots = self.snapshots.clone();
+        let found = timeout_at(deadline, snapshots.wait_for(|snapshot| predicate(snapshot))).await;
         match found {
-            Ok(Ok(copy)) => Ok(Arc::clone(&copy)),
+            Ok(Ok(snapshot)) => Ok(Arc::clone(&snapshot)),
             Ok(Err(_)) => Err(Failure::unavailable("the catalog")),
             Err(_) => Err(Failure::DeadlineExceeded {
                 what: "waiting for the catalog".to_owned(),
@@ -85,7 +85,7 @@ impl ControlWatch {
 
     /// A receiver that is notified of every new copy.
     pub fn changes(&self) -> watch::Receiver<Arc<ControlState>> {
-        self.copies.clone()
+        self.snapshots.clone()
     }
 }
 
@@ -94,10 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_has_not_caught_up_does_not_say_that_something_does_not_exist() {
-        let (_copies, catalog) = ControlWatch::channel();
+    fn missing_object_is_unavailable_until_caught_up() {
+        let (_snapshots, catalog) = ControlWatch::channel();
         let early = catalog.missing("service", "delays");
-        assert!(early.may_pass());
+        assert!(early.is_transient());
         assert!(early.to_string().contains("service `delays`"), "{early}");
         catalog.caught_up.store(true, Ordering::Release);
         assert!(matches!(

@@ -17,33 +17,33 @@ use crate::control::ControlState;
 use crate::error::{Failure, chain};
 
 /// The timeout for a peer's response.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until this node's copy of the catalog satisfies `applied`, and every responsive peer has reached the same index.
-pub async fn wait_until_known(
+pub async fn wait_for_propagation(
     context: &Context,
     caller: &Caller,
     applied: impl FnMut(&ControlState) -> bool,
 ) -> Result<Arc<ControlState>, Failure> {
-    let copy = context.control.wait_for(applied, caller.deadline).await?;
-    let here = context.groups.node();
-    let others = copy
+    let snapshot = context.control.wait_for(applied, caller.deadline).await?;
+    let local = context.groups.node();
+    let others = snapshot
         .nodes
         .values()
-        .filter(|node| node.state != NodeState::Removed && node.id != here);
-    let asked = Caller::internal("catalog").by_deadline(caller.deadline.min(Instant::now() + ANSWER_WITHIN));
-    join_all(others.map(|node| wait_for_node(context, &asked, node.id, copy.index))).await;
-    Ok(copy)
+        .filter(|node| node.state != NodeState::Removed && node.id != local);
+    let peer_caller = Caller::internal("catalog").with_deadline(caller.deadline.min(Instant::now() + PEER_TIMEOUT));
+    join_all(others.map(|node| wait_for_node(context, &peer_caller, node.id, snapshot.index))).await;
+    Ok(snapshot)
 }
 
 /// Returns when the node has applied this entry of the control group's log, or after the time limit.
 async fn wait_for_node(context: &Context, caller: &Caller, node: NodeId, index: u64) {
-    let asked = async {
+    let call = async {
         let request = caller.request(node_v1::AwaitCatalogRequest { index });
         let reply = context.peers.node_peer(node)?.await_catalog(request).await;
         reply.map_err(|status| Failure::from_peer(node, status))
     };
-    match timeout_at(caller.deadline, asked).await {
+    match timeout_at(caller.deadline, call).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => {
             tracing::debug!(%node, error = chain(&error), "failed to confirm that a node has the catalog change")

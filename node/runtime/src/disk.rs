@@ -15,9 +15,9 @@ use covey_state::{Command, NodeId};
 use tokio::time::Instant;
 
 /// How long a peer's disk report stays valid.
-const FORGET_AFTER: Duration = Duration::from_secs(10);
+const REPORT_TTL: Duration = Duration::from_secs(10);
 /// A disk stops counting as full this many percentage points below the limit, so that leadership does not flap.
-const RELIEF_PERCENT: f64 = 1.0;
+const HYSTERESIS_PERCENT: f64 = 1.0;
 
 /// The disk state of all nodes. Clones share it.
 #[derive(Debug, Clone)]
@@ -31,15 +31,15 @@ struct Shared {
     data_dir: PathBuf,
     /// The usage, in percent, at which a disk counts as full.
     full_at: u8,
-    seen: Mutex<Seen>,
+    state: Mutex<DiskState>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
-    here: Volume,
+struct DiskState {
+    local: Volume,
     is_full: bool,
     /// When each peer last reported, and whether its disk was full.
-    others: BTreeMap<NodeId, (Instant, bool)>,
+    peers: BTreeMap<NodeId, (Instant, bool)>,
 }
 
 /// The part of a volume that this process may use.
@@ -58,7 +58,7 @@ pub struct Volume {
      other files or by enlarging it, or add a node (`covey node add`)",
     names(.nodes)
 )]
-pub struct NoRoom {
+pub struct DiskFullError {
     /// The nodes whose disks are full.
     nodes: Vec<NodeId>,
 }
@@ -71,87 +71,87 @@ impl Disks {
                 node,
                 data_dir: data_dir.to_owned(),
                 full_at,
-                seen: Mutex::default(),
+                state: Mutex::default(),
             }),
         };
-        disks.look();
+        disks.refresh();
         disks
     }
 
     /// Measures the volume of this node.
-    pub fn look(&self) {
+    pub fn refresh(&self) {
         match measure(&self.shared.data_dir) {
-            Ok(volume) => self.found(volume),
+            Ok(volume) => self.update(volume),
             Err(error) => tracing::debug!(%error, "failed to measure disk usage"),
         }
     }
 
-    fn found(&self, volume: Volume) {
+    fn update(&self, volume: Volume) {
         let full_at = f64::from(self.shared.full_at);
-        let mut seen = self.lock();
-        let limit = if seen.is_full {
-            full_at - RELIEF_PERCENT
+        let mut state = self.lock();
+        let limit = if state.is_full {
+            full_at - HYSTERESIS_PERCENT
         } else {
             full_at
         };
-        seen.here = volume;
-        seen.is_full = volume.used_percent() >= limit;
+        state.local = volume;
+        state.is_full = volume.used_percent() >= limit;
     }
 
     /// Records a peer's disk report.
-    pub fn heard(&self, node: NodeId, is_full: bool) {
-        self.lock().others.insert(node, (Instant::now(), is_full));
+    pub fn record_peer(&self, node: NodeId, is_full: bool) {
+        self.lock().peers.insert(node, (Instant::now(), is_full));
     }
 
     /// The volume of this node, and whether it is full.
-    pub fn here(&self) -> (Volume, bool) {
-        let seen = self.lock();
-        (seen.here, seen.is_full)
+    pub fn local(&self) -> (Volume, bool) {
+        let state = self.lock();
+        (state.local, state.is_full)
     }
 
     /// Whether any peer has free space.
-    pub fn others_have_room(&self) -> bool {
-        let seen = self.lock();
-        seen.others.keys().any(|node| seen.room_of(*node) == Some(true))
+    pub fn any_peer_has_space(&self) -> bool {
+        let state = self.lock();
+        state.peers.keys().any(|node| state.has_space(*node) == Some(true))
     }
 
     /// Checks that this node has space for an artifact chunk.
-    pub fn admit_file(&self) -> Result<(), NoRoom> {
-        match self.here() {
+    pub fn admit_file(&self) -> Result<(), DiskFullError> {
+        match self.local() {
             (_, false) => Ok(()),
-            (_, true) => Err(NoRoom {
+            (_, true) => Err(DiskFullError {
                 nodes: vec![self.shared.node],
             }),
         }
     }
 
     /// Checks that a group's voters have space for a command's data.
-    pub fn admit(&self, command: &Command, voters: impl FnOnce() -> Vec<NodeId>) -> Result<(), NoRoom> {
-        let seen = self.lock();
-        let is_any_full = seen.is_full || seen.others.values().any(|(_, is_full)| *is_full);
+    pub fn admit(&self, command: &Command, voters: impl FnOnce() -> Vec<NodeId>) -> Result<(), DiskFullError> {
+        let state = self.lock();
+        let is_any_full = state.is_full || state.peers.values().any(|(_, is_full)| *is_full);
         if !is_any_full || !adds_data(command) {
             return Ok(());
         }
-        drop(seen);
+        drop(state);
         let voters = voters();
-        let seen = self.lock();
-        let room = |node: &NodeId| match *node == self.shared.node {
-            true => Some(!seen.is_full),
-            false => seen.room_of(*node),
+        let state = self.lock();
+        let has_space = |node: &NodeId| match *node == self.shared.node {
+            true => Some(!state.is_full),
+            false => state.has_space(*node),
         };
-        check(&voters, room)
+        check(&voters, has_space)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Seen> {
-        self.shared.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, DiskState> {
+        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Seen {
+impl DiskState {
     /// Whether a peer has free space, or `None` without a recent report.
-    fn room_of(&self, node: NodeId) -> Option<bool> {
-        let (at, is_full) = self.others.get(&node)?;
-        (at.elapsed() < FORGET_AFTER).then_some(!is_full)
+    fn has_space(&self, node: NodeId) -> Option<bool> {
+        let (at, is_full) = self.peers.get(&node)?;
+        (at.elapsed() < REPORT_TTL).then_some(!is_full)
     }
 }
 
@@ -167,22 +167,22 @@ impl Volume {
 
 /// Fails if a voter is full and those with space are not a majority. Voters without a recent report (`None`) count as having no
 /// space, because an entry would then depend on the full one.
-fn check(voters: &[NodeId], room: impl Fn(&NodeId) -> Option<bool>) -> Result<(), NoRoom> {
-    let with_room = voters.iter().filter(|node| room(node) == Some(true)).count();
+fn check(voters: &[NodeId], has_space: impl Fn(&NodeId) -> Option<bool>) -> Result<(), DiskFullError> {
+    let with_space = voters.iter().filter(|node| has_space(node) == Some(true)).count();
     let full: Vec<NodeId> = voters
         .iter()
         .copied()
-        .filter(|node| room(node) == Some(false))
+        .filter(|node| has_space(node) == Some(false))
         .collect();
-    if full.is_empty() || with_room * 2 > voters.len() {
+    if full.is_empty() || with_space * 2 > voters.len() {
         return Ok(());
     }
-    Err(NoRoom { nodes: full })
+    Err(DiskFullError { nodes: full })
 }
 
 /// Whether a command adds data, as opposed to changing settings or cluster state.
 fn adds_data(command: &Command) -> bool {
-    command.comes_in_masses()
+    command.is_high_volume()
         || matches!(
             command,
             Command::CreateModel { .. }
@@ -203,12 +203,12 @@ fn measure(data_dir: &Path) -> io::Result<Volume> {
             free: (100 - used.min(100)) << 30,
         })
     });
-    let found = rustix::fs::statvfs(data_dir)?;
+    let stats = rustix::fs::statvfs(data_dir)?;
     // Blocks that only root may use do not count, as in the percentage of `df`.
-    let used = found.f_blocks.saturating_sub(found.f_bfree);
+    let used = stats.f_blocks.saturating_sub(stats.f_bfree);
     Ok(Volume {
-        bytes: used.saturating_add(found.f_bavail).saturating_mul(found.f_frsize),
-        free: found.f_bavail.saturating_mul(found.f_frsize),
+        bytes: used.saturating_add(stats.f_bavail).saturating_mul(stats.f_frsize),
+        free: stats.f_bavail.saturating_mul(stats.f_frsize),
     })
 }
 
@@ -225,14 +225,14 @@ mod tests {
     use super::*;
 
     fn disks() -> Disks {
-        let here = tempfile::tempdir().unwrap();
-        let disks = Disks::new(NodeId::new(1), here.path(), 95);
+        let directory = tempfile::tempdir().unwrap();
+        let disks = Disks::new(NodeId::new(1), directory.path(), 95);
         use_percent(&disks, 50);
         disks
     }
 
     fn use_percent(disks: &Disks, used: u64) {
-        disks.found(Volume {
+        disks.update(Volume {
             bytes: 1_000,
             free: 10 * (100 - used),
         });
@@ -250,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_alone_refuses_data_from_the_limit_on_and_takes_it_again_when_there_is_room() {
+    fn single_node_rejects_data_at_the_limit_and_recovers() {
         let disks = disks();
         let admit = |command: Command| disks.admit(&command, || voters(&[1]));
         assert_eq!(admit(model()), Ok(()));
         use_percent(&disks, 95);
-        let refused = admit(model()).unwrap_err().to_string();
+        let rejected = admit(model()).unwrap_err().to_string();
         for part in ["node n1", "reads continue", "free up space", "covey node add"] {
-            assert!(refused.contains(part), "{refused}");
+            assert!(rejected.contains(part), "{rejected}");
         }
         assert!(disks.admit_file().is_err());
         let small = Command::CancelJob { id: "j".to_owned() };
@@ -269,34 +269,34 @@ mod tests {
     }
 
     #[test]
-    fn a_group_goes_on_as_long_as_a_majority_has_room_and_needs_no_full_node() {
+    fn group_accepts_data_while_a_majority_has_space() {
         let disks = disks();
         let admit = || disks.admit(&model(), || voters(&[1, 2, 3]));
         assert_eq!(admit(), Ok(()), "no node is known to be full");
-        disks.heard(NodeId::new(2), false);
-        disks.heard(NodeId::new(3), true);
+        disks.record_peer(NodeId::new(2), false);
+        disks.record_peer(NodeId::new(3), true);
         assert_eq!(admit(), Ok(()), "two of three have space");
         use_percent(&disks, 99);
         assert_eq!(admit().unwrap_err().nodes, voters(&[1, 3]));
-        assert!(disks.others_have_room());
-        disks.heard(NodeId::new(3), false);
+        assert!(disks.any_peer_has_space());
+        disks.record_peer(NodeId::new(3), false);
         assert_eq!(admit(), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_node_is_not_used_up_while_another_is_away() {
+    async fn data_is_rejected_if_one_node_is_full_and_another_is_down() {
         let disks = disks();
-        disks.heard(NodeId::new(2), false);
-        tokio::time::advance(FORGET_AFTER).await;
-        disks.heard(NodeId::new(3), true);
-        let refused = disks.admit(&model(), || voters(&[1, 2, 3]));
-        assert_eq!(refused.unwrap_err().nodes, voters(&[3]));
+        disks.record_peer(NodeId::new(2), false);
+        tokio::time::advance(REPORT_TTL).await;
+        disks.record_peer(NodeId::new(3), true);
+        let rejected = disks.admit(&model(), || voters(&[1, 2, 3]));
+        assert_eq!(rejected.unwrap_err().nodes, voters(&[3]));
     }
 
     #[test]
     fn the_volume_of_a_directory_is_measured() {
-        let here = tempfile::tempdir().unwrap();
-        let volume = measure(here.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let volume = measure(directory.path()).unwrap();
         assert!(volume.bytes > 0 && volume.free <= volume.bytes, "{volume:?}");
     }
 }

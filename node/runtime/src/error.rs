@@ -1,7 +1,7 @@
 //! The error type for all layers above the Raft host, and its conversion to a gRPC status.
 
 mod consensus;
-mod moments;
+mod timestamps;
 mod panics;
 mod retry;
 mod status;
@@ -18,14 +18,14 @@ use tonic::{Code, Status};
 
 use crate::byte_count::ByteCount;
 use crate::clock::Skew;
-use crate::disk::NoRoom;
-pub use moments::readable;
+use crate::disk::DiskFullError;
+pub use timestamps::format_timestamps;
 
 /// The retry delay when a consensus queue is full.
-const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
+const OVERLOAD_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Error names that cannot be derived from the gRPC code, because several share it.
-const PASSED_ON: [&str; 6] = [
+const FORWARDED_NAMES: [&str; 6] = [
     "limit",
     "node_removed",
     "too_old",
@@ -86,7 +86,7 @@ pub enum Failure {
     Clock(#[from] Skew),
     /// The disks of too many nodes are full.
     #[error(transparent)]
-    NoRoom(#[from] NoRoom),
+    DiskFull(#[from] DiskFullError),
     /// A queue is full.
     #[error("{what} is busy; try again in {} ms", retry_after.as_millis())]
     Busy {
@@ -97,7 +97,7 @@ pub enum Failure {
     },
     /// The request was only partially applied.
     #[error("{rows} rows were written, the rest may not have been: {next}, and only those are added")]
-    InPart {
+    Partial {
         /// Rows that were accepted.
         rows: u64,
         /// How to add the others.
@@ -210,7 +210,7 @@ impl Failure {
             },
             Code::ResourceExhausted if peer_name(&status) == "busy" => Self::Busy {
                 what: format!("node {node}"),
-                retry_after: retry::retry_after(&status).unwrap_or(OVERLOAD_PAUSE),
+                retry_after: retry::retry_after(&status).unwrap_or(OVERLOAD_RETRY_DELAY),
             },
             _ => Self::Peer {
                 node,
@@ -220,7 +220,7 @@ impl Failure {
     }
 
     /// Adds the affected object to the field name of a validation rejection.
-    pub fn about(self, kind: &str, name: &str) -> Self {
+    pub fn with_object(self, kind: &str, name: &str) -> Self {
         match self {
             Self::Rejected(Rejection::Invalid { field, reason }) => Self::Rejected(Rejection::Invalid {
                 field: format!("{field} of {kind} `{name}`"),
@@ -232,8 +232,8 @@ impl Failure {
 
     /// The same failure after `rows` rows have been accepted.
     #[must_use]
-    pub fn in_part(self, rows: u64, next: String) -> Self {
-        Self::InPart {
+    pub fn partial(self, rows: u64, next: String) -> Self {
+        Self::Partial {
             rows,
             next,
             source: Box::new(self),
@@ -241,12 +241,12 @@ impl Failure {
     }
 
     /// Whether a retry, later or on another node, may succeed.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
-            Self::InPart { source, .. } => source.may_pass(),
+            Self::Partial { source, .. } => source.is_transient(),
             Self::Unavailable { .. }
             | Self::Clock(_)
-            | Self::NoRoom(_)
+            | Self::DiskFull(_)
             | Self::Busy { .. }
             | Self::DeadlineExceeded { .. }
             | Self::Storage(_)
@@ -271,14 +271,14 @@ impl Failure {
         else {
             return None;
         };
-        Some(InvalidField::new(field, readable(reason)))
+        Some(InvalidField::new(field, format_timestamps(reason)))
     }
 
     /// The gRPC code and the stable name that clients match on.
     pub fn code(&self) -> (Code, &'static str) {
         match self {
             // `busy` guarantees that the request had no effect, which is not true here.
-            Self::InPart { source, .. } => match source.code() {
+            Self::Partial { source, .. } => match source.code() {
                 (Code::ResourceExhausted, "busy") => (Code::Unavailable, "unavailable"),
                 code => code,
             },
@@ -299,7 +299,7 @@ impl Failure {
             Self::Unavailable { .. } => (Code::Unavailable, "unavailable"),
             Self::Clock(_) => (Code::Unavailable, "clock_skew"),
             // Clients do not retry this automatically, because an operator must free space first.
-            Self::NoRoom(_) => (Code::ResourceExhausted, "disk_full"),
+            Self::DiskFull(_) => (Code::ResourceExhausted, "disk_full"),
             Self::Busy { .. } => (Code::ResourceExhausted, "busy"),
             Self::TooLarge { .. } => (Code::InvalidArgument, "limit"),
             Self::DeadlineExceeded { .. } => (Code::DeadlineExceeded, "deadline_exceeded"),
@@ -354,11 +354,11 @@ pub fn is_limit(status: &Status) -> bool {
 
 /// The stable name in another node's response. If this version does not know the name, it is derived from the gRPC code.
 fn peer_name(status: &Status) -> &'static str {
-    let told = status
+    let reported = status
         .metadata()
         .get(metadata::CODE)
         .and_then(|name| name.to_str().ok());
-    if let Some(known) = told.and_then(|told| PASSED_ON.iter().find(|known| **known == told)) {
+    if let Some(known) = reported.and_then(|reported| FORWARDED_NAMES.iter().find(|known| **known == reported)) {
         return known;
     }
     match status.code() {

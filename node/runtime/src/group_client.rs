@@ -2,7 +2,7 @@
 //!
 //! Invariant: a request keeps its id in all attempts, so retrying it is safe.
 
-mod led;
+mod led_groups;
 mod nearest;
 mod pages;
 mod read;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use covey_cluster::{Consistency, GroupStatus, Host, ReadPoint};
 use covey_state::access::Method;
-use covey_state::answer::{Answer, decode_outcome};
+use covey_state::output::{CommandOutput, decode_outcome};
 use covey_state::audit::Origin;
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, slot};
@@ -24,7 +24,7 @@ use futures::future::{FutureExt as _, try_join_all};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-pub use led::LedGroups;
+pub use led_groups::LedGroups;
 pub use read::{collect, same_kind, same_named};
 pub use remote::{PAGE_RECORDS_MAX, consistency_of, decode, encode, encode_record, wire_consistency};
 
@@ -38,9 +38,9 @@ use crate::peers::Peers;
 
 /// The response to an applied command, and its position in the log of the group.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answered {
+pub struct AppliedCommand {
     /// The state machine's response.
-    pub answer: Answer,
+    pub response: CommandOutput,
     /// The position of the command's log entry. A repeated command has its own, later entry.
     pub position: Position,
 }
@@ -117,13 +117,13 @@ impl GroupClient {
     /// nothing is sent, and the result is [`Failure::Clock`]; if too many disks are full, it is [`Failure::NoRoom`].
     ///
     /// A command is proposed only after a majority of the group's voters stores the files that it references.
-    pub async fn ask(
+    pub async fn propose(
         &self,
         caller: &Caller,
         group: GroupId,
         id: RequestId,
         command: Command,
-    ) -> Result<Answered, Failure> {
+    ) -> Result<AppliedCommand, Failure> {
         let mut at = self.parts.clock.stamp().await?;
         // Peers report their disk usage along with their clocks.
         self.parts.disks.admit(&command, || self.members(group))?;
@@ -144,7 +144,7 @@ impl GroupClient {
         request.check_version()?;
         let entry = Bytes::from(request.encode());
         let request = format!("{:032x}", caller.request_id);
-        let _traced = caller
+        let _trace_guard = caller
             .trace
             .as_ref()
             .map(|trace| trace.commit(group, self.leader(group)));
@@ -153,7 +153,7 @@ impl GroupClient {
             .host
             .propose_for(request, group, entry, caller.deadline)
             .await?;
-        answered(group, &committed)
+        decode_applied(group, &committed)
     }
 
     /// Copies files to a majority of the group's voters, and repeats that if the voters changed meanwhile.
@@ -178,7 +178,7 @@ impl GroupClient {
     fn origin_of(&self, caller: &Caller, command: &Command) -> Option<Origin> {
         let settings = self.parts.control.current().access.settings;
         let origin = caller.origin(settings.audit_kept_micros)?;
-        (!command.comes_in_masses() || origin.method != Method::Claimed).then_some(origin)
+        (!command.is_high_volume() || origin.method != Method::Claimed).then_some(origin)
     }
 
     /// The cluster version for an entry with this command: the agreed one, according to this node's copy of the control group's
@@ -193,13 +193,13 @@ impl GroupClient {
     }
 
     /// Sends a command with the next free part number of the caller's request id.
-    pub async fn ask_unique(
+    pub async fn propose_unique(
         &self,
         caller: &Caller,
         group: GroupId,
         command: Command,
-    ) -> Result<Answered, Failure> {
-        self.ask(caller, group, caller.next_request_id(), command).await
+    ) -> Result<AppliedCommand, Failure> {
+        self.propose(caller, group, caller.next_request_id(), command).await
     }
 
     /// Waits until the replica on this node provides the consistency, and returns a consistent view of it.
@@ -212,13 +212,13 @@ impl GroupClient {
         let point = self.parts.host.read(group, consistency, deadline).await?;
         self.count_read(group);
         let view = self.parts.statedb.group(group).read();
-        self.check_still_here(&point)?;
+        self.check_replica_exists(&point)?;
         Ok((view, point))
     }
 
     /// Checks that the replica was not deleted after its read point was determined; the view would then be empty.
-    fn check_still_here(&self, point: &ReadPoint) -> Result<(), Failure> {
-        match self.parts.host.still_has(point) {
+    fn check_replica_exists(&self, point: &ReadPoint) -> Result<(), Failure> {
+        match self.parts.host.is_read_valid(point) {
             true => Ok(()),
             false => Err(Failure::unavailable(format!(
                 "the replica of group {}",
@@ -230,20 +230,20 @@ impl GroupClient {
     /// Returns views of several groups, all from a single snapshot, taken after every group has reached its consistency.
     pub async fn views(
         &self,
-        wanted: Vec<(GroupId, Consistency)>,
+        requests: Vec<(GroupId, Consistency)>,
         deadline: Instant,
     ) -> Result<BTreeMap<GroupId, (GroupView, ReadPoint)>, Failure> {
-        let waits = wanted.into_iter().map(async |(group, consistency)| {
+        let waits = requests.into_iter().map(async |(group, consistency)| {
             let point = self.parts.host.read(group, consistency, deadline).await?;
             self.count_read(group);
             Ok::<_, Failure>((group, point))
         });
         let points = try_join_all(waits).await?;
-        let moment = self.parts.statedb.snapshot();
+        let snapshot = self.parts.statedb.snapshot();
         for (_, point) in &points {
-            self.check_still_here(point)?;
+            self.check_replica_exists(point)?;
         }
-        let view = |(group, point)| (group, (moment.group(group), point));
+        let view = |(group, point)| (group, (snapshot.group(group), point));
         Ok(points.into_iter().map(view).collect())
     }
 
@@ -270,11 +270,11 @@ impl GroupClient {
         let node = self.parts.node;
         let catalog = self.parts.control.current();
         let desired = catalog.placements.get(&group);
-        let leaves = desired.is_some_and(|placed| !placed.holds(node));
-        let takes_part = |status: GroupStatus| {
+        let is_leaving = desired.is_some_and(|placement| !placement.contains(node));
+        let is_member = |status: GroupStatus| {
             status.fault.is_none() && (status.voters.contains(&node) || status.learners.contains(&node))
         };
-        !leaves && self.parts.host.group(group).is_some_and(takes_part)
+        !is_leaving && self.parts.host.group(group).is_some_and(is_member)
     }
 
     /// The applied index of the replica on this node; the receiver is notified after every applied batch.
@@ -294,14 +294,14 @@ impl GroupClient {
 
     /// The voters of the group, as known to the replica on this node; without a replica, those of the planned placement.
     pub fn members(&self, group: GroupId) -> Vec<NodeId> {
-        let here = self
+        let local_voters = self
             .parts
             .host
             .group(group)
             .map(|status| status.voters)
             .unwrap_or_default();
-        let voters: BTreeSet<NodeId> = match here.is_empty() {
-            false => here.into_iter().collect(),
+        let voters: BTreeSet<NodeId> = match local_voters.is_empty() {
+            false => local_voters.into_iter().collect(),
             true => {
                 let catalog = self.parts.control.current();
                 catalog
@@ -315,15 +315,15 @@ impl GroupClient {
     }
 }
 
-fn answered(group: GroupId, committed: &covey_cluster::Committed) -> Result<Answered, Failure> {
-    let outcome = decode_outcome(&committed.answer)
+fn decode_applied(group: GroupId, committed: &covey_cluster::Committed) -> Result<AppliedCommand, Failure> {
+    let outcome = decode_outcome(&committed.response)
         .map_err(|error| Failure::internal("decoding the state machine response", error))?;
     let position = Position {
         group,
         index: committed.position.index,
     };
-    Ok(Answered {
-        answer: outcome?,
+    Ok(AppliedCommand {
+        response: outcome?,
         position,
     })
 }

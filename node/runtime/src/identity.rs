@@ -33,7 +33,7 @@ const FORMER_MAX: usize = 64;
 /// The settings for creating a cluster, stored until the cluster exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Founding {
+pub struct BootstrapSettings {
     /// The name of the cluster, for display.
     pub name: String,
     /// The number of voters in each group, if there are enough nodes.
@@ -53,7 +53,7 @@ pub struct Identity {
     /// The number of data groups in the cluster.
     pub groups: u64,
     /// Set on the node that creates the cluster, until the cluster exists.
-    pub founding: Option<Founding>,
+    pub founding: Option<BootstrapSettings>,
     /// The nodes that were known when this one joined. It contacts them until it has the catalog.
     pub seeds: Vec<Peer>,
     /// The last recorded cluster version of the stored data. An older binary must not open the data.
@@ -83,7 +83,7 @@ fn is_first_version(version: &ClusterVersion) -> bool {
 
 /// The part of an identity that is read first, because every release can read it.
 #[derive(Deserialize)]
-struct Versioned {
+struct VersionHeader {
     #[serde(default = "first_version")]
     cluster_version: ClusterVersion,
 }
@@ -99,27 +99,27 @@ pub struct DataDir {
 impl DataDir {
     /// Creates the directory if necessary, and locks it.
     pub fn lock(path: &Path) -> anyhow::Result<Self> {
-        let shown = path.display();
-        fs::create_dir_all(path).with_context(|| format!("cannot create the data directory `{shown}`"))?;
-        let lock = File::create(path.join(LOCK)).with_context(|| format!("cannot write in `{shown}`"))?;
+        let display_path = path.display();
+        fs::create_dir_all(path).with_context(|| format!("cannot create the data directory `{display_path}`"))?;
+        let lock = File::create(path.join(LOCK)).with_context(|| format!("cannot write in `{display_path}`"))?;
         match lock.try_lock() {
             Ok(()) => Ok(Self {
                 path: path.to_owned(),
                 _lock: lock,
             }),
-            Err(TryLockError::WouldBlock) => bail!("data directory `{shown}` is in use by another process"),
-            Err(TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock `{shown}`")),
+            Err(TryLockError::WouldBlock) => bail!("data directory `{display_path}` is in use by another process"),
+            Err(TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock `{display_path}`")),
         }
     }
 
     /// The identity of this node; `None` before `init` or `join`.
     pub fn identity(&self) -> anyhow::Result<Option<Identity>> {
-        let versioned: Option<Versioned> = self.read(IDENTITY)?;
+        let versioned: Option<VersionHeader> = self.read(IDENTITY)?;
         let version = versioned.map_or(ClusterVersion::V1, |versioned| versioned.cluster_version);
         if version > ClusterVersion::CURRENT {
-            let (shown, known) = (self.path.display(), ClusterVersion::CURRENT);
+            let (display_path, supported) = (self.path.display(), ClusterVersion::CURRENT);
             bail!(
-                "`{shown}` belongs to a cluster at version {version}, and this binary supports versions up to {known}: \
+                "`{display_path}` belongs to a cluster at version {version}, and this binary supports versions up to {supported}: \
                  start a newer release"
             );
         }
@@ -128,14 +128,14 @@ impl DataDir {
 
     /// Marks a restore as in progress. Fails if the directory holds anything but an interrupted restore.
     pub fn begin_restore(&self, stores: &[&str]) -> anyhow::Result<()> {
-        let shown = self.path.display();
+        let display_path = self.path.display();
         if !self.path.join(RESTORING).exists() {
             let known = [IDENTITY].iter().chain(stores);
             if let Some(found) = known.map(|name| self.path.join(name)).find(|path| path.exists()) {
                 bail!("`{}` already exists; nothing was changed", found.display());
             }
         }
-        replace(&self.path.join(RESTORING), b"").with_context(|| format!("cannot write in `{shown}`"))
+        replace(&self.path.join(RESTORING), b"").with_context(|| format!("cannot write in `{display_path}`"))
     }
 
     /// Writes the restored node's identity and removes the restore marker.
@@ -161,12 +161,12 @@ impl DataDir {
     /// Rejects a mirror's directory, or one with an interrupted restore or recovery.
     pub fn check_complete(&self) -> anyhow::Result<()> {
         if self.path.join(MIRROR).exists() {
-            let shown = self.path.display();
-            bail!("`{shown}` is a mirror: `covey mirror promote` converts it to a node");
+            let display_path = self.path.display();
+            bail!("`{display_path}` is a mirror: `covey mirror promote` converts it to a node");
         }
         if self.path.join(RECOVERING).exists() {
-            let shown = self.path.display();
-            bail!("`covey recover --accept-loss` was interrupted in `{shown}`: run it again");
+            let display_path = self.path.display();
+            bail!("`covey recover --accept-loss` was interrupted in `{display_path}`: run it again");
         }
         self.check_restored()
     }
@@ -174,9 +174,9 @@ impl DataDir {
     /// Rejects a directory with an incomplete restore.
     pub fn check_restored(&self) -> anyhow::Result<()> {
         if self.path.join(RESTORING).exists() {
-            let shown = self.path.display();
+            let display_path = self.path.display();
             bail!(
-                "restoring a backup into `{shown}` was interrupted: rerun `covey restore` to start over"
+                "restoring a backup into `{display_path}` was interrupted: rerun `covey restore` to start over"
             );
         }
         Ok(())
@@ -188,14 +188,14 @@ impl DataDir {
     }
 
     /// Increases the incarnation durably.
-    pub fn begin(&self, mut identity: Identity) -> anyhow::Result<Identity> {
+    pub fn next_incarnation(&self, mut identity: Identity) -> anyhow::Result<Identity> {
         identity.incarnation += 1;
         self.store(&identity)?;
         Ok(identity)
     }
 
     /// Records that the stores are encrypted, or are going to be.
-    pub fn note_encrypted(&self) -> anyhow::Result<()> {
+    pub fn mark_encrypted(&self) -> anyhow::Result<()> {
         match self.identity()? {
             Some(identity) if !identity.encrypted => self.store(&Identity {
                 encrypted: true,
@@ -207,15 +207,15 @@ impl DataDir {
 
     /// The id of this directory's only request to join, so that a retry after a crash gets the same node id.
     pub fn join_request(&self) -> anyhow::Result<Uuid> {
-        self.only_request(JOIN_REQUEST)
+        self.persistent_request_id(JOIN_REQUEST)
     }
 
     /// The id of this directory's only certificate request, so that a retry after a crash counts as the same use of its token.
     pub fn certificate_request(&self) -> anyhow::Result<Uuid> {
-        self.only_request(CERTIFICATE_REQUEST)
+        self.persistent_request_id(CERTIFICATE_REQUEST)
     }
 
-    fn only_request(&self, name: &str) -> anyhow::Result<Uuid> {
+    fn persistent_request_id(&self, name: &str) -> anyhow::Result<Uuid> {
         if let Some(id) = self.read(name)? {
             return Ok(id);
         }
@@ -230,7 +230,7 @@ impl DataDir {
     }
 
     /// Records addresses that other nodes no longer use.
-    pub fn note_left(&self, mut addresses: Vec<String>) -> anyhow::Result<()> {
+    pub fn record_former_addresses(&self, mut addresses: Vec<String>) -> anyhow::Result<()> {
         let before = self.former_addresses()?;
         addresses.extend(
             before
@@ -244,15 +244,15 @@ impl DataDir {
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<Option<T>> {
         let path = self.path.join(name);
-        let shown = path.display();
+        let display_path = path.display();
         match fs::read(&path) {
             Ok(bytes) => {
                 let value =
-                    serde_json::from_slice(&bytes).with_context(|| format!("`{shown}` is corrupt"))?;
+                    serde_json::from_slice(&bytes).with_context(|| format!("`{display_path}` is corrupt"))?;
                 Ok(Some(value))
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("cannot read `{shown}`")),
+            Err(error) => Err(error).with_context(|| format!("cannot read `{display_path}`")),
         }
     }
 
@@ -266,11 +266,11 @@ impl DataDir {
 
 /// Replaces a file atomically and durably.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let unfinished = path.with_extension("unfinished");
-    let mut file = File::create(&unfinished)?;
+    let temp_path = path.with_extension("unfinished");
+    let mut file = File::create(&temp_path)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(&unfinished, path)?;
+    fs::rename(&temp_path, path)?;
     match path.parent() {
         Some(dir) => File::open(dir)?.sync_all(),
         None => Ok(()),
@@ -296,14 +296,14 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_nodes_have_left_are_kept_up_to_a_limit_with_the_latest_in_front() {
+    fn former_addresses_are_bounded_and_most_recent_first() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::lock(dir.path()).unwrap();
         assert!(data.former_addresses().unwrap().is_empty());
         for port in 0..70 {
-            data.note_left(vec![format!("host:{port}")]).unwrap();
+            data.record_former_addresses(vec![format!("host:{port}")]).unwrap();
         }
-        data.note_left(vec!["host:50".to_owned()]).unwrap();
+        data.record_former_addresses(vec!["host:50".to_owned()]).unwrap();
         let former = data.former_addresses().unwrap();
         assert_eq!(former.len(), FORMER_MAX);
         assert_eq!(&former[..3], ["host:50", "host:69", "host:68"]);
@@ -311,15 +311,15 @@ mod tests {
     }
 
     #[test]
-    fn the_data_of_a_newer_release_is_left_alone_and_the_reason_is_told() {
+    fn data_from_newer_release_is_rejected_with_reason() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::lock(dir.path()).unwrap();
         let newer = r#"{"cluster_version": 99, "something": "new"}"#;
         fs::write(dir.path().join(IDENTITY), newer).unwrap();
-        let refused = data.identity().unwrap_err().to_string();
+        let error = data.identity().unwrap_err().to_string();
         assert!(
-            refused.contains("version 99") && refused.contains("newer release"),
-            "{refused}"
+            error.contains("version 99") && error.contains("newer release"),
+            "{error}"
         );
         // Release 0.1 rejects unknown fields, and cannot read the data of a cluster with a raised version.
         let written = |version| {
@@ -339,43 +339,43 @@ mod tests {
     fn a_directory_is_locked_against_a_second_process() {
         let dir = tempfile::tempdir().unwrap();
         let first = DataDir::lock(dir.path()).unwrap();
-        let refused = DataDir::lock(dir.path()).unwrap_err().to_string();
-        assert!(refused.contains("in use"), "{refused}");
+        let error = DataDir::lock(dir.path()).unwrap_err().to_string();
+        assert!(error.contains("in use"), "{error}");
         drop(first);
         DataDir::lock(dir.path()).unwrap();
     }
 
     #[test]
-    fn every_start_counts_up_and_the_rest_of_the_identity_stays() {
+    fn start_increments_only_the_incarnation() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::lock(dir.path()).unwrap();
         assert_eq!(data.identity().unwrap(), None);
         data.store(&identity()).unwrap();
         let before = data.identity().unwrap().unwrap();
-        let begun = data.begin(before.clone()).unwrap();
+        let started = data.next_incarnation(before.clone()).unwrap();
         assert_eq!(
-            begun,
+            started,
             Identity {
                 incarnation: 1,
                 ..before
             }
         );
-        assert_eq!(data.identity().unwrap(), Some(begun));
+        assert_eq!(data.identity().unwrap(), Some(started));
     }
 
     #[test]
-    fn a_join_keeps_its_request_id_over_a_crash() {
+    fn join_request_id_survives_a_crash() {
         let dir = tempfile::tempdir().unwrap();
         let first = DataDir::lock(dir.path()).unwrap().join_request().unwrap();
         assert_eq!(DataDir::lock(dir.path()).unwrap().join_request().unwrap(), first);
     }
 
     #[test]
-    fn a_damaged_identity_is_named_and_not_replaced() {
+    fn corrupt_identity_is_reported_and_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::lock(dir.path()).unwrap();
         fs::write(dir.path().join(IDENTITY), "{").unwrap();
-        let refused = data.identity().unwrap_err().to_string();
-        assert!(refused.contains(IDENTITY), "{refused}");
+        let error = data.identity().unwrap_err().to_string();
+        assert!(error.contains(IDENTITY), "{error}");
     }
 }

@@ -24,20 +24,20 @@ use tokio::time::{sleep, timeout};
 pub use source::Source;
 
 use crate::error::{Failure, chain};
-use keys::{Keys, UNSIGNED};
+use keys::{Keys, UNKNOWN_KEY};
 
 /// How often the file is checked for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// How often keys are fetched from a URL, and the minimum delay between fetches regardless of incoming tokens.
-const FETCH_EVERY: Duration = Duration::from_secs(600);
-const FETCH_PAUSE: Duration = Duration::from_secs(10);
+const FETCH_INTERVAL: Duration = Duration::from_secs(600);
+const FETCH_COOLDOWN: Duration = Duration::from_secs(10);
 /// The timeout and response size limit of a fetch.
-const FETCH_WITHIN: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const FETCHED_BYTES_MAX: usize = 1 << 20;
 /// How far the provider's clock may differ from this node's.
 const LEEWAY: Duration = Duration::from_secs(60);
 /// The maximum number of cached tokens. Each takes a few hundred bytes, and verifying one costs as much as a small request.
-const BELIEVED_MAX: usize = 10_000;
+const CACHED_TOKENS_MAX: usize = 10_000;
 
 /// JWT validation settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,13 +54,13 @@ pub struct Settings {
 
 /// The verified claims about a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Statement {
+pub struct UserClaims {
     /// The name of the user.
     pub user: String,
     /// The `groups` claim.
     pub groups: BTreeSet<String>,
     /// The expiry time, in Unix seconds.
-    ends_at: u64,
+    expires_at: u64,
 }
 
 /// The provider. Clones share its keys.
@@ -69,17 +69,17 @@ pub struct Issuer {
     settings: Arc<Settings>,
     state: Arc<Mutex<State>>,
     /// Notified when a token is signed with an unknown key.
-    has_new_key: Arc<Notify>,
+    unknown_key_seen: Arc<Notify>,
 }
 
 struct State {
     /// `None` until the first successful fetch.
     keys: Option<Arc<Keys>>,
     /// The file's modification time and length.
-    mark: Option<(SystemTime, u64)>,
-    looked_at: Instant,
+    fingerprint: Option<(SystemTime, u64)>,
+    checked_at: Instant,
     /// Tokens verified with these keys, by digest.
-    believed: HashMap<Digest, Statement>,
+    verified: HashMap<Digest, UserClaims>,
 }
 
 impl fmt::Debug for Issuer {
@@ -98,9 +98,9 @@ impl PartialEq for Issuer {
 impl Eq for Issuer {}
 
 impl Issuer {
-    /// Reads the keys from their file. Keys at a URL are loaded by [`Self::keep_fetching`].
+    /// Reads the keys from their file. Keys at a URL are loaded by [`Self::run_key_refresh`].
     pub fn open(settings: Settings) -> Result<Self, Failure> {
-        let mark = mark(&settings);
+        let fingerprint = file_fingerprint(&settings);
         let keys = match &settings.keys {
             Source::File(path) => Some(Keys::open(path)),
             Source::Web(_) => None,
@@ -109,35 +109,35 @@ impl Issuer {
         let keys = keys.map_err(|reason| Failure::invalid("jwt-keys", reason))?;
         let state = State {
             keys: keys.map(Arc::new),
-            mark,
-            looked_at: Instant::now(),
-            believed: HashMap::new(),
+            fingerprint,
+            checked_at: Instant::now(),
+            verified: HashMap::new(),
         };
         Ok(Self {
             settings: Arc::new(settings),
             state: Arc::new(Mutex::new(state)),
-            has_new_key: Arc::default(),
+            unknown_key_seen: Arc::default(),
         })
     }
 
     /// Refreshes keys from a URL until the node stops. The previous keys stay in use while fetching fails.
-    pub async fn keep_fetching(self) {
+    pub async fn run_key_refresh(self) {
         let Source::Web(website) = &self.settings.keys else {
             return;
         };
         loop {
             let is_fetched = self.fetch(website).await;
             // sleep: rate-limits requests to the provider, regardless of incoming tokens.
-            sleep(FETCH_PAUSE).await;
+            sleep(FETCH_COOLDOWN).await;
             if is_fetched {
                 // An error means that the interval elapsed.
-                let _ = timeout(FETCH_EVERY, self.has_new_key.notified()).await;
+                let _ = timeout(FETCH_INTERVAL, self.unknown_key_seen.notified()).await;
             }
         }
     }
 
     async fn fetch(&self, website: &HttpsResource) -> bool {
-        let fetched = website.read(FETCHED_BYTES_MAX, FETCH_WITHIN).await;
+        let fetched = website.read(FETCHED_BYTES_MAX, FETCH_TIMEOUT).await;
         let fetched = fetched.map_err(|error| chain(&error));
         match fetched.and_then(|text| Keys::parse(&text, &website.to_string())) {
             Ok(keys) => {
@@ -160,25 +160,25 @@ impl Issuer {
     }
 
     /// Returns a token's claims, or the reason for rejecting it. The reason never quotes the token.
-    pub fn read(&self, token: &str) -> Result<Statement, String> {
+    pub fn verify(&self, token: &str) -> Result<UserClaims, String> {
         let digest = Digest::of(token.as_bytes());
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let keys = {
             let mut state = self.state();
-            state.look(&self.settings);
-            if let Some(known) = state.believed.get(&digest)
-                && now.as_secs() < known.ends_at + LEEWAY.as_secs()
+            state.reload_if_changed(&self.settings);
+            if let Some(cached) = state.verified.get(&digest)
+                && now.as_secs() < cached.expires_at + LEEWAY.as_secs()
             {
-                return Ok(known.clone());
+                return Ok(cached.clone());
             }
             let keys = state.keys.clone();
             keys.ok_or("the identity provider's keys have not been fetched yet")?
         };
-        let checked = keys.check(token, &self.settings);
-        if checked.as_ref().is_err_and(|reason| reason == UNSIGNED) {
-            self.has_new_key.notify_one();
+        let checked = keys.verify(token, &self.settings);
+        if checked.as_ref().is_err_and(|reason| reason == UNKNOWN_KEY) {
+            self.unknown_key_seen.notify_one();
         }
-        let statement = checked?;
+        let claims = checked?;
         let mut state = self.state();
         // The keys may have been replaced in the meantime.
         if state
@@ -186,12 +186,12 @@ impl Issuer {
             .as_ref()
             .is_some_and(|current| Arc::ptr_eq(current, &keys))
         {
-            if state.believed.len() >= BELIEVED_MAX {
-                state.believed.clear();
+            if state.verified.len() >= CACHED_TOKENS_MAX {
+                state.verified.clear();
             }
-            state.believed.insert(digest, statement.clone());
+            state.verified.insert(digest, claims.clone());
         }
-        Ok(statement)
+        Ok(claims)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -201,19 +201,19 @@ impl Issuer {
 
 impl State {
     /// Reloads the keys if their file has changed. Keeps the previous keys if it cannot be read.
-    fn look(&mut self, settings: &Settings) {
+    fn reload_if_changed(&mut self, settings: &Settings) {
         let Source::File(path) = &settings.keys else {
             return;
         };
-        if self.looked_at.elapsed() < LOOK_EVERY {
+        if self.checked_at.elapsed() < RELOAD_INTERVAL {
             return;
         }
-        self.looked_at = Instant::now();
-        let mark = mark(settings);
-        if mark == self.mark {
+        self.checked_at = Instant::now();
+        let fingerprint = file_fingerprint(settings);
+        if fingerprint == self.fingerprint {
             return;
         }
-        self.mark = mark;
+        self.fingerprint = fingerprint;
         match Keys::open(path) {
             Ok(keys) => self.replace(keys, &settings.keys),
             Err(reason) => {
@@ -230,21 +230,21 @@ impl State {
         if self
             .keys
             .as_ref()
-            .is_some_and(|current| current.text == keys.text)
+            .is_some_and(|current| current.digest == keys.digest)
         {
             return;
         }
         tracing::info!(%from, "loaded new identity provider keys");
-        (self.keys, self.believed) = (Some(Arc::new(keys)), HashMap::new());
+        (self.keys, self.verified) = (Some(Arc::new(keys)), HashMap::new());
     }
 }
 
-fn mark(settings: &Settings) -> Option<(SystemTime, u64)> {
+fn file_fingerprint(settings: &Settings) -> Option<(SystemTime, u64)> {
     let Source::File(path) = &settings.keys else {
         return None;
     };
-    let about = fs::metadata(path).ok()?;
-    Some((about.modified().ok()?, about.len()))
+    let metadata = fs::metadata(path).ok()?;
+    Some((metadata.modified().ok()?, metadata.len()))
 }
 
 #[cfg(test)]

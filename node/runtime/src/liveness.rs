@@ -16,15 +16,15 @@ use tokio::time::Instant;
 /// A node that has not responded for this long should not lead groups.
 const SILENT_AFTER: Duration = Duration::from_secs(8);
 /// How long a leader observes the groups before their weights count.
-const WARM_AFTER: Duration = Duration::from_secs(30);
+const WARM_UP: Duration = Duration::from_secs(30);
 /// The time constant of the exponential moving average.
-const FADE: Duration = Duration::from_secs(60);
+const DECAY_TIME: Duration = Duration::from_secs(60);
 
 /// A snapshot of the observations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Observed {
+pub struct LivenessSnapshot {
     /// The time since each node's last response.
-    pub unheard: BTreeMap<NodeId, Duration>,
+    pub since_last_response: BTreeMap<NodeId, Duration>,
     /// Nodes that should not lead groups, because they have not responded for a while, or are unfit.
     pub silent: BTreeSet<NodeId>,
     /// Nodes whose replicas should be rebuilt on other nodes.
@@ -35,9 +35,9 @@ pub struct Observed {
 
 /// The responses of the nodes in one round.
 #[derive(Debug, Clone, Default)]
-pub struct Said<'a> {
+pub struct HeartbeatRound<'a> {
     /// The nodes that responded.
-    pub answered: BTreeSet<NodeId>,
+    pub responded: BTreeSet<NodeId>,
     /// The nodes that should not lead, because of clock skew or a full disk.
     pub unfit: BTreeSet<NodeId>,
     /// All replicas, each with its node.
@@ -47,26 +47,26 @@ pub struct Said<'a> {
 /// This node's observations; empty unless it leads the control group. Clones share them.
 #[derive(Clone)]
 pub struct Liveness {
-    tally: Arc<Mutex<Option<Tally>>>,
+    tracker: Arc<Mutex<Option<Tracker>>>,
     dead_after: Duration,
 }
 
 /// The observations during one term as leader of the control group.
 #[derive(Debug)]
-struct Tally {
-    begun: Instant,
-    sampled: Instant,
-    heard: BTreeMap<NodeId, Instant>,
+struct Tracker {
+    started_at: Instant,
+    sampled_at: Instant,
+    last_response: BTreeMap<NodeId, Instant>,
     /// Nodes that respond but should not lead.
     unfit: BTreeSet<NodeId>,
-    groups: BTreeMap<GroupId, Watched>,
+    groups: BTreeMap<GroupId, GroupStats>,
     /// The read counter of each replica.
     reads: BTreeMap<(NodeId, GroupId), u64>,
 }
 
 /// The observations of one group.
 #[derive(Debug, Default, Clone, Copy)]
-struct Watched {
+struct GroupStats {
     applied: Option<u64>,
     bytes: u64,
     per_second: f64,
@@ -76,40 +76,40 @@ impl Liveness {
     /// Starts without observations. Nodes that have not responded for `dead_after` count as dead.
     pub fn new(dead_after: Duration) -> Self {
         Self {
-            tally: Arc::default(),
+            tracker: Arc::default(),
             dead_after,
         }
     }
 
     /// The current observations; `None` if this node does not lead the control group.
-    pub fn observed(&self) -> Option<Observed> {
-        let tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
-        tally
+    pub fn snapshot(&self) -> Option<LivenessSnapshot> {
+        let tracker = self.tracker.lock().unwrap_or_else(PoisonError::into_inner);
+        tracker
             .as_ref()
-            .map(|tally| tally.observed(Instant::now(), self.dead_after))
+            .map(|tracker| tracker.snapshot(Instant::now(), self.dead_after))
     }
 
     /// Adds the responses of one round. `present` are the nodes that belong to the cluster.
-    pub fn take(&self, reports: &Said<'_>, present: &[NodeId]) {
+    pub fn record(&self, reports: &HeartbeatRound<'_>, present: &[NodeId]) {
         let now = Instant::now();
-        let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
-        tally
-            .get_or_insert_with(|| Tally::new(now))
-            .take(reports, present, now);
+        let mut tracker = self.tracker.lock().unwrap_or_else(PoisonError::into_inner);
+        tracker
+            .get_or_insert_with(|| Tracker::new(now))
+            .record(reports, present, now);
     }
 
     /// Drops all observations, because this node no longer leads the control group.
-    pub fn forget(&self) {
-        *self.tally.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    pub fn reset(&self) {
+        *self.tracker.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
 
-impl Tally {
+impl Tracker {
     fn new(now: Instant) -> Self {
         Self {
-            begun: now,
-            sampled: now,
-            heard: BTreeMap::new(),
+            started_at: now,
+            sampled_at: now,
+            last_response: BTreeMap::new(),
             unfit: BTreeSet::new(),
             groups: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -117,18 +117,18 @@ impl Tally {
     }
 
     /// Adds the responses of one round. `present` are the nodes that belong to the cluster.
-    fn take(&mut self, reports: &Said<'_>, present: &[NodeId], now: Instant) {
+    fn record(&mut self, reports: &HeartbeatRound<'_>, present: &[NodeId], now: Instant) {
         for node in present {
-            let heard = self.heard.entry(*node).or_insert(now);
-            if reports.answered.contains(node) {
-                *heard = now;
+            let last_response = self.last_response.entry(*node).or_insert(now);
+            if reports.responded.contains(node) {
+                *last_response = now;
             }
         }
-        self.heard.retain(|node, _| present.contains(node));
+        self.last_response.retain(|node, _| present.contains(node));
         self.unfit = reports.unfit.clone();
-        let elapsed = now.saturating_duration_since(self.sampled).as_secs_f64();
-        self.sampled = now;
-        let age = now.saturating_duration_since(self.begun);
+        let elapsed = now.saturating_duration_since(self.sampled_at).as_secs_f64();
+        self.sampled_at = now;
+        let age = now.saturating_duration_since(self.started_at);
         let mut seen: BTreeMap<GroupId, (u64, u64, u64)> = BTreeMap::new();
         for (node, replica) in &reports.replicas {
             let group = GroupId::new(replica.group);
@@ -143,55 +143,55 @@ impl Tally {
             *sum += reads;
         }
         for (group, (applied, bytes, reads)) in seen {
-            let watched = self.groups.entry(group).or_default();
-            let entries = watched.applied.map_or(0, |before| applied.saturating_sub(before));
-            watched.applied = Some(applied);
-            watched.bytes = bytes;
+            let stats = self.groups.entry(group).or_default();
+            let entries = stats.applied.map_or(0, |before| applied.saturating_sub(before));
+            stats.applied = Some(applied);
+            stats.bytes = bytes;
             if elapsed > 0.0 {
                 let rate = (entries + reads) as f64 / elapsed;
-                // An exponential average. Until `FADE` has passed, it is the mean of all samples.
-                let share = elapsed / age.min(FADE).as_secs_f64().max(elapsed);
-                watched.per_second += (rate - watched.per_second) * share;
+                // An exponential average. Until `DECAY_TIME` has passed, it is the mean of all samples.
+                let alpha = elapsed / age.min(DECAY_TIME).as_secs_f64().max(elapsed);
+                stats.per_second += (rate - stats.per_second) * alpha;
             }
         }
     }
 
-    fn observed(&self, now: Instant, dead_after: Duration) -> Observed {
-        let unheard: BTreeMap<NodeId, Duration> = self
-            .heard
+    fn snapshot(&self, now: Instant, dead_after: Duration) -> LivenessSnapshot {
+        let since_last_response: BTreeMap<NodeId, Duration> = self
+            .last_response
             .iter()
-            .map(|(node, heard)| (*node, now.saturating_duration_since(*heard)))
+            .map(|(node, last_response)| (*node, now.saturating_duration_since(*last_response)))
             .collect();
-        let longer = |limit: Duration| -> BTreeSet<NodeId> {
-            let nodes = unheard.iter().filter(|(_, unheard)| **unheard >= limit);
+        let silent_for = |limit: Duration| -> BTreeSet<NodeId> {
+            let nodes = since_last_response.iter().filter(|(_, since_last_response)| **since_last_response >= limit);
             nodes.map(|(node, _)| *node).collect()
         };
-        let warm = now.saturating_duration_since(self.begun) >= WARM_AFTER;
-        let weight = |(group, watched): (&GroupId, &Watched)| {
-            let load = watched.per_second.max(0.0).round() as u64;
+        let warm = now.saturating_duration_since(self.started_at) >= WARM_UP;
+        let weight = |(group, stats): (&GroupId, &GroupStats)| {
+            let load = stats.per_second.max(0.0).round() as u64;
             (
                 *group,
                 Weight {
-                    bytes: watched.bytes,
+                    bytes: stats.bytes,
                     load,
                 },
             )
         };
-        Observed {
-            silent: &longer(SILENT_AFTER.min(dead_after)) | &self.unfit,
-            dead: longer(dead_after),
+        LivenessSnapshot {
+            silent: &silent_for(SILENT_AFTER.min(dead_after)) | &self.unfit,
+            dead: silent_for(dead_after),
             weights: self.groups.iter().filter(|_| warm).map(weight).collect(),
-            unheard,
+            since_last_response,
         }
     }
 }
 
-impl Observed {
+impl LivenessSnapshot {
     /// The observations as a protocol message.
     pub fn to_wire(&self) -> node_v1::Census {
-        let nodes = self.unheard.iter().map(|(node, unheard)| node_v1::census::Heard {
+        let nodes = self.since_last_response.iter().map(|(node, since_last_response)| node_v1::census::Heard {
             node: node.to_string(),
-            unheard_ms: u64::try_from(unheard.as_millis()).unwrap_or(u64::MAX),
+            unheard_ms: u64::try_from(since_last_response.as_millis()).unwrap_or(u64::MAX),
             silent: self.silent.contains(node),
             dead: self.dead.contains(node),
         });
@@ -210,28 +210,28 @@ impl Observed {
     }
 
     /// Converts a protocol message; nodes with an invalid id are skipped.
-    pub fn of_wire(wire: node_v1::Census) -> Self {
+    pub fn from_wire(wire: node_v1::Census) -> Self {
         let mut observed = Self::default();
-        for heard in wire.nodes {
-            let Ok(node) = heard.node.parse::<NodeId>() else {
+        for entry in wire.nodes {
+            let Ok(node) = entry.node.parse::<NodeId>() else {
                 continue;
             };
             observed
-                .unheard
-                .insert(node, Duration::from_millis(heard.unheard_ms));
-            if heard.silent {
+                .since_last_response
+                .insert(node, Duration::from_millis(entry.unheard_ms));
+            if entry.silent {
                 observed.silent.insert(node);
             }
-            if heard.dead {
+            if entry.dead {
                 observed.dead.insert(node);
             }
         }
-        for weighed in wire.groups {
+        for group_weight in wire.groups {
             let weight = Weight {
-                bytes: weighed.bytes,
-                load: weighed.load,
+                bytes: group_weight.bytes,
+                load: group_weight.load,
             };
-            observed.weights.insert(GroupId::new(weighed.group), weight);
+            observed.weights.insert(GroupId::new(group_weight.group), weight);
         }
         observed
     }
@@ -256,20 +256,20 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_silent_first_and_dead_later_and_heard_of_again_when_it_answers() {
+    fn node_becomes_silent_then_dead_and_recovers_when_it_responds() {
         let start = Instant::now();
-        let mut tally = Tally::new(start);
-        let answered = |nodes: &[NodeId]| Said {
-            answered: nodes.iter().copied().collect(),
-            ..Said::default()
+        let mut tracker = Tracker::new(start);
+        let responded = |nodes: &[NodeId]| HeartbeatRound {
+            responded: nodes.iter().copied().collect(),
+            ..HeartbeatRound::default()
         };
-        let (both, one) = (answered(&[N1, N2]), answered(&[N1]));
-        tally.take(&both, &[N1, N2], start);
+        let (both, one) = (responded(&[N1, N2]), responded(&[N1]));
+        tracker.record(&both, &[N1, N2], start);
         let dead_after = Duration::from_secs(60);
         for (second, silent, dead) in [(4, false, false), (10, true, false), (61, true, true)] {
             let now = start + Duration::from_secs(second);
-            tally.take(&one, &[N1, N2], now);
-            let observed = tally.observed(now, dead_after);
+            tracker.record(&one, &[N1, N2], now);
+            let observed = tracker.snapshot(now, dead_after);
             assert_eq!(
                 (observed.silent.contains(&N2), observed.dead.contains(&N2)),
                 (silent, dead)
@@ -277,14 +277,14 @@ mod tests {
             assert!(!observed.silent.contains(&N1));
         }
         let now = start + Duration::from_secs(70);
-        tally.take(&both, &[N1, N2], now);
-        assert_eq!(tally.observed(now, dead_after).silent, BTreeSet::new());
+        tracker.record(&both, &[N1, N2], now);
+        assert_eq!(tracker.snapshot(now, dead_after).silent, BTreeSet::new());
     }
 
     #[test]
-    fn load_is_entries_and_reads_per_second_and_counts_only_after_a_while() {
+    fn load_is_entries_plus_reads_per_second_after_warm_up() {
         let start = Instant::now();
-        let mut tally = Tally::new(start);
+        let mut tracker = Tracker::new(start);
         for second in 0..=60 {
             // Node 1 restarts in the middle, and its counter begins at zero.
             let reads = if second < 30 {
@@ -293,18 +293,18 @@ mod tests {
                 (second - 30) * 10
             };
             let replica = replica(second * 100, reads);
-            let said = Said {
-                answered: BTreeSet::from([N1]),
+            let round = HeartbeatRound {
+                responded: BTreeSet::from([N1]),
                 replicas: vec![(N1, &replica)],
-                ..Said::default()
+                ..HeartbeatRound::default()
             };
             let now = start + Duration::from_secs(second);
-            tally.take(&said, &[N1], now);
-            let weights = tally.observed(now, Duration::from_secs(300)).weights;
+            tracker.record(&round, &[N1], now);
+            let weights = tracker.snapshot(now, Duration::from_secs(300)).weights;
             assert_eq!(weights.contains_key(&G1), second >= 30);
         }
-        let weights = tally
-            .observed(start + Duration::from_secs(60), Duration::from_secs(300))
+        let weights = tracker
+            .snapshot(start + Duration::from_secs(60), Duration::from_secs(300))
             .weights;
         assert!((105..=111).contains(&weights[&G1].load), "{weights:?}");
         assert_eq!(weights[&G1].bytes, 7);

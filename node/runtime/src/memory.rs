@@ -1,7 +1,7 @@
 //! Memory management: the node's limit, its division into pools, and per-request reservations.
 //!
 //! Invariants:
-//! * The parts of a [`Division`] never add up to more than the total, even for the smallest allowed total.
+//! * The parts of a [`PoolSizes`] never add up to more than the total, even for the smallest allowed total.
 //! * All leases of a [`Budget`] together never exceed it, and those of one caller never exceed the caller's share.
 //! * A [`Lease`] releases its memory when it is dropped, whatever the outcome of its request.
 //! * Memory is reserved before use, based on an estimate from the request rather than on actual usage.
@@ -9,20 +9,20 @@
 //!   that waits for memory does not hold any, so requests cannot block each other.
 
 mod budget;
-mod division;
+mod pools;
 mod machine;
-mod weight;
+mod estimate;
 
 use covey_state::GroupId;
 use covey_storage::{RaftDb, StateDb};
 
-pub use budget::{Budget, Holder, Lease, Purpose};
-pub use division::{Division, MEMORY_MIN};
+pub use budget::{Budget, LeaseOwner, Lease, Purpose};
+pub use pools::{PoolSizes, MEMORY_MIN};
 pub use machine::{
-    memory_of_this_machine, memory_there_is, open_files_of_this_process, opened_by_this_process,
-    resident_of_this_process,
+    default_memory_limit, total_memory, open_file_limit, open_file_count,
+    resident_memory,
 };
-pub use weight::{TEXT_COPIES, VALUE_BYTES, of_table, of_texts, text_bytes};
+pub use estimate::{STRING_COPIES, VALUE_BYTES, estimate_table, estimate_strings, string_bytes};
 
 /// The memory of a running node. Clones share the budgets.
 #[derive(Clone)]
@@ -32,15 +32,15 @@ pub struct Memory {
     pub requests: Budget,
     /// The budget of the training worker, for decoded training sets that it caches.
     pub jobs: Budget,
-    division: Division,
+    pool_sizes: PoolSizes,
     raftdb: RaftDb,
     statedb: StateDb,
 }
 
 /// The usage and limit of one memory pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Part {
-    /// The name of the pool, as in [`Division::parts`]; `total` is the whole process.
+pub struct PoolUsage {
+    /// The name of the pool, as in [`PoolSizes::parts`]; `total` is the whole process.
     pub name: &'static str,
     /// The bytes in use; `None` if they are not counted.
     pub used: Option<u64>,
@@ -50,18 +50,18 @@ pub struct Part {
 
 impl Memory {
     /// The memory of a node with these stores.
-    pub fn new(division: Division, raftdb: RaftDb, statedb: StateDb) -> Self {
+    pub fn new(pool_sizes: PoolSizes, raftdb: RaftDb, statedb: StateDb) -> Self {
         Self {
-            requests: Budget::new("requests", division.requests, division.requests / 2),
-            jobs: Budget::new("jobs", division.jobs, division.jobs),
-            division,
+            requests: Budget::new("requests", pool_sizes.requests, pool_sizes.requests / 2),
+            jobs: Budget::new("jobs", pool_sizes.jobs, pool_sizes.jobs),
+            pool_sizes,
             raftdb,
             statedb,
         }
     }
 
     /// The current usage of every pool.
-    pub fn parts(&self) -> Vec<Part> {
+    pub fn pool_usage(&self) -> Vec<PoolUsage> {
         let (log, state) = (self.raftdb.memory(), self.statedb.memory());
         let used = |name: &str| match name {
             "requests" => Some(self.requests.used()),
@@ -72,15 +72,15 @@ impl Memory {
             "log_queue" => Some(self.raftdb.group(GroupId::CONTROL).backlog().queued_bytes as u64),
             _ => None,
         };
-        let parts = self.division.parts().into_iter().map(|(name, limit)| Part {
+        let parts = self.pool_sizes.parts().into_iter().map(|(name, limit)| PoolUsage {
             name,
             used: used(name),
             limit,
         });
-        let total = Part {
+        let total = PoolUsage {
             name: "total",
-            used: resident_of_this_process(),
-            limit: self.division.total,
+            used: resident_memory(),
+            limit: self.pool_sizes.total,
         };
         parts.chain([total]).collect()
     }

@@ -6,7 +6,7 @@ mod artifacts;
 mod disk;
 mod inference;
 mod models;
-mod spending;
+mod usage;
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ use prometheus::{
 
 use crate::clock::Offset;
 use crate::error::Failure;
-use crate::memory::Part;
+use crate::memory::PoolUsage;
 pub use activity::PROBES;
 pub use artifacts::ArtifactMetrics;
 pub use disk::DiskMetrics;
-pub use inference::{Answering, Effort, InferenceMetrics, Meter};
-pub use models::{InMemory, ModelFault, ModelMetrics};
-pub use spending::{Account, Spending};
+pub use inference::{InferenceGuard, InferenceStats, InferenceMetrics, Meter};
+pub use models::{LoadedModelGuard, ModelFault, ModelMetrics};
+pub use usage::{Account, UsageAccounts};
 
 /// The metrics of a node.
 #[derive(Debug)]
@@ -51,11 +51,11 @@ pub struct Metrics {
     /// The metrics of the node's memory.
     pub memory: MemoryMetrics,
     /// When the node's certificate expires, in Unix seconds; 0 if it has none.
-    pub certificate_ends_at: IntGauge,
+    pub certificate_expires_at: IntGauge,
     /// Stored bytes that are still encrypted with a previous data key.
     pub older_key_bytes: IntGauge,
     /// Resource usage by model and view.
-    pub spending: Spending,
+    pub usage: UsageAccounts,
 }
 
 /// The metrics of the node's memory, by pool.
@@ -71,7 +71,7 @@ pub struct ClockMetrics {
     /// How far this node's clock is ahead of each other node's clock, in seconds, by node.
     ahead: GaugeVec,
     /// 1 while this node's clock is untrusted, else 0.
-    doubted: IntGauge,
+    skewed: IntGauge,
 }
 
 /// The metrics of replica comparisons, on the node that runs them.
@@ -97,7 +97,7 @@ pub struct ServingMetrics {
     /// Duration of prediction requests that arrived at this node, in seconds, by deployment.
     pub seconds: HistogramVec,
     /// Requests that were rejected because the queues of all local replicas were full, by deployment.
-    pub refused: IntCounterVec,
+    pub rejected: IntCounterVec,
     /// Valid requests to this node that failed or timed out, by deployment.
     pub failed: IntCounterVec,
     /// Requests served by the fallback, by deployment.
@@ -105,11 +105,11 @@ pub struct ServingMetrics {
     /// Requests that wait for replicas on this node, by deployment.
     pub queue_depth: IntGaugeVec,
     /// The desired replica count per deployment; only on the leader of the control group.
-    pub wanted: IntGaugeVec,
+    pub desired_replicas: IntGaugeVec,
     /// Restarts of replicas after a failure, by deployment.
     pub restarts: IntCounterVec,
     /// Served rows that drift monitoring had to drop, by deployment.
-    pub uncounted: IntCounterVec,
+    pub drift_dropped: IntCounterVec,
 }
 
 impl Metrics {
@@ -117,8 +117,8 @@ impl Metrics {
     pub fn new() -> Result<Self, Failure> {
         let metrics = Self {
             registry: Registry::new(),
-            requests: counters("covey_requests_total", "Requests by method and gRPC code.")?,
-            request_seconds: seconds(
+            requests: request_counter("covey_requests_total", "Requests by method and gRPC code.")?,
+            request_seconds: request_histogram(
                 "covey_request_duration_seconds",
                 "Request latency in seconds, by method and gRPC code.",
             )?,
@@ -130,17 +130,17 @@ impl Metrics {
             artifacts: ArtifactMetrics::new()?,
             disk: DiskMetrics::new()?,
             memory: MemoryMetrics::new()?,
-            spending: Spending::new(),
-            certificate_ends_at: IntGauge::new(
+            usage: UsageAccounts::new(),
+            certificate_expires_at: IntGauge::new(
                 "covey_certificate_end_timestamp_seconds",
                 "Unix time when this node's certificate expires, or 0 if it has none.",
             )
-            .map_err(failed)?,
+            .map_err(metrics_error)?,
             older_key_bytes: IntGauge::new(
                 "covey_older_key_bytes",
                 "Stored bytes still encrypted with a previous data key.",
             )
-            .map_err(failed)?,
+            .map_err(metrics_error)?,
         };
         metrics.serving.register(&metrics.registry)?;
         metrics.inference.register(&metrics.registry)?;
@@ -149,10 +149,10 @@ impl Metrics {
         metrics.artifacts.register(&metrics.registry)?;
         metrics.disk.register(&metrics.registry)?;
         metrics.register(Box::new(metrics.clocks.ahead.clone()))?;
-        metrics.register(Box::new(metrics.clocks.doubted.clone()))?;
+        metrics.register(Box::new(metrics.clocks.skewed.clone()))?;
         metrics.register(Box::new(metrics.memory.used.clone()))?;
         metrics.register(Box::new(metrics.memory.limit.clone()))?;
-        metrics.register(Box::new(metrics.certificate_ends_at.clone()))?;
+        metrics.register(Box::new(metrics.certificate_expires_at.clone()))?;
         metrics.register(Box::new(metrics.older_key_bytes.clone()))?;
         metrics.register(Box::new(metrics.requests.clone()))?;
         metrics.register(Box::new(metrics.request_seconds.clone()))?;
@@ -166,7 +166,7 @@ impl Metrics {
 
     /// Registers another collector.
     pub fn register(&self, collector: Box<dyn prometheus::core::Collector>) -> Result<(), Failure> {
-        self.registry.register(collector).map_err(failed)
+        self.registry.register(collector).map_err(metrics_error)
     }
 
     /// All metrics in Prometheus' text format.
@@ -174,7 +174,7 @@ impl Metrics {
         let mut bytes = Vec::new();
         TextEncoder::new()
             .encode(&self.registry.gather(), &mut bytes)
-            .map_err(failed)?;
+            .map_err(metrics_error)?;
         String::from_utf8(bytes).map_err(|error| Failure::internal("encoding the metrics", error))
     }
 }
@@ -182,7 +182,7 @@ impl Metrics {
 impl MemoryMetrics {
     fn new() -> Result<Self, Failure> {
         let gauge =
-            |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["part"]).map_err(failed);
+            |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["part"]).map_err(metrics_error);
         Ok(Self {
             used: gauge("covey_memory_used_bytes", "Memory used by each pool, in bytes.")?,
             limit: gauge("covey_memory_limit_bytes", "Memory limit of each pool, in bytes.")?,
@@ -190,9 +190,9 @@ impl MemoryMetrics {
     }
 
     /// Sets the gauges. Pools whose usage is not tracked have no gauge.
-    pub fn show(&self, parts: &[Part]) {
+    pub fn update(&self, parts: &[PoolUsage]) {
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        for Part { name, used, limit } in parts {
+        for PoolUsage { name, used, limit } in parts {
             self.limit.with_label_values(&[name]).set(bytes(*limit));
             if let Some(used) = used {
                 self.used.with_label_values(&[name]).set(bytes(*used));
@@ -208,37 +208,37 @@ impl ClockMetrics {
             "Clock offset from a peer in seconds, positive if this node is ahead.",
         );
         Ok(Self {
-            ahead: GaugeVec::new(ahead, &["peer"]).map_err(failed)?,
-            doubted: IntGauge::new(
+            ahead: GaugeVec::new(ahead, &["peer"]).map_err(metrics_error)?,
+            skewed: IntGauge::new(
                 "covey_clock_doubted",
                 "1 if this node is rejecting writes because of clock skew.",
             )
-            .map_err(failed)?,
+            .map_err(metrics_error)?,
         })
     }
 
     /// Sets the gauges. Nodes without a recent response have no gauge.
-    pub fn show(&self, offsets: &BTreeMap<NodeId, Offset>, doubted: bool) {
+    pub fn update(&self, offsets: &BTreeMap<NodeId, Offset>, skewed: bool) {
         self.ahead.reset();
         for (node, offset) in offsets {
             let seconds = offset.ahead_micros as f64 / 1e6;
             self.ahead.with_label_values(&[&node.to_string()]).set(seconds);
         }
-        self.doubted.set(i64::from(doubted));
+        self.skewed.set(i64::from(skewed));
     }
 }
 
 impl VerifyMetrics {
     fn new() -> Result<Self, Failure> {
         let counter = |name: &str, help: &str, label: &str| {
-            IntCounterVec::new(Opts::new(name, help), &[label]).map_err(failed)
+            IntCounterVec::new(Opts::new(name, help), &[label]).map_err(metrics_error)
         };
         let last_equal = Opts::new(
             "covey_verify_last_equal_timestamp_seconds",
             "Unix time of the last check in which all of a group's replicas matched.",
         );
         Ok(Self {
-            last_equal: IntGaugeVec::new(last_equal, &["group"]).map_err(failed)?,
+            last_equal: IntGaugeVec::new(last_equal, &["group"]).map_err(metrics_error)?,
             differences: counter(
                 "covey_verify_differences_total",
                 "Replicas found to be divergent, disputed or corrupt.",
@@ -253,34 +253,34 @@ impl VerifyMetrics {
                 "covey_verify_bytes_total",
                 "Bytes verified, counted once across replicas.",
             )
-            .map_err(failed)?,
+            .map_err(metrics_error)?,
         })
     }
 
     fn register(&self, registry: &Registry) -> Result<(), Failure> {
         for collector in [&self.differences, &self.replicas] {
-            registry.register(Box::new(collector.clone())).map_err(failed)?;
+            registry.register(Box::new(collector.clone())).map_err(metrics_error)?;
         }
         registry
             .register(Box::new(self.last_equal.clone()))
-            .map_err(failed)?;
-        registry.register(Box::new(self.bytes.clone())).map_err(failed)
+            .map_err(metrics_error)?;
+        registry.register(Box::new(self.bytes.clone())).map_err(metrics_error)
     }
 }
 
 impl ServingMetrics {
     fn new() -> Result<Self, Failure> {
         let counter = |name: &str, help: &str, labels: &[&str]| {
-            IntCounterVec::new(Opts::new(name, help), labels).map_err(failed)
+            IntCounterVec::new(Opts::new(name, help), labels).map_err(metrics_error)
         };
         let gauge =
-            |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["deployment"]).map_err(failed);
-        let buckets = exponential_buckets(0.000_05, 2.0, 18).map_err(failed)?;
+            |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["deployment"]).map_err(metrics_error);
+        let buckets = exponential_buckets(0.000_05, 2.0, 18).map_err(metrics_error)?;
         let seconds = HistogramOpts::new(
             "covey_prediction_duration_seconds",
             "Prediction request latency in seconds.",
         );
-        let seconds = HistogramVec::new(seconds.buckets(buckets), &["deployment"]).map_err(failed)?;
+        let seconds = HistogramVec::new(seconds.buckets(buckets), &["deployment"]).map_err(metrics_error)?;
         Ok(Self {
             predictions: counter(
                 "covey_predictions_total",
@@ -293,7 +293,7 @@ impl ServingMetrics {
                 &["deployment"],
             )?,
             seconds,
-            refused: counter(
+            rejected: counter(
                 "covey_predictions_refused_total",
                 "Prediction requests rejected because queues were full.",
                 &["deployment"],
@@ -309,13 +309,13 @@ impl ServingMetrics {
                 &["deployment"],
             )?,
             queue_depth: gauge("covey_replica_queue_depth", "Requests queued at local replicas.")?,
-            wanted: gauge("covey_replicas_wanted", "Desired number of model replicas.")?,
+            desired_replicas: gauge("covey_replicas_wanted", "Desired number of model replicas.")?,
             restarts: counter(
                 "covey_replica_restarts_total",
                 "Model replica restarts.",
                 &["deployment"],
             )?,
-            uncounted: counter(
+            drift_dropped: counter(
                 "covey_drift_uncounted_total",
                 "Served rows dropped by drift monitoring.",
                 &["deployment"],
@@ -324,14 +324,14 @@ impl ServingMetrics {
     }
 
     /// Initializes a deployment's counters to 0, because a rate misses the first event of a counter that first appears as 1.
-    pub fn know(&self, deployment: &str) {
+    pub fn init_deployment(&self, deployment: &str) {
         for counter in [
             &self.cache_hits,
-            &self.refused,
+            &self.rejected,
             &self.failed,
             &self.fallbacks,
             &self.restarts,
-            &self.uncounted,
+            &self.drift_dropped,
         ] {
             counter.with_label_values(&[deployment]);
         }
@@ -341,38 +341,38 @@ impl ServingMetrics {
         let counters = [
             &self.predictions,
             &self.cache_hits,
-            &self.refused,
+            &self.rejected,
             &self.failed,
             &self.fallbacks,
             &self.restarts,
-            &self.uncounted,
+            &self.drift_dropped,
         ];
         for counter in counters {
-            registry.register(Box::new(counter.clone())).map_err(failed)?;
+            registry.register(Box::new(counter.clone())).map_err(metrics_error)?;
         }
         registry
             .register(Box::new(self.seconds.clone()))
-            .map_err(failed)?;
-        for gauge in [&self.queue_depth, &self.wanted] {
-            registry.register(Box::new(gauge.clone())).map_err(failed)?;
+            .map_err(metrics_error)?;
+        for gauge in [&self.queue_depth, &self.desired_replicas] {
+            registry.register(Box::new(gauge.clone())).map_err(metrics_error)?;
         }
         Ok(())
     }
 }
 
-fn counters(name: &str, help: &str) -> Result<IntCounterVec, Failure> {
-    IntCounterVec::new(Opts::new(name, help), &["method", "code"]).map_err(failed)
+fn request_counter(name: &str, help: &str) -> Result<IntCounterVec, Failure> {
+    IntCounterVec::new(Opts::new(name, help), &["method", "code"]).map_err(metrics_error)
 }
 
-fn seconds(name: &str, help: &str) -> Result<HistogramVec, Failure> {
-    let buckets = exponential_buckets(0.0005, 2.0, 17).map_err(failed)?;
+fn request_histogram(name: &str, help: &str) -> Result<HistogramVec, Failure> {
+    let buckets = exponential_buckets(0.0005, 2.0, 17).map_err(metrics_error)?;
     HistogramVec::new(
         HistogramOpts::new(name, help).buckets(buckets),
         &["method", "code"],
     )
-    .map_err(failed)
+    .map_err(metrics_error)
 }
 
-fn failed(error: prometheus::Error) -> Failure {
+fn metrics_error(error: prometheus::Error) -> Failure {
     Failure::internal("registering or encoding a metric", error)
 }

@@ -1,6 +1,6 @@
 //! Access to the other nodes: the host's channels to them, and the `NodePeer` client.
 
-mod acquaintances;
+mod address_book;
 mod dial;
 
 use std::collections::BTreeMap;
@@ -12,9 +12,9 @@ use covey_proto::node::v1::node_peer_client::NodePeerClient;
 use covey_state::NodeId;
 use covey_state::topology::Node;
 
-use acquaintances::Acquaintances;
+use address_book::AddressBook;
 
-pub use acquaintances::Met;
+pub use address_book::DiscoveredPeer;
 pub use dial::dial;
 
 use crate::error::Failure;
@@ -29,7 +29,7 @@ pub struct Peers {
     /// Each node's smoothed response time: one round trip plus a little processing.
     round_trips: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// The lock is held until the host has the new address too, so that an older address cannot overwrite it there.
-    acquaintances: Arc<Mutex<Acquaintances>>,
+    address_book: Arc<Mutex<AddressBook>>,
 }
 
 impl Peers {
@@ -38,48 +38,48 @@ impl Peers {
         Self {
             host,
             round_trips: Arc::default(),
-            acquaintances: Arc::default(),
+            address_book: Arc::default(),
         }
     }
 
     /// Switches to a node's discovered addresses. Returns false if a later incarnation is already known.
-    pub fn met(&self, met: Met) -> Result<bool, Failure> {
-        let mut known = self.acquaintances();
-        let peer = met.peer.clone();
-        let is_news = known.note(met);
-        if is_news {
-            self.host.knows(peer)?;
+    pub fn add_discovered(&self, discovered: DiscoveredPeer) -> Result<bool, Failure> {
+        let mut book = self.address_book();
+        let peer = discovered.peer.clone();
+        let is_current = book.record(discovered);
+        if is_current {
+            self.host.upsert_peer(peer)?;
         }
-        Ok(is_news)
+        Ok(is_current)
     }
 
     /// Switches to a node's catalog addresses, unless newer ones were discovered.
-    pub fn listed(&self, node: &Node) -> Result<(), Failure> {
-        let mut known = self.acquaintances();
-        let peer = known.whereabouts(peer_of(node));
-        Ok(self.host.knows(peer)?)
+    pub fn update_from_catalog(&self, node: &Node) -> Result<(), Failure> {
+        let mut book = self.address_book();
+        let peer = book.resolve(peer_of(node));
+        Ok(self.host.upsert_peer(peer)?)
     }
 
     /// The peer addresses of all nodes discovered since this one started.
-    pub fn met_at(&self) -> Vec<String> {
-        self.acquaintances().addresses()
+    pub fn discovered_addresses(&self) -> Vec<String> {
+        self.address_book().addresses()
     }
 
     /// Records a node's response time.
-    pub fn took(&self, node: NodeId, time: Duration) {
-        let mut known = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
-        let smoothed = known.entry(node).or_insert(time);
+    pub fn record_latency(&self, node: NodeId, time: Duration) {
+        let mut round_trips = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
+        let smoothed = round_trips.entry(node).or_insert(time);
         *smoothed = (*smoothed * 7 + time) / 8;
     }
 
     /// A node's smoothed response time; zero if it has not been called.
     pub fn round_trip(&self, node: NodeId) -> Duration {
-        let known = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get(&node).copied().unwrap_or_default()
+        let round_trips = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
+        round_trips.get(&node).copied().unwrap_or_default()
     }
 
-    fn acquaintances(&self) -> MutexGuard<'_, Acquaintances> {
-        self.acquaintances.lock().unwrap_or_else(PoisonError::into_inner)
+    fn address_book(&self) -> MutexGuard<'_, AddressBook> {
+        self.address_book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A client of the node's `NodePeer` service. The channel connects when it is first used.

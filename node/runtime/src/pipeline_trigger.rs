@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::{Command, Digest, Timestamp};
 use tokio::time::Instant;
 
@@ -35,10 +35,10 @@ pub async fn start(
     let id = caller.request_part(0);
     let response = context
         .groups
-        .ask(caller, context.groups.group_of_name(name), id, command)
+        .propose(caller, context.groups.group_of_name(name), id, command)
         .await?;
-    match response.answer {
-        Answer::Number(number) => Ok(number),
+    match response.response {
+        CommandOutput::Number(number) => Ok(number),
         other => Err(Failure::internal(
             "starting a pipeline",
             format!("unexpected response {other:?}"),

@@ -17,9 +17,9 @@ use tracing_subscriber::layer::Context;
 /// The number of lines retained.
 const LINES_MAX: usize = 2_000;
 /// The maximum line length, in bytes.
-const LINE_MAX: usize = 2_000;
+const LINE_BYTES_MAX: usize = 2_000;
 /// Fields whose values the cluster itself assigns.
-const KEPT: [&str; 5] = ["node", "group", "peer", "term", "version"];
+const UNREDACTED_FIELDS: [&str; 5] = ["node", "group", "peer", "term", "version"];
 
 /// Global, because a process has a single subscriber.
 static LINES: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
@@ -35,7 +35,7 @@ pub fn lines() -> Vec<String> {
 
 impl<S: Subscriber> Layer<S> for RecentLog {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let line = line_of(event);
+        let line = format_event(event);
         let mut lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
         if lines.len() == LINES_MAX {
             lines.pop_front();
@@ -44,14 +44,14 @@ impl<S: Subscriber> Layer<S> for RecentLog {
     }
 }
 
-fn line_of(event: &Event<'_>) -> String {
+fn format_event(event: &Event<'_>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = moment_text(i64::try_from(now.as_micros()).unwrap_or(i64::MAX));
     let metadata = event.metadata();
     let mut line = Line(format!("{now} {} {}:", metadata.level(), metadata.target()));
     event.record(&mut line);
     let Line(mut text) = line;
-    text.truncate(text.floor_char_boundary(LINE_MAX));
+    text.truncate(text.floor_char_boundary(LINE_BYTES_MAX));
     text
 }
 
@@ -74,10 +74,10 @@ impl Visit for Line {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        if KEPT.contains(&field.name()) {
+        if UNREDACTED_FIELDS.contains(&field.name()) {
             self.add(field, value);
         } else {
-            self.add(field, without_values(value));
+            self.add(field, redact(value));
         }
     }
 
@@ -96,7 +96,7 @@ impl Visit for Line {
 
 /// Masks numbers and quoted values. A value can itself contain quotes, so everything from the first quote to the last is removed, or to
 /// the end if the quotes are unbalanced.
-fn without_values(text: &str) -> String {
+fn redact(text: &str) -> String {
     const QUOTES: [char; 2] = ['`', '"'];
     let Some((first, last)) = text.find(QUOTES).zip(text.rfind(QUOTES)) else {
         return mask_numbers(text);
@@ -127,8 +127,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_loses_everything_quoted_and_every_number() {
-        for (text, kept) in [
+    fn quoted_text_and_numbers_are_redacted() {
+        for (text, redacted) in [
             ("`4111-1111` is no e-mail", "`…` is no e-mail"),
             ("row 17: \"Ada\" and `x", "row #: `…`"),
             ("`a`secret`b` is invalid", "`…` is invalid"),
@@ -136,12 +136,12 @@ mod tests {
             ("the group is damaged", "the group is damaged"),
             ("3.5 is not above zero", "#.# is not above zero"),
         ] {
-            assert_eq!(without_values(text), kept);
+            assert_eq!(redact(text), redacted);
         }
     }
 
     #[test]
-    fn the_last_lines_are_kept_without_values_of_users() {
+    fn recent_lines_are_retained_without_user_data() {
         let subscriber = tracing_subscriber::registry().with(RecentLog);
         tracing::subscriber::with_default(subscriber, || {
             let error = "`ada@example.org` is not a number";

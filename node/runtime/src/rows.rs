@@ -32,7 +32,7 @@ impl TableRows {
     /// Creates a table from columns with unique names and equal lengths. `field` is the path of the table in errors.
     pub fn new(field: &str, names: Vec<String>, columns: Vec<Vec<Value>>) -> Result<Self, Failure> {
         let rows = columns.first().map_or(0, Vec::len);
-        let mut known = HashSet::with_capacity(names.len());
+        let mut seen = HashSet::with_capacity(names.len());
         for (name, column) in names.iter().zip(&columns) {
             if column.len() != rows {
                 let reason = format!(
@@ -41,19 +41,19 @@ impl TableRows {
                 );
                 return Err(Failure::invalid(field, reason));
             }
-            if !known.insert(name) {
+            if !seen.insert(name) {
                 return Err(Failure::invalid(field, format!("column `{name}` is given twice")));
             }
         }
         Ok(Self {
             columns,
             rows,
-            ..Self::named(names)
+            ..Self::with_names(names)
         })
     }
 
     /// A table of a tensor's columns, which are named by index, as in `input[3]`.
-    pub fn of_tensor(tensor: String, columns: Vec<Vec<Value>>) -> Self {
+    pub fn from_tensor(tensor: String, columns: Vec<Vec<Value>>) -> Self {
         Self {
             rows: columns.first().map_or(0, Vec::len),
             names: OnceLock::new(),
@@ -63,7 +63,7 @@ impl TableRows {
     }
 
     /// A table with these names and no columns yet.
-    fn named(names: Vec<String>) -> Self {
+    fn with_names(names: Vec<String>) -> Self {
         Self {
             names: names.into(),
             ..Self::default()
@@ -78,8 +78,8 @@ impl TableRows {
     }
 
     /// Like `from_wire`, but keeps non-finite numbers, for callers that validate each row separately.
-    pub fn as_given(field: &str, wire: Table) -> Result<Self, Failure> {
-        let (names, columns) = table::as_given(wire);
+    pub fn from_wire_lenient(field: &str, wire: Table) -> Result<Self, Failure> {
+        let (names, columns) = table::from_wire_unchecked(wire);
         Self::new(field, names, columns)
     }
 
@@ -101,30 +101,30 @@ impl TableRows {
         Self {
             columns: self.columns.iter().map(column).collect(),
             rows: rows.len(),
-            ..Self::named(self.names().to_vec())
+            ..Self::with_names(self.names().to_vec())
         }
     }
 
-    /// A table with `rows` rows that has the rows of this table at `places`, and nulls elsewhere.
-    pub fn spread(&self, places: &[usize], rows: usize) -> Self {
+    /// A table with `rows` rows that has the rows of this table at `indexes`, and nulls elsewhere.
+    pub fn scatter(&self, indexes: &[usize], rows: usize) -> Self {
         let column = |column: &Vec<Value>| {
-            let mut spread = vec![Value::Null; rows];
-            for (place, value) in places.iter().zip(column) {
-                spread[*place] = value.clone();
+            let mut scattered = vec![Value::Null; rows];
+            for (index, value) in indexes.iter().zip(column) {
+                scattered[*index] = value.clone();
             }
-            spread
+            scattered
         };
         Self {
             columns: self.columns.iter().map(column).collect(),
             rows,
-            ..Self::named(self.names().to_vec())
+            ..Self::with_names(self.names().to_vec())
         }
     }
 
     /// Maps the values of the named column, if it exists.
     #[must_use]
     pub fn map_column(mut self, name: &str, change: impl Fn(Value) -> Value) -> Self {
-        if let Some(position) = self.names().iter().position(|known| known == name) {
+        if let Some(position) = self.names().iter().position(|candidate| candidate == name) {
             let column = std::mem::take(&mut self.columns[position]);
             self.columns[position] = column.into_iter().map(change).collect();
         }
@@ -158,20 +158,20 @@ impl TableRows {
 
     /// The column of that name.
     pub fn column(&self, name: &str) -> Option<&[Value]> {
-        let position = self.names().iter().position(|known| known == name)?;
+        let position = self.names().iter().position(|candidate| candidate == name)?;
         Some(&self.columns[position])
     }
 
-    /// The named column, checking index `place` first.
-    pub fn column_near(&self, name: &str, place: usize) -> Option<&[Value]> {
-        match self.names().get(place) {
-            Some(known) if known == name => Some(&self.columns[place]),
+    /// The named column, checking index `index` first.
+    pub fn column_with_hint(&self, name: &str, index: usize) -> Option<&[Value]> {
+        match self.names().get(index) {
+            Some(candidate) if candidate == name => Some(&self.columns[index]),
             _ => self.column(name),
         }
     }
 
     /// The column names for an error message.
-    pub fn names_text(&self) -> String {
+    pub fn quoted_names(&self) -> String {
         quoted(self.names())
     }
 }
@@ -189,8 +189,8 @@ pub fn quoted(names: &[impl AsRef<str>]) -> String {
 }
 
 /// The values of a column as timestamps. Nulls and other types are rejected; the error has the row's number.
-pub fn moments(field: &str, name: &str, column: &[Value]) -> Result<Vec<Timestamp>, Failure> {
-    let moment = |(row, value): (usize, &Value)| match value {
+pub fn to_timestamps(field: &str, name: &str, column: &[Value]) -> Result<Vec<Timestamp>, Failure> {
+    let timestamp = |(row, value): (usize, &Value)| match value {
         Value::Timestamp(at) => Ok(*at),
         other => {
             let found = other
@@ -202,7 +202,7 @@ pub fn moments(field: &str, name: &str, column: &[Value]) -> Result<Vec<Timestam
             ))
         }
     };
-    column.iter().enumerate().map(moment).collect()
+    column.iter().enumerate().map(timestamp).collect()
 }
 
 #[cfg(test)]
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uneven_and_repeated_columns_are_refused_by_name() {
+    fn uneven_and_duplicate_columns_are_rejected() {
         let uneven = TableRows::new(
             "rows",
             vec!["a".into(), "b".into()],
@@ -227,9 +227,9 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_that_is_missing_is_named_with_its_row() {
+    fn missing_timestamp_is_reported_with_its_row() {
         let column = [Value::Timestamp(Timestamp::from_micros(1)), Value::Null];
-        let error = moments("rows", "event_time", &column).unwrap_err();
+        let error = to_timestamps("rows", "event_time", &column).unwrap_err();
         assert_eq!(
             error.to_string(),
             "rows is invalid: `event_time` of row 1 must be a timestamp and is null"

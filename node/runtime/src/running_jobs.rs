@@ -13,13 +13,13 @@ use tokio_util::sync::CancellationToken;
 use crate::error::Failure;
 
 /// The maximum number of concurrent library-based trainings per node.
-const FITS_MAX: usize = 1;
+const CONCURRENT_FITS_MAX: usize = 1;
 
 /// The jobs in progress on one node. Clones share them.
 #[derive(Clone)]
 pub struct RunningJobs {
     entries: Arc<Mutex<Entries>>,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     stopped: CancellationToken,
 }
 
@@ -32,22 +32,22 @@ struct Entries {
 struct Entry {
     job: String,
     /// Whether a library is training this job, so that other jobs wait for it.
-    fits: bool,
+    is_fitting: bool,
     progress: v1::JobProgress,
 }
 
 /// An entry for work on a job; dropping it removes the entry.
-pub struct Doing {
+pub struct ProgressGuard {
     jobs: RunningJobs,
     number: u64,
-    _turn: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Default for RunningJobs {
     fn default() -> Self {
         Self {
             entries: Arc::default(),
-            turns: Arc::new(Semaphore::new(FITS_MAX)),
+            permits: Arc::new(Semaphore::new(CONCURRENT_FITS_MAX)),
             stopped: CancellationToken::new(),
         }
     }
@@ -74,38 +74,38 @@ impl RunningJobs {
     }
 
     /// Adds an entry for work on a job.
-    pub fn begin(&self, job: &str, progress: v1::JobProgress) -> Doing {
+    pub fn begin(&self, job: &str, progress: v1::JobProgress) -> ProgressGuard {
         let mut entries = self.entries();
         let number = entries.next;
         entries.next += 1;
         let entry = Entry {
             job: job.to_owned(),
-            fits: false,
+            is_fitting: false,
             progress,
         };
         entries.open.insert(number, entry);
-        Doing {
+        ProgressGuard {
             jobs: self.clone(),
             number,
-            _turn: None,
+            _permit: None,
         }
     }
 
     /// Waits until no other job is trained by a library on this node.
-    pub async fn turn(&self, job: &str, rows: u64) -> Doing {
+    pub async fn wait_for_slot(&self, job: &str, rows: u64) -> ProgressGuard {
         let waiting = v1::JobProgress {
             stage: "waiting".to_owned(),
             rows,
             ..v1::JobProgress::default()
         };
-        let mut doing = self.begin(job, waiting);
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
-        doing._turn = Some(turn.expect("the semaphore is never closed"));
-        doing.change(|entry| {
-            entry.fits = true;
+        let mut guard = self.begin(job, waiting);
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        guard._permit = Some(permit.expect("the semaphore is never closed"));
+        guard.update(|entry| {
+            entry.is_fitting = true;
             "reading".clone_into(&mut entry.progress.stage);
         });
-        doing
+        guard
     }
 
     /// The progress of a job on this node; `None` if the node does not work on it.
@@ -114,9 +114,9 @@ impl RunningJobs {
         let newest = entries.open.values().rfind(|entry| entry.job == job)?;
         let mut progress = newest.progress.clone();
         if progress.stage == "waiting"
-            && let Some(fitted) = entries.open.values().find(|entry| entry.fits)
+            && let Some(active) = entries.open.values().find(|entry| entry.is_fitting)
         {
-            progress.waits_for.clone_from(&fitted.job);
+            progress.waits_for.clone_from(&active.job);
         }
         Some(progress)
     }
@@ -126,28 +126,28 @@ impl RunningJobs {
     }
 }
 
-impl Doing {
+impl ProgressGuard {
     /// Replaces the progress.
     pub fn report(&self, progress: v1::JobProgress) {
-        self.change(|entry| entry.progress = progress);
+        self.update(|entry| entry.progress = progress);
     }
 
     /// Updates the progress.
-    pub fn tell(&self, stage: &str, (done, total): (u32, u32)) {
-        self.change(|entry| {
+    pub fn set_stage(&self, stage: &str, (done, total): (u32, u32)) {
+        self.update(|entry| {
             stage.clone_into(&mut entry.progress.stage);
             (entry.progress.done, entry.progress.total) = (done.into(), total.into());
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut Entry)) {
+    fn update(&self, change: impl FnOnce(&mut Entry)) {
         if let Some(entry) = self.jobs.entries().open.get_mut(&self.number) {
             change(entry);
         }
     }
 }
 
-impl Drop for Doing {
+impl Drop for ProgressGuard {
     fn drop(&mut self) {
         self.jobs.entries().open.remove(&self.number);
     }
@@ -160,11 +160,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_job_that_waits_says_for_whom_and_gets_its_turn() {
+    async fn waiting_job_reports_its_blocker_and_eventually_runs() {
         let jobs = RunningJobs::default();
-        let first = jobs.turn("first", 7).await;
-        first.tell("trees", (3, 50));
-        let mut second = Box::pin(jobs.turn("second", 9));
+        let first = jobs.wait_for_slot("first", 7).await;
+        first.set_stage("trees", (3, 50));
+        let mut second = Box::pin(jobs.wait_for_slot("second", 9));
         assert!((&mut second).now_or_never().is_none());
         let waiting = jobs.progress("second").unwrap();
         assert_eq!(
@@ -180,12 +180,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_gives_up_waiting_keeps_nobody_waiting() {
+    async fn cancelled_waiter_does_not_block_others() {
         let jobs = RunningJobs::default();
-        let first = jobs.turn("first", 1).await;
-        assert!(jobs.turn("gone", 1).now_or_never().is_none());
+        let first = jobs.wait_for_slot("first", 1).await;
+        assert!(jobs.wait_for_slot("gone", 1).now_or_never().is_none());
         drop(first);
         assert_eq!(jobs.progress("gone"), None);
-        assert!(jobs.turn("next", 1).now_or_never().is_some());
+        assert!(jobs.wait_for_slot("next", 1).now_or_never().is_some());
     }
 }

@@ -40,7 +40,7 @@ pub struct ViewPlan {
 
 /// A transformation with the positions of its inputs.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Computed {
+pub struct ComputedFeature {
     /// The expression to evaluate.
     pub formula: Arc<Formula>,
     /// The positions of its inputs in the vector.
@@ -59,7 +59,7 @@ pub struct ServicePlan {
     /// The features that the caller must provide.
     pub request: Vec<RequestFeature>,
     /// The transformations.
-    pub computed: Vec<Computed>,
+    pub computed: Vec<ComputedFeature>,
 }
 
 /// Schemas by view name.
@@ -67,40 +67,40 @@ pub type Schemas = BTreeMap<String, Arc<InstalledView>>;
 
 /// Cached plans for the current copy of the catalog; they are dropped when the catalog changes. Clones share them.
 #[derive(Clone, Default)]
-pub struct Plans {
-    kept: Arc<Mutex<Kept>>,
+pub struct PlanCache {
+    inner: Arc<Mutex<CachedPlans>>,
 }
 
 #[derive(Default)]
-struct Kept {
-    of: Arc<ControlState>,
+struct CachedPlans {
+    catalog: Arc<ControlState>,
     plans: BTreeMap<String, Arc<ServicePlan>>,
 }
 
-impl Plans {
+impl PlanCache {
     /// The cached plan of a service, if it was made from exactly this copy.
-    pub fn find(&self, catalog: &Arc<ControlState>, service: &str) -> Option<Arc<ServicePlan>> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let plan = kept.plans.get(service).cloned();
-        plan.filter(|_| Arc::ptr_eq(&kept.of, catalog))
+    pub fn get(&self, catalog: &Arc<ControlState>, service: &str) -> Option<Arc<ServicePlan>> {
+        let cache = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let plan = cache.plans.get(service).cloned();
+        plan.filter(|_| Arc::ptr_eq(&cache.catalog, catalog))
     }
 
     /// Caches a plan that was made from this copy.
-    pub fn keep(&self, catalog: Arc<ControlState>, service: String, plan: Arc<ServicePlan>) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if !Arc::ptr_eq(&kept.of, &catalog) {
-            *kept = Kept {
-                of: catalog,
+    pub fn insert(&self, catalog: Arc<ControlState>, service: String, plan: Arc<ServicePlan>) {
+        let mut cache = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        if !Arc::ptr_eq(&cache.catalog, &catalog) {
+            *cache = CachedPlans {
+                catalog: catalog,
                 plans: BTreeMap::new(),
             };
         }
-        kept.plans.insert(service, plan);
+        cache.plans.insert(service, plan);
     }
 }
 
 impl ServicePlan {
     /// The plan of a service according to a copy of the catalog.
-    pub fn declared(catalog: &ControlState, service: &str) -> Result<Self, Failure> {
+    pub fn from_catalog(catalog: &ControlState, service: &str) -> Result<Self, Failure> {
         let declared = catalog
             .services
             .get(service)
@@ -135,13 +135,13 @@ impl ServicePlan {
                     format!("transformation `{}`: {reason}", transformation.name),
                 )
             })?;
-            plan.compute(&Arc::new(formula));
+            plan.add_transformation(&Arc::new(formula));
         }
         Ok(plan)
     }
 
     /// The number of features that come from views.
-    pub fn stored(&self) -> usize {
+    pub fn stored_count(&self) -> usize {
         self.names.len() - self.request.len() - self.computed.len()
     }
 
@@ -150,20 +150,20 @@ impl ServicePlan {
     }
 
     /// Appends a transformation, if the plan has all its inputs.
-    pub fn compute(&mut self, formula: &Arc<Formula>) {
+    pub fn add_transformation(&mut self, formula: &Arc<Formula>) {
         let positions = formula.inputs.iter().map(|name| self.position(name));
         if let Some(positions) = positions.collect() {
             self.names.push(formula.name.clone());
             self.data_types.push(formula.data_type);
             let formula = Arc::clone(formula);
-            self.computed.push(Computed { formula, positions });
+            self.computed.push(ComputedFeature { formula, positions });
         }
     }
 
     /// The features that a model reads through transformations.
-    fn behind<'a>(&'a self, model: &[SignatureField]) -> BTreeSet<&'a String> {
+    fn transitive_inputs<'a>(&'a self, model: &[SignatureField]) -> BTreeSet<&'a String> {
         let mut read = BTreeSet::new();
-        for Computed { formula, .. } in self.computed.iter().rev() {
+        for ComputedFeature { formula, .. } in self.computed.iter().rev() {
             if read.contains(&formula.name) || model.iter().any(|field| field.name == formula.name) {
                 read.extend(&formula.inputs);
             }
@@ -173,14 +173,14 @@ impl ServicePlan {
 
     fn select(&mut self, view: &Arc<InstalledView>, selection: &ViewSelection) -> Result<(), Failure> {
         let known = view.definition.feature_names();
-        let wanted = if selection.features.is_empty() {
+        let selected = if selection.features.is_empty() {
             &known
         } else {
             &selection.features
         };
         let first = self.names.len();
-        let mut sources = Vec::with_capacity(wanted.len());
-        for feature in wanted {
+        let mut sources = Vec::with_capacity(selected.len());
+        for feature in selected {
             let position = known.iter().position(|name| name == feature).ok_or_else(|| {
                 let (view, known) = (&selection.view, quoted(&known));
                 Failure::invalid(
@@ -206,44 +206,44 @@ impl ServicePlan {
         Ok(())
     }
 
-    /// A smaller plan, without the parts that the model does not use and that `given` has no columns for: request features, views
+    /// A smaller plan, without the parts that the model does not use and that `provided` has no columns for: request features, views
     /// whose join keys are missing, and what is computed from these. `None` if there are no such parts.
-    pub fn without_missing(&self, model: &[SignatureField], given: &TableRows) -> Option<Self> {
-        let behind = LazyCell::new(|| self.behind(model));
-        let is_read = |name: &String| model.iter().any(|field| field.name == *name) || behind.contains(name);
-        let is_given = |name: &str| given.column(name).is_some();
+    pub fn without_missing(&self, model: &[SignatureField], provided: &TableRows) -> Option<Self> {
+        let transitive = LazyCell::new(|| self.transitive_inputs(model));
+        let is_read = |name: &String| model.iter().any(|field| field.name == *name) || transitive.contains(name);
+        let is_provided = |name: &str| provided.column(name).is_some();
         let names_of = |view: &ViewPlan| view.first..view.first + view.sources.len();
         let keeps_view = |view: &&ViewPlan| {
-            view.keys.iter().all(|key| is_given(&key.name)) || self.names[names_of(view)].iter().any(is_read)
+            view.keys.iter().all(|key| is_provided(&key.name)) || self.names[names_of(view)].iter().any(is_read)
         };
-        let keeps_feature = |feature: &&RequestFeature| is_given(&feature.name) || is_read(&feature.name);
+        let keeps_feature = |feature: &&RequestFeature| is_provided(&feature.name) || is_read(&feature.name);
         if self.views.iter().all(|view| keeps_view(&view))
             && self.request.iter().all(|feature| keeps_feature(&feature))
         {
             return None;
         }
-        let mut lean = Self {
+        let mut pruned = Self {
             request: self.request.iter().filter(keeps_feature).cloned().collect(),
             ..Self::default()
         };
         for view in self.views.iter().filter(keeps_view) {
-            let first = lean.names.len();
-            lean.names.extend_from_slice(&self.names[names_of(view)]);
-            lean.data_types
+            let first = pruned.names.len();
+            pruned.names.extend_from_slice(&self.names[names_of(view)]);
+            pruned.data_types
                 .extend_from_slice(&self.data_types[names_of(view)]);
-            lean.views.push(ViewPlan {
+            pruned.views.push(ViewPlan {
                 first,
                 ..view.clone()
             });
         }
-        lean.names
-            .extend(lean.request.iter().map(|feature| feature.name.clone()));
-        lean.data_types
-            .extend(lean.request.iter().map(|feature| feature.data_type));
+        pruned.names
+            .extend(pruned.request.iter().map(|feature| feature.name.clone()));
+        pruned.data_types
+            .extend(pruned.request.iter().map(|feature| feature.data_type));
         self.computed
             .iter()
-            .for_each(|computed| lean.compute(&computed.formula));
-        Some(lean)
+            .for_each(|computed| pruned.add_transformation(&computed.formula));
+        Some(pruned)
     }
 
     /// The features that models can read, with the kind that they treat them as.

@@ -20,24 +20,24 @@ use crate::error::Failure;
 use crate::group_client::{GroupClient, same_named};
 
 /// How long a total is cached.
-const USED_FOR: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 /// The maximum number of groups read concurrently for one total.
-const GROUPS_AT_ONCE: usize = 16;
+const CONCURRENT_GROUPS_MAX: usize = 16;
 /// The maximum number of idle senders that are cached.
-const REMEMBERED_MAX: usize = 10_000;
+const CACHED_SENDERS_MAX: usize = 10_000;
 
 /// A sender's cached total. Pushes serialize on this lock, so that only one refreshes it.
-type Account = Arc<tokio::sync::Mutex<Option<Sum>>>;
+type Account = Arc<tokio::sync::Mutex<Option<RowTotal>>>;
 
 /// The cached row counts of senders with a quota.
 #[derive(Debug, Default)]
 pub struct StoredRows(Mutex<HashMap<String, Account>>);
 
 #[derive(Debug, Clone, Copy)]
-struct Sum {
+struct RowTotal {
     rows: u64,
     /// When the first rows expire; [`Timestamp::MAX`] if none do.
-    first_end: Timestamp,
+    first_expiry: Timestamp,
     read_at: Instant,
 }
 
@@ -50,18 +50,18 @@ impl StoredRows {
         caller: &Caller,
         (rows, now): (u64, Timestamp),
     ) -> Result<(), Failure> {
-        let Some((name, most)) = caller.stored_rows_max().filter(|_| rows > 0) else {
+        let Some((name, limit)) = caller.stored_rows_max().filter(|_| rows > 0) else {
             return Ok(());
         };
         let account = self.account(&name);
-        let mut known = account.lock().await;
-        let sum = match known.filter(|sum| sum.read_at.elapsed() < USED_FOR) {
+        let mut cached = account.lock().await;
+        let sum = match cached.filter(|sum| sum.read_at.elapsed() < CACHE_TTL) {
             Some(sum) => sum,
-            None => Sum::read(groups, catalog, caller, Key::StoredRows(name, now.plus_micros(1))).await?,
+            None => RowTotal::read(groups, catalog, caller, Key::StoredRows(name, now.plus_micros(1))).await?,
         };
-        let sum = known.insert(sum);
-        if sum.rows.saturating_add(rows) > most {
-            return Err(sum.refusal(&caller.by, rows, most).into());
+        let sum = cached.insert(sum);
+        if sum.rows.saturating_add(rows) > limit {
+            return Err(sum.quota_error(&caller.by, rows, limit).into());
         }
         sum.rows += rows;
         Ok(())
@@ -69,14 +69,14 @@ impl StoredRows {
 
     fn account(&self, name: &str) -> Account {
         let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if accounts.len() >= REMEMBERED_MAX {
+        if accounts.len() >= CACHED_SENDERS_MAX {
             accounts.retain(|_, account| Arc::strong_count(account) > 1);
         }
         Arc::clone(accounts.entry(name.to_owned()).or_default())
     }
 }
 
-impl Sum {
+impl RowTotal {
     /// Adds up a sender's counts in all groups, from the key `from` on.
     async fn read(
         groups: &GroupClient,
@@ -84,43 +84,43 @@ impl Sum {
         caller: &Caller,
         from: Key,
     ) -> Result<Self, Failure> {
-        let made = catalog
+        let created = catalog
             .placements
             .iter()
-            .filter(|(_, placement)| placement.is_made());
-        let made = made.map(|(group, _)| *group);
-        let made: Vec<GroupId> = made.filter(|group| *group != GroupId::CONTROL).collect();
-        let mut counts = stream::iter(made)
+            .filter(|(_, placement)| placement.is_created());
+        let created = created.map(|(group, _)| *group);
+        let created: Vec<GroupId> = created.filter(|group| *group != GroupId::CONTROL).collect();
+        let mut counts = stream::iter(created)
             .map(|group| groups.scan_all(caller, group, from.clone(), same_named, Consistency::Local))
-            .buffer_unordered(GROUPS_AT_ONCE);
-        let (mut rows, mut first_end) = (0_u64, Timestamp::MAX);
-        while let Some(of_group) = counts.next().await {
-            for count in of_group? {
+            .buffer_unordered(CONCURRENT_GROUPS_MAX);
+        let (mut rows, mut first_expiry) = (0_u64, Timestamp::MAX);
+        while let Some(group_counts) = counts.next().await {
+            for count in group_counts? {
                 if let (Key::StoredRows(_, until), Record::Number(more)) = count {
-                    (rows, first_end) = (rows.saturating_add(more), first_end.min(until));
+                    (rows, first_expiry) = (rows.saturating_add(more), first_expiry.min(until));
                 }
             }
         }
         Ok(Self {
             rows,
-            first_end,
+            first_expiry,
             read_at: Instant::now(),
         })
     }
 
-    fn refusal(&self, sender: &str, rows: u64, most: u64) -> Rejection {
+    fn quota_error(&self, sender: &str, rows: u64, limit: u64) -> Rejection {
         let mut hint = "ask an admin for a higher limit".to_owned();
-        if self.first_end < Timestamp::MAX {
-            let end = moment_text(self.first_end.micros());
+        if self.first_expiry < Timestamp::MAX {
+            let expiry = moment_text(self.first_expiry.micros());
             hint.push_str(&format!(
-                ", or try again when the oldest rows expire, at {end}"
+                ", or try again when the oldest rows expire, at {expiry}"
             ));
         }
         Rejection::WrongState {
             kind: "sender".to_owned(),
             name: sender.to_owned(),
             state: format!(
-                "at {} rows, and its limit `stored_rows` of {most} has no room for {rows} more",
+                "at {} rows, and its limit `stored_rows` of {limit} has no room for {rows} more",
                 self.rows
             ),
             hint,

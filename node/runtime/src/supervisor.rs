@@ -14,14 +14,14 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use actors::{keep, start};
+pub use actors::{supervise, actor_factory};
 
 use crate::error::Failure;
 
 /// The pause before a loop is restarted after a panic.
-const RESTART_PAUSE: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// Time limit for all loops, and then for all actors, to stop.
-const STOP_LIMIT: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The root of all background work. Clones share it.
 #[derive(Clone)]
@@ -70,7 +70,7 @@ impl RootSupervisor {
                     }
                     if stopping
                         // sleep: a loop that panics repeatedly should not fill the log.
-                        .run_until_cancelled(tokio::time::sleep(RESTART_PAUSE))
+                        .run_until_cancelled(tokio::time::sleep(RESTART_DELAY))
                         .await
                         .is_none()
                     {
@@ -84,14 +84,14 @@ impl RootSupervisor {
     pub async fn stop(&self) {
         self.stopping.cancel();
         let mut loops = std::mem::take(&mut *self.loops.lock().unwrap_or_else(PoisonError::into_inner));
-        if tokio::time::timeout(STOP_LIMIT, async { while loops.join_next().await.is_some() {} })
+        if tokio::time::timeout(STOP_TIMEOUT, async { while loops.join_next().await.is_some() {} })
             .await
             .is_err()
         {
             tracing::warn!("background loops did not stop in time");
         }
         self.root
-            .stop_children_and_wait(Some("node shutdown".to_owned()), Some(STOP_LIMIT))
+            .stop_children_and_wait(Some("node shutdown".to_owned()), Some(STOP_TIMEOUT))
             .await;
         self.root.stop(Some("node shutdown".to_owned()));
     }

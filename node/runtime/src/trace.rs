@@ -23,7 +23,7 @@ use crate::error::Failure;
 /// The W3C Trace Context header with the caller's trace and span.
 pub const PARENT: &str = "traceparent";
 /// By default, one in this many requests is traced.
-const ONE_IN: u32 = 100;
+const SAMPLE_ONE_IN_DEFAULT: u32 = 100;
 
 /// The OTLP collector settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,16 +42,16 @@ pub struct Tracer(Option<SdkTracer>);
 #[derive(Debug)]
 pub struct Trace {
     tracer: SdkTracer,
-    here: Context,
+    context: Context,
 }
 
 /// An open span, which ends when dropped.
 #[derive(Debug)]
-pub struct Hop(Span);
+pub struct SpanGuard(Span);
 
 impl Collector {
     /// The collector that the options name, if any.
-    pub fn given(endpoint: Option<String>, one_in: Option<u32>) -> Result<Option<Self>, Failure> {
+    pub fn from_options(endpoint: Option<String>, one_in: Option<u32>) -> Result<Option<Self>, Failure> {
         let Some(endpoint) = endpoint else {
             return one_in.map_or(Ok(None), |_| {
                 Err(Failure::invalid("trace-one-in", "it needs --otlp-endpoint"))
@@ -62,7 +62,7 @@ impl Collector {
             let reason = "expected http://HOST:PORT; for TLS or passwords, forward traces through a local collector";
             return Err(Failure::invalid("otlp-endpoint", reason));
         }
-        let one_in = one_in.unwrap_or(ONE_IN);
+        let one_in = one_in.unwrap_or(SAMPLE_ONE_IN_DEFAULT);
         Ok(Some(Self { endpoint, one_in }))
     }
 }
@@ -78,14 +78,14 @@ impl Tracer {
             let exporter = exporter
                 .inspect_err(|error| tracing::error!(%error, "cannot create the trace exporter; tracing is disabled"))
                 .ok()?;
-            let share = if *one_in == 0 {
+            let ratio = if *one_in == 0 {
                 0.0
             } else {
                 1.0 / f64::from(*one_in)
             };
             let instance = KeyValue::new("service.instance.id", node.to_string());
             let provider = SdkTracerProvider::builder()
-                .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(share))))
+                .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(ratio))))
                 .with_resource(
                     Resource::builder()
                         .with_service_name("covey")
@@ -99,20 +99,20 @@ impl Tracer {
     }
 
     /// Starts the span of a call with this id, if it is sampled. `parent` is the value of the [`PARENT`] header.
-    pub fn arrive(&self, method: &str, id: &str, parent: Option<&str>) -> Option<(Hop, Arc<Trace>)> {
+    pub fn start_request(&self, method: &str, id: &str, parent: Option<&str>) -> Option<(SpanGuard, Arc<Trace>)> {
         let tracer = self.0.as_ref()?;
-        let given = parent.map(|parent| (PARENT.to_owned(), parent.to_owned()));
-        let given: HashMap<String, String> = given.into_iter().collect();
-        let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &given);
+        let headers = parent.map(|parent| (PARENT.to_owned(), parent.to_owned()));
+        let headers: HashMap<String, String> = headers.into_iter().collect();
+        let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &headers);
         let span = tracer.span_builder(method.to_owned()).with_kind(SpanKind::Server);
         let mut span = span.start_with_context(tracer, &parent);
         if !span.span_context().is_sampled() {
             return None;
         }
         span.set_attribute(KeyValue::new("covey.request.id", id.to_owned()));
-        let here = Context::new().with_remote_span_context(span.span_context().clone());
+        let context = Context::new().with_remote_span_context(span.span_context().clone());
         let tracer = tracer.clone();
-        Some((Hop(span), Arc::new(Trace { tracer, here })))
+        Some((SpanGuard(span), Arc::new(Trace { tracer, context })))
     }
 }
 
@@ -120,22 +120,22 @@ impl Trace {
     /// The value of [`PARENT`] for a call to another node.
     pub fn parent(&self) -> Option<String> {
         let mut headers: HashMap<String, String> = HashMap::new();
-        TraceContextPropagator::new().inject_context(&self.here, &mut headers);
+        TraceContextPropagator::new().inject_context(&self.context, &mut headers);
         headers.remove(PARENT)
     }
 
     /// Starts the span of a log entry, covering forwarding to the leader, replication and apply.
-    pub fn commit(&self, group: GroupId, leader: Option<NodeId>) -> Hop {
+    pub fn commit(&self, group: GroupId, leader: Option<NodeId>) -> SpanGuard {
         let leader = leader.map(|node| KeyValue::new("covey.leader", node.to_string()));
         let attributes = leader
             .into_iter()
             .chain([KeyValue::new("covey.group", group.to_string())]);
         let span = self.tracer.span_builder("commit").with_attributes(attributes);
-        Hop(span.start_with_context(&self.tracer, &self.here))
+        SpanGuard(span.start_with_context(&self.tracer, &self.context))
     }
 }
 
-impl Hop {
+impl SpanGuard {
     /// Ends the span of a call with the name of its status code.
     pub fn end(mut self, code: &str) {
         if code != "Ok" {
@@ -150,18 +150,18 @@ mod tests {
 
     #[test]
     fn a_collector_has_a_plain_address_without_a_password() {
-        let given = |endpoint: &str| Collector::given(Some(endpoint.to_owned()), None);
-        assert_eq!(given("http://127.0.0.1:4317").unwrap().unwrap().one_in, ONE_IN);
-        for wrong in [
+        let parse = |endpoint: &str| Collector::from_options(Some(endpoint.to_owned()), None);
+        assert_eq!(parse("http://127.0.0.1:4317").unwrap().unwrap().one_in, SAMPLE_ONE_IN_DEFAULT);
+        for invalid in [
             "127.0.0.1:4317",
             "https://127.0.0.1:4317",
             "http://ada:secret@127.0.0.1:4317",
         ] {
             assert!(
-                !given(wrong).unwrap_err().to_string().contains("secret"),
-                "{wrong}"
+                !parse(invalid).unwrap_err().to_string().contains("secret"),
+                "{invalid}"
             );
         }
-        assert!(Collector::given(None, Some(1)).is_err());
+        assert!(Collector::from_options(None, Some(1)).is_err());
     }
 }

@@ -20,12 +20,12 @@ pub(super) struct Permit {
 
 impl Admission {
     /// A permit, unless there are already `limit` of them.
-    pub(super) fn enter(&self, limit: u32) -> Option<Permit> {
-        let one_more = |waiting: u32| (waiting < limit).then_some(waiting + 1);
-        let entered = self
+    pub(super) fn try_acquire(&self, limit: u32) -> Option<Permit> {
+        let increment = |waiting: u32| (waiting < limit).then_some(waiting + 1);
+        let acquired = self
             .waiting
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, one_more);
-        entered.ok().map(|_| Permit {
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, increment);
+        acquired.ok().map(|_| Permit {
             waiting: Arc::clone(&self.waiting),
         })
     }
@@ -47,13 +47,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_queue_refuses_until_a_permit_comes_back() {
+    fn full_queue_rejects_until_a_permit_is_released() {
         let admission = Admission::default();
-        let first = admission.enter(2).expect("the queue is empty");
-        let _second = admission.enter(2).expect("one more fits");
-        assert!(admission.enter(2).is_none());
+        let first = admission.try_acquire(2).expect("the queue is empty");
+        let _second = admission.try_acquire(2).expect("one more fits");
+        assert!(admission.try_acquire(2).is_none());
         drop(first);
         assert_eq!(admission.waiting(), 1);
-        assert!(admission.enter(2).is_some());
+        assert!(admission.try_acquire(2).is_some());
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Cache {
     /// The size of the young vectors in bytes.
     young_bytes: usize,
     old: Generation,
-    spent: Option<Generation>,
+    evicted: Option<Generation>,
 }
 
 impl Cache {
@@ -52,7 +52,7 @@ impl Cache {
             // Preallocate the previous size, because growing would rehash all entries at once.
             let young = Generation::with_capacity(self.young.len());
             let old = std::mem::replace(&mut self.young, young);
-            self.spent = Some(std::mem::replace(&mut self.old, old));
+            self.evicted = Some(std::mem::replace(&mut self.old, old));
             self.young_bytes = 0;
         }
         if self.young.insert(vector, prediction).is_none() {
@@ -61,13 +61,13 @@ impl Cache {
     }
 
     /// Takes the evicted generation, so that the caller can free it.
-    pub(super) fn take_spent(&mut self) -> Option<impl Send + use<>> {
-        self.spent.take()
+    pub(super) fn take_evicted(&mut self) -> Option<impl Send + use<>> {
+        self.evicted.take()
     }
 }
 
 /// The bits of one row of a frame as a key for the cache.
-pub(super) fn vector(frame: &Frame, row: usize) -> Vector {
+pub(super) fn row_key(frame: &Frame, row: usize) -> Vector {
     // Exact capacity for numeric columns.
     let mut bits = Vec::with_capacity(frame.columns().len() * size_of::<f64>());
     for column in frame.columns() {
@@ -91,17 +91,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_text_is_not_an_empty_one() {
+    fn null_string_differs_from_empty_string() {
         let text = Column::text("c", vec![None, Some(String::new()), Some(String::new())]);
         let frame = Frame::new(vec![text, Column::float("x", vec![0.0, 0.0, -0.0])]).unwrap();
-        let bits: Vec<Vector> = (0..3).map(|row| vector(&frame, row)).collect();
+        let bits: Vec<Vector> = (0..3).map(|row| row_key(&frame, row)).collect();
         assert_ne!(bits[0], bits[1]);
         assert_ne!(bits[1], bits[2]);
-        assert_eq!(bits[1], vector(&frame, 1));
+        assert_eq!(bits[1], row_key(&frame, 1));
     }
 
     #[test]
-    fn the_cache_is_bounded_and_keeps_what_is_asked_for() {
+    fn cache_is_bounded_and_keeps_recently_used_entries() {
         let mut cache = Cache::default();
         let key = |number: usize| number.to_be_bytes().to_vec().into_boxed_slice();
         for number in 0..2 * ENTRIES_MAX {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn large_vectors_push_others_out_by_their_bytes() {
+    fn large_vectors_are_evicted_by_size() {
         let mut cache = Cache::default();
         let key = |number: usize| {
             let mut key = vec![0; BYTES_MAX / 8];

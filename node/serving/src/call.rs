@@ -1,7 +1,7 @@
 //! A call: one execution of a model, for the rows of one or several requests.
 //!
 //! Invariants: batching does not change any request's result bits. A panic fails only the call. A call that outlives its
-//! [`Patience`] neither holds a compute pool slot nor blocks other versions; until it ends, its version gets no other call on
+//! [`CallTimeout`] neither holds a compute pool slot nor blocks other versions; until it ends, its version gets no other call on
 //! this node.
 
 mod part;
@@ -12,142 +12,142 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_ml::Frame;
-use covey_registry::scorer::Answers;
-use covey_runtime::error::{Failure, chain, readable};
+use covey_registry::scorer::ModelScores;
+use covey_runtime::error::{Failure, chain, format_timestamps};
 use covey_runtime::metrics::ModelFault;
 use tokio::time::Instant;
 
-use super::loaded::Loaded;
-use super::patience::Patience;
-use super::{trial, unanswered};
-use part::Part;
-pub(super) use part::Scored;
+use super::loaded::LoadedVersion;
+use super::timeout::CallTimeout;
+use super::{warm_up, failed_rows};
+use part::PendingRows;
+pub(super) use part::ScoredRows;
 
 /// Longer calls run in the compute pool, so that they do not block other requests. The handoff takes about a tenth of this.
 pub(super) const INLINE_MAX: Duration = Duration::from_micros(200);
 
 /// Scores the rows of one request.
 pub(super) async fn score_one(
-    loaded: &Arc<Loaded>,
+    loaded: &Arc<LoadedVersion>,
     inputs: &Arc<Frame>,
-    patience: Patience<'_>,
-) -> Result<Scored, Failure> {
-    let part = Part::of(loaded, inputs)?;
-    let is_open = part.open().rows() > 0;
-    let (answers, took) = match is_open {
-        true => compute(loaded, Arc::clone(part.open()), patience).await?,
+    call_timeout: CallTimeout<'_>,
+) -> Result<ScoredRows, Failure> {
+    let part = PendingRows::new(loaded, inputs)?;
+    let has_misses = part.uncached().rows() > 0;
+    let (scores, elapsed) = match has_misses {
+        true => compute(loaded, Arc::clone(part.uncached()), call_timeout).await?,
         false => Default::default(),
     };
-    trial::learn(loaded, inputs);
-    Ok(complete(loaded, (part, inputs), answers, (is_open.into(), took)))
+    warm_up::observe_rows(loaded, inputs);
+    Ok(complete(loaded, (part, inputs), scores, (has_misses.into(), elapsed)))
 }
 
 /// Builds a request's result from its share of a call's scores.
 fn complete(
-    loaded: &Loaded,
-    (part, inputs): (Part, &Frame),
-    computed: Answers,
+    loaded: &LoadedVersion,
+    (part, inputs): (PendingRows, &Frame),
+    computed: ModelScores,
     call: (u64, Duration),
-) -> Scored {
+) -> ScoredRows {
     let mut scored = part.complete(loaded, computed, call);
-    scored.reasons = unanswered::reasons(loaded, inputs, &mut scored.answers);
+    scored.reasons = failed_rows::reasons(loaded, inputs, &mut scored.scores);
     scored
 }
 
 /// Scores several requests in one call, and returns the results in request order. If a single request may have caused an error,
 /// the others must be scored without it.
 pub(super) async fn score(
-    loaded: &Arc<Loaded>,
-    asked: &[&Arc<Frame>],
-    patience: impl Into<Patience<'_>>,
-) -> Result<Vec<Scored>, Failure> {
-    let patience = patience.into();
-    let parts = asked.iter().map(|inputs| Part::of(loaded, inputs));
-    let parts: Vec<Part> = parts.collect::<Result<_, _>>()?;
-    let open: Vec<&Arc<Frame>> = parts
+    loaded: &Arc<LoadedVersion>,
+    requests: &[&Arc<Frame>],
+    call_timeout: impl Into<CallTimeout<'_>>,
+) -> Result<Vec<ScoredRows>, Failure> {
+    let call_timeout = call_timeout.into();
+    let parts = requests.iter().map(|inputs| PendingRows::new(loaded, inputs));
+    let parts: Vec<PendingRows> = parts.collect::<Result<_, _>>()?;
+    let uncached: Vec<&Arc<Frame>> = parts
         .iter()
-        .map(Part::open)
-        .filter(|open| open.rows() > 0)
+        .map(PendingRows::uncached)
+        .filter(|uncached| uncached.rows() > 0)
         .collect();
-    let (answers, took) = match open.as_slice() {
+    let (scores, elapsed) = match uncached.as_slice() {
         [] => Default::default(),
-        [one] => compute(loaded, Arc::clone(one), patience).await?,
+        [one] => compute(loaded, Arc::clone(one), call_timeout).await?,
         several => {
-            let begun = Instant::now();
+            let started = Instant::now();
             let rows = Frame::concat(several);
             let rows = rows.map_err(|error| Failure::invalid("rows", error.to_string()))?;
-            loaded.pace().joined(several.len(), begun.elapsed());
-            compute(loaded, Arc::new(rows), patience).await?
+            loaded.cost_model().record_batching(several.len(), started.elapsed());
+            compute(loaded, Arc::new(rows), call_timeout).await?
         }
     };
-    asked.iter().for_each(|inputs| trial::learn(loaded, inputs));
+    requests.iter().for_each(|inputs| warm_up::observe_rows(loaded, inputs));
     let (mut first, mut executions) = (0, 1);
-    let scored = parts.into_iter().zip(asked).map(|(part, inputs)| {
-        let rows = first..first + part.open().rows();
+    let scored = parts.into_iter().zip(requests).map(|(part, inputs)| {
+        let rows = first..first + part.uncached().rows();
         first = rows.end;
         let counted = if rows.is_empty() {
             0
         } else {
             std::mem::take(&mut executions)
         };
-        complete(loaded, (part, inputs), answers.of_rows(rows), (counted, took))
+        complete(loaded, (part, inputs), scores.slice(rows), (counted, elapsed))
     });
     Ok(scored.collect())
 }
 
 /// Scores rows independently: a row that fails gets a reason, and the others get their predictions.
-pub(super) async fn row_by_row(
-    loaded: &Arc<Loaded>,
+pub(super) async fn score_row_by_row(
+    loaded: &Arc<LoadedVersion>,
     rows: &Arc<Frame>,
-    patience: Patience<'_>,
-) -> Result<Scored, Failure> {
-    if !loaded.is_row_by_row() {
-        return in_parts(loaded, rows, each(0..rows.rows()), patience).await;
+    call_timeout: CallTimeout<'_>,
+) -> Result<ScoredRows, Failure> {
+    if !loaded.is_batchable() {
+        return score_ranges(loaded, rows, single_rows(0..rows.rows()), call_timeout).await;
     }
-    match compute(loaded, Arc::clone(rows), patience).await {
-        Ok((answers, took)) => Ok(Scored::of(loaded, rows, (answers, took))),
-        Err(failure) => after(failure, loaded, rows, patience).await,
+    match compute(loaded, Arc::clone(rows), call_timeout).await {
+        Ok((scores, elapsed)) => Ok(ScoredRows::new(loaded, rows, (scores, elapsed))),
+        Err(failure) => retry_separately(failure, loaded, rows, call_timeout).await,
     }
 }
 
 /// Retries the rows separately after a call failed, if a single row may be the cause.
-pub(super) async fn after(
+pub(super) async fn retry_separately(
     failure: Failure,
-    loaded: &Arc<Loaded>,
+    loaded: &Arc<LoadedVersion>,
     rows: &Arc<Frame>,
-    patience: Patience<'_>,
-) -> Result<Scored, Failure> {
+    call_timeout: CallTimeout<'_>,
+) -> Result<ScoredRows, Failure> {
     let count = rows.rows();
     if count == 1 {
-        return Ok(Scored::nothing(loaded, of_row(failure)?));
+        return Ok(ScoredRows::failed_row(loaded, row_error(failure)?));
     }
-    let mut parts = divided(failure, 0..count)?;
-    if !loaded.is_row_by_row() {
-        parts = each(0..count);
+    let mut parts = split_failed(failure, 0..count)?;
+    if !loaded.is_batchable() {
+        parts = single_rows(0..count);
     }
-    in_parts(loaded, rows, parts, patience).await
+    score_ranges(loaded, rows, parts, call_timeout).await
 }
 
 /// Scores a stack of row ranges, and splits any range that fails because of one of its rows.
-async fn in_parts(
-    loaded: &Arc<Loaded>,
+async fn score_ranges(
+    loaded: &Arc<LoadedVersion>,
     rows: &Arc<Frame>,
     mut parts: Vec<Range<usize>>,
-    patience: Patience<'_>,
-) -> Result<Scored, Failure> {
-    let mut all = Scored::default();
+    call_timeout: CallTimeout<'_>,
+) -> Result<ScoredRows, Failure> {
+    let mut all = ScoredRows::default();
     while let Some(part) = parts.pop() {
-        if !patience.is_wanted() {
-            return Err(late(loaded));
+        if !call_timeout.is_awaited() {
+            return Err(deadline_error(loaded));
         }
         // The previous range may have crashed an external model's process.
-        loaded.model.recovered(patience.until).await;
-        let some = rows.slice(part.clone());
-        let some = Arc::new(some.map_err(|error| Failure::invalid("rows", error.to_string()))?);
-        match compute(loaded, Arc::clone(&some), patience).await {
-            Ok(computed) => all.append(Scored::of(loaded, &some, computed)),
-            Err(failure) if part.len() == 1 => all.append(Scored::nothing(loaded, of_row(failure)?)),
-            Err(failure) => parts.extend(divided(failure, part)?),
+        loaded.model.wait_for_recovery(call_timeout.deadline).await;
+        let chunk = rows.slice(part.clone());
+        let chunk = Arc::new(chunk.map_err(|error| Failure::invalid("rows", error.to_string()))?);
+        match compute(loaded, Arc::clone(&chunk), call_timeout).await {
+            Ok(computed) => all.append(ScoredRows::new(loaded, &chunk, computed)),
+            Err(failure) if part.len() == 1 => all.append(ScoredRows::failed_row(loaded, row_error(failure)?)),
+            Err(failure) => parts.extend(split_failed(failure, part)?),
         }
         // Short calls run inline, and there may be many of them.
         tokio::task::yield_now().await;
@@ -157,26 +157,26 @@ async fn in_parts(
 
 /// Splits a failed range, in reverse order. Rejections are cheap, so bisection finds the bad row in the fewest calls. A panic or
 /// crash should happen only once per bad row.
-fn divided(failure: Failure, rows: Range<usize>) -> Result<Vec<Range<usize>>, Failure> {
+fn split_failed(failure: Failure, rows: Range<usize>) -> Result<Vec<Range<usize>>, Failure> {
     match failure {
         Failure::Invalid { .. } => {
             let middle = rows.start + rows.len() / 2;
             Ok(vec![middle..rows.end, rows.start..middle])
         }
-        Failure::Internal { .. } => Ok(each(rows)),
+        Failure::Internal { .. } => Ok(single_rows(rows)),
         failure => Err(failure),
     }
 }
 
 /// One range per row, in reverse order.
-fn each(rows: Range<usize>) -> Vec<Range<usize>> {
+fn single_rows(rows: Range<usize>) -> Vec<Range<usize>> {
     rows.rev().map(|row| row..row + 1).collect()
 }
 
 /// The reason why a row has no prediction. Fails if the error is transient or not specific to the row.
-fn of_row(failure: Failure) -> Result<String, Failure> {
+fn row_error(failure: Failure) -> Result<String, Failure> {
     match failure {
-        Failure::Invalid { reason, .. } => Ok(readable(&reason)),
+        Failure::Invalid { reason, .. } => Ok(format_timestamps(&reason)),
         failure @ Failure::Internal { .. } => Ok(chain(&failure)),
         failure => Err(failure),
     }
@@ -184,81 +184,81 @@ fn of_row(failure: Failure) -> Result<String, Failure> {
 
 /// Scores rows and returns the elapsed time.
 async fn compute(
-    loaded: &Arc<Loaded>,
+    loaded: &Arc<LoadedVersion>,
     rows: Arc<Frame>,
-    patience: Patience<'_>,
-) -> Result<(Answers, Duration), Failure> {
-    let (begun, expected) = (Instant::now(), loaded.pace().expected(rows.rows()));
+    call_timeout: CallTimeout<'_>,
+) -> Result<(ModelScores, Duration), Failure> {
+    let (started, expected) = (Instant::now(), loaded.cost_model().estimate(rows.rows()));
     // An external model runs in its own process, so the call does not need a thread.
-    let asked = loaded.model.ask(&rows, patience.until);
-    let asked = tokio::select! {
+    let external = loaded.model.predict_external(&rows, call_timeout.deadline);
+    let external = tokio::select! {
         biased;
-        answers = asked => answers,
-        () = patience.ends_early(expected) => return Err(given_up(loaded, patience.until)),
+        scores = external => scores,
+        () = call_timeout.abandoned(expected) => return Err(abandoned_error(loaded, call_timeout.deadline)),
     };
-    if let Some(answers) = asked {
-        let (answers, took) = (answers?, begun.elapsed());
-        loaded.pace().called(rows.rows(), took);
-        loaded.account.worked(took);
-        return Ok((answers, took));
+    if let Some(scores) = external {
+        let (scores, elapsed) = (scores?, started.elapsed());
+        loaded.cost_model().record_call(rows.rows(), elapsed);
+        loaded.account.record_time(elapsed);
+        return Ok((scores, elapsed));
     }
-    let work = move |loaded: &Loaded| {
+    let work = move |loaded: &LoadedVersion| {
         fail::fail_point!("serving::call", |_| Err(Failure::invalid(
             "rows",
             "injected failure"
         )));
-        predict(loaded, &rows).inspect(|(_, took)| loaded.account.worked(*took))
+        predict(loaded, &rows).inspect(|(_, elapsed)| loaded.account.record_time(*elapsed))
     };
-    match !patience.is_strict && expected.is_some_and(|expected| expected <= INLINE_MAX) {
-        true if begun >= patience.until => Err(late(loaded)),
-        true if loaded.is_stuck() => Err(stuck(loaded)),
-        true => contained(loaded, work),
-        false => in_pool(loaded, (patience.until, patience.ends_early(expected)), work).await,
+    match !call_timeout.is_strict && expected.is_some_and(|expected| expected <= INLINE_MAX) {
+        true if started >= call_timeout.deadline => Err(deadline_error(loaded)),
+        true if loaded.is_stuck() => Err(stuck_error(loaded)),
+        true => catch_panic(loaded, work),
+        false => run_in_pool(loaded, (call_timeout.deadline, call_timeout.abandoned(expected)), work).await,
     }
 }
 
 /// Runs work for a model in the compute pool, until the deadline or cancellation.
-pub(super) async fn in_pool<T: Send + 'static>(
-    loaded: &Arc<Loaded>,
-    (until, is_over): (Instant, impl Future<Output = ()>),
-    work: impl FnOnce(&Loaded) -> Result<T, Failure> + Send + 'static,
+pub(super) async fn run_in_pool<T: Send + 'static>(
+    loaded: &Arc<LoadedVersion>,
+    (deadline, cancelled): (Instant, impl Future<Output = ()>),
+    work: impl FnOnce(&LoadedVersion) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     if loaded.is_stuck() {
-        return Err(stuck(loaded));
+        return Err(stuck_error(loaded));
     }
-    let own = Arc::clone(loaded);
-    let work = move || contained(&own, work);
-    match loaded.compute.run_until((until, is_over), work).await {
-        Ok(done) => done,
-        Err(call) if call.is_over() => Err(late(loaded)),
+    let model = Arc::clone(loaded);
+    let work = move || catch_panic(&model, work);
+    match loaded.compute.run_until((deadline, cancelled), work).await {
+        Ok(result) => result,
+        Err(call) if call.is_finished() => Err(deadline_error(loaded)),
         Err(call) => {
-            loaded.give_up(call);
-            Err(given_up(loaded, until))
+            loaded.abandon(call);
+            Err(abandoned_error(loaded, deadline))
         }
     }
 }
 
 /// Records an abandoned call that is still running, and returns its error.
-fn given_up(loaded: &Loaded, until: Instant) -> Failure {
-    loaded.count(ModelFault::Overdue, 1);
+fn abandoned_error(loaded: &LoadedVersion, deadline: Instant) -> Failure {
+    loaded.record_faults(ModelFault::Overdue, 1);
     let version = loaded.name();
     tracing::error!(
         version,
         "a call is still running after requests have missed their deadlines"
     );
-    let what = match Instant::now() < until {
+    let what = match Instant::now() < deadline {
         true => format!("{version}, which holds up other requests,"),
         false => version,
     };
     Failure::DeadlineExceeded { what }
 }
 
-fn late(loaded: &Loaded) -> Failure {
+fn deadline_error(loaded: &LoadedVersion) -> Failure {
     let what = loaded.name();
     Failure::DeadlineExceeded { what }
 }
 
-fn stuck(loaded: &Loaded) -> Failure {
+fn stuck_error(loaded: &LoadedVersion) -> Failure {
     Failure::Unavailable {
         what: loaded.name(),
         source: Some("an abandoned call is still running".into()),
@@ -266,13 +266,13 @@ fn stuck(loaded: &Loaded) -> Failure {
 }
 
 /// Turns a panic of the model into a failure, and counts it.
-pub(super) fn contained<T>(
-    loaded: &Loaded,
-    work: impl FnOnce(&Loaded) -> Result<T, Failure>,
+pub(super) fn catch_panic<T>(
+    loaded: &LoadedVersion,
+    work: impl FnOnce(&LoadedVersion) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     catch_unwind(AssertUnwindSafe(|| work(loaded))).unwrap_or_else(|panic| {
         let failure = Failure::panicked(loaded.name(), panic);
-        loaded.count(ModelFault::Panicked, 1);
+        loaded.record_faults(ModelFault::Panicked, 1);
         tracing::error!(
             version = loaded.name(),
             error = chain(&failure),
@@ -283,18 +283,18 @@ pub(super) fn contained<T>(
 }
 
 /// Scores rows and updates the model's latency estimate.
-pub(super) fn predict(loaded: &Loaded, rows: &Frame) -> Result<(Answers, Duration), Failure> {
-    let begun = Instant::now();
+pub(super) fn predict(loaded: &LoadedVersion, rows: &Frame) -> Result<(ModelScores, Duration), Failure> {
+    let started = Instant::now();
     fail::fail_point!("serving::model");
-    let answers = loaded.model.predict(rows)?;
-    let took = begun.elapsed();
-    let (given, expected) = (answers.predictions.len(), rows.rows());
-    if given != expected {
-        let reason = format!("it returned {given} predictions for {expected} rows");
+    let scores = loaded.model.predict(rows)?;
+    let elapsed = started.elapsed();
+    let (actual, expected) = (scores.predictions.len(), rows.rows());
+    if actual != expected {
+        let reason = format!("it returned {actual} predictions for {expected} rows");
         return Err(Failure::internal(loaded.name(), reason));
     }
-    loaded.pace().called(expected, took);
-    Ok((answers, took))
+    loaded.cost_model().record_call(expected, elapsed);
+    Ok((scores, elapsed))
 }
 
 #[cfg(test)]

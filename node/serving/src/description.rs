@@ -13,22 +13,22 @@ use covey_runtime::error::Failure;
 use covey_state::NodeId;
 use covey_state::deployment::DeploymentRecord;
 
-use super::seat::replica_of;
-use super::{ask_reports, ensemble, fitting};
+use super::queue_slot::replica_of;
+use super::{fetch_reports, ensemble, adapt};
 
 /// Describes a deployment. Fails if none of its replicas is ready.
 pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<ServedModel, Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(name);
     let record = record.ok_or_else(|| context.control.missing("deployment", name))?;
-    let reports = ask_reports(context, caller, std::slice::from_ref(record)).await;
-    let served = newest(record, &reports);
+    let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
+    let served = find_ready_versions(record, &reports);
     let served = served.ok_or_else(|| Failure::unavailable(replica_of(name)))?;
-    let Served { model, versions, of } = served;
+    let ReadyVersions { model, versions, newest_report } = served;
     let number = versions.last().copied().unwrap_or(0);
     let version = registry::version(context, caller, &model, number).await?;
-    let version = ensemble::described(context, caller, &record.spec, version).await?;
-    let inputs = fitting::inputs(context, caller, &version).await?.into_iter();
+    let version = ensemble::public_version(context, caller, &record.spec, version).await?;
+    let inputs = adapt::inputs(context, caller, &version).await?.into_iter();
     Ok(ServedModel {
         name: name.to_owned(),
         versions,
@@ -38,35 +38,35 @@ pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<
         inputs: inputs
             .map(|(name, data_type)| (name, Datatype::from(data_type)))
             .collect(),
-        own_inputs: version
+        raw_inputs: version
             .spec
             .signature
             .into_iter()
             .map(|field| field.name)
             .collect(),
-        answers: of.outputs.clone(),
-        classes: of.classes,
+        output_names: newest_report.outputs.clone(),
+        classes: newest_report.classes,
         replicas: record.replicas(),
         rows_max: READ_ROWS_MAX,
     })
 }
 
 /// The versions that a deployment's ready replicas serve.
-struct Served<'a> {
+struct ReadyVersions<'a> {
     model: String,
     /// In ascending order, at least one.
     versions: Vec<u64>,
     /// A report from a node that serves the last of them.
-    of: &'a node_v1::DeploymentReplicas,
+    newest_report: &'a node_v1::DeploymentReplicas,
 }
 
 /// `None` if no replica is ready. While a deployment changes its model, the declared one is preferred once it is ready.
-fn newest<'a>(
+fn find_ready_versions<'a>(
     record: &DeploymentRecord,
     reports: &'a BTreeMap<NodeId, Option<Vec<node_v1::DeploymentReplicas>>>,
-) -> Option<Served<'a>> {
-    let of_deployment = |report: &&node_v1::DeploymentReplicas| report.deployment == record.spec.name;
-    let found = reports.values().flatten().flatten().filter(of_deployment);
+) -> Option<ReadyVersions<'a>> {
+    let is_match = |report: &&node_v1::DeploymentReplicas| report.deployment == record.spec.name;
+    let found = reports.values().flatten().flatten().filter(is_match);
     let mut ready: Vec<(&str, u64, &node_v1::DeploymentReplicas)> = Vec::new();
     for report in found {
         let replicas = report.replicas.iter().filter(|replica| replica.state == "ready");
@@ -79,12 +79,12 @@ fn newest<'a>(
     let model = declared.or_else(|| ready.first().map(|(model, ..)| *model))?;
     ready.retain(|(served, ..)| *served == model);
     ready.sort_by_key(|(_, version, _)| *version);
-    let of = ready.last()?.2;
+    let newest_report = ready.last()?.2;
     ready.dedup_by_key(|(_, version, _)| *version);
-    Some(Served {
+    Some(ReadyVersions {
         model: model.to_owned(),
         versions: ready.iter().map(|(_, version, _)| *version).collect(),
-        of,
+        newest_report,
     })
 }
 
@@ -151,21 +151,21 @@ mod tests {
             (NodeId::new(4), None),
         ]
         .into();
-        let served = newest(&record(), &reports).unwrap();
+        let served = find_ready_versions(&record(), &reports).unwrap();
         assert_eq!(
             (served.model.as_str(), &served.versions[..]),
             ("delay", &[2, 3][..])
         );
-        assert_eq!(served.of.outputs, ["of 3"]);
+        assert_eq!(served.newest_report.outputs, ["of 3"]);
     }
 
     #[test]
-    fn the_declared_model_counts_as_soon_as_it_is_ready() {
+    fn declared_model_is_preferred_once_ready() {
         let before = report(1, ("other", 9), "ready");
         let reports = [before.clone()].into();
-        assert_eq!(newest(&record(), &reports).unwrap().model, "other");
+        assert_eq!(find_ready_versions(&record(), &reports).unwrap().model, "other");
         let reports = [before, report(2, ("delay", 1), "ready")].into();
-        assert_eq!(newest(&record(), &reports).unwrap().versions, [1]);
-        assert!(newest(&record(), &BTreeMap::new()).is_none());
+        assert_eq!(find_ready_versions(&record(), &reports).unwrap().versions, [1]);
+        assert!(find_ready_versions(&record(), &BTreeMap::new()).is_none());
     }
 }

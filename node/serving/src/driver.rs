@@ -12,7 +12,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
-use covey_runtime::memory::resident_of_this_process;
+use covey_runtime::memory::resident_memory;
 use covey_state::topology::{Node, NodeState};
 use covey_state::{Command, GroupId, NodeId, Rejection};
 use futures::future::join_all;
@@ -20,13 +20,13 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::{Instant, timeout};
 
 use super::Reports;
-use super::place::{self, Burden, Eligible};
-use super::scaling::Loads;
+use super::placement::{self, PlacementCost, Eligible};
+use super::scaling::Autoscaler;
 
 /// How often the driver checks whether the nodes respond, and whether placements must change.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time limit for the response of a node.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node that has not responded for this long loses its replicas.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
@@ -37,48 +37,48 @@ const MEMORY_TENTHS_MAX: u64 = 9;
 pub(super) struct Driver;
 
 /// The message that triggers a check of all placements.
-pub(super) struct Look;
+pub(super) struct CheckPlacements;
 
 /// The state of the actor: each node's last response. Empty while this node does not lead the control group.
-pub(super) struct Heard {
+pub(super) struct DriverState {
     context: Context,
-    at: BTreeMap<NodeId, (Instant, Burden)>,
-    loads: Loads,
+    last_response: BTreeMap<NodeId, (Instant, PlacementCost)>,
+    loads: Autoscaler,
 }
 
 impl Actor for Driver {
-    type Msg = Look;
-    type State = Heard;
+    type Msg = CheckPlacements;
+    type State = DriverState;
     type Arguments = Context;
 
-    async fn pre_start(&self, myself: ActorRef<Look>, context: Context) -> Result<Heard, ActorProcessingErr> {
-        cast!(myself, Look)?;
-        Ok(Heard {
+    async fn pre_start(&self, myself: ActorRef<CheckPlacements>, context: Context) -> Result<DriverState, ActorProcessingErr> {
+        cast!(myself, CheckPlacements)?;
+        Ok(DriverState {
             context,
-            at: BTreeMap::new(),
-            loads: Loads::default(),
+            last_response: BTreeMap::new(),
+            loads: Autoscaler::default(),
         })
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Look>,
-        _look: Look,
-        heard: &mut Heard,
+        myself: ActorRef<CheckPlacements>,
+        _message: CheckPlacements,
+        state: &mut DriverState,
     ) -> Result<(), ActorProcessingErr> {
-        heard.look().await;
+        state.check().await;
         // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
-        myself.send_after(LOOK_EVERY, || Look);
+        myself.send_after(POLL_INTERVAL, || CheckPlacements);
         Ok(())
     }
 }
 
-impl Heard {
-    async fn look(&mut self) {
-        let wanted_replicas = &self.context.metrics.serving.wanted;
-        wanted_replicas.reset();
+impl DriverState {
+    async fn check(&mut self) {
+        let desired_replicas = &self.context.metrics.serving.desired_replicas;
+        desired_replicas.reset();
         if !self.context.groups.leads(GroupId::CONTROL) {
-            self.at.clear();
+            self.last_response.clear();
             self.loads.clear();
             return;
         }
@@ -87,11 +87,11 @@ impl Heard {
             return;
         }
         for (name, record) in &catalog.deployments {
-            let wanted = wanted_replicas.with_label_values(&[name]);
-            wanted.set(record.replicas().into());
+            let gauge = desired_replicas.with_label_values(&[name]);
+            gauge.set(record.replicas().into());
         }
-        let reports = self.listen(&catalog).await;
-        self.loads.keep(|name| catalog.deployments.contains_key(name));
+        let reports = self.poll_nodes(&catalog).await;
+        self.loads.retain(|name| catalog.deployments.contains_key(name));
         for (name, record) in &catalog.deployments {
             let change = self.loads.decide(record, &reports, self.context.clock.now());
             if let Some(change) = change {
@@ -99,7 +99,7 @@ impl Heard {
                 self.propose(name, Command::Scale(name.clone(), change)).await;
             }
         }
-        for (name, expected, placement) in wanted(&catalog, &self.living(&catalog)) {
+        for (name, expected, placement) in placement_changes(&catalog, &self.live_nodes(&catalog)) {
             tracing::info!(deployment = name, ?placement, "placing replicas");
             let command = Command::PlaceDeployment {
                 name: name.clone(),
@@ -111,36 +111,36 @@ impl Heard {
     }
 
     /// Asks every active node for its report, and records which of them respond.
-    async fn listen(&mut self, catalog: &ControlState) -> Reports {
+    async fn poll_nodes(&mut self, catalog: &ControlState) -> Reports {
         let context = &self.context;
-        let asked = active(catalog).map(async |node| (node, answer_of(context, node).await));
-        let answers: Vec<_> = join_all(asked).await;
+        let requests = active(catalog).map(async |node| (node, fetch_report(context, node).await));
+        let responses: Vec<_> = join_all(requests).await;
         let now = Instant::now();
-        for (node, answer) in &answers {
+        for (node, response) in &responses {
             // A node that is seen for the first time counts as having just responded.
-            let last = self.at.entry(*node).or_insert((now, Burden::default()));
-            if let Some(report) = answer {
-                *last = (now, burden(report, &catalog.nodes[node]));
+            let last = self.last_response.entry(*node).or_insert((now, PlacementCost::default()));
+            if let Some(report) = response {
+                *last = (now, node_load(report, &catalog.nodes[node]));
             }
         }
-        let deployments = |(node, answer): (NodeId, Option<node_v1::ReportReply>)| {
-            (node, answer.map(|report| report.deployments))
+        let deployments = |(node, response): (NodeId, Option<node_v1::ReportReply>)| {
+            (node, response.map(|report| report.deployments))
         };
-        answers.into_iter().map(deployments).collect()
+        responses.into_iter().map(deployments).collect()
     }
 
-    fn living(&self, catalog: &ControlState) -> Eligible {
-        let lives = |node| {
-            let (at, burden) = self.at.get(&node)?;
-            (at.elapsed() < LOST_AFTER).then_some((node, *burden))
+    fn live_nodes(&self, catalog: &ControlState) -> Eligible {
+        let if_live = |node| {
+            let (at, load) = self.last_response.get(&node)?;
+            (at.elapsed() < LOST_AFTER).then_some((node, *load))
         };
-        active(catalog).filter_map(lives).collect()
+        active(catalog).filter_map(if_live).collect()
     }
 
     async fn propose(&self, name: &str, command: Command) {
         let caller = Caller::internal("placement");
         let groups = &self.context.groups;
-        match groups.ask_unique(&caller, GroupId::CONTROL, command).await {
+        match groups.propose_unique(&caller, GroupId::CONTROL, command).await {
             // The decision was based on an old copy of the catalog; the next check uses a newer one.
             Ok(_) | Err(Failure::Rejected(Rejection::Conflict { .. } | Rejection::NotFound { .. })) => {}
             Err(error) => tracing::warn!(deployment = name, error = chain(&error), "cannot change replicas"),
@@ -149,11 +149,11 @@ impl Heard {
 }
 
 /// The report of a node; `None` if it does not respond.
-async fn answer_of(context: &Context, node: NodeId) -> Option<node_v1::ReportReply> {
+async fn fetch_report(context: &Context, node: NodeId) -> Option<node_v1::ReportReply> {
     if node == context.groups.node() {
         let machine = node_v1::Machine {
             memory_bytes: context.config.memory.0,
-            memory_used_bytes: resident_of_this_process().unwrap_or(0),
+            memory_used_bytes: resident_memory().unwrap_or(0),
             ..node_v1::Machine::default()
         };
         return Some(node_v1::ReportReply {
@@ -164,19 +164,19 @@ async fn answer_of(context: &Context, node: NodeId) -> Option<node_v1::ReportRep
     }
     let mut peer = context.peers.node_peer(node).ok()?;
     let mut request = tonic::Request::new(node_v1::ReportRequest {});
-    request.set_timeout(ANSWER_WITHIN);
-    let answer = timeout(ANSWER_WITHIN, peer.report(request)).await.ok()?.ok()?;
-    Some(answer.into_inner())
+    request.set_timeout(REPORT_TIMEOUT);
+    let response = timeout(REPORT_TIMEOUT, peer.report(request)).await.ok()?.ok()?;
+    Some(response.into_inner())
 }
 
 /// A node's reported load, without its replica count.
-fn burden(report: &node_v1::ReportReply, node: &Node) -> Burden {
-    let is_short = |machine: &node_v1::Machine| {
+fn node_load(report: &node_v1::ReportReply, node: &Node) -> PlacementCost {
+    let is_low = |machine: &node_v1::Machine| {
         machine.memory_used_bytes > machine.memory_bytes / 10 * MEMORY_TENTHS_MAX
     };
     let loads = report.deployments.iter().flat_map(|deployment| &deployment.load);
-    Burden {
-        is_short_of_memory: report.machine.as_ref().is_some_and(is_short),
+    PlacementCost {
+        is_low_on_memory: report.machine.as_ref().is_some_and(is_low),
         holds_data: !node.serves_only,
         in_flight: loads.map(|load| load.in_flight).sum(),
         replicas: 0,
@@ -192,8 +192,8 @@ fn active(catalog: &ControlState) -> impl Iterator<Item = NodeId> {
 }
 
 /// The placements that should change: the deployment's name, the revision on which the change is based, and the new nodes.
-fn wanted(catalog: &ControlState, living: &Eligible) -> Vec<(String, u64, Vec<NodeId>)> {
-    let mut loads = living.clone();
+fn placement_changes(catalog: &ControlState, live: &Eligible) -> Vec<(String, u64, Vec<NodeId>)> {
+    let mut loads = live.clone();
     for node in catalog.deployments.values().flat_map(|record| &record.placement) {
         loads.entry(*node).and_modify(|load| load.replicas += 1);
     }
@@ -202,13 +202,13 @@ fn wanted(catalog: &ControlState, living: &Eligible) -> Vec<(String, u64, Vec<No
         for node in &record.placement {
             loads.entry(*node).and_modify(|load| load.replicas -= 1);
         }
-        let placement = place::place(record.replicas() as usize, &loads, &record.placement);
+        let placement = placement::place(record.replicas() as usize, &loads, &record.placement);
         for node in &placement {
             loads.entry(*node).and_modify(|load| load.replicas += 1);
         }
         // If no node responds, removing the replicas would have no benefit.
-        let is_meant = !placement.is_empty() || record.replicas() == 0;
-        if is_meant && !place::same(&placement, &record.placement) {
+        let is_useful = !placement.is_empty() || record.replicas() == 0;
+        if is_useful && !placement::is_same(&placement, &record.placement) {
             changes.push((name.clone(), record.revision, placement));
         }
     }
@@ -250,16 +250,16 @@ mod tests {
     }
 
     #[test]
-    fn only_what_must_move_is_proposed_and_deployments_share_the_nodes() {
+    fn only_required_moves_are_proposed_and_deployments_are_spread() {
         let deployments = [record("a", 1, &[1]), record("b", 1, &[]), record("c", 1, &[3])].into();
         let catalog = ControlState {
             deployments,
             ..ControlState::default()
         };
-        let living = [1, 2].map(|node| (NodeId::new(node), Burden::default())).into();
-        let changes = wanted(&catalog, &living);
+        let live = [1, 2].map(|node| (NodeId::new(node), PlacementCost::default())).into();
+        let changes = placement_changes(&catalog, &live);
         assert_eq!(changes[0], ("b".to_owned(), 3, vec![NodeId::new(2)]));
         assert_eq!((changes.len(), changes[1].0.as_str()), (2, "c"));
-        assert_eq!(wanted(&catalog, &Eligible::new()), []);
+        assert_eq!(placement_changes(&catalog, &Eligible::new()), []);
     }
 }

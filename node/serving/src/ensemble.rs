@@ -2,7 +2,7 @@
 //!
 //! A deployment's additional models have their own entries in the replica table ([`entries`]), so each has as many local replicas
 //! as the deployment, with a queue, a cache and metrics. Once all are loaded and compatible they become the active ensemble
-//! ([`team`]), which serves the deployment's requests ([`answering`]).
+//! ([`active`]), which serves the deployment's requests ([`execution`]).
 //!
 //! Invariants:
 //! - the features of a request are read once, and all models of the ensemble see the same ones;
@@ -10,17 +10,17 @@
 //! - a row counts as served only by the models whose prediction was returned;
 //! - the fallback is used only if no other replica can respond in time, and never for an invalid request.
 
-mod answering;
+mod execution;
 mod check;
-mod combining;
+mod combine;
 mod entries;
 mod fallback;
-mod reading;
-mod team;
+mod signature;
+mod active;
 
-pub(super) use answering::answer;
-pub(super) use check::{check, described};
-pub(super) use combining::gather;
-pub(super) use entries::{beside, declared, deployment_of, records};
+pub(super) use execution::execute;
+pub(super) use check::{check, public_version};
+pub(super) use combine::gather_scores;
+pub(super) use entries::{member_entry, find_deployment, deployment_of, records};
 pub(super) use fallback::{has_fallback, predict};
-pub(super) use team::{Lineup, Meaning, Who, renew};
+pub(super) use active::{ModelRouting, OutputSchema, ServingMode, update_routing};

@@ -24,88 +24,88 @@ use super::loaded;
 use super::replica_table::ServedDeployment;
 
 /// How often the log of the model's group is checked for new entries; without any, a check costs only one comparison.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The target is resolved again after this time, even if this node has seen no new log entries.
-const RESOLVE_WITHIN: Duration = Duration::from_millis(500);
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// The initial backoff after a version fails to load.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
 /// The maximum backoff for a faulty version.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Time limit for resolving the target.
-const RESOLVE_LIMIT: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The actor type.
 pub(super) struct Follower;
 
 /// The message that triggers a check of the target.
-pub(super) struct Look;
+pub(super) struct CheckTarget;
 
 /// The arguments of the actor.
-pub(super) struct Start {
+pub(super) struct FollowerArgs {
     pub(super) context: Context,
     pub(super) local: Arc<ServedDeployment>,
 }
 
 /// The state of the actor.
-pub(super) struct Known {
-    start: Start,
+pub(super) struct FollowerState {
+    args: FollowerArgs,
     /// The specification, the applied index and the time of the last successful check.
-    settled: Option<(Deployment, Option<u64>, Instant)>,
-    followed: Followed,
+    last_check: Option<(Deployment, Option<u64>, Instant)>,
+    alias: AliasTracker,
     not_before: Instant,
     /// The version that could not serve.
-    refused: Option<Refused>,
+    failed: Option<FailedVersion>,
     /// The previous version, which could not serve either.
-    refused_before: Option<Refused>,
+    failed_previous: Option<FailedVersion>,
 }
 
 /// The alias that a deployment follows, with the time of its latest known move.
 #[derive(Debug, Default)]
-struct Followed(Option<(Member, Timestamp)>);
+struct AliasTracker(Option<(Member, Timestamp)>);
 
 /// A faulty version, whose failure is unlikely to be transient.
-struct Refused {
+struct FailedVersion {
     id: VersionId,
     reason: String,
-    pause: Duration,
+    backoff: Duration,
     not_before: Instant,
 }
 
 impl Actor for Follower {
-    type Msg = Look;
-    type State = Known;
-    type Arguments = Start;
+    type Msg = CheckTarget;
+    type State = FollowerState;
+    type Arguments = FollowerArgs;
 
-    async fn pre_start(&self, myself: ActorRef<Look>, start: Start) -> Result<Known, ActorProcessingErr> {
-        cast!(myself, Look)?;
-        Ok(Known {
-            start,
-            settled: None,
-            followed: Followed::default(),
+    async fn pre_start(&self, myself: ActorRef<CheckTarget>, args: FollowerArgs) -> Result<FollowerState, ActorProcessingErr> {
+        cast!(myself, CheckTarget)?;
+        Ok(FollowerState {
+            args,
+            last_check: None,
+            alias: AliasTracker::default(),
             not_before: Instant::now(),
-            refused: None,
-            refused_before: None,
+            failed: None,
+            failed_previous: None,
         })
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Look>,
-        _look: Look,
-        known: &mut Known,
+        myself: ActorRef<CheckTarget>,
+        _message: CheckTarget,
+        state: &mut FollowerState,
     ) -> Result<(), ActorProcessingErr> {
-        known.look().await;
+        state.check().await;
         // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
-        myself.send_after(LOOK_EVERY, || Look);
+        myself.send_after(POLL_INTERVAL, || CheckTarget);
         Ok(())
     }
 }
 
-impl Followed {
+impl AliasTracker {
     /// Whether this is the latest known move of the alias. A lagging replica reports earlier ones.
     fn is_latest(&mut self, alias: Member, moved_at: Timestamp) -> bool {
-        let is_known = |(known, at): &(Member, Timestamp)| *known == alias && moved_at < *at;
-        if self.0.as_ref().is_some_and(is_known) {
+        let is_stale = |(tracked, at): &(Member, Timestamp)| *tracked == alias && moved_at < *at;
+        if self.0.as_ref().is_some_and(is_stale) {
             return false;
         }
         self.0 = Some((alias, moved_at));
@@ -113,92 +113,92 @@ impl Followed {
     }
 }
 
-impl Refused {
+impl FailedVersion {
     /// The failure reason, if `id` is this version and it is still in backoff.
     fn reason(&self, id: &VersionId) -> Option<String> {
         (self.id == *id && Instant::now() < self.not_before).then(|| self.reason.clone())
     }
 
     /// Records a failure, doubling the backoff if the same version failed last time.
-    fn again(before: Option<Self>, id: VersionId, reason: String) -> Self {
-        let same = before.filter(|before| before.id == id);
-        let pause = same.map_or(RETRY_PAUSE, |before| RETRY_PAUSE_MAX.min(before.pause * 2));
+    fn with_backoff(previous: Option<Self>, id: VersionId, reason: String) -> Self {
+        let same = previous.filter(|previous| previous.id == id);
+        let backoff = same.map_or(BACKOFF_INITIAL, |previous| BACKOFF_MAX.min(previous.backoff * 2));
         Self {
             id,
             reason,
-            pause,
-            not_before: Instant::now() + pause,
+            backoff,
+            not_before: Instant::now() + backoff,
         }
     }
 }
 
-impl Known {
-    async fn look(&mut self) {
+impl FollowerState {
+    async fn check(&mut self) {
         let now = Instant::now();
-        let spec = self.start.local.spec();
-        let groups = &self.start.context.groups;
+        let spec = self.args.local.spec();
+        let groups = &self.args.context.groups;
         let applied = groups
             .applied(groups.group_of_name(&spec.model))
             .map(|applied| *applied.borrow());
-        let settled = self.settled.as_ref().is_some_and(|(last, index, at)| {
-            *last == spec && *index == applied && now < *at + RESOLVE_WITHIN
+        let is_unchanged = self.last_check.as_ref().is_some_and(|(last, index, at)| {
+            *last == spec && *index == applied && now < *at + RESOLVE_INTERVAL
         });
-        if settled || now < self.not_before {
+        if is_unchanged || now < self.not_before {
             return;
         }
         match self.follow(&spec).await {
-            Ok(()) => self.settled = Some((spec, applied, now)),
+            Ok(()) => self.last_check = Some((spec, applied, now)),
             Err(error) => {
                 tracing::warn!(
                     deployment = spec.name,
                     error = chain(&error),
                     "version not loaded"
                 );
-                self.start.local.set_error(chain(&error));
-                self.not_before = Instant::now() + RETRY_PAUSE;
+                self.args.local.set_error(chain(&error));
+                self.not_before = Instant::now() + BACKOFF_INITIAL;
             }
         }
     }
 
     async fn follow(&mut self, spec: &Deployment) -> Result<(), Failure> {
-        let caller = Caller::internal("serving").by_deadline(Instant::now() + RESOLVE_LIMIT);
-        let Some(wanted) = self.wanted(&caller, spec).await? else {
+        let caller = Caller::internal("serving").with_deadline(Instant::now() + RESOLVE_TIMEOUT);
+        let Some(target) = self.resolve_target(&caller, spec).await? else {
             return Ok(());
         };
-        let local = Arc::clone(&self.start.local);
+        let local = Arc::clone(&self.args.local);
         let serving = local
             .loaded()
             .map(|loaded| (loaded.version.model.clone(), loaded.version.number));
-        if serving == Some((spec.model.clone(), wanted.number)) {
-            local.set_error(wanted.note);
+        if serving == Some((spec.model.clone(), target.number)) {
+            local.set_error(target.note);
             return Ok(());
         }
         let id = VersionId {
             model: spec.model.clone(),
-            number: wanted.number,
+            number: target.number,
         };
-        if let Some(reason) = self.refused.as_ref().and_then(|refused| refused.reason(&id)) {
-            if let (None, Some(before)) = (&serving, wanted.before) {
-                self.fall_back(&caller, spec, before).await;
+        if let Some(reason) = self.failed.as_ref().and_then(|failed| failed.reason(&id)) {
+            if let (None, Some(previous)) = (&serving, target.previous) {
+                self.fall_back(&caller, spec, previous).await;
             }
             local.set_error(reason);
             return Ok(());
         }
-        let loaded = self.load(&caller, spec, wanted.number).await;
+        let loaded = self.load(&caller, spec, target.number).await;
         if let Err(failure @ (Failure::Internal { .. } | Failure::Invalid { .. } | Failure::Rejected(_))) =
             &loaded
         {
-            self.refused = Some(Refused::again(self.refused.take(), id, chain(failure)));
+            self.failed = Some(FailedVersion::with_backoff(self.failed.take(), id, chain(failure)));
         }
-        match (loaded, wanted.before) {
+        match (loaded, target.previous) {
             // The failure is permanent, and after a restart no other version is loaded, so load the previous one.
-            (Err(failure), Some(before)) if serving.is_none() && !failure.may_pass() => {
-                self.fall_back(&caller, spec, before).await;
+            (Err(failure), Some(previous)) if serving.is_none() && !failure.is_transient() => {
+                self.fall_back(&caller, spec, previous).await;
                 return Err(failure);
             }
             (loaded, _) => loaded?,
         }
-        local.set_error(wanted.note);
+        local.set_error(target.note);
         Ok(())
     }
 
@@ -206,9 +206,9 @@ impl Known {
     async fn fall_back(&mut self, caller: &Caller, spec: &Deployment, number: u64) {
         let model = spec.model.clone();
         let id = VersionId { model, number };
-        let refused = self.refused_before.take();
-        if refused.as_ref().and_then(|refused| refused.reason(&id)).is_some() {
-            self.refused_before = refused;
+        let failed = self.failed_previous.take();
+        if failed.as_ref().and_then(|failed| failed.reason(&id)).is_some() {
+            self.failed_previous = failed;
         } else if let Err(failure) = self.load(caller, spec, number).await {
             let error = chain(&failure);
             tracing::warn!(
@@ -216,46 +216,46 @@ impl Known {
                 error,
                 "cannot load the previous version either"
             );
-            let before = refused.filter(|_| !failure.may_pass());
-            self.refused_before = Some(Refused::again(before, id, error));
+            let previous = failed.filter(|_| !failure.is_transient());
+            self.failed_previous = Some(FailedVersion::with_backoff(previous, id, error));
         }
     }
 
     /// The version that a deployment should serve; `None` if the alias read was stale.
-    async fn wanted(&mut self, caller: &Caller, spec: &Deployment) -> Result<Option<Wanted>, Failure> {
+    async fn resolve_target(&mut self, caller: &Caller, spec: &Deployment) -> Result<Option<TargetVersion>, Failure> {
         let alias = match &spec.target {
             Target::Alias(alias) => alias,
             Target::Version(number) => {
-                return Ok(Some(Wanted {
+                return Ok(Some(TargetVersion {
                     number: *number,
-                    before: None,
+                    previous: None,
                     note: String::new(),
                 }));
             }
         };
-        let (wanted, moved_at) = pointed_to(&self.start.context, caller, &spec.model, alias).await?;
-        Ok(self.followed.is_latest(spec.own(), moved_at).then_some(wanted))
+        let (target, moved_at) = resolve_alias(&self.args.context, caller, &spec.model, alias).await?;
+        Ok(self.alias.is_latest(spec.primary(), moved_at).then_some(target))
     }
 
     /// Whether the target reverted to the serving version while another one was loading.
-    async fn has_gone_back(&mut self) -> bool {
-        let (spec, serving) = (self.start.local.spec(), self.start.local.loaded());
-        let caller = Caller::internal("serving").by_deadline(Instant::now() + RESOLVE_LIMIT);
-        let wanted = self.wanted(&caller, &spec).await.ok().flatten();
-        serving.zip(wanted).is_some_and(|(serving, wanted)| {
+    async fn has_reverted(&mut self) -> bool {
+        let (spec, serving) = (self.args.local.spec(), self.args.local.loaded());
+        let caller = Caller::internal("serving").with_deadline(Instant::now() + RESOLVE_TIMEOUT);
+        let target = self.resolve_target(&caller, &spec).await.ok().flatten();
+        serving.zip(target).is_some_and(|(serving, target)| {
             let VersionId { model, number } = &serving.id;
-            *model == spec.model && *number == wanted.number
+            *model == spec.model && *number == target.number
         })
     }
 
     async fn load(&mut self, caller: &Caller, spec: &Deployment, number: u64) -> Result<(), Failure> {
-        let version = registry::version(&self.start.context, caller, &spec.model, number).await?;
-        let loaded = loaded::load(&self.start.context, version).await?;
+        let version = registry::version(&self.args.context, caller, &spec.model, number).await?;
+        let loaded = loaded::load(&self.args.context, version).await?;
         // Loading can be slow, and a version that was rolled back meanwhile must not be served.
-        if self.has_gone_back().await {
+        if self.has_reverted().await {
             return Ok(());
         }
-        let context = &self.start.context;
+        let context = &self.args.context;
         tracing::info!(
             deployment = spec.name,
             model = spec.model,
@@ -263,40 +263,40 @@ impl Known {
             "version is ready"
         );
         let meter = context.metrics.inference.meter(&spec.name, number);
-        self.start.local.switch(loaded, meter);
+        self.args.local.switch(loaded, meter);
         Ok(())
     }
 }
 
 /// The version to which an alias points.
-struct Wanted {
+struct TargetVersion {
     /// The number of the version to serve.
     number: u64,
     /// The previous version of the alias.
-    before: Option<u64>,
+    previous: Option<u64>,
     /// A note shown in the replica status.
     note: String,
 }
 
 /// The version to which an alias points according to the nearest replica of its group, and the time of that move. For a deleted
 /// alias, it is the last version.
-async fn pointed_to(
+async fn resolve_alias(
     context: &Context,
     caller: &Caller,
     model: &str,
     alias: &str,
-) -> Result<(Wanted, Timestamp), Failure> {
+) -> Result<(TargetVersion, Timestamp), Failure> {
     let group = context.groups.group_of_name(model);
     let key = Key::Alias(model.to_owned(), alias.to_owned());
     if let Some(Record::AliasMove(last)) = context.groups.get(caller, group, key, Consistency::Local).await?
         && let Some(number) = last.version
     {
-        let wanted = Wanted {
+        let target = TargetVersion {
             number,
-            before: last.previous,
+            previous: last.previous,
             note: String::new(),
         };
-        return Ok((wanted, last.at));
+        return Ok((target, last.at));
     }
     let last = registry::alias_history(context, caller, model, alias)
         .await?
@@ -309,12 +309,12 @@ async fn pointed_to(
         Some(_) => String::new(),
         None => format!("alias `{model}@{alias}` was deleted; still serving its last version, {number}"),
     };
-    let wanted = Wanted {
+    let target = TargetVersion {
         number,
-        before: None,
+        previous: None,
         note,
     };
-    Ok((wanted, last.at))
+    Ok((target, last.at))
 }
 
 #[cfg(test)]
@@ -322,18 +322,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_earlier_move_of_an_alias_is_never_followed_even_if_the_deployment_has_changed_otherwise() {
+    fn stale_alias_move_is_never_followed() {
         let alias = |name: &str| Member {
             model: "delay".to_owned(),
             target: Target::Alias(name.to_owned()),
         };
         let at = Timestamp::from_micros;
-        let mut followed = Followed::default();
-        assert!(followed.is_latest(alias("champion"), at(5)));
-        assert!(!followed.is_latest(alias("champion"), at(4)));
-        assert!(followed.is_latest(alias("champion"), at(5)));
+        let mut tracker = AliasTracker::default();
+        assert!(tracker.is_latest(alias("champion"), at(5)));
+        assert!(!tracker.is_latest(alias("champion"), at(4)));
+        assert!(tracker.is_latest(alias("champion"), at(5)));
         assert!(
-            followed.is_latest(alias("challenger"), at(1)),
+            tracker.is_latest(alias("challenger"), at(1)),
             "a different alias is tracked separately"
         );
     }

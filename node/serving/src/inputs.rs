@@ -10,27 +10,27 @@ use covey_state::value::Content;
 /// The inputs of a model in the order of its signature. The error for a missing column or a wrong type names the column and what
 /// is expected.
 pub(super) fn frame(signature: &[SignatureField], rows: &TableRows) -> Result<Frame, Failure> {
-    read(signature, |place, field| {
-        column((place, &field.name), field.kind, rows)
+    build_frame(signature, |index, field| {
+        column((index, &field.name), field.kind, rows)
     })
 }
 
 /// Builds the input frame from columns that are in signature order, ignoring their names.
 pub(super) fn frame_in_order(signature: &[SignatureField], rows: &TableRows) -> Result<Frame, Failure> {
-    read(signature, |place, _| Ok(&rows.columns()[place]))
+    build_frame(signature, |index, _| Ok(&rows.columns()[index]))
 }
 
-fn read<'a>(
+fn build_frame<'a>(
     signature: &[SignatureField],
     column: impl Fn(usize, &SignatureField) -> Result<&'a [Value], Failure>,
 ) -> Result<Frame, Failure> {
     let mut columns = Vec::with_capacity(signature.len());
-    for (place, field) in signature.iter().enumerate() {
-        let (values, SignatureField { name, kind }) = (column(place, field)?, field);
+    for (index, field) in signature.iter().enumerate() {
+        let (values, SignatureField { name, kind }) = (column(index, field)?, field);
         columns.push(match kind {
-            FeatureKind::Numeric => Column::float(name, each(values, |row, value| number(name, row, value))?),
+            FeatureKind::Numeric => Column::float(name, convert_all(values, |row, value| to_number(name, row, value))?),
             FeatureKind::Categorical => {
-                Column::text(name, each(values, |row, value| text(name, row, value))?)
+                Column::text(name, convert_all(values, |row, value| to_category(name, row, value))?)
             }
         });
     }
@@ -39,36 +39,36 @@ fn read<'a>(
 
 /// The values of an input, which is usually at the same index among the columns.
 fn column<'a>(
-    (place, name): (usize, &str),
+    (index, name): (usize, &str),
     kind: FeatureKind,
     rows: &'a TableRows,
 ) -> Result<&'a [Value], Failure> {
-    rows.column_near(name, place).ok_or_else(|| {
+    rows.column_with_hint(name, index).ok_or_else(|| {
         let reason = format!(
             "column `{name}` ({}) is missing; given: {}",
             expected(kind),
-            rows.names_text()
+            rows.quoted_names()
         );
         Failure::invalid("rows", reason)
     })
 }
 
 /// The validation error of each row, if any. A missing column fails the whole request.
-pub(super) fn faults(
+pub(super) fn row_errors(
     signature: &[SignatureField],
     rows: &TableRows,
 ) -> Result<Vec<Option<Failure>>, Failure> {
     let columns = signature
         .iter()
         .enumerate()
-        .map(|(place, SignatureField { name, kind })| {
-            let values = column((place, name), *kind, rows)?;
+        .map(|(index, SignatureField { name, kind })| {
+            let values = column((index, name), *kind, rows)?;
             Ok((name, *kind, values))
         });
     let columns: Vec<(&String, FeatureKind, &[Value])> = columns.collect::<Result<_, Failure>>()?;
     let fault = |row: usize, (name, kind, values): &(&String, FeatureKind, &[Value])| match kind {
-        FeatureKind::Numeric => number(name, row, &values[row]).err(),
-        FeatureKind::Categorical => text(name, row, &values[row]).err(),
+        FeatureKind::Numeric => to_number(name, row, &values[row]).err(),
+        FeatureKind::Categorical => to_category(name, row, &values[row]).err(),
     };
     let rows = 0..rows.len();
     Ok(rows
@@ -76,33 +76,33 @@ pub(super) fn faults(
         .collect())
 }
 
-fn each<T>(values: &[Value], read: impl Fn(usize, &Value) -> Result<T, Failure>) -> Result<Vec<T>, Failure> {
-    let mut all = Vec::with_capacity(values.len());
+fn convert_all<T>(values: &[Value], read: impl Fn(usize, &Value) -> Result<T, Failure>) -> Result<Vec<T>, Failure> {
+    let mut converted = Vec::with_capacity(values.len());
     for (row, value) in values.iter().enumerate() {
-        all.push(read(row, value)?);
+        converted.push(read(row, value)?);
     }
-    Ok(all)
+    Ok(converted)
 }
 
 /// A number as the model sees it; missing values become NaN, as in training.
-fn number(name: &str, row: usize, value: &Value) -> Result<f64, Failure> {
+fn to_number(name: &str, row: usize, value: &Value) -> Result<f64, Failure> {
     if value.is_null() {
         return Ok(f64::NAN);
     }
     value
         .as_input()
-        .ok_or_else(|| wrong(name, row, FeatureKind::Numeric, value))
+        .ok_or_else(|| type_error(name, row, FeatureKind::Numeric, value))
 }
 
-fn text(name: &str, row: usize, value: &Value) -> Result<Option<String>, Failure> {
+fn to_category(name: &str, row: usize, value: &Value) -> Result<Option<String>, Failure> {
     match value.content() {
-        Content::Nothing => Ok(None),
+        Content::Null => Ok(None),
         Content::Text(text) => Ok(Some(text.to_owned())),
-        Content::Bits(_) | Content::Bytes(_) => Err(wrong(name, row, FeatureKind::Categorical, value)),
+        Content::Bits(_) | Content::Bytes(_) => Err(type_error(name, row, FeatureKind::Categorical, value)),
     }
 }
 
-fn wrong(name: &str, row: usize, kind: FeatureKind, value: &Value) -> Failure {
+fn type_error(name: &str, row: usize, kind: FeatureKind, value: &Value) -> Failure {
     let found = value
         .data_type()
         .map_or_else(|| "null".to_owned(), |found| found.to_string());
@@ -149,20 +149,20 @@ mod tests {
     #[test]
     fn columns_are_found_by_name_and_put_in_signature_order() {
         let origin = vec![Value::String("JFK".to_owned()), Value::Null];
-        let given = rows(
+        let table = rows(
             &["origin", "extra", "wind"],
             vec![origin, vec![Value::Null; 2], vec![Value::Int64(3), Value::Null]],
         );
-        let frame = frame(&signature(), &given).unwrap();
+        let frame = frame(&signature(), &table).unwrap();
         assert_eq!(frame.floats("wind").unwrap()[0], 3.0);
         assert!(frame.floats("wind").unwrap()[1].is_nan());
         assert_eq!(frame.texts("origin").unwrap(), [Some("JFK".to_owned()), None]);
         assert_eq!(frame.columns().len(), 2);
-        let given = rows(
+        let table = rows(
             &["input[0]", "input[1]"],
             vec![vec![Value::Int64(3)], vec![Value::String("JFK".to_owned())]],
         );
-        let frame = frame_in_order(&signature(), &given).unwrap();
+        let frame = frame_in_order(&signature(), &table).unwrap();
         assert_eq!(frame.floats("wind").unwrap(), [3.0]);
         assert_eq!(frame.texts("origin").unwrap(), [Some("JFK".to_owned())]);
     }
@@ -178,11 +178,11 @@ mod tests {
 
     #[test]
     fn a_column_of_the_wrong_type_is_named_with_both_types() {
-        let given = rows(
+        let table = rows(
             &["wind", "origin"],
             vec![vec![Value::Float64(1.0)], vec![Value::Float64(2.0)]],
         );
-        let error = frame(&signature(), &given).unwrap_err().to_string();
+        let error = frame(&signature(), &table).unwrap_err().to_string();
         assert!(
             error.contains("column `origin` of row 0 must be a string and is"),
             "{error}"

@@ -1,7 +1,7 @@
 //! Serving: places deployments on nodes, runs their replicas under supervision, and handles prediction requests.
 //!
 //! The control group stores the desired state of each deployment. The leader of the control group decides the placement
-//! ([`place`]). Every node reconciles its part into actors: one that follows the target version, and one for each replica. A
+//! ([`placement`]). Every node reconciles its part into actors: one that follows the target version, and one for each replica. A
 //! prediction reads its features from one snapshot and scores them, on this node if it has a replica, otherwise on a node that
 //! has one.
 //!
@@ -13,21 +13,21 @@ mod call;
 mod description;
 mod driver;
 mod ensemble;
-mod explained;
-mod fitting;
+mod explanations;
+mod adapt;
 mod follower;
-mod ingredients;
+mod logged_inputs;
 mod inputs;
-mod judge;
+mod validation;
 mod loaded;
 mod outcome;
-mod pace;
-mod patience;
+mod cost_model;
+mod timeout;
 mod pinned;
-mod place;
-mod prepared;
+mod placement;
+mod preparation;
 mod query;
-mod question;
+mod scoring;
 mod reconciler;
 mod replica;
 mod replica_slot;
@@ -37,10 +37,10 @@ mod rollout;
 mod route;
 mod sample;
 mod scaling;
-mod seat;
+mod queue_slot;
 mod traffic;
-mod trial;
-mod unanswered;
+mod warm_up;
+mod failed_rows;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,7 +51,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::declared::wait_until_known;
+use covey_runtime::declared::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_runtime::supervisor;
 use covey_state::catalog::Removable;
@@ -62,14 +62,14 @@ use ractor::{ActorRef, call};
 use tokio::time::Instant;
 
 pub use description::describe;
-pub use pinned::{Pinned, version_of};
+pub use pinned::{PinnedVersion, version_of};
 pub use query::{PredictQuery, Prediction};
 pub use replica_table::ReplicaTable;
 pub use repository::{load, unload};
-pub use rollout::steer;
+pub use rollout::apply_action;
 
 /// Time limit for a node to report the state of its replicas.
-const REPORT_WITHIN: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each node's replica report; `None` if it did not respond.
 type Reports = BTreeMap<NodeId, Option<Vec<node_v1::DeploymentReplicas>>>;
@@ -79,15 +79,15 @@ pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
     let node = context.groups.node();
     let reconciler = (context.clone(), ReplicaTable::new(tallies));
     let starts = vec![
-        supervisor::start(reconciler_name(context), || reconciler::Reconciler, reconciler),
-        supervisor::start(
+        supervisor::actor_factory(reconciler_name(context), || reconciler::Reconciler, reconciler),
+        supervisor::actor_factory(
             format!("{node}-replica-placement"),
             || driver::Driver,
             context.clone(),
         ),
-        supervisor::start(format!("{node}-rollouts"), || rollout::Driver, context.clone()),
+        supervisor::actor_factory(format!("{node}-rollouts"), || rollout::Driver, context.clone()),
     ];
-    supervisor::keep(node, "serving", starts).await
+    supervisor::supervise(node, "serving", starts).await
 }
 
 /// Creates or changes a deployment.
@@ -97,14 +97,14 @@ pub async fn apply(
     spec: Deployment,
 ) -> Result<DeploymentRecord, Failure> {
     ensemble::check(context, caller, &spec).await?;
-    let (name, wanted) = (spec.name.clone(), spec.clone());
+    let (name, desired) = (spec.name.clone(), spec.clone());
     context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, Command::PutDeployment(spec))
+        .propose_unique(caller, GroupId::CONTROL, Command::PutDeployment(spec))
         .await?;
-    let declared = |record: &DeploymentRecord| record.spec == wanted;
+    let declared = |record: &DeploymentRecord| record.spec == desired;
     let applied = |catalog: &ControlState| catalog.deployments.get(&name).is_some_and(declared);
-    let catalog = wait_until_known(context, caller, applied).await?;
+    let catalog = wait_for_propagation(context, caller, applied).await?;
     Ok(catalog.deployments[&name].clone())
 }
 
@@ -113,13 +113,13 @@ pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<
     let command = Command::Remove(Removable::Deployment, name);
     context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await
         .map(|_| ())
 }
 
 /// Removes a monitor of this deployment.
-pub async fn unwatch(
+pub async fn remove_monitor(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -130,14 +130,14 @@ pub async fn unwatch(
     if catalog
         .monitors
         .get(&monitor)
-        .is_none_or(|known| known.deployment != deployment)
+        .is_none_or(|existing| existing.deployment != deployment)
     {
         return Err(context
             .control
             .missing("monitor", format!("{deployment}/{monitor}")));
     }
     let command = Command::Remove(Removable::Monitor, monitor);
-    let removed = context.groups.ask_unique(caller, GroupId::CONTROL, command);
+    let removed = context.groups.propose_unique(caller, GroupId::CONTROL, command);
     removed.await.map(drop)
 }
 
@@ -152,7 +152,7 @@ pub async fn list(context: &Context, caller: &Caller, name: &str) -> Result<Vec<
     if records.is_empty() && !name.is_empty() {
         return Err(context.control.missing("deployment", name));
     }
-    let reports = ask_reports(context, caller, &records).await;
+    let reports = fetch_reports(context, caller, &records).await;
     let mut deployments = Vec::with_capacity(records.len());
     for record in records {
         let rollout = rollout::status(context, caller, &record, &reports).await;
@@ -171,26 +171,26 @@ pub async fn predict(
     caller: &Caller,
     query: &PredictQuery,
 ) -> Result<v1::PredictReply, Failure> {
-    let outcome = outcome::Outcome::begin(context, &query.deployment, caller.deadline);
+    let outcome = outcome::OutcomeGuard::begin(context, &query.deployment, caller.deadline);
     let reply = ensemble::predict(context, replica_table, caller, query).await;
     outcome.end(reply.as_ref().err());
     reply
 }
 
 /// Serves a peer's `NodePeer.Predict` request without forwarding it again. `replica_table` is this node's table.
-pub async fn predict_here(
+pub async fn predict_local(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
     request: v1::PredictRequest,
 ) -> Result<tonic::Response<v1::PredictReply>, Failure> {
     let query = PredictQuery::from_wire(request)?;
-    let answer = route::here(context, replica_table, caller, &query).await?;
-    let mut reply = tonic::Response::new(answer.into_wire());
+    let prediction = route::predict_local(context, replica_table, caller, &query).await?;
+    let mut reply = tonic::Response::new(prediction.into_wire());
     let waiting = replica_table
         .local(&query.deployment)
         .map_or(0, |local| local.waiting());
-    reply.metadata_mut().insert(traffic::QUEUE, waiting.into());
+    reply.metadata_mut().insert(traffic::QUEUE_DEPTH_KEY, waiting.into());
     Ok(reply)
 }
 
@@ -204,7 +204,7 @@ pub async fn replica_table(context: &Context) -> Result<ReplicaTable, Failure> {
     let not_running = || Failure::unavailable(format!("serving on {}", context.groups.node()));
     let reconciler: ActorRef<reconciler::Message> =
         ActorRef::where_is(reconciler_name(context)).ok_or_else(not_running)?;
-    call!(reconciler, reconciler::Message::Show).map_err(|_| not_running())
+    call!(reconciler, reconciler::Message::GetTable).map_err(|_| not_running())
 }
 
 /// The name of the reconciler in the actor registry of the process.
@@ -213,18 +213,18 @@ fn reconciler_name(context: &Context) -> String {
 }
 
 /// The reports of all nodes that should have replicas of these deployments; `None` for a node that does not respond.
-async fn ask_reports(context: &Context, caller: &Caller, records: &[DeploymentRecord]) -> Reports {
+async fn fetch_reports(context: &Context, caller: &Caller, records: &[DeploymentRecord]) -> Reports {
     let mut nodes: Vec<NodeId> = records
         .iter()
         .flat_map(|record| record.placement.clone())
         .collect();
     nodes.sort_unstable();
     nodes.dedup();
-    let ask = |node| async move { (node, ask_report(context, caller, node).await) };
-    join_all(nodes.into_iter().map(ask)).await.into_iter().collect()
+    let fetch = |node| async move { (node, fetch_report(context, caller, node).await) };
+    join_all(nodes.into_iter().map(fetch)).await.into_iter().collect()
 }
 
-async fn ask_report(
+async fn fetch_report(
     context: &Context,
     caller: &Caller,
     node: NodeId,
@@ -232,10 +232,10 @@ async fn ask_report(
     if node == context.groups.node() {
         return report(context).await.ok();
     }
-    let caller = caller.clone().by_deadline(Instant::now() + REPORT_WITHIN);
+    let caller = caller.clone().with_deadline(Instant::now() + REPORT_TIMEOUT);
     let mut peer = context.peers.node_peer(node).ok()?;
-    let asked = peer.report(caller.request(node_v1::ReportRequest {}));
-    let reply = tokio::time::timeout_at(caller.deadline, asked).await.ok()?.ok()?;
+    let call = peer.report(caller.request(node_v1::ReportRequest {}));
+    let reply = tokio::time::timeout_at(caller.deadline, call).await.ok()?.ok()?;
     Some(reply.into_inner().deployments)
 }
 
@@ -244,9 +244,9 @@ fn with_replicas(record: DeploymentRecord, reports: &Reports) -> v1::Deployment 
     let name = record.spec.name.clone();
     let placement = record.placement.clone();
     let mut deployment = v1::Deployment::from(record);
-    let mut taken: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let mut next_position: BTreeMap<NodeId, usize> = BTreeMap::new();
     for node in placement {
-        let position = taken.entry(node).or_default();
+        let position = next_position.entry(node).or_default();
         let report = reports.get(&node).and_then(Option::as_ref);
         let found = report.and_then(|found| found.iter().find(|found| found.deployment == name));
         let replica = found.and_then(|found| found.replicas.get(*position)).cloned();

@@ -8,20 +8,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_ml::profile::ReferenceProfile;
 use covey_registry::registry;
-use covey_registry::scorer::{READ_LIMIT, Scorer};
+use covey_registry::scorer::{READ_TIMEOUT, Scorer};
 use covey_runtime::context::{ComputePool, Context, Overdue};
 use covey_runtime::error::Failure;
-use covey_runtime::metrics::{Account, InMemory, Metrics, ModelFault};
+use covey_runtime::metrics::{Account, LoadedModelGuard, Metrics, ModelFault};
 use covey_state::registry::{ModelVersion, VersionId};
 
 use super::cache::Cache;
-use super::pace::Pace;
+use super::cost_model::CostModel;
 use super::sample::Sample;
-use super::trial;
+use super::warm_up;
 
 /// A model version that can score.
 #[derive(Debug)]
-pub(super) struct Loaded {
+pub(super) struct LoadedVersion {
     /// The identity of the version.
     pub(super) id: VersionId,
     /// The version as registered.
@@ -30,10 +30,10 @@ pub(super) struct Loaded {
     pub(super) model: Scorer,
     /// Its reference profile. Without one, drift monitoring does not count its rows.
     pub(super) profile: Option<ReferenceProfile>,
-    is_row_by_row: AtomicBool,
+    is_batchable: AtomicBool,
     /// The first rows that it scores, if they are needed for a deferred warm-up.
     pub(super) sample: Sample,
-    pace: Mutex<Pace>,
+    cost_model: Mutex<CostModel>,
     cache: Mutex<Cache>,
     /// Abandoned calls.
     overdue: Mutex<Vec<Overdue>>,
@@ -42,10 +42,10 @@ pub(super) struct Loaded {
     /// The model's resource usage on this node.
     pub(super) account: Arc<Account>,
     metrics: Arc<Metrics>,
-    _in_memory: InMemory,
+    _loaded_guard: LoadedModelGuard,
 }
 
-impl Loaded {
+impl LoadedVersion {
     /// A version that was read but not warmed up yet.
     pub(super) fn new(
         version: ModelVersion,
@@ -57,18 +57,18 @@ impl Loaded {
             number: version.number,
         };
         Self {
-            account: metrics.spending.models.of(&id.model),
+            account: metrics.usage.models.get_or_create(&id.model),
             id,
             version,
             model,
             profile,
-            is_row_by_row: AtomicBool::new(false),
+            is_batchable: AtomicBool::new(false),
             sample: Sample::default(),
-            pace: Mutex::default(),
+            cost_model: Mutex::default(),
             cache: Mutex::default(),
             overdue: Mutex::default(),
             compute,
-            _in_memory: metrics.models.in_memory(),
+            _loaded_guard: metrics.models.track_loaded(),
             metrics,
         }
     }
@@ -85,20 +85,20 @@ impl Loaded {
     }
 
     /// Whether a row's prediction is independent of the other rows in its call. Batching and caching require this.
-    pub(super) fn is_row_by_row(&self) -> bool {
-        self.is_row_by_row.load(Ordering::Relaxed)
+    pub(super) fn is_batchable(&self) -> bool {
+        self.is_batchable.load(Ordering::Relaxed)
     }
 
     /// Records the results of the warm-up.
-    pub(super) fn tried(&self, is_row_by_row: bool, pace: Pace) {
-        *self.pace() = pace;
-        self.is_row_by_row.store(is_row_by_row, Ordering::Relaxed);
+    pub(super) fn finish_warm_up(&self, is_batchable: bool, cost_model: CostModel) {
+        *self.cost_model() = cost_model;
+        self.is_batchable.store(is_batchable, Ordering::Relaxed);
         self.sample.close();
     }
 
     /// The measured cost of its calls.
-    pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
-        lock(&self.pace)
+    pub(super) fn cost_model(&self) -> MutexGuard<'_, CostModel> {
+        lock(&self.cost_model)
     }
 
     /// Its cached predictions.
@@ -107,26 +107,26 @@ impl Loaded {
     }
 
     /// Records an abandoned call.
-    pub(super) fn give_up(&self, call: Overdue) {
+    pub(super) fn abandon(&self, call: Overdue) {
         lock(&self.overdue).push(call);
     }
 
     /// Whether an abandoned call is still running.
     pub(super) fn is_stuck(&self) -> bool {
         let mut overdue = lock(&self.overdue);
-        overdue.retain(|call| !call.is_over());
+        overdue.retain(|call| !call.is_finished());
         !overdue.is_empty()
     }
 
     /// Records model faults.
-    pub(super) fn count(&self, fault: ModelFault, times: u64) {
+    pub(super) fn record_faults(&self, fault: ModelFault, count: u64) {
         let metrics = &self.metrics.models;
-        metrics.failed(&self.id.model, self.id.number, (fault, times));
+        metrics.record_faults(&self.id.model, self.id.number, (fault, count));
     }
 }
 
 /// Loads a version, with files from this node or from any other one that has them.
-pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc<Loaded>, Failure> {
+pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc<LoadedVersion>, Failure> {
     let artifact = version
         .spec
         .artifacts
@@ -137,20 +137,20 @@ pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc
     let (background, name) = (&context.background, name(&version));
     let algorithm = version.spec.algorithm.clone();
     let read = move || Scorer::read(&algorithm, &bytes);
-    let (reading, trying) = (format!("reading {name}"), format!("warming up {name}"));
-    let model = background.run(&reading, READ_LIMIT, read).await??;
-    let files = registry::external::files_of(&version.spec);
-    let called = (name, version.model.as_str());
-    let model = registry::external::started(context, called, model, &files).await?;
-    let means = (context.compute.clone(), Arc::clone(&context.metrics));
-    let loaded = Loaded::new(version, (model, profile), means);
-    let tried = background.run(&trying, trial::LIMIT, move || {
-        trial::run(&loaded).map(|()| loaded)
+    let (reading, warming_up) = (format!("reading {name}"), format!("warming up {name}"));
+    let model = background.run(&reading, READ_TIMEOUT, read).await??;
+    let files = registry::external::process_files(&version.spec);
+    let names = (name, version.model.as_str());
+    let model = registry::external::start(context, names, model, &files).await?;
+    let resources = (context.compute.clone(), Arc::clone(&context.metrics));
+    let loaded = LoadedVersion::new(version, (model, profile), resources);
+    let warmed_up = background.run(&warming_up, warm_up::TIMEOUT, move || {
+        warm_up::run(&loaded).map(|()| loaded)
     });
-    let loaded = tried.await?;
+    let loaded = warmed_up.await?;
     loaded
         .map(Arc::new)
-        .map_err(|reason| Failure::internal(trying, reason))
+        .map_err(|reason| Failure::internal(warming_up, reason))
 }
 
 fn name(version: &ModelVersion) -> String {

@@ -8,20 +8,20 @@ use tokio::time::Instant;
 use tonic::Code;
 
 /// An in-flight request. It counts as failed if dropped after its deadline.
-pub(super) struct Outcome<'a> {
+pub(super) struct OutcomeGuard<'a> {
     context: &'a Context,
     deployment: &'a str,
-    begun: Instant,
+    started_at: Instant,
     /// `None` when it has ended.
     deadline: Option<Instant>,
 }
 
-impl<'a> Outcome<'a> {
+impl<'a> OutcomeGuard<'a> {
     pub(super) fn begin(context: &'a Context, deployment: &'a str, deadline: Instant) -> Self {
         Self {
             context,
             deployment,
-            begun: Instant::now(),
+            started_at: Instant::now(),
             deadline: Some(deadline),
         }
     }
@@ -32,8 +32,8 @@ impl<'a> Outcome<'a> {
         match failure.map(|failure| failure.code().0) {
             None => {
                 let seconds = &self.context.metrics.serving.seconds;
-                let took = self.begun.elapsed().as_secs_f64();
-                seconds.with_label_values(&[self.deployment]).observe(took);
+                let elapsed = self.started_at.elapsed().as_secs_f64();
+                seconds.with_label_values(&[self.deployment]).observe(elapsed);
             }
             Some(Code::Internal | Code::Unavailable | Code::DeadlineExceeded | Code::DataLoss) => self.fail(),
             Some(_) => {}
@@ -55,7 +55,7 @@ impl<'a> Outcome<'a> {
     }
 }
 
-impl Drop for Outcome<'_> {
+impl Drop for OutcomeGuard<'_> {
     fn drop(&mut self) {
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             self.fail();

@@ -17,17 +17,17 @@ use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
 use tokio::time::Instant;
 
-use super::loaded::{self, Loaded};
-use super::patience::Patience;
-use super::prepared::prepare;
+use super::loaded::{self, LoadedVersion};
+use super::timeout::CallTimeout;
+use super::preparation::prepare;
 use super::query::{PredictQuery, Prediction};
-use super::{call, judge};
+use super::{call, validation};
 
 /// Time limit for one call. No client waits for it, so a slow model may take longer than for a request.
-const CALL_LIMIT: Duration = Duration::from_secs(3_600);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A loaded version.
-pub struct Pinned(Arc<Loaded>);
+pub struct PinnedVersion(Arc<LoadedVersion>);
 
 /// The version that a deployment serves, or is about to serve. Rejects an ensemble.
 pub async fn version_of(context: &Context, caller: &Caller, deployment: &str) -> Result<VersionId, Failure> {
@@ -35,7 +35,7 @@ pub async fn version_of(context: &Context, caller: &Caller, deployment: &str) ->
     let record = catalog.deployments.get(deployment);
     let spec = record
         .ok_or_else(|| context.control.missing("deployment", deployment))?
-        .served();
+        .effective_spec();
     if let Some(ensemble) = &spec.ensemble
         && !ensemble.members().is_empty()
     {
@@ -46,7 +46,7 @@ pub async fn version_of(context: &Context, caller: &Caller, deployment: &str) ->
             hint: "predict without a job, or use a deployment with a single model".to_owned(),
         }));
     }
-    resolve(context, caller, &spec.own()).await
+    resolve(context, caller, &spec.primary()).await
 }
 
 /// Resolves a target to a version. A deleted alias resolves to its last version.
@@ -72,7 +72,7 @@ pub(super) async fn resolve(
     Ok(VersionId { model, number })
 }
 
-impl Pinned {
+impl PinnedVersion {
     /// Loads a version, unless a deployment on this node serves it.
     pub async fn load(context: &Context, caller: &Caller, id: &VersionId) -> Result<Self, Failure> {
         if let Some(loaded) = super::replica_table(context).await?.version(id) {
@@ -97,23 +97,23 @@ impl Pinned {
         self.0.model.outputs()
     }
 
-    /// Predicts for each valid row, as long as `is_wanted`; the others get their reasons. The caller reserves the memory.
+    /// Predicts for each valid row, as long as `is_awaited`; the others get their reasons. The caller reserves the memory.
     pub async fn predict(
         &self,
         context: &Context,
         caller: &Caller,
         query: &PredictQuery,
-        is_wanted: &(dyn Fn() -> bool + Sync),
+        is_awaited: &(dyn Fn() -> bool + Sync),
     ) -> Result<Prediction, Failure> {
-        let judged = judge::rows(context, caller, query, &self.0.version).await?;
-        let mut answer = Prediction::of_nothing(&self.0, context.groups.node());
-        if let Some(valid) = judged.valid(query) {
+        let validated = validation::validate_rows(context, caller, query, &self.0.version).await?;
+        let mut prediction = Prediction::empty(&self.0, context.groups.node());
+        if let Some(valid) = validated.valid_query(query) {
             let (inputs, _) = prepare(context, caller, &valid, &self.0).await?;
             let inputs = Arc::new(inputs);
-            let patience = Patience::while_wanted(Instant::now() + CALL_LIMIT, is_wanted);
-            let scored = call::row_by_row(&self.0, &inputs, patience).await?;
-            (answer.answers, answer.reasons) = (scored.answers, scored.reasons);
+            let call_timeout = CallTimeout::while_awaited(Instant::now() + CALL_TIMEOUT, is_awaited);
+            let scored = call::score_row_by_row(&self.0, &inputs, call_timeout).await?;
+            (prediction.scores, prediction.reasons) = (scored.scores, scored.reasons);
         }
-        Ok(judged.spread(answer))
+        Ok(validated.scatter(prediction))
     }
 }

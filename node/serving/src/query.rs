@@ -4,14 +4,14 @@ use covey_features::consistency::{Freshness, ReadPoints};
 use covey_features::online::READ_ROWS_MAX;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
-use covey_registry::scorer::Answers;
+use covey_registry::scorer::ModelScores;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::{NodeId, Timestamp};
 
-use super::explained::{self, Explained};
-use super::loaded::Loaded;
+use super::explanations::{self, RowExplanations};
+use super::loaded::LoadedVersion;
 
 /// A valid prediction request: its times and ids match its rows.
 #[derive(Debug, Clone)]
@@ -40,7 +40,7 @@ pub struct PredictQuery {
 #[derive(Debug, Clone)]
 pub struct Prediction {
     /// The scores for each row.
-    pub answers: Answers,
+    pub scores: ModelScores,
     /// The names of a row's outputs, if there are several.
     pub outputs: Vec<String>,
     /// Whether the outputs are class probabilities.
@@ -56,15 +56,15 @@ pub struct Prediction {
     /// The features that the model saw, if they were requested.
     pub features: Option<TableRows>,
     /// Each input's contribution, if requested.
-    pub(crate) explained: Option<Explained>,
+    pub(crate) explanations: Option<RowExplanations>,
     /// The number of rows that were served from the cache.
     pub(crate) cached: u32,
     /// If any row was rejected, the reason for each row, which is empty for the others.
     pub reasons: Vec<String>,
     /// All contributing versions, if there are several.
-    pub(crate) answered_by: Vec<VersionId>,
+    pub(crate) served_by: Vec<VersionId>,
     /// For each row, the index of its version in that list; empty if every version scored every row.
-    pub answered: Vec<u32>,
+    pub row_versions: Vec<u32>,
 }
 
 impl PredictQuery {
@@ -82,9 +82,9 @@ impl PredictQuery {
             let reason = format!("{count} rows in one request; give 1 to {READ_ROWS_MAX}");
             return Err(Failure::invalid("rows", reason));
         }
-        if wire.explain && count > explained::ROWS_MAX {
-            let most = explained::ROWS_MAX;
-            let reason = format!("{count} rows in one request for explanations; give 1 to {most}");
+        if wire.explain && count > explanations::ROWS_MAX {
+            let limit = explanations::ROWS_MAX;
+            let reason = format!("{count} rows in one request for explanations; give 1 to {limit}");
             return Err(Failure::invalid("rows", reason));
         }
         let as_of: Vec<Timestamp> = wire
@@ -119,7 +119,7 @@ impl PredictQuery {
 
     /// An internal request, in which each row is validated separately. `raw` says whether the rows are model inputs. `as_of` has
     /// one time per row, or one for all.
-    pub fn of_rows(
+    pub fn from_rows(
         deployment: &str,
         (rows, raw): (TableRows, bool),
         as_of: Vec<Timestamp>,
@@ -181,7 +181,7 @@ impl PredictQuery {
     }
 
     /// The queue capacity available to this request. Low-priority requests may use only half.
-    pub(super) fn places(&self, limit: u32) -> u32 {
+    pub(super) fn queue_limit(&self, limit: u32) -> u32 {
         match self.rest.priority {
             0 | 1 => limit,
             _ => limit.div_ceil(2),
@@ -221,7 +221,7 @@ impl PredictQuery {
     }
 
     /// The event time of each row, or a single one for all.
-    pub(super) fn moments(&self, now: Timestamp) -> Vec<Timestamp> {
+    pub(super) fn event_times(&self, now: Timestamp) -> Vec<Timestamp> {
         match self.as_of.is_empty() {
             true => vec![now],
             false => self.as_of.clone(),
@@ -240,38 +240,38 @@ impl PredictQuery {
 
 impl Prediction {
     /// A local version's result for zero rows.
-    pub(super) fn of_nothing(loaded: &Loaded, node: NodeId) -> Self {
+    pub(super) fn empty(loaded: &LoadedVersion, node: NodeId) -> Self {
         Self {
-            answers: Answers::default(),
+            scores: ModelScores::default(),
             outputs: loaded.model.outputs().to_vec(),
-            classes: loaded.model.gives_classes(),
+            classes: loaded.model.has_class_outputs(),
             model: loaded.version.model.clone(),
             version: loaded.version.number,
             read_point: ReadPoints::default(),
             node,
             features: None,
-            explained: None,
+            explanations: None,
             cached: 0,
             reasons: Vec::new(),
-            answered_by: Vec::new(),
-            answered: Vec::new(),
+            served_by: Vec::new(),
+            row_versions: Vec::new(),
         }
     }
 
-    /// Expands the result to all rows, of which only those at `places` were scored.
-    pub(super) fn spread(mut self, places: &[usize], reasons: Vec<String>) -> Self {
-        self.answers = self.answers.spread(places, (reasons.len(), self.outputs.len()));
-        self.features = self.features.map(|found| found.spread(places, reasons.len()));
-        self.explained = self
-            .explained
-            .map(|explained| explained.spread(places, reasons.len()));
-        if !self.answered.is_empty() {
-            let mut answered = vec![0; reasons.len()];
-            places
+    /// Expands the result to all rows, of which only those at `indexes` were scored.
+    pub(super) fn scatter(mut self, indexes: &[usize], reasons: Vec<String>) -> Self {
+        self.scores = self.scores.scatter(indexes, (reasons.len(), self.outputs.len()));
+        self.features = self.features.map(|features| features.scatter(indexes, reasons.len()));
+        self.explanations = self
+            .explanations
+            .map(|explanations| explanations.scatter(indexes, reasons.len()));
+        if !self.row_versions.is_empty() {
+            let mut row_versions = vec![0; reasons.len()];
+            indexes
                 .iter()
-                .zip(&self.answered)
-                .for_each(|(row, by)| answered[*row] = *by);
-            self.answered = answered;
+                .zip(&self.row_versions)
+                .for_each(|(row, version)| row_versions[*row] = *version);
+            self.row_versions = row_versions;
         }
         self.reasons = reasons;
         self
@@ -279,25 +279,25 @@ impl Prediction {
 
     /// The result as a protocol message.
     pub fn into_wire(self) -> v1::PredictReply {
-        let answered_by = self.answered_by.into_iter().map(|version| AnsweredBy {
+        let answered_by = self.served_by.into_iter().map(|version| AnsweredBy {
             model: version.model,
             version: version.number,
         });
         v1::PredictReply {
-            predictions: self.answers.predictions,
+            predictions: self.scores.predictions,
             outputs: self.outputs,
             classes: self.classes,
-            values: self.answers.all,
+            values: self.scores.outputs,
             model: self.model,
             version: self.version,
             read_point: Some(self.read_point.into_wire()),
             node: self.node.to_string(),
             features: self.features.map(TableRows::into_wire),
-            explanations: self.explained.map(Explained::into_wire),
+            explanations: self.explanations.map(RowExplanations::into_wire),
             cached: self.cached,
             reasons: self.reasons,
             answered_by: answered_by.collect(),
-            answered: self.answered,
+            answered: self.row_versions,
             fallback: false,
         }
     }
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_ids_must_fit_the_rows() {
+    fn times_and_ids_must_match_the_row_count() {
         for (as_of, ids) in [(0, 0), (1, 3), (3, 0)] {
             assert!(
                 PredictQuery::from_wire(request(as_of, ids)).is_ok(),
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_rows_are_explained_than_predicted() {
+    fn explanations_have_a_lower_row_limit() {
         let request = |rows: usize, explain| {
             let column = vec![Value::Int64(1); rows];
             let rows = TableRows::new("rows", vec!["x".into()], vec![column]).unwrap();
@@ -346,10 +346,10 @@ mod tests {
             })
         };
         assert!(request(1_001, false).is_ok() && request(1_000, true).is_ok());
-        let refused = request(1_001, true).unwrap_err().to_string();
+        let error = request(1_001, true).unwrap_err().to_string();
         assert!(
-            refused.contains("1001 rows in one request for explanations"),
-            "{refused}"
+            error.contains("1001 rows in one request for explanations"),
+            "{error}"
         );
     }
 }

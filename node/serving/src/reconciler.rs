@@ -16,18 +16,18 @@ use tokio::time::Instant;
 use super::ensemble::{self, deployment_of};
 use super::follower::{self, Follower};
 use super::replica::{self, Replica};
-use super::replica_slot::{ReplicaSlot, Standing};
+use super::replica_slot::{ReplicaSlot, SlotStatus};
 use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::rollout;
 
 /// How often the catalog is compared with the running replicas; without changes this costs almost nothing.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// The backoff before the first restart. It doubles with each further failure.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// The maximum backoff before a restart.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// After running for this long, a replica's earlier failures no longer count.
-const FORGIVEN_AFTER: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// The actor type.
 pub(super) struct Reconciler;
@@ -35,13 +35,13 @@ pub(super) struct Reconciler;
 /// The messages to the actor.
 pub(super) enum Message {
     /// Compares the catalog with the running replicas.
-    Look,
+    Reconcile,
     /// Returns the replica table.
-    Show(RpcReplyPort<ReplicaTable>),
+    GetTable(RpcReplyPort<ReplicaTable>),
 }
 
 /// The state of the actor.
-pub(super) struct Running {
+pub(super) struct ReconcilerState {
     context: Context,
     replica_table: ReplicaTable,
     children: BTreeMap<ActorId, Child>,
@@ -56,29 +56,29 @@ enum Child {
 }
 
 struct Failures {
-    in_a_row: u32,
+    consecutive: u32,
     started: Instant,
     not_before: Instant,
 }
 
 impl Actor for Reconciler {
     type Msg = Message;
-    type State = Running;
+    type State = ReconcilerState;
     type Arguments = (Context, ReplicaTable);
 
     async fn pre_start(
         &self,
         myself: ActorRef<Message>,
         (context, replica_table): (Context, ReplicaTable),
-    ) -> Result<Running, ActorProcessingErr> {
+    ) -> Result<ReconcilerState, ActorProcessingErr> {
         // The replicas of an earlier instance of this actor ended with it. Their counts of served rows are kept and still
         // flushed.
         replica_table
             .deployments()
             .into_iter()
             .for_each(|(name, _)| replica_table.close(&name));
-        cast!(myself, Message::Look)?;
-        Ok(Running {
+        cast!(myself, Message::Reconcile)?;
+        Ok(ReconcilerState {
             context,
             replica_table,
             children: BTreeMap::new(),
@@ -91,21 +91,21 @@ impl Actor for Reconciler {
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        running: &mut Running,
+        state: &mut ReconcilerState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            Message::Look => {
-                running.reconcile(&myself.get_cell()).await;
-                let unused = running.replica_table.take_unused();
+            Message::Reconcile => {
+                state.reconcile(&myself.get_cell()).await;
+                let unused = state.replica_table.take_unused();
                 if !unused.is_empty() {
                     tokio::task::spawn_blocking(move || drop(unused));
                 }
                 // Schedules the next comparison only after this one, because comparisons that take longer than the interval would
                 // pile up.
-                myself.send_after(LOOK_EVERY, || Message::Look);
+                myself.send_after(RECONCILE_INTERVAL, || Message::Reconcile);
             }
             // An error means that the caller no longer waits.
-            Message::Show(reply) => drop(reply.send(running.replica_table.clone())),
+            Message::GetTable(reply) => drop(reply.send(state.replica_table.clone())),
         }
         Ok(())
     }
@@ -114,68 +114,68 @@ impl Actor for Reconciler {
         &self,
         _myself: ActorRef<Message>,
         event: SupervisionEvent,
-        running: &mut Running,
+        state: &mut ReconcilerState,
     ) -> Result<(), ActorProcessingErr> {
         match event {
-            SupervisionEvent::ActorFailed(actor, error) => running.ended(actor.get_id(), &error.to_string()),
-            SupervisionEvent::ActorTerminated(actor, ..) => running.ended(actor.get_id(), "the replica exited"),
+            SupervisionEvent::ActorFailed(actor, error) => state.on_child_exit(actor.get_id(), &error.to_string()),
+            SupervisionEvent::ActorTerminated(actor, ..) => state.on_child_exit(actor.get_id(), "the replica exited"),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {}
         }
         Ok(())
     }
 }
 
-impl Running {
+impl ReconcilerState {
     async fn reconcile(&mut self, myself: &ActorCell) {
         let catalog = self.context.control.current();
         let others = ensemble::records(&catalog, &self.replica_table);
         for (name, _) in self.replica_table.deployments() {
             let record = catalog.deployments.get(&name).or_else(|| others.get(&name));
-            if record.is_none_or(|record| self.wanted(record) == 0) {
+            if record.is_none_or(|record| self.desired_replicas(record) == 0) {
                 self.close(&name);
             }
         }
         for (name, record) in others.iter().chain(&catalog.deployments) {
-            self.context.metrics.serving.know(deployment_of(name));
-            let wanted = self.wanted(record);
-            if wanted > 0 {
-                self.run(myself, record, wanted).await;
+            self.context.metrics.serving.init_deployment(deployment_of(name));
+            let desired = self.desired_replicas(record);
+            if desired > 0 {
+                self.reconcile_deployment(myself, record, desired).await;
             }
         }
     }
 
     /// The number of replicas of a deployment that belong on this node.
-    fn wanted(&self, record: &DeploymentRecord) -> usize {
+    fn desired_replicas(&self, record: &DeploymentRecord) -> usize {
         let node = self.context.groups.node();
         record.placement.iter().filter(|placed| **placed == node).count()
     }
 
-    async fn run(&mut self, myself: &ActorCell, record: &DeploymentRecord, wanted: usize) {
+    async fn reconcile_deployment(&mut self, myself: &ActorCell, record: &DeploymentRecord, desired: usize) {
         let name = &record.spec.name;
         let local = self
             .replica_table
             .local(name)
-            .unwrap_or_else(|| self.replica_table.open(record.served()));
+            .unwrap_or_else(|| self.replica_table.open(record.effective_spec()));
         // Update routing before the follower sees the new spec, so that the serving version is pinned before the next one loads.
-        ensemble::renew(
+        ensemble::update_routing(
             &self.context.control.current(),
             &self.replica_table,
             (&local, record),
         );
-        local.set_spec(record.served(), record.revision);
-        rollout::renew(&self.context, &self.replica_table, (&local, record));
-        for replica_slot in local.resize(wanted) {
+        local.set_spec(record.effective_spec(), record.revision);
+        rollout::update_split(&self.context, &self.replica_table, (&local, record));
+        for replica_slot in local.resize(desired) {
             self.stop(&replica_slot);
         }
         if !self.followers.contains_key(name) {
             self.start_follower(myself, name, &local).await;
         }
         for replica_slot in local.replica_slots() {
-            if !matches!(replica_slot.standing(), Standing::Running(_)) && self.may_start(&replica_slot) {
+            if !matches!(replica_slot.status(), SlotStatus::Running(_)) && self.may_start(&replica_slot) {
                 self.start_replica(myself, name, &local, replica_slot).await;
             }
         }
-        local.show_waiting();
+        local.update_pending_gauge();
         let waiting = i64::from(local.waiting());
         self.context
             .metrics
@@ -188,11 +188,11 @@ impl Running {
     }
 
     async fn start_follower(&mut self, myself: &ActorCell, name: &str, local: &Arc<ServedDeployment>) {
-        let start = follower::Start {
+        let args = follower::FollowerArgs {
             context: self.context.clone(),
             local: Arc::clone(local),
         };
-        match Actor::spawn_linked(None, Follower, start, myself.clone()).await {
+        match Actor::spawn_linked(None, Follower, args, myself.clone()).await {
             Ok((actor, _)) => {
                 self.children
                     .insert(actor.get_id(), Child::Follower(name.to_owned()));
@@ -209,7 +209,7 @@ impl Running {
         local: &Arc<ServedDeployment>,
         replica_slot: Arc<ReplicaSlot>,
     ) {
-        let start = replica::Start {
+        let args = replica::ReplicaArgs {
             context: self.context.clone(),
             deployment: deployment_of(name).to_owned(),
             local: Arc::clone(local),
@@ -226,13 +226,13 @@ impl Running {
                 .with_label_values(&[name])
                 .inc();
         }
-        match Actor::spawn_linked(None, Replica, start, myself.clone()).await {
+        match Actor::spawn_linked(None, Replica, args, myself.clone()).await {
             Ok((actor, _)) => {
                 self.children
                     .insert(actor.get_id(), Child::Replica(Arc::clone(&replica_slot)));
-                replica_slot.stand(Standing::Running(actor));
+                replica_slot.set_status(SlotStatus::Running(actor));
             }
-            Err(error) => self.failed(&replica_slot, &error.to_string()),
+            Err(error) => self.record_failure(&replica_slot, &error.to_string()),
         }
     }
 
@@ -242,42 +242,42 @@ impl Running {
             .is_none_or(|failures| failures.not_before <= Instant::now())
     }
 
-    fn ended(&mut self, actor: ActorId, reason: &str) {
+    fn on_child_exit(&mut self, actor: ActorId, reason: &str) {
         match self.children.remove(&actor) {
             // If the deployment was removed and added again, it has another follower by now, which must stay.
             Some(Child::Follower(name)) => self
                 .followers
-                .retain(|known, follower| *known != name || follower.get_id() != actor),
+                .retain(|existing, follower| *existing != name || follower.get_id() != actor),
             Some(Child::Replica(replica_slot)) => {
                 tracing::warn!(reason, "replica failed; restarting it");
-                self.failed(&replica_slot, reason);
+                self.record_failure(&replica_slot, reason);
             }
             // The actor was stopped intentionally.
             None => {}
         }
     }
 
-    fn failed(&mut self, replica_slot: &Arc<ReplicaSlot>, reason: &str) {
-        replica_slot.stand(Standing::Restarting(reason.to_owned()));
+    fn record_failure(&mut self, replica_slot: &Arc<ReplicaSlot>, reason: &str) {
+        replica_slot.set_status(SlotStatus::Restarting(reason.to_owned()));
         let now = Instant::now();
         let fresh = Failures {
-            in_a_row: 0,
+            consecutive: 0,
             started: now,
             not_before: now,
         };
         let failures = self.failures.entry(address(replica_slot)).or_insert(fresh);
-        if failures.started + FORGIVEN_AFTER < now {
-            failures.in_a_row = 0;
+        if failures.started + BACKOFF_RESET_AFTER < now {
+            failures.consecutive = 0;
         }
-        failures.not_before = now + pause(failures.in_a_row);
-        failures.in_a_row += 1;
+        failures.not_before = now + backoff(failures.consecutive);
+        failures.consecutive += 1;
     }
 
     fn stop(&mut self, replica_slot: &Arc<ReplicaSlot>) {
         self.failures.remove(&address(replica_slot));
         self.children
-            .retain(|_, child| !matches!(child, Child::Replica(known) if Arc::ptr_eq(known, replica_slot)));
-        if let Standing::Running(actor) = replica_slot.standing() {
+            .retain(|_, child| !matches!(child, Child::Replica(existing) if Arc::ptr_eq(existing, replica_slot)));
+        if let SlotStatus::Running(actor) = replica_slot.status() {
             actor.stop(None);
         }
     }
@@ -311,10 +311,10 @@ fn address(replica_slot: &Arc<ReplicaSlot>) -> usize {
 }
 
 /// The backoff after this number of consecutive failures.
-fn pause(in_a_row: u32) -> Duration {
-    PAUSE_MIN
-        .saturating_mul(2_u32.saturating_pow(in_a_row))
-        .min(PAUSE_MAX)
+fn backoff(consecutive: u32) -> Duration {
+    BACKOFF_MIN
+        .saturating_mul(2_u32.saturating_pow(consecutive))
+        .min(BACKOFF_MAX)
 }
 
 #[cfg(test)]
@@ -322,9 +322,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_a_bound() {
-        assert_eq!(pause(0), PAUSE_MIN);
-        assert_eq!(pause(3), 8 * PAUSE_MIN);
-        assert_eq!(pause(40), PAUSE_MAX);
+    fn backoff_grows_to_a_limit() {
+        assert_eq!(backoff(0), BACKOFF_MIN);
+        assert_eq!(backoff(3), 8 * BACKOFF_MIN);
+        assert_eq!(backoff(40), BACKOFF_MAX);
     }
 }

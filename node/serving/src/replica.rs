@@ -19,10 +19,10 @@ use tokio::time::Instant;
 use tracing::{Instrument, Span};
 
 use super::admission::Permit;
-use super::call::{self, Scored};
-use super::pace::Waiting;
-use super::patience::Patience;
-use super::question::{Answered, Asked, Place};
+use super::call::{self, ScoredRows};
+use super::cost_model::QueuedRequest;
+use super::timeout::CallTimeout;
+use super::scoring::{ScoreResponse, ScoreRequest, ReplicaContext};
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::ServedDeployment;
 
@@ -30,7 +30,7 @@ use super::replica_table::ServedDeployment;
 pub(super) struct Replica;
 
 /// The arguments of the actor.
-pub(super) struct Start {
+pub(super) struct ReplicaArgs {
     pub(super) context: Context,
     pub(super) deployment: String,
     pub(super) local: Arc<ServedDeployment>,
@@ -38,7 +38,7 @@ pub(super) struct Start {
 }
 
 /// The messages to the actor.
-#[allow(
+#[check_size(
     clippy::large_enum_variant,
     reason = "nearly every message is a request, and a box would be one more allocation for it"
 )]
@@ -52,7 +52,7 @@ pub(super) enum Message {
 /// A request to the replica.
 pub(super) struct Work {
     /// The rows and the version to score them with.
-    pub(super) asked: Asked,
+    pub(super) request: ScoreRequest,
     /// The span of the request, for its log lines.
     pub(super) span: Span,
     /// Its slot in the queue of the replica.
@@ -60,33 +60,33 @@ pub(super) struct Work {
     /// The caller, which holds the reserved memory of the inputs until they are dropped.
     pub(super) caller: Caller,
     /// The channel for the response.
-    pub(super) reply: RpcReplyPort<Result<Answered, Failure>>,
+    pub(super) reply: RpcReplyPort<Result<ScoreResponse, Failure>>,
 }
 
 /// The state of the actor.
-pub(super) struct Kept {
-    start: Start,
-    waiting: VecDeque<Work>,
+pub(super) struct ReplicaState {
+    args: ReplicaArgs,
+    queue: VecDeque<Work>,
     /// The number of requests at the front of the queue to score individually, because their batch failed.
-    suspects: usize,
+    unbatched: usize,
     /// Whether [`Message::Next`] is pending.
-    is_called: bool,
+    is_scheduled: bool,
 }
 
 impl Actor for Replica {
     type Msg = Message;
-    type State = Kept;
-    type Arguments = Start;
+    type State = ReplicaState;
+    type Arguments = ReplicaArgs;
 
-    async fn pre_start(&self, _myself: ActorRef<Message>, start: Start) -> Result<Kept, ActorProcessingErr> {
+    async fn pre_start(&self, _myself: ActorRef<Message>, args: ReplicaArgs) -> Result<ReplicaState, ActorProcessingErr> {
         // Create the counter before its first event.
-        let measured = &start.context.metrics.serving;
-        start.local.counters.cache_hits(measured, &start.deployment);
-        Ok(Kept {
-            start,
-            waiting: VecDeque::new(),
-            suspects: 0,
-            is_called: false,
+        let metrics = &args.context.metrics.serving;
+        args.local.counters.cache_hits(metrics, &args.deployment);
+        Ok(ReplicaState {
+            args,
+            queue: VecDeque::new(),
+            unbatched: 0,
+            is_scheduled: false,
         })
     }
 
@@ -94,147 +94,147 @@ impl Actor for Replica {
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        kept: &mut Kept,
+        state: &mut ReplicaState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Score(work) => {
-                kept.waiting.push_back(work);
+                state.queue.push_back(work);
                 // If other requests hold queue slots, they may already be in the mailbox.
-                if kept.is_called || kept.start.replica_slot.admission.waiting() > 1 {
-                    return kept.call(&myself);
+                if state.is_scheduled || state.args.replica_slot.admission.waiting() > 1 {
+                    return state.schedule(&myself);
                 }
             }
-            Message::Next => kept.is_called = false,
+            Message::Next => state.is_scheduled = false,
         }
         fail::fail_point!("serving::score");
-        kept.next().await;
-        match kept.waiting.is_empty() {
+        state.score_next_batch().await;
+        match state.queue.is_empty() {
             true => Ok(()),
-            false => kept.call(&myself),
+            false => state.schedule(&myself),
         }
     }
 }
 
-impl Kept {
-    fn call(&mut self, myself: &ActorRef<Message>) -> Result<(), ActorProcessingErr> {
-        if !self.is_called {
+impl ReplicaState {
+    fn schedule(&mut self, myself: &ActorRef<Message>) -> Result<(), ActorProcessingErr> {
+        if !self.is_scheduled {
             cast!(myself, Message::Next)?;
-            self.is_called = true;
+            self.is_scheduled = true;
         }
         Ok(())
     }
 
     /// Scores the next requests in one call.
-    async fn next(&mut self) {
-        let mut group = self.take_group();
-        let begun = Instant::now();
-        let Some(until) = group.iter().map(|work| work.asked.deadline).max() else {
+    async fn score_next_batch(&mut self) {
+        let mut batch = self.take_batch();
+        let started = Instant::now();
+        let Some(deadline) = batch.iter().map(|work| work.request.deadline).max() else {
             return;
         };
-        let slot = Arc::clone(&self.start.replica_slot);
-        if group.len() == 1
-            && let Some(work) = group.pop()
+        let slot = Arc::clone(&self.args.replica_slot);
+        if batch.len() == 1
+            && let Some(work) = batch.pop()
         {
-            let is_wanted = || !work.reply.is_closed();
-            let patience = Patience::while_wanted(until, &is_wanted)
-                .with_others(&slot.missed)
-                .strict(work.asked.has_fallback);
-            let scored = work.asked.score(patience).instrument(work.span.clone()).await;
-            return self.answer(work, scored, begun);
+            let has_caller = || !work.reply.is_closed();
+            let call_timeout = CallTimeout::while_awaited(deadline, &has_caller)
+                .with_miss_signal(&slot.missed)
+                .strict(work.request.has_fallback);
+            let scored = work.request.score(call_timeout).instrument(work.span.clone()).await;
+            return self.respond(work, scored, started);
         }
-        let loaded = Arc::clone(&group[0].asked.loaded);
-        let inputs: Vec<&Arc<Frame>> = group.iter().map(|work| &work.asked.question.inputs).collect();
-        let is_wanted = || group.iter().any(|work| !work.reply.is_closed());
-        let patience = Patience::while_wanted(until, &is_wanted)
-            .with_others(&slot.missed)
-            .strict(group.iter().any(|work| work.asked.has_fallback));
-        match call::score(&loaded, &inputs, patience).await {
+        let loaded = Arc::clone(&batch[0].request.loaded);
+        let inputs: Vec<&Arc<Frame>> = batch.iter().map(|work| &work.request.input.inputs).collect();
+        let has_caller = || batch.iter().any(|work| !work.reply.is_closed());
+        let call_timeout = CallTimeout::while_awaited(deadline, &has_caller)
+            .with_miss_signal(&slot.missed)
+            .strict(batch.iter().any(|work| work.request.has_fallback));
+        match call::score(&loaded, &inputs, call_timeout).await {
             Ok(scored) => {
-                for (work, scored) in group.into_iter().zip(scored) {
-                    self.answer(work, Ok(scored), begun);
+                for (work, scored) in batch.into_iter().zip(scored) {
+                    self.respond(work, Ok(scored), started);
                 }
             }
             // Any of them may be the cause, and a retry would block another replica.
             Err(Failure::DeadlineExceeded { what }) => {
-                for work in group {
+                for work in batch {
                     let what = what.clone();
-                    self.answer(work, Err(Failure::DeadlineExceeded { what }), begun);
+                    self.respond(work, Err(Failure::DeadlineExceeded { what }), started);
                 }
             }
             Err(_) => {
                 // A single request may be the cause.
-                self.suspects += group.len();
-                group
+                self.unbatched += batch.len();
+                batch
                     .into_iter()
                     .rev()
-                    .for_each(|work| self.waiting.push_front(work));
+                    .for_each(|work| self.queue.push_front(work));
             }
         }
     }
 
     /// Dequeues the next batch, and expires requests whose callers have stopped waiting.
-    fn take_group(&mut self) -> Vec<Work> {
+    fn take_batch(&mut self) -> Vec<Work> {
         let now = Instant::now();
-        while let Some(work) = self.waiting.front() {
-            if is_wanted(work, now) {
+        while let Some(work) = self.queue.front() {
+            if is_awaited(work, now) {
                 break;
             }
-            self.waiting.pop_front().into_iter().for_each(give_up);
-            self.suspects = self.suspects.saturating_sub(1);
+            self.queue.pop_front().into_iter().for_each(expire);
+            self.unbatched = self.unbatched.saturating_sub(1);
         }
-        let Some(first) = self.waiting.front() else {
+        let Some(first) = self.queue.front() else {
             return Vec::new();
         };
-        let loaded = Arc::clone(&first.asked.loaded);
-        if self.suspects > 0 || !loaded.is_row_by_row() || self.waiting.len() == 1 {
-            self.suspects = self.suspects.saturating_sub(1);
-            return self.waiting.pop_front().into_iter().collect();
+        let loaded = Arc::clone(&first.request.loaded);
+        if self.unbatched > 0 || !loaded.is_batchable() || self.queue.len() == 1 {
+            self.unbatched = self.unbatched.saturating_sub(1);
+            return self.queue.pop_front().into_iter().collect();
         }
-        if !self.waiting.iter().all(|work| is_wanted(work, now)) {
-            let all = std::mem::take(&mut self.waiting).into_iter();
-            let (wanted, late): (VecDeque<Work>, VecDeque<Work>) = all.partition(|work| is_wanted(work, now));
-            self.waiting = wanted;
-            late.into_iter().for_each(give_up);
+        if !self.queue.iter().all(|work| is_awaited(work, now)) {
+            let all = std::mem::take(&mut self.queue).into_iter();
+            let (live, expired): (VecDeque<Work>, VecDeque<Work>) = all.partition(|work| is_awaited(work, now));
+            self.queue = live;
+            expired.into_iter().for_each(expire);
         }
-        let alike = self
-            .waiting
+        let same_version = self
+            .queue
             .iter()
-            .take_while(|work| Arc::ptr_eq(&work.asked.loaded, &loaded));
-        let alike = alike.map(|work| Waiting {
-            rows: work.asked.question.inputs.rows(),
-            left: work.asked.deadline.saturating_duration_since(now),
+            .take_while(|work| Arc::ptr_eq(&work.request.loaded, &loaded));
+        let same_version = same_version.map(|work| QueuedRequest {
+            rows: work.request.input.inputs.rows(),
+            time_left: work.request.deadline.saturating_duration_since(now),
         });
-        let alike: Vec<Waiting> = alike.collect();
-        let count = loaded.pace().together(&alike);
-        self.waiting.drain(..count).collect()
+        let same_version: Vec<QueuedRequest> = same_version.collect();
+        let count = loaded.cost_model().batch_size(&same_version);
+        self.queue.drain(..count).collect()
     }
 
-    fn answer(&self, work: Work, scored: Result<Scored, Failure>, begun: Instant) {
-        let place = Place {
-            context: &self.start.context,
-            name: &self.start.deployment,
-            local: &self.start.local,
-            replica_slot: &self.start.replica_slot,
+    fn respond(&self, work: Work, scored: Result<ScoredRows, Failure>, started: Instant) {
+        let replica = ReplicaContext {
+            context: &self.args.context,
+            name: &self.args.deployment,
+            local: &self.args.local,
+            replica_slot: &self.args.replica_slot,
         };
-        let is_wanted = is_wanted(&work, Instant::now());
-        let answered = scored.and_then(|scored| place.answer(&work.asked, scored, (begun, is_wanted)));
+        let has_caller = is_awaited(&work, Instant::now());
+        let response = scored.and_then(|scored| replica.respond(&work.request, scored, (started, has_caller)));
         // Releases the slot in the queue and the memory before the response, so that they are free when the caller sends its next
         // request.
-        drop((work.permit, work.asked, work.caller));
+        drop((work.permit, work.request, work.caller));
         // An error means that the caller no longer waits.
-        let _ = work.reply.send(answered);
+        let _ = work.reply.send(response);
     }
 }
 
 /// Returns a deadline error to the caller, if it is still there.
-fn give_up(work: Work) {
-    let what = format!("waiting for {}", work.asked.loaded.name());
-    drop((work.permit, work.asked, work.caller));
+fn expire(work: Work) {
+    let what = format!("waiting for {}", work.request.loaded.name());
+    drop((work.permit, work.request, work.caller));
     // An error means that the caller no longer waits.
     let _ = work.reply.send(Err(Failure::DeadlineExceeded { what }));
 }
 
 /// Whether the caller still waits.
-fn is_wanted(work: &Work, now: Instant) -> bool {
-    !work.reply.is_closed() && now < work.asked.deadline
+fn is_awaited(work: &Work, now: Instant) -> bool {
+    !work.reply.is_closed() && now < work.request.deadline
 }

@@ -20,12 +20,12 @@ pub(super) struct ReplicaSlot {
     pub(super) restarts: AtomicU64,
     /// Notified whenever a request misses its deadline while it waits for the replica.
     pub(super) missed: Notify,
-    standing: Mutex<Standing>,
+    status: Mutex<SlotStatus>,
 }
 
 /// The state of a replica.
 #[derive(Clone, Default)]
-pub(super) enum Standing {
+pub(super) enum SlotStatus {
     /// The replica has not been started yet.
     #[default]
     Starting,
@@ -36,16 +36,16 @@ pub(super) enum Standing {
 }
 
 impl ReplicaSlot {
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn status(&self) -> SlotStatus {
         self.lock().clone()
     }
 
-    pub(super) fn stand(&self, standing: Standing) {
-        *self.lock() = standing;
+    pub(super) fn set_status(&self, status: SlotStatus) {
+        *self.lock() = status;
     }
 
     /// Ignores poisoning, because no code panics while it holds the lock.
-    fn lock(&self) -> MutexGuard<'_, Standing> {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SlotStatus> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

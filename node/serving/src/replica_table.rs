@@ -18,25 +18,25 @@ use covey_state::deployment::Deployment;
 use covey_state::registry::VersionId;
 use tokio::time::Instant;
 
-use super::ensemble::{Lineup, deployment_of};
-use super::loaded::Loaded;
-use super::question::Counters;
-use super::replica_slot::{ReplicaSlot, Standing};
+use super::ensemble::{ModelRouting, deployment_of};
+use super::loaded::LoadedVersion;
+use super::scoring::Counters;
+use super::replica_slot::{ReplicaSlot, SlotStatus};
 use super::scaling;
-use super::seat::Taken;
+use super::queue_slot::SlotReservation;
 use super::traffic::Traffic;
 
 /// How long a request that found no replica is included in reports.
-const MISSED_FOR: Duration = Duration::from_secs(2);
+const MISS_TTL: Duration = Duration::from_secs(2);
 
 /// Everything that is served on one node. Clones share it.
 #[derive(Clone)]
 pub struct ReplicaTable {
-    parts: Arc<Parts>,
+    inner: Arc<Inner>,
 }
 
 #[derive(Default)]
-struct Parts {
+struct Inner {
     deployments: Mutex<BTreeMap<String, Arc<ServedDeployment>>>,
     tallies: Tallies,
     traffic: Traffic,
@@ -46,17 +46,17 @@ struct Parts {
 }
 
 /// A serving version and its metrics.
-pub(super) type Served = (Arc<Loaded>, Arc<Meter>);
+pub(super) type ServingVersion = (Arc<LoadedVersion>, Arc<Meter>);
 
 /// Versions that no deployment serves any more, but that may still have requests in flight.
-type Retired = Arc<Mutex<Vec<Arc<Loaded>>>>;
+type Retired = Arc<Mutex<Vec<Arc<LoadedVersion>>>>;
 
 /// A deployment on this node.
 pub(super) struct ServedDeployment {
     /// The rows that were served but not flushed yet.
     pub(super) tally: Arc<Tally>,
     /// Which models serve requests.
-    pub(super) lineup: Lineup,
+    pub(super) routing: ModelRouting,
     /// Prediction counters.
     pub(super) counters: Counters,
     retired: Retired,
@@ -68,13 +68,13 @@ struct DeploymentState {
     spec: Deployment,
     /// The revision of the deployment to which the specification belongs.
     revision: u64,
-    loaded: Option<Served>,
+    loaded: Option<ServingVersion>,
     error: String,
     replica_slots: Vec<Arc<ReplicaSlot>>,
 }
 
 /// Why no replica of a deployment accepts a request.
-pub(super) enum Closed {
+pub(super) enum AdmissionError {
     /// None is ready, for this reason if it is known.
     NotReady(String),
     /// All queues are full. The rejection is counted in these metrics.
@@ -84,40 +84,40 @@ pub(super) enum Closed {
 impl ReplicaTable {
     /// An empty table. `tallies` counts the rows that are served later.
     pub(super) fn new(tallies: Tallies) -> Self {
-        let parts = Parts {
+        let inner = Inner {
             tallies,
-            ..Parts::default()
+            ..Inner::default()
         };
         Self {
-            parts: Arc::new(parts),
+            inner: Arc::new(inner),
         }
     }
 
     /// The requests to other nodes, which determine which node gets the next one.
     pub(super) fn traffic(&self) -> &Traffic {
-        &self.parts.traffic
+        &self.inner.traffic
     }
 
     /// Records that a request found no replica of a deployment on any node.
-    pub(super) fn miss(&self, deployment: &str) {
-        lock(&self.parts.missed).insert(deployment.to_owned(), Instant::now());
+    pub(super) fn record_miss(&self, deployment: &str) {
+        lock(&self.inner.missed).insert(deployment.to_owned(), Instant::now());
     }
 
     /// The deployment with this name, if it has replicas on this node.
     pub(super) fn local(&self, name: &str) -> Option<Arc<ServedDeployment>> {
-        lock(&self.parts.deployments).get(name).cloned()
+        lock(&self.inner.deployments).get(name).cloned()
     }
 
     /// All deployments with replicas on this node, by name.
     pub(super) fn deployments(&self) -> Vec<(String, Arc<ServedDeployment>)> {
-        lock(&self.parts.deployments)
+        lock(&self.inner.deployments)
             .iter()
             .map(|(name, local)| (name.clone(), Arc::clone(local)))
             .collect()
     }
 
     /// A version that a deployment on this node serves.
-    pub(super) fn version(&self, id: &VersionId) -> Option<Arc<Loaded>> {
+    pub(super) fn version(&self, id: &VersionId) -> Option<Arc<LoadedVersion>> {
         let deployments = self.deployments().into_iter();
         let mut served = deployments.filter_map(|(_, local)| local.loaded());
         served.find(|loaded| loaded.id == *id)
@@ -125,23 +125,23 @@ impl ReplicaTable {
 
     /// The number of requests that are queued or running on this node's replicas.
     pub fn waiting(&self) -> u32 {
-        let deployments = lock(&self.parts.deployments);
+        let deployments = lock(&self.inner.deployments);
         deployments.values().map(|local| local.waiting()).sum()
     }
 
     /// Adds a deployment.
     pub(super) fn open(&self, spec: Deployment) -> Arc<ServedDeployment> {
         let name = spec.name.clone();
-        let tally = self.parts.tallies.open(deployment_of(&name));
-        let retired = Arc::clone(&self.parts.retired);
+        let tally = self.inner.tallies.open(deployment_of(&name));
+        let retired = Arc::clone(&self.inner.retired);
         let local = Arc::new(ServedDeployment::new(spec, tally, retired));
-        lock(&self.parts.deployments).insert(name, Arc::clone(&local));
+        lock(&self.inner.deployments).insert(name, Arc::clone(&local));
         local
     }
 
     /// Removes a deployment.
     pub(super) fn close(&self, name: &str) {
-        let closed = lock(&self.parts.deployments).remove(name);
+        let closed = lock(&self.inner.deployments).remove(name);
         if let Some(local) = closed {
             let served = lock(&local.state).loaded.take();
             local.retire(served);
@@ -149,8 +149,8 @@ impl ReplicaTable {
     }
 
     /// Removes and returns the unused versions. Dropping them frees their memory, which can take longer than a request.
-    pub(super) fn take_unused(&self) -> Vec<Arc<Loaded>> {
-        let mut retired = lock(&self.parts.retired);
+    pub(super) fn take_unused(&self) -> Vec<Arc<LoadedVersion>> {
+        let mut retired = lock(&self.inner.retired);
         // A version that is only in this list cannot gain new references.
         let unused = retired.extract_if(.., |loaded| Arc::strong_count(loaded) == 1);
         unused.collect()
@@ -165,14 +165,14 @@ impl ReplicaTable {
                 deployment,
                 replicas: local.report(node),
                 outputs: model.map_or_else(Vec::new, |model| model.outputs().to_vec()),
-                classes: model.is_some_and(Scorer::gives_classes),
-                tried: local.lineup.split().map(|split| split.report(&local)),
-                load: Some(scaling::reported(&local)),
+                classes: model.is_some_and(Scorer::has_class_outputs),
+                tried: local.routing.split().map(|split| split.report(&local)),
+                load: Some(scaling::local_load(&local)),
             }
         };
-        let mut missed = lock(&self.parts.missed);
-        missed.retain(|name, at| at.elapsed() < MISSED_FOR && self.local(name).is_none());
-        let missed = missed.keys().cloned().map(scaling::missed_here);
+        let mut missed = lock(&self.inner.missed);
+        missed.retain(|name, at| at.elapsed() < MISS_TTL && self.local(name).is_none());
+        let missed = missed.keys().cloned().map(scaling::miss_report);
         self.deployments().into_iter().map(report).chain(missed).collect()
     }
 
@@ -189,7 +189,7 @@ impl ReplicaTable {
 
 impl ServedDeployment {
     fn new(spec: Deployment, tally: Arc<Tally>, retired: Retired) -> Self {
-        let lineup = Lineup::new(&spec);
+        let routing = ModelRouting::new(&spec);
         let state = DeploymentState {
             spec,
             revision: 0,
@@ -199,7 +199,7 @@ impl ServedDeployment {
         };
         Self {
             tally,
-            lineup,
+            routing,
             counters: Counters::default(),
             retired,
             state: Mutex::new(state),
@@ -223,31 +223,31 @@ impl ServedDeployment {
     }
 
     /// The currently serving version.
-    pub(super) fn loaded(&self) -> Option<Arc<Loaded>> {
+    pub(super) fn loaded(&self) -> Option<Arc<LoadedVersion>> {
         self.served().map(|(loaded, _)| loaded)
     }
 
     /// The currently serving version with its metrics.
-    pub(super) fn served(&self) -> Option<Served> {
+    pub(super) fn served(&self) -> Option<ServingVersion> {
         lock(&self.state).loaded.clone()
     }
 
     /// Switches to another version with these metrics. Requests in progress are finished with the previous one.
-    pub(super) fn switch(&self, loaded: Arc<Loaded>, meter: Meter) {
+    pub(super) fn switch(&self, loaded: Arc<LoadedVersion>, meter: Meter) {
         let mut state = lock(&self.state);
-        let before = state.loaded.replace((loaded, Arc::new(meter)));
+        let previous = state.loaded.replace((loaded, Arc::new(meter)));
         state.error.clear();
         drop(state);
-        self.retire(before);
+        self.retire(previous);
     }
 
     /// Keeps a version that is no longer served until its last request completes, so that no request has to drop it.
-    fn retire(&self, served: Option<Served>) {
+    fn retire(&self, served: Option<ServingVersion>) {
         if let Some((loaded, meter)) = served {
-            meter.wait(0);
+            meter.set_pending(0);
             let mut retired = lock(&self.retired);
             // Two deployments may have served it, and with a duplicate entry its reference count would never drop to 1.
-            if !retired.iter().any(|known| Arc::ptr_eq(known, &loaded)) {
+            if !retired.iter().any(|existing| Arc::ptr_eq(existing, &loaded)) {
                 retired.push(loaded);
             }
         }
@@ -270,10 +270,10 @@ impl ServedDeployment {
     /// Adds replica slots or removes the last ones. Returns the removed slots.
     pub(super) fn resize(&self, count: usize) -> Vec<Arc<ReplicaSlot>> {
         let mut state = lock(&self.state);
-        let kept = state.replica_slots.len().min(count);
-        let surplus = state.replica_slots.split_off(kept);
+        let retained = state.replica_slots.len().min(count);
+        let removed = state.replica_slots.split_off(retained);
         state.replica_slots.resize_with(count, Arc::default);
-        surplus
+        removed
     }
 
     /// Counts an external model's process failures as restarts of its replicas. Returns how many are new.
@@ -300,51 +300,51 @@ impl ServedDeployment {
     }
 
     /// Updates the pending request gauge.
-    pub(super) fn show_waiting(&self) {
+    pub(super) fn update_pending_gauge(&self) {
         let waiting = self.waiting();
         if let Some((_, meter)) = &lock(&self.state).loaded {
-            meter.wait(waiting);
+            meter.set_pending(waiting);
         }
     }
 
-    /// Acquires a queue slot, round-robin across replicas, and returns it with the serving version. `places` maps the queue limit
+    /// Acquires a queue slot, round-robin across replicas, and returns it with the serving version. `capacity` maps the queue limit
     /// to the capacity available to this request.
-    pub(super) fn enter(&self, places: impl Fn(u32) -> u32) -> Result<(Served, Taken), Closed> {
-        let turn = self.next.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn try_acquire(&self, capacity: impl Fn(u32) -> u32) -> Result<(ServingVersion, SlotReservation), AdmissionError> {
+        let start = self.next.fetch_add(1, Ordering::Relaxed);
         let state = lock(&self.state);
-        let not_ready = || Closed::NotReady(state.error.clone());
+        let not_ready = || AdmissionError::NotReady(state.error.clone());
         let served = state.loaded.as_ref().ok_or_else(not_ready)?;
-        let (limit, count) = (places(state.spec.queue_limit), state.replica_slots.len());
+        let (limit, count) = (capacity(state.spec.queue_limit), state.replica_slots.len());
         let mut is_ready = false;
         for step in 0..count {
-            let replica_slot = &state.replica_slots[(turn % count + step) % count];
-            let Standing::Running(actor) = replica_slot.standing() else {
+            let replica_slot = &state.replica_slots[(start % count + step) % count];
+            let SlotStatus::Running(actor) = replica_slot.status() else {
                 continue;
             };
             is_ready = true;
-            if let Some(permit) = replica_slot.admission.enter(limit) {
-                let taken = Taken {
+            if let Some(permit) = replica_slot.admission.try_acquire(limit) {
+                let reservation = SlotReservation {
                     replica_slot: Arc::clone(replica_slot),
                     actor,
                     permit,
                 };
-                return Ok((served.clone(), taken));
+                return Ok((served.clone(), reservation));
             }
         }
         Err(match is_ready {
-            true => Closed::Full(Arc::clone(&served.1)),
+            true => AdmissionError::Full(Arc::clone(&served.1)),
             false => not_ready(),
         })
     }
 
     fn report(&self, node: NodeId) -> Vec<v1::Replica> {
         let state = lock(&self.state);
-        let served = self.lineup.answering().or_else(|| state.loaded.clone());
+        let served = self.routing.pinned_version().or_else(|| state.loaded.clone());
         let version = served.as_ref().map_or(0, |(loaded, _)| loaded.id.number);
         let model = served.map_or_else(String::new, |(loaded, _)| loaded.id.model.clone());
-        let (revision, is_answering, lacking) = self.lineup.report();
+        let (revision, is_serving, pending_reason) = self.routing.report();
         let error = match state.error.is_empty() {
-            true => lacking,
+            true => pending_reason,
             false => state.error.clone(),
         };
         let external = state
@@ -353,11 +353,11 @@ impl ServedDeployment {
             .and_then(|(loaded, _)| loaded.model.external());
         let fault = external.and_then(ExternalModel::fault);
         let replica = |replica_slot: &Arc<ReplicaSlot>| {
-            let (name, error) = match (replica_slot.standing(), &fault) {
-                (Standing::Running(_), Some(fault)) => ("restarting", fault.clone()),
-                (Standing::Running(_), None) if version > 0 && is_answering => ("ready", error.clone()),
-                (Standing::Starting | Standing::Running(_), _) => ("starting", error.clone()),
-                (Standing::Restarting(error), _) => ("restarting", error),
+            let (name, error) = match (replica_slot.status(), &fault) {
+                (SlotStatus::Running(_), Some(fault)) => ("restarting", fault.clone()),
+                (SlotStatus::Running(_), None) if version > 0 && is_serving => ("ready", error.clone()),
+                (SlotStatus::Starting | SlotStatus::Running(_), _) => ("starting", error.clone()),
+                (SlotStatus::Restarting(error), _) => ("restarting", error),
             };
             v1::Replica {
                 node: node.to_string(),

@@ -16,7 +16,7 @@ use super::{apply, list, remove};
 /// The alias that is served if the model has it.
 const ALIAS: &str = "champion";
 /// How often replica readiness is polled.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Deploys the model of that name, unless there is a deployment of that name, and waits until a replica is ready. The deployment
 /// follows the alias `champion`, or has the newest version if there is no such alias.
@@ -36,7 +36,7 @@ pub async fn load(context: &Context, caller: &Caller, name: &str) -> Result<(), 
         };
         apply(context, caller, Deployment::try_from(spec)?).await?;
     }
-    ready(context, caller, name).await
+    wait_until_ready(context, caller, name).await
 }
 
 /// Removes the named deployment, and waits until it is gone from this node's catalog.
@@ -52,7 +52,7 @@ pub async fn unload(context: &Context, caller: &Caller, name: &str) -> Result<()
 }
 
 /// Waits until a replica is ready, or reports why it cannot be.
-async fn ready(context: &Context, caller: &Caller, name: &str) -> Result<(), Failure> {
+async fn wait_until_ready(context: &Context, caller: &Caller, name: &str) -> Result<(), Failure> {
     let mut error = String::new();
     while Instant::now() < caller.deadline {
         let deployments = list(context, caller, name).await?;
@@ -72,7 +72,7 @@ async fn ready(context: &Context, caller: &Caller, name: &str) -> Result<(), Fai
             break;
         }
         // sleep: no event reports that a replica on another node is ready.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     if error.is_empty() {
         let what = format!("loading `{name}`");

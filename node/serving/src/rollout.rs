@@ -10,7 +10,7 @@
 
 mod driver;
 mod evidence;
-mod pair;
+mod comparison;
 mod split;
 
 use std::sync::Arc;
@@ -21,152 +21,152 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_runtime::metrics::Answering;
+use covey_runtime::metrics::InferenceGuard;
 use covey_runtime::rows::TableRows;
 use covey_state::registry::VersionId;
-use covey_state::rollout::{Order, RolloutChange};
+use covey_state::rollout::{ManualAction, RolloutChange};
 use covey_state::{Command, GroupId, Value};
 use futures::future::try_join;
 
-use super::ask_reports;
-use super::ensemble::gather;
+use super::fetch_reports;
+use super::ensemble::gather_scores;
 use super::query::{PredictQuery, Prediction};
 use super::replica_table::ServedDeployment;
-use super::route::judged;
-use super::seat::Seat;
+use super::route::validate_and_score;
+use super::queue_slot::QueueSlot;
 
 pub(super) use driver::Driver;
 pub(super) use evidence::status;
-pub(super) use split::{Split, renew};
+pub(super) use split::{TrafficSplit, update_split};
 
 /// One of the two versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
     /// The version that served before the rollout.
-    Before,
+    Stable,
     /// The version being evaluated.
-    New,
+    Candidate,
 }
 
 impl Side {
     const fn other(self) -> Self {
         match self {
-            Self::Before => Self::New,
-            Self::New => Self::Before,
+            Self::Stable => Self::Candidate,
+            Self::Candidate => Self::Stable,
         }
     }
 }
 
 /// A request to a deployment with two versions.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
+struct RolloutRequest<'a> {
     context: &'a Context,
     caller: &'a Caller,
     local: &'a Arc<ServedDeployment>,
-    split: &'a Arc<Split>,
+    split: &'a Arc<TrafficSplit>,
 }
 
 /// Predicts each row with the version that its entity is assigned to.
-pub(super) async fn answer(
+pub(super) async fn predict(
     context: &Context,
     caller: &Caller,
     query: &PredictQuery,
-    (local, split): (&Arc<ServedDeployment>, &Arc<Split>),
+    (local, split): (&Arc<ServedDeployment>, &Arc<TrafficSplit>),
 ) -> Result<Prediction, Failure> {
-    let asked = Asked {
+    let request = RolloutRequest {
         context,
         caller,
         local,
         split,
     };
-    let (before, new) = split.deal(query);
-    if new.is_empty() {
-        return asked.answer(Side::Before, query).await;
+    let (stable, candidate) = split.assign_rows(query);
+    if candidate.is_empty() {
+        return request.predict_and_compare(Side::Stable, query).await;
     }
-    if before.is_empty() {
-        return asked.answer(Side::New, query).await;
+    if stable.is_empty() {
+        return request.predict_and_compare(Side::Candidate, query).await;
     }
-    let (of_before, of_new) = (query.select(&before), query.select(&new));
-    let answers = try_join(
-        asked.answer(Side::Before, &of_before),
-        asked.answer(Side::New, &of_new),
+    let (stable_query, candidate_query) = (query.select(&stable), query.select(&candidate));
+    let results = try_join(
+        request.predict_and_compare(Side::Stable, &stable_query),
+        request.predict_and_compare(Side::Candidate, &candidate_query),
     );
-    let (by_before, by_new) = answers.await?;
-    Ok(joined(query.rows.len(), [(before, by_before), (new, by_new)]))
+    let (stable_result, candidate_result) = results.await?;
+    Ok(merge_predictions(query.rows.len(), [(stable, stable_result), (candidate, candidate_result)]))
 }
 
-impl Asked<'_> {
+impl RolloutRequest<'_> {
     /// Predicts with one version, and compares it with the other if a comparison is due.
-    async fn answer(self, side: Side, query: &PredictQuery) -> Result<Prediction, Failure> {
-        match self.split.pair(side, query) {
-            Some(pair) => pair.answer(self, query).await,
-            None => self.ask(side, query).await,
+    async fn predict_and_compare(self, side: Side, query: &PredictQuery) -> Result<Prediction, Failure> {
+        match self.split.try_compare(side, query) {
+            Some(comparison) => comparison.predict(self, query).await,
+            None => self.predict_with(side, query).await,
         }
     }
 
     /// Predicts with one version, without a comparison.
-    async fn ask(self, side: Side, query: &PredictQuery) -> Result<Prediction, Failure> {
+    async fn predict_with(self, side: Side, query: &PredictQuery) -> Result<Prediction, Failure> {
         let Self { context, caller, .. } = self;
-        let (name, local) = self.split.named(side, self.local);
-        let seat = Seat::take(context, (name, local), query)?;
-        let answering = Answering::begin(&seat.meter);
-        let answer = judged(context, caller, query, (local, seat)).await;
-        answering.ended(&answer, context.clock.now());
-        answer
+        let (name, local) = self.split.entry_for(side, self.local);
+        let slot = QueueSlot::acquire(context, (name, local), query)?;
+        let guard = InferenceGuard::begin(&slot.meter);
+        let result = validate_and_score(context, caller, query, (local, slot)).await;
+        guard.finish(&result, context.clock.now());
+        result
     }
 }
 
 /// Merges the results of both versions, each of which scored the rows at the given indexes.
-fn joined(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Prediction {
+fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Prediction {
     let width = parts[0].1.outputs.len();
-    let given = parts.iter().map(|(places, of)| (places.as_slice(), &of.answers));
-    let answers = gather((rows, width), given);
-    let (mut reasons, mut answered) = (Vec::new(), vec![0; rows]);
+    let partial = parts.iter().map(|(indexes, part)| (indexes.as_slice(), &part.scores));
+    let scores = gather_scores((rows, width), partial);
+    let (mut reasons, mut row_versions) = (Vec::new(), vec![0; rows]);
     let mut read_point = ReadPoints::default();
-    for (number, (places, of)) in (0..).zip(&parts) {
-        if !of.reasons.is_empty() {
+    for (number, (indexes, part)) in (0..).zip(&parts) {
+        if !part.reasons.is_empty() {
             reasons.resize(rows, String::new());
         }
-        for (place, reason) in places.iter().zip(&of.reasons) {
-            reasons[*place].clone_from(reason);
+        for (index, reason) in indexes.iter().zip(&part.reasons) {
+            reasons[*index].clone_from(reason);
         }
-        places.iter().for_each(|place| answered[*place] = number);
-        read_point.positions.extend(&of.read_point.positions);
-        read_point.staleness = read_point.staleness.max(of.read_point.staleness);
+        indexes.iter().for_each(|index| row_versions[*index] = number);
+        read_point.positions.extend(&part.read_point.positions);
+        read_point.staleness = read_point.staleness.max(part.read_point.staleness);
     }
-    let by = parts.iter().map(|(_, of)| VersionId {
-        model: of.model.clone(),
-        number: of.version,
+    let versions = parts.iter().map(|(_, part)| VersionId {
+        model: part.model.clone(),
+        number: part.version,
     });
-    let (answered_by, cached) = (by.collect(), parts.iter().map(|(_, of)| of.cached).sum());
-    let features = joined_features(rows, &parts);
-    let [(_, before), _] = parts;
+    let (served_by, cached) = (versions.collect(), parts.iter().map(|(_, part)| part.cached).sum());
+    let features = merge_features(rows, &parts);
+    let [(_, stable), _] = parts;
     Prediction {
-        answers,
+        scores,
         reasons,
-        answered_by,
-        answered,
+        served_by,
+        row_versions,
         read_point,
         cached,
         features,
-        ..before
+        ..stable
     }
 }
 
 /// Merges the features of both versions, if requested. A feature that only one reads is null in the other's rows.
-fn joined_features(rows: usize, parts: &[(Vec<usize>, Prediction); 2]) -> Option<TableRows> {
+fn merge_features(rows: usize, parts: &[(Vec<usize>, Prediction); 2]) -> Option<TableRows> {
     let mut names: Vec<String> = Vec::new();
-    for (_, of) in parts {
-        let new = of.features.as_ref()?.names().iter();
+    for (_, part) in parts {
+        let new = part.features.as_ref()?.names().iter();
         let new: Vec<String> = new.filter(|name| !names.contains(name)).cloned().collect();
         names.extend(new);
     }
     let column = |name: &String| {
         let mut column = vec![Value::Null; rows];
-        for (places, of) in parts {
-            let values = of.features.as_ref().and_then(|features| features.column(name));
-            for (place, value) in places.iter().zip(values.unwrap_or_default()) {
-                column[*place] = value.clone();
+        for (indexes, part) in parts {
+            let values = part.features.as_ref().and_then(|features| features.column(name));
+            for (index, value) in indexes.iter().zip(values.unwrap_or_default()) {
+                column[*index] = value.clone();
             }
         }
         column
@@ -176,28 +176,28 @@ fn joined_features(rows: usize, parts: &[(Vec<usize>, Prediction); 2]) -> Option
 }
 
 /// Applies a manual action to a deployment's rollout, and returns the resulting status.
-pub async fn steer(
+pub async fn apply_action(
     context: &Context,
     caller: &Caller,
     name: &str,
-    (order, reason): (Order, String),
+    (order, reason): (ManualAction, String),
 ) -> Result<v1::RolloutStatus, Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(name);
     let record = record.ok_or_else(|| context.control.missing("deployment", name))?;
-    let reports = ask_reports(context, caller, std::slice::from_ref(record)).await;
+    let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
     let change = RolloutChange::Steer {
         order,
         reason,
         evidence: evidence::gather(context, caller, record, &reports).await?,
     };
     let command = Command::Rollout(name.to_owned(), change);
-    let answered = context
+    let applied = context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
-    let has_come = |catalog: &ControlState| catalog.index >= answered.position.index;
-    let catalog = context.control.wait_for(has_come, caller.deadline).await?;
+    let is_applied = |catalog: &ControlState| catalog.index >= applied.position.index;
+    let catalog = context.control.wait_for(is_applied, caller.deadline).await?;
     let progress = catalog
         .deployments
         .get(name)

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 use covey_ml::Frame;
 
-use super::cache::{Vector, vector};
+use super::cache::{Vector, row_key};
 
 /// The rows of a version.
 #[derive(Debug, Default)]
@@ -26,19 +26,19 @@ impl Sample {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    /// Adds rows of a served request. Returns all of them as soon as there are `wanted`.
-    pub(super) fn add(&self, answered: &Frame, wanted: usize) -> Option<Frame> {
+    /// Adds rows of a served request. Returns all of them as soon as there are `required`.
+    pub(super) fn add(&self, served: &Frame, required: usize) -> Option<Frame> {
         if self.is_closed.load(Ordering::Relaxed) {
             return None;
         }
         let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
-        for row in 0..answered.rows().min(wanted) {
-            let bits = vector(answered, row);
-            if rows.len() < wanted && rows.iter().all(|(known, _)| *known != bits) {
-                rows.push((bits, answered.slice(row..row + 1).ok()?));
+        for row in 0..served.rows().min(required) {
+            let bits = row_key(served, row);
+            if rows.len() < required && rows.iter().all(|(existing, _)| *existing != bits) {
+                rows.push((bits, served.slice(row..row + 1).ok()?));
             }
         }
-        if rows.len() < wanted || self.is_closed.swap(true, Ordering::Relaxed) {
+        if rows.len() < required || self.is_closed.swap(true, Ordering::Relaxed) {
             return None;
         }
         let rows: Vec<Frame> = std::mem::take(&mut *rows)
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn different_rows_are_handed_out_once() {
+    fn distinct_rows_are_returned_once() {
         let sample = Sample::default();
         let rows = |values: &[f64]| Frame::new(vec![Column::float("x", values.to_vec())]).unwrap();
         assert!(sample.add(&rows(&[1.0, 1.0, f64::NAN]), 3).is_none());
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_was_tried_out_needs_none() {
+    fn closed_sample_collects_no_rows() {
         let sample = Sample::default();
         sample.close();
         let row = Frame::new(vec![Column::float("x", vec![1.0])]).unwrap();

@@ -9,20 +9,20 @@ use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 
 /// For this long, a node that did not respond is used only if there is no other.
-const AVOIDED_FOR: Duration = Duration::from_secs(2);
+const FAILURE_PENALTY: Duration = Duration::from_secs(2);
 /// How long a reported queue depth is valid. The next request to that node refreshes it.
-const BELIEVED_FOR: Duration = Duration::from_millis(500);
+const QUEUE_DEPTH_TTL: Duration = Duration::from_millis(500);
 /// The metadata key in a peer reply that holds the deployment's local queue depth.
-pub(super) const QUEUE: &str = "covey-queue";
+pub(super) const QUEUE_DEPTH_KEY: &str = "covey-queue";
 
 /// The requests to each other node.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
-    nodes: Mutex<BTreeMap<NodeId, Asked>>,
+    nodes: Mutex<BTreeMap<NodeId, PeerLoad>>,
 }
 
 #[derive(Debug, Default)]
-struct Asked {
+struct PeerLoad {
     in_flight: u32,
     avoided_until: Option<Instant>,
     /// The queue depth and time of the last reply, by deployment.
@@ -31,20 +31,20 @@ struct Asked {
 
 /// The node selected for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Chosen {
+pub(super) struct SelectedNode {
     pub(super) node: NodeId,
     /// The estimated number of requests ahead of the next one; `None` if the node recently failed to respond.
     pub(super) load: Option<u32>,
 }
 
-impl Asked {
+impl PeerLoad {
     fn load(&self, deployment: &str, now: Instant) -> Option<u32> {
-        let told = self
+        let reported = self
             .queues
             .get(deployment)
-            .filter(|(_, at)| now < *at + BELIEVED_FOR);
-        let is_well = self.avoided_until.is_none_or(|until| until <= now);
-        is_well.then(|| self.in_flight.max(told.map_or(0, |(waiting, _)| *waiting)))
+            .filter(|(_, at)| now < *at + QUEUE_DEPTH_TTL);
+        let is_healthy = self.avoided_until.is_none_or(|until| until <= now);
+        is_healthy.then(|| self.in_flight.max(reported.map_or(0, |(waiting, _)| *waiting)))
     }
 }
 
@@ -56,15 +56,15 @@ pub(super) struct InFlight<'a> {
 
 impl Traffic {
     /// Selects a node: of two random candidates, the one with less load. Nodes that failed recently come last.
-    pub(super) fn choose(&self, deployment: &str, candidates: &[NodeId]) -> Option<Chosen> {
+    pub(super) fn choose(&self, deployment: &str, candidates: &[NodeId]) -> Option<SelectedNode> {
         let (now, nodes) = (Instant::now(), self.lock());
-        let chosen = |node: &NodeId| Chosen {
+        let chosen = |node: &NodeId| SelectedNode {
             node: *node,
             load: nodes
                 .get(node)
-                .map_or(Some(0), |asked| asked.load(deployment, now)),
+                .map_or(Some(0), |peer| peer.load(deployment, now)),
         };
-        let mut pool: Vec<Chosen> = candidates.iter().map(chosen).collect();
+        let mut pool: Vec<SelectedNode> = candidates.iter().map(chosen).collect();
         if pool.iter().any(|chosen| chosen.load.is_some()) {
             pool.retain(|chosen| chosen.load.is_some());
         }
@@ -73,10 +73,10 @@ impl Traffic {
     }
 
     /// Records the queue depth that a node reported for a deployment.
-    pub(super) fn told(&self, node: NodeId, deployment: &str, waiting: u32) {
+    pub(super) fn record_queue_depth(&self, node: NodeId, deployment: &str, waiting: u32) {
         let (now, mut nodes) = (Instant::now(), self.lock());
         let queues = &mut nodes.entry(node).or_default().queues;
-        queues.retain(|_, (_, at)| now < *at + BELIEVED_FOR);
+        queues.retain(|_, (_, at)| now < *at + QUEUE_DEPTH_TTL);
         queues.insert(deployment.to_owned(), (waiting, now));
     }
 
@@ -87,19 +87,19 @@ impl Traffic {
     }
 
     /// Records that a node did not respond.
-    pub(super) fn avoid(&self, node: NodeId) {
-        self.lock().entry(node).or_default().avoided_until = Some(Instant::now() + AVOIDED_FOR);
+    pub(super) fn record_failure(&self, node: NodeId) {
+        self.lock().entry(node).or_default().avoided_until = Some(Instant::now() + FAILURE_PENALTY);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Asked>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerLoad>> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if let Some(asked) = self.traffic.lock().get_mut(&self.node) {
-            asked.in_flight -= 1;
+        if let Some(peer) = self.traffic.lock().get_mut(&self.node) {
+            peer.in_flight -= 1;
         }
     }
 }
@@ -111,38 +111,38 @@ mod tests {
     const ONE: NodeId = NodeId::new(1);
     const TWO: NodeId = NodeId::new(2);
 
-    fn chosen(traffic: &Traffic, candidates: &[NodeId]) -> Option<NodeId> {
+    fn select(traffic: &Traffic, candidates: &[NodeId]) -> Option<NodeId> {
         traffic.choose("live", candidates).map(|chosen| chosen.node)
     }
 
     #[test]
-    fn a_node_that_failed_is_asked_only_when_there_is_no_other() {
+    fn failed_node_is_used_only_as_a_last_resort() {
         let traffic = Traffic::default();
-        traffic.avoid(ONE);
-        assert!((0..50).all(|_| chosen(&traffic, &[ONE, TWO]) == Some(TWO)));
-        assert_eq!(chosen(&traffic, &[ONE]), Some(ONE));
-        assert_eq!(chosen(&traffic, &[]), None);
+        traffic.record_failure(ONE);
+        assert!((0..50).all(|_| select(&traffic, &[ONE, TWO]) == Some(TWO)));
+        assert_eq!(select(&traffic, &[ONE]), Some(ONE));
+        assert_eq!(select(&traffic, &[]), None);
     }
 
     #[test]
-    fn the_busier_of_two_is_not_asked() {
+    fn less_busy_of_two_nodes_is_chosen() {
         let traffic = Traffic::default();
-        let on_the_way: Vec<InFlight<'_>> = (0..5).map(|_| traffic.begin(ONE)).collect();
-        assert!((0..50).all(|_| chosen(&traffic, &[ONE, TWO]) == Some(TWO)));
-        drop(on_the_way);
+        let in_flight: Vec<InFlight<'_>> = (0..5).map(|_| traffic.begin(ONE)).collect();
+        assert!((0..50).all(|_| select(&traffic, &[ONE, TWO]) == Some(TWO)));
+        drop(in_flight);
         assert_eq!(traffic.lock()[&ONE].in_flight, 0);
     }
 
     #[test]
-    fn a_queue_that_others_have_filled_counts_for_its_deployment_and_for_a_while() {
+    fn reported_queue_depth_is_per_deployment_and_expires() {
         let traffic = Traffic::default();
-        traffic.told(ONE, "live", 9);
+        traffic.record_queue_depth(ONE, "live", 9);
         let nodes = traffic.lock();
-        let (asked, told) = (&nodes[&ONE], nodes[&ONE].queues["live"].1);
+        let (peer, reported_at) = (&nodes[&ONE], nodes[&ONE].queues["live"].1);
         assert_eq!(
-            (asked.load("live", told), asked.load("other", told)),
+            (peer.load("live", reported_at), peer.load("other", reported_at)),
             (Some(9), Some(0))
         );
-        assert_eq!(asked.load("live", told + BELIEVED_FOR), Some(0));
+        assert_eq!(peer.load("live", reported_at + QUEUE_DEPTH_TTL), Some(0));
     }
 }

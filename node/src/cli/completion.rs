@@ -18,11 +18,11 @@ pub(super) struct Completion {
 }
 
 impl Completion {
-    #[allow(clippy::unnecessary_wraps)] // All commands share this signature.
+    #[check_size(clippy::unnecessary_wraps)] // All commands share this signature.
     pub(super) fn run(self) -> Result<(), CliError> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "covey", &mut script);
-        covey_cli_core::output::say(&String::from_utf8_lossy(&script));
+        covey_cli_core::output::print_line(&String::from_utf8_lossy(&script));
         Ok(())
     }
 }

@@ -10,6 +10,6 @@ pub(super) struct Fit {}
 impl Fit {
     pub(super) fn run(self) -> Result<(), CliError> {
         covey_training::serve_fit()
-            .map_err(|error| CliError::refused(format!("cannot fit: {error}"), "see `covey train --help`"))
+            .map_err(|error| CliError::rejected(format!("cannot fit: {error}"), "see `covey train --help`"))
     }
 }

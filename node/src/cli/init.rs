@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, remark};
+use covey_cli_core::output::{Card, Output, print_notice};
 
 use crate::run::{self, NewCluster};
 
@@ -41,7 +41,7 @@ impl Init {
             replication_factor: self.replication_factor,
         };
         let identity = run::init(&self.data_dir, new).map_err(|error| {
-            CliError::refused(
+            CliError::rejected(
                 format!("{error:#}"),
                 "run the existing node with `covey start`, or choose another --data-dir",
             )
@@ -52,7 +52,7 @@ impl Init {
             .with("groups", identity.groups)
             .with("data dir", data_dir.clone())
             .print(output);
-        remark(&format!("next: covey start --data-dir {data_dir}"));
+        print_notice(&format!("next: covey start --data-dir {data_dir}"));
         Ok(())
     }
 }

@@ -14,6 +14,6 @@ impl KvNode {
     pub(super) async fn run(self) -> Result<(), CliError> {
         kv_node::run(self.options)
             .await
-            .map_err(|error| CliError::refused(format!("{error:#}"), "see `covey bench --help`"))
+            .map_err(|error| CliError::rejected(format!("{error:#}"), "see `covey bench --help`"))
     }
 }

@@ -4,17 +4,17 @@ use std::path::Path;
 
 use covey_cli::access::Access;
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, remark};
+use covey_cli_core::output::{Card, Output, print_notice};
 use covey_files::moment_text;
 use covey_proto::v1;
 use covey_runtime::config::{Config, Options};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::run::mirror::{Mirror, Standing};
+use crate::run::mirror::{Mirror, MirrorStatus};
 
 /// Subcommands of `covey mirror`.
 #[derive(Debug, clap::Subcommand)]
-pub(super) enum MirrorVerb {
+pub(super) enum MirrorCommand {
     /// Continuously replicate a cluster to a data directory, typically with a lag of one to two seconds
     #[command(after_help = "Examples:\n  covey mirror follow --data-dir mirror --context production")]
     Follow {
@@ -50,7 +50,7 @@ pub(super) enum MirrorVerb {
     },
 }
 
-impl MirrorVerb {
+impl MirrorCommand {
     pub(super) async fn run(self, access: &Access) -> Result<(), CliError> {
         match self {
             Self::Follow { options } => {
@@ -76,7 +76,7 @@ impl MirrorVerb {
                     .cluster()
                     .set_fence(v1::SetFenceRequest { fenced, cluster_id })
                     .await?;
-                remark(if lift {
+                print_notice(if lift {
                     "the cluster accepts writes"
                 } else {
                     "the cluster is fenced"
@@ -89,27 +89,27 @@ impl MirrorVerb {
 
 async fn follow(config: Config, access: &Access) -> Result<(), CliError> {
     let source = access.connect().await?;
-    let mut mirror = Mirror::open(config).await.map_err(failed)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(|error| failed(error.into()))?;
+    let mut mirror = Mirror::open(config).await.map_err(to_cli_error)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(|error| to_cli_error(error.into()))?;
     tokio::select! {
-        ended = mirror.follow(&source) => ended.map_err(failed),
+        ended = mirror.follow(&source) => ended.map_err(to_cli_error),
         _ = terminate.recv() => Ok(()),
     }
 }
 
-fn standing(data_dir: &Path) -> Result<Standing, CliError> {
-    Standing::read(data_dir).map_err(failed)?.ok_or_else(|| {
-        let what = format!("`{}` is not a mirror", data_dir.display());
-        CliError::refused(what, "pass the --data-dir of `covey mirror follow`")
+fn read_mirror_state(data_dir: &Path) -> Result<MirrorStatus, CliError> {
+    MirrorStatus::read(data_dir).map_err(to_cli_error)?.ok_or_else(|| {
+        let message = format!("`{}` is not a mirror", data_dir.display());
+        CliError::rejected(message, "pass the --data-dir of `covey mirror follow`")
     })
 }
 
 fn status(data_dir: &Path, output: Output) -> Result<(), CliError> {
-    let Standing {
+    let MirrorStatus {
         cluster_id,
         as_of_micros,
         ..
-    } = standing(data_dir)?;
+    } = read_mirror_state(data_dir)?;
     let now = jiff::Timestamp::now().as_microsecond();
     let lag = as_of_micros.map(|micros| (now.saturating_sub(micros) / 1_000) as f64 / 1e3);
     Card::default()
@@ -122,41 +122,41 @@ fn status(data_dir: &Path, output: Output) -> Result<(), CliError> {
 
 async fn promote(config: Config, access: &Access, accept_loss: bool) -> Result<(), CliError> {
     let data_dir = config.data_dir.display().to_string();
-    standing(&config.data_dir)?;
-    let mut mirror = Mirror::open(config).await.map_err(failed)?;
+    read_mirror_state(&config.data_dir)?;
+    let mut mirror = Mirror::open(config).await.map_err(to_cli_error)?;
     let caught_up = match access.connect().await {
-        Ok(source) => mirror.catch_up(&source).await.map_err(failed),
-        Err(unreached) => Err(unreached),
+        Ok(source) => mirror.catch_up(&source).await.map_err(to_cli_error),
+        Err(unreachable) => Err(unreachable),
     };
     let is_complete = match caught_up {
         Ok(()) => true,
         Err(error) if accept_loss => {
-            remark(&format!(
+            print_notice(&format!(
                 "{}; if that cluster comes back, run `covey mirror fence` against it immediately",
-                error.what()
+                error.message()
             ));
             false
         }
         Err(error) => {
             let next = "repeat the command; if the cluster is lost, add --accept-loss to discard unmirrored writes (see `covey mirror status`)";
-            return Err(error.and_next(next));
+            return Err(error.with_hint(next));
         }
     };
-    let (identity, as_of) = mirror.promote().map_err(failed)?;
+    let (identity, as_of) = mirror.promote().map_err(to_cli_error)?;
     Card::default()
         .with("cluster", identity.cluster_id.to_string())
         .with("node", identity.node_id.to_string())
         .with("as of", moment_text(as_of.micros()))
         .with("complete", is_complete)
         .print(access.output);
-    remark(&format!(
+    print_notice(&format!(
         "next: covey start --data-dir {data_dir}, with the same options"
     ));
     Ok(())
 }
 
-fn failed(error: anyhow::Error) -> CliError {
-    CliError::refused(
+fn to_cli_error(error: anyhow::Error) -> CliError {
+    CliError::rejected(
         format!("{error:#}"),
         "fix the error and repeat the command",
     )

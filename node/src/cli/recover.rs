@@ -1,12 +1,12 @@
 //! `covey recover`: creates a cluster from one surviving node.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, remark, say, say_json};
+use covey_cli_core::output::{Card, Output, print_notice, print_line, print_json};
 use covey_files::moment_text;
 use covey_runtime::config::{Config, Options};
 use serde_json::{Value as Json, json};
 
-use crate::run::{self, Survey};
+use crate::run::{self, RecoveryReport};
 
 /// Options of `covey recover`.
 #[derive(Debug, clap::Args)]
@@ -29,59 +29,59 @@ pub(super) struct Recover {
 impl Recover {
     pub(super) async fn run(self, output: Output) -> Result<(), CliError> {
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
-        let refused = |error: anyhow::Error| {
-            CliError::refused(
+        let to_cli_error = |error: anyhow::Error| {
+            CliError::rejected(
                 format!("{error:#}"),
                 "fix the error and repeat the command",
             )
         };
         if !self.accept_loss {
-            show(&run::survey(&config).await.map_err(refused)?, output);
+            show(&run::inspect(&config).await.map_err(to_cli_error)?, output);
             return Ok(());
         }
-        let identity = run::recover(&config).await.map_err(refused)?;
+        let identity = run::recover(&config).await.map_err(to_cli_error)?;
         let data_dir = config.data_dir.display().to_string();
         Card::default()
             .with("cluster", identity.cluster_id.to_string())
             .with("node", identity.node_id.to_string())
             .with("data dir", data_dir.clone())
             .print(output);
-        remark(&format!(
+        print_notice(&format!(
             "next: covey start --data-dir {data_dir}, with the same options"
         ));
         Ok(())
     }
 }
 
-fn show(survey: &Survey, output: Output) {
+fn show(survey: &RecoveryReport, output: Output) {
     if output == Output::Json {
-        return say_json(&described(survey));
+        return print_json(&survey_json(survey));
     }
     for (found, at) in &survey.groups {
-        let unsure = found.last - found.committed.unwrap_or(0).min(found.last);
-        say(&format!(
-            "{}: up to entry {}, written {}; the last {unsure} may never have been acknowledged",
+        let uncommitted = found.last - found.committed.unwrap_or(0).min(found.last);
+        print_line(&format!(
+            "{}: up to entry {}, written {}; the last {uncommitted} may never have been acknowledged",
             found.group,
             found.last,
             moment_text(at.micros())
         ));
     }
     for group in &survey.missing {
-        say(&format!("{group}: not on this node"));
+        print_line(&format!("{group}: not on this node"));
     }
     if survey.files_missing > 0 {
-        say(&format!(
+        print_line(&format!(
             "{} model, dataset and run files are incomplete on this node",
             survey.files_missing
         ));
     }
-    remark(
+    print_notice(
         "nothing has changed. Writes acknowledged after these entries may be missing. Compare the surviving nodes, copy the \
          directory of the best one, then repeat the command there with --accept-loss",
     );
 }
 
-fn described(survey: &Survey) -> Json {
+fn survey_json(survey: &RecoveryReport) -> Json {
     let groups = survey.groups.iter().map(|(found, at)| {
         let voters: Vec<String> = found.voters.iter().map(ToString::to_string).collect();
         json!({

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use covey_backup::Moment;
-use covey_backup::sealed::KeyFile;
+use covey_backup::RestorePoint;
+use covey_backup::encryption::KeyFile;
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, remark};
+use covey_cli_core::output::{Card, Output, print_notice};
 use covey_files::{moment_of_text, moment_text};
 use covey_runtime::config::{Config, Options};
 use covey_state::Timestamp;
@@ -35,27 +35,27 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) async fn run(self, output: Output) -> Result<(), CliError> {
-        let moment = match self.as_of {
-            Some(at) => Moment::between(&self.backup, at, self.key.read()?)?,
-            None => Moment::of_backup(&self.backup, self.key.read()?)?,
+        let point = match self.as_of {
+            Some(at) => RestorePoint::between(&self.backup, at, self.key.read()?)?,
+            None => RestorePoint::from_backup(&self.backup, self.key.read()?)?,
         };
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let data_dir = config.data_dir.display().to_string();
-        let identity = run::restore(&config, &moment).await.map_err(|error| {
-            CliError::refused(
+        let identity = run::restore(&config, &point).await.map_err(|error| {
+            CliError::rejected(
                 format!("{error:#}"),
                 "fix the error and repeat the command, or choose another --data-dir",
             )
         })?;
         Card::default()
-            .with("backup", moment.base.name.clone())
-            .with("as of", moment.at.map(|at| moment_text(at.micros())))
+            .with("backup", point.base.name.clone())
+            .with("as of", point.at.map(|at| moment_text(at.micros())))
             .with("cluster", identity.cluster_id.to_string())
             .with("node", identity.node_id.to_string())
             .with("data dir", data_dir.clone())
             .print(output);
-        moment.missing_files().for_each(|line| remark(&line));
-        remark(&format!(
+        point.missing_files().for_each(|line| print_notice(&line));
+        print_notice(&format!(
             "next: covey start --data-dir {data_dir}, with the same options"
         ));
         Ok(())

@@ -1,7 +1,7 @@
 //! `covey run-external`: supervises an external model's process for the node. Users do not run it, so it is hidden.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
+use covey_cli_core::output::print_notice;
 use covey_registry::external;
 
 /// Options of `covey run-external`.
@@ -24,15 +24,15 @@ pub(super) struct RunExternal {
 impl RunExternal {
     /// Runs the command, and reports its own exit or its launch error on standard error, which the node reads.
     pub(super) async fn run(self) -> Result<(), CliError> {
-        let ended = external::guard(
+        let result = external::guard(
             self.memory,
             self.processors,
             self.container.as_deref(),
             &self.command,
         )
         .await;
-        if let Some(how) = ended.unwrap_or_else(|error| Some(error.to_string())) {
-            remark(&how);
+        if let Some(outcome) = result.unwrap_or_else(|error| Some(error.to_string())) {
+            print_notice(&outcome);
         }
         Ok(())
     }

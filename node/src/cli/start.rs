@@ -4,7 +4,7 @@ use covey_cli_core::error::CliError;
 use covey_runtime::config::{Config, Options};
 use covey_tls::Invitation;
 
-use crate::run::{self, Beginning, NewCluster};
+use crate::run::{self, StartMode, NewCluster};
 
 /// Options of `covey start`.
 #[derive(Debug, clap::Args)]
@@ -30,23 +30,23 @@ pub(super) struct Start {
 impl Start {
     /// `token` authorizes the join: an API token, or an invitation that the cluster exchanges for a certificate.
     pub(super) async fn run(self, mut token: Option<String>) -> Result<(), CliError> {
-        let invitation = token.take_if(|token| Invitation::is_one(token));
+        let invitation = token.take_if(|token| Invitation::has_prefix(token));
         if let Some((addresses, invitation)) = self.join.as_ref().zip(invitation) {
             let claimed = run::claim_certificate(self.options.clone(), addresses, &invitation).await;
-            claimed.map_err(not_started)?;
+            claimed.map_err(start_error)?;
         }
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
-        let beginning = match (self.join, self.init) {
-            (Some(addresses), _) => Beginning::Join { addresses, token },
-            (None, Some(name)) => Beginning::Found(NewCluster::named(name)),
-            (None, None) => Beginning::Refuse,
+        let mode = match (self.join, self.init) {
+            (Some(addresses), _) => StartMode::Join { addresses, token },
+            (None, Some(name)) => StartMode::Bootstrap(NewCluster::named(name)),
+            (None, None) => StartMode::Fail,
         };
-        run::start(config, beginning).await.map_err(not_started)
+        run::start(config, mode).await.map_err(start_error)
     }
 }
 
-fn not_started(error: anyhow::Error) -> CliError {
-    CliError::refused(
+fn start_error(error: anyhow::Error) -> CliError {
+    CliError::rejected(
         format!("{error:#}"),
         "fix the error and start the node again",
     )

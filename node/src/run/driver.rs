@@ -16,12 +16,12 @@ use tokio::runtime::Handle;
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Keeps the driver polled until dropped.
-pub(super) struct Attended {
+pub(super) struct DriverGuard {
     _until_dropped: mpsc::Sender<()>,
 }
 
 /// Starts the thread that periodically wakes the current runtime.
-pub(super) fn attend() -> io::Result<Attended> {
+pub(super) fn spawn_waker() -> io::Result<DriverGuard> {
     let runtime = Handle::current();
     let (sender, dropped) = mpsc::channel();
     thread::Builder::new()
@@ -31,7 +31,7 @@ pub(super) fn attend() -> io::Result<Attended> {
                 runtime.spawn(async {});
             }
         })?;
-    Ok(Attended {
+    Ok(DriverGuard {
         _until_dropped: sender,
     })
 }
@@ -46,10 +46,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timer_ends_in_time_while_a_thread_is_busy() {
-        let threads = Builder::new_multi_thread().worker_threads(2).enable_all().build();
-        let took = threads.unwrap().block_on(async {
-            let _attended = attend().unwrap();
+    fn timer_fires_while_a_thread_is_busy() {
+        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
+        let outcome = runtime.unwrap().block_on(async {
+            let _guard = spawn_waker().unwrap();
             let (end, ended) = mpsc::channel();
             let waits = tokio::spawn(async move {
                 // After a timer fires, this task runs on the thread that polled the driver.
@@ -57,15 +57,15 @@ mod tests {
                 timer.tick().await;
                 timer.tick().await;
                 // That thread runs the next task as soon as this one yields.
-                let begun = Instant::now();
+                let started = Instant::now();
                 let busy = tokio::spawn(async move { ended.recv_timeout(Duration::from_secs(20)) });
                 let late = timeout(Duration::from_millis(50), busy).await;
-                (late.is_err(), begun.elapsed())
+                (late.is_err(), started.elapsed())
             });
             let waited = waits.await.unwrap();
             end.send(()).unwrap();
             waited
         });
-        assert!(took.0, "the timer fires before the busy thread finishes: {took:?}");
+        assert!(outcome.0, "the timer fires before the busy thread finishes: {outcome:?}");
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
 
 /// How often to check for a newer data key.
-const RENEW_EVERY: Duration = Duration::from_secs(5);
+const REKEY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before re-encryption is retried. Each attempt may rewrite entire databases.
 const RETRY_AFTER: Duration = Duration::from_secs(3_600);
 
@@ -26,7 +26,7 @@ pub(super) async fn unlock(config: &Config, data: &DataDir) -> anyhow::Result<En
     let keys = match &config.key {
         Some(source) => {
             let keys = source.read().await?;
-            data.note_encrypted()?;
+            data.mark_encrypted()?;
             keys
         }
         None => Vec::new(),
@@ -37,36 +37,36 @@ pub(super) async fn unlock(config: &Config, data: &DataDir) -> anyhow::Result<En
     std::thread::spawn(move || done.send(covey_storage::unlock(&directory, &STORES, &keys)));
     let opened = opened.await.context("the unlock thread exited unexpectedly")?;
     opened.map_err(|error| {
-        let advice = if matches!(error, Error::Locked { .. }) {
+        let hint = if matches!(error, Error::Locked { .. }) {
             "the data of this node is encrypted; give its key with --key-file, --key-command or COVEY_DISK_KEY"
         } else {
             "cannot unlock the data directory"
         };
-        anyhow::Error::new(error).context(advice)
+        anyhow::Error::new(error).context(hint)
     })
 }
 
 /// Watches for a new operator key, and re-encrypts data that uses older data keys.
-pub(super) fn keep_wrapped(context: &Context, root: &RootSupervisor, encryption: &Encryption) {
+pub(super) fn spawn_key_rotation(context: &Context, root: &RootSupervisor, encryption: &Encryption) {
     let (Some(source), Some(keyring)) = (&context.config.key, encryption.keyring()) else {
         return;
     };
-    if let Some(every) = source.look_every() {
+    if let Some(period) = source.poll_interval() {
         let (source, keyring) = (source.clone(), keyring.clone());
-        root.run("keys", move || look(source.clone(), every, keyring.clone()));
+        root.run("keys", move || watch_key(source.clone(), period, keyring.clone()));
     }
     let (context, keyring) = (context.clone(), keyring.clone());
-    root.run("older keys", move || renew(context.clone(), keyring.clone()));
+    root.run("older keys", move || reencrypt(context.clone(), keyring.clone()));
 }
 
-async fn look(source: KeySource, every: Duration, keyring: Keyring) {
+async fn watch_key(source: KeySource, period: Duration, keyring: Keyring) {
     // The keys have just been read.
-    let mut ticks = interval_at(Instant::now() + every, every);
+    let mut ticks = interval_at(Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         match source.read().await {
-            Ok(keys) => wrap(keyring.clone(), keys).await,
+            Ok(keys) => rewrap(keyring.clone(), keys).await,
             Err(error) => {
                 tracing::warn!(
                     error = chain(&error),
@@ -79,39 +79,39 @@ async fn look(source: KeySource, every: Duration, keyring: Keyring) {
 
 /// Rewrites every file that uses an older data key, once per new key, so that one file that stays unchanged does not cause
 /// endless rewrites of the others.
-async fn renew(context: Context, keyring: Keyring) {
-    let (mut looks, mut renewed) = (interval(RENEW_EVERY), None);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+async fn reencrypt(context: Context, keyring: Keyring) {
+    let (mut ticks, mut renewed) = (interval(REKEY_CHECK_INTERVAL), None);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let newest = keyring.newest();
         if newest == renewed {
             continue;
         }
-        measure(&context, &keyring).await;
+        count_older_key_bytes(&context, &keyring).await;
         context.artifacts.renew_keys().await;
-        match context.groups.host().renew_keys().await {
+        match context.groups.host().reencrypt().await {
             Ok(()) => renewed = newest,
             Err(error) => {
                 tracing::warn!(
                     error = chain(&error),
                     "files still have an older data key; will retry"
                 );
-                looks.reset_after(RETRY_AFTER);
+                ticks.reset_after(RETRY_AFTER);
             }
         }
-        measure(&context, &keyring).await;
+        count_older_key_bytes(&context, &keyring).await;
     }
 }
 
 /// Counts the bytes with older data keys. This opens every file.
-async fn measure(context: &Context, keyring: &Keyring) {
+async fn count_older_key_bytes(context: &Context, keyring: &Keyring) {
     let stores = STORES.map(|store| context.config.store_path(store));
     let keyring = keyring.clone();
     let measured = tokio::task::spawn_blocking(move || {
         let stores = stores.iter().filter(|store| store.exists());
         stores
-            .map(|store| keyring.older_bytes(store))
+            .map(|store| keyring.old_key_bytes(store))
             .sum::<std::io::Result<u64>>()
     });
     match measured.await {
@@ -121,7 +121,7 @@ async fn measure(context: &Context, keyring: &Keyring) {
     }
 }
 
-async fn wrap(keyring: Keyring, keys: Vec<OperatorKey>) {
+async fn rewrap(keyring: Keyring, keys: Vec<OperatorKey>) {
     let Some(key) = keys.into_iter().next() else {
         return;
     };

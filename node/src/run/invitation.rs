@@ -7,7 +7,7 @@ use std::fs;
 
 use anyhow::{Context as _, anyhow};
 use covey_client::Client;
-use covey_membership::each_address;
+use covey_membership::split_addresses;
 use covey_proto::metadata::REQUEST_ID;
 use covey_proto::v1;
 use covey_runtime::config::{Options, received_files};
@@ -17,7 +17,7 @@ use covey_tls::{Files, Identity, Invitation};
 use tonic::Request;
 
 /// The file next to the certificate with the digest of the token that claimed it.
-const CLAIMED: &str = "token.sha256";
+const TOKEN_DIGEST_FILE: &str = "token.sha256";
 
 /// Claims this invitation's certificate from the comma-separated `addresses` and stores it in the data directory. Does nothing if
 /// the node already has it, has one configured, or belongs to a cluster.
@@ -35,13 +35,13 @@ pub(crate) async fn claim_certificate(
     let [ca, certificate, key] = received_files(&options.data_dir());
     let secret = Secret::new(invitation.secret());
     // Until the node has joined, a new invitation replaces the certificate: the first may have had the wrong address.
-    let (claimed, digest) = (certificate.with_file_name(CLAIMED), secret.digest().to_string());
-    if data.identity()?.is_some() || fs::read_to_string(&claimed).is_ok_and(|known| known == digest) {
+    let (digest_path, digest) = (certificate.with_file_name(TOKEN_DIGEST_FILE), secret.digest().to_string());
+    if data.identity()?.is_some() || fs::read_to_string(&digest_path).is_ok_and(|stored| stored == digest) {
         return Ok(());
     }
-    invitation.write_authorities(&ca)?;
+    invitation.write_ca_bundle(&ca)?;
 
-    let mut addresses = each_address(addresses);
+    let mut addresses = split_addresses(addresses);
     let first = Client::builder(addresses.next().context("--join has no address")?);
     let client = addresses.fold(first, covey_client::Builder::endpoint);
     let client = client.tls(Identity::open(Files { ca, own: None })?);
@@ -56,5 +56,5 @@ pub(crate) async fn claim_certificate(
         .map_err(|status| anyhow!("cannot get a certificate from the cluster: {}", status.message()))?;
     let signed = invitation.open(reply.into_inner().parcel.into())?;
     signed.write(&certificate, &key)?;
-    fs::write(&claimed, digest).with_context(|| format!("cannot write `{}`", claimed.display()))
+    fs::write(&digest_path, digest).with_context(|| format!("cannot write `{}`", digest_path.display()))
 }

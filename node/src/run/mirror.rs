@@ -2,12 +2,12 @@
 //! 0044).
 //!
 //! Invariants: a round advances all groups to the same point in time; the files that an entry references are fetched before it is
-//! applied; the state that [`Standing`] reports is durable; no other cluster's entries are applied, and no other cluster is
+//! applied; the state that [`MirrorStatus`] reports is durable; no other cluster's entries are applied, and no other cluster is
 //! fenced.
 
 mod copy;
-mod erased;
-mod standing;
+mod erasure;
+mod status;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,23 +23,23 @@ use covey_state::{GroupId, Timestamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::node::Opened;
+use super::node::NodeStores;
 use super::{encryption, restore, telemetry};
-pub(crate) use standing::Standing;
+pub(crate) use status::MirrorStatus;
 
 /// How often a mirror that has caught up polls for new entries.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of groups read concurrently.
-const GROUPS_AT_ONCE: usize = 16;
+const CONCURRENT_GROUPS_MAX: usize = 16;
 /// The number of rounds between checks for expired rows.
-const EXPIRE_EVERY: u64 = 600;
+const ROUNDS_PER_EXPIRY: u64 = 600;
 
 /// The open directory of a mirror.
 pub(crate) struct Mirror {
     config: Config,
     data: DataDir,
-    stores: Opened,
-    standing: Standing,
+    stores: NodeStores,
+    status: MirrorStatus,
 }
 
 /// The next page of each group.
@@ -50,8 +50,8 @@ impl Mirror {
     pub(crate) async fn open(config: Config) -> anyhow::Result<Self> {
         telemetry::install(&config)?;
         let data = DataDir::lock(&config.data_dir)?;
-        let standing = match Standing::read(&config.data_dir)? {
-            Some(standing) => standing,
+        let status = match MirrorStatus::read(&config.data_dir)? {
+            Some(status) => status,
             None if data.identity()?.is_some()
                 || restore::STORES
                     .iter()
@@ -62,31 +62,31 @@ impl Mirror {
                     config.data_dir.display()
                 )
             }
-            None => Standing::default(),
+            None => MirrorStatus::default(),
         };
-        standing.write(&config.data_dir)?;
+        status.write(&config.data_dir)?;
         let encryption = encryption::unlock(&config, &data).await?;
-        let stores = Opened::open(&config, &Metrics::new()?, &encryption).await?;
+        let stores = NodeStores::open(&config, &Metrics::new()?, &encryption).await?;
         Ok(Self {
             config,
             data,
             stores,
-            standing,
+            status,
         })
     }
 
     /// Follows a cluster until the future is dropped. Errors are logged and retried.
     pub(crate) async fn follow(&mut self, source: &Client) -> anyhow::Result<()> {
-        if self.standing.is_promoted {
+        if self.status.is_promoted {
             bail!("the mirror's promotion has already started: rerun `covey mirror promote`");
         }
-        let mut turns = interval(ASK_EVERY);
-        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for round in 0.. {
-            if round % EXPIRE_EVERY == 0 {
-                self.stores.statedb.let_expire()?;
+            if round % ROUNDS_PER_EXPIRY == 0 {
+                self.stores.statedb.refresh_retention()?;
             }
-            match self.round(source, false).await {
+            match self.sync_round(source, false).await {
                 Ok(false) => continue,
                 Ok(true) => {}
                 Err(error) => tracing::warn!(
@@ -94,29 +94,29 @@ impl Mirror {
                     "the mirror is falling behind; retrying"
                 ),
             }
-            turns.tick().await;
+            ticks.tick().await;
         }
         Ok(())
     }
 
     /// Fences the source cluster and replicates all writes that it has acknowledged.
     pub(crate) async fn catch_up(&mut self, source: &Client) -> anyhow::Result<()> {
-        if self.standing.is_promoted {
+        if self.status.is_promoted {
             bail!("an earlier promotion was interrupted, so nothing more can be replicated from the cluster");
         }
-        self.check_whole()?;
+        self.complete_as_of()?;
         let request = v1::SetFenceRequest {
             fenced: true,
-            cluster_id: self.standing.cluster_id.clone(),
+            cluster_id: self.status.cluster_id.clone(),
         };
         source
             .cluster()
             .set_fence(request)
             .await
-            .map_err(copy::refused)
+            .map_err(copy::status_error)
             .context("the cluster is not fenced")?;
         while !self
-            .round(source, true)
+            .sync_round(source, true)
             .await
             .context("the cluster is fenced, but its last writes are missing")?
         {}
@@ -125,33 +125,33 @@ impl Mirror {
 
     /// Promotes the mirror to the only node of a new cluster. Returns its identity and the time up to which its data is complete.
     pub(crate) fn promote(mut self) -> anyhow::Result<(Identity, Timestamp)> {
-        let as_of = self.check_whole()?;
-        self.standing.is_promoted = true;
-        self.standing.write(&self.config.data_dir)?;
-        let (made, statedb) = (restore::made(&self.stores)?, &self.stores.statedb);
+        let as_of = self.complete_as_of()?;
+        self.status.is_promoted = true;
+        self.status.write(&self.config.data_dir)?;
+        let (created, statedb) = (restore::created_groups(&self.stores)?, &self.stores.statedb);
         for group in statedb
             .groups()?
             .into_iter()
-            .filter(|group| !made.contains(group))
+            .filter(|group| !created.contains(group))
         {
             // The group was copied, but the catalog has not reached its creation.
             statedb.group(group).clear()?;
         }
-        let identity = restore::alone(&self.config, &self.stores, &made, statedb.encryption().is_on())?;
+        let identity = restore::reset_to_single_node(&self.config, &self.stores, &created, statedb.encryption().is_enabled())?;
         self.data.store(&identity)?;
-        Standing::remove(&self.config.data_dir)?;
+        MirrorStatus::remove(&self.config.data_dir)?;
         Ok((identity, as_of))
     }
 
-    fn check_whole(&self) -> anyhow::Result<Timestamp> {
-        let as_of = self.standing.as_of_micros.map(Timestamp::from_micros);
+    fn complete_as_of(&self) -> anyhow::Result<Timestamp> {
+        let as_of = self.status.as_of_micros.map(Timestamp::from_micros);
         as_of.context("the mirror has never caught up with its cluster")
     }
 
     /// Applies the next pages up to the time that all of them cover, and returns whether they were the last. The last pages of a
     /// fenced cluster are applied in full.
-    async fn round(&mut self, source: &Client, is_fenced: bool) -> anyhow::Result<bool> {
-        let pages = self.pages(source).await?;
+    async fn sync_round(&mut self, source: &Client, is_fenced: bool) -> anyhow::Result<bool> {
+        let pages = self.fetch_pages(source).await?;
         let is_last = pages.values().all(|page| !page.more);
         let reached = pages.values().map(|page| page.complete_until_micros).min();
         let reached = Timestamp::from_micros(reached.unwrap_or(i64::MIN));
@@ -169,21 +169,21 @@ impl Mirror {
         if pages.values().any(|page| !page.entries.is_empty()) {
             self.stores.statedb.flush()?;
         }
-        erased::clean(&self.stores)?;
-        if is_last || self.standing.as_of_micros.is_some() {
-            self.standing.as_of_micros = self.standing.as_of_micros.max(Some(reached.micros()));
-            self.standing.write(&self.config.data_dir)?;
+        erasure::clean(&self.stores)?;
+        if is_last || self.status.as_of_micros.is_some() {
+            self.status.as_of_micros = self.status.as_of_micros.max(Some(reached.micros()));
+            self.status.write(&self.config.data_dir)?;
         }
         Ok(is_last)
     }
 
     /// The next page of every group. A group that is new, or whose log does not reach back far enough, is copied first.
-    async fn pages(&mut self, source: &Client) -> anyhow::Result<Pages> {
+    async fn fetch_pages(&mut self, source: &Client) -> anyhow::Result<Pages> {
         loop {
-            let (control, catalog) = self.page(source, GroupId::CONTROL).await?;
-            if self.standing.cluster_id.is_empty() {
-                self.standing.cluster_id.clone_from(&catalog.cluster_id);
-                self.standing.write(&self.config.data_dir)?;
+            let (control, catalog) = self.fetch_page(source, GroupId::CONTROL).await?;
+            if self.status.cluster_id.is_empty() {
+                self.status.cluster_id.clone_from(&catalog.cluster_id);
+                self.status.write(&self.config.data_dir)?;
             }
             let others = catalog
                 .groups
@@ -191,8 +191,8 @@ impl Mirror {
                 .copied()
                 .map(GroupId::new)
                 .filter(|group| *group != control);
-            let asked = stream::iter(others).map(|group| self.page(source, group));
-            let mut pages: Pages = asked.buffer_unordered(GROUPS_AT_ONCE).try_collect().await?;
+            let requests = stream::iter(others).map(|group| self.fetch_page(source, group));
+            let mut pages: Pages = requests.buffer_unordered(CONCURRENT_GROUPS_MAX).try_collect().await?;
             pages.insert(control, catalog);
             if pages.values().all(|page| !page.cut) {
                 return Ok(pages);
@@ -210,17 +210,17 @@ impl Mirror {
     }
 
     /// The next page of a group; it counts as truncated if the group has not been copied yet.
-    async fn page(&self, source: &Client, group: GroupId) -> anyhow::Result<(GroupId, v1::LogPage)> {
+    async fn fetch_page(&self, source: &Client, group: GroupId) -> anyhow::Result<(GroupId, v1::LogPage)> {
         let next = next_index(&self.stores.statedb.group(group))?;
         let request = v1::ReadLogRequest {
             group: group.get(),
             first: next.unwrap_or(u64::MAX),
         };
-        let page = source.cluster().read_log(request).await.map_err(copy::refused);
+        let page = source.cluster().read_log(request).await.map_err(copy::status_error);
         let mut page = page
             .with_context(|| format!("cannot read the log of group {group}"))?
             .into_inner();
-        let followed = &self.standing.cluster_id;
+        let followed = &self.status.cluster_id;
         if !followed.is_empty() && *followed != page.cluster_id {
             bail!(
                 "the endpoint belongs to cluster {}, but the mirror follows {followed}",

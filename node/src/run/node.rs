@@ -4,27 +4,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use covey_auth::{Door, Observed};
+use covey_auth::{Authorizer, AuditBuffer};
 use covey_cluster::{Host, HostConfig, Probation, Stores};
-use covey_http::{Audience, Gate, Health, Ports};
+use covey_http::{Audience, AdmissionControl, Health, Ports};
 use covey_membership::Membership;
 use covey_registry::external;
-use covey_registry::registry::external::FOLDER;
+use covey_registry::registry::external::EXTERNAL_DIR;
 use covey_runtime::artifacts::Artifacts;
 use covey_runtime::clock::{Clock, TimedMachine};
 use covey_runtime::config::Config;
 use covey_runtime::context::{self, Background, ComputePool, Context};
-use covey_runtime::control::{ControlState, ControlWatch, confirm, feed};
+use covey_runtime::control::{ControlState, ControlWatch, confirm_caught_up, run_updater};
 use covey_runtime::disk::Disks;
 use covey_runtime::error::chain;
 use covey_runtime::group_client::{GroupClient, Parts};
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::liveness::Liveness;
-use covey_runtime::memory::{Division, Memory};
+use covey_runtime::memory::{PoolSizes, Memory};
 use covey_runtime::metrics::Metrics;
 use covey_runtime::peers::Peers;
 use covey_runtime::running_jobs::RunningJobs;
-use covey_runtime::service_plan::Plans;
+use covey_runtime::service_plan::PlanCache;
 use covey_runtime::stored_rows::StoredRows;
 use covey_runtime::supervisor::RootSupervisor;
 use covey_state::GroupId;
@@ -35,16 +35,16 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use super::encryption::keep_wrapped;
-use super::{founding, rebuild, services, settings};
+use super::encryption::spawn_key_rotation;
+use super::{bootstrap, rebuild, services, settings};
 
 /// The timeout for transferring leadership at shutdown.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(1);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for draining in-flight requests at shutdown.
-const DRAIN_LIMIT: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often the node checks whether a store has stopped.
-const STORES_LOOK_EVERY: Duration = Duration::from_millis(500);
+const STORE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The components of a running node.
 pub(super) struct RunningNode {
@@ -52,83 +52,83 @@ pub(super) struct RunningNode {
     membership: Membership,
     root: RootSupervisor,
     health: Health,
-    ports: Listening,
+    ports: Listeners,
     failures: Mutex<mpsc::Receiver<anyhow::Error>>,
     _data: Arc<DataDir>,
 }
 
 /// The servers on the node's ports.
-struct Listening {
-    failed: mpsc::Sender<anyhow::Error>,
+struct Listeners {
+    failure_tx: mpsc::Sender<anyhow::Error>,
     api: CancellationToken,
     peer: CancellationToken,
     tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
 }
 
 /// The stores of a node.
-pub(super) struct Opened {
+pub(super) struct NodeStores {
     pub(super) raftdb: RaftDb,
     pub(super) statedb: StateDb,
     pub(super) artifacts: ArtifactStore,
 }
 
 impl RunningNode {
-    /// Builds the node bottom-up: stores, consensus, group client, services, ports. `places` are the operator's addresses for
+    /// Builds the node bottom-up: stores, consensus, group client, services, ports. `seeds` are the operator's addresses for
     /// peer discovery.
     pub(super) async fn start(
         config: Config,
         (data, encryption): (DataDir, Encryption),
         identity: Identity,
         ports: Ports,
-        places: Vec<String>,
+        seeds: Vec<String>,
     ) -> anyhow::Result<Self> {
         let config = Arc::new(config);
         let metrics = Arc::new(Metrics::new()?);
-        tracing::info!("memory: {}", Division::of(config.memory));
+        tracing::info!("memory: {}", PoolSizes::from_total(config.memory));
         let stores = open_stores(&config, &identity, &metrics, &encryption).await?;
         let (raftdb, statedb) = (stores.raftdb.clone(), stores.statedb.clone());
         let clock = Clock::new(identity.node_id, config.max_clock_skew);
         if identity.founding.is_some() {
             // There are no other clocks to compare with yet.
-            clock.compared();
+            clock.mark_compared();
         }
         let machine = Arc::new(TimedMachine::new(clock.clone()));
         let host = start_host((&config, &metrics), &identity, &stores, machine).await?;
         if identity.founding.is_some() {
-            founding::bootstrap(&host, &config, &identity).await?;
+            bootstrap::create_groups(&host, &config, &identity).await?;
         } else if host.group(GroupId::CONTROL).is_none() {
             // The replica may have been erased for a rebuild, and the node killed before it was admitted again. The leader that
             // admits it replaces this probation.
-            host.admit_group(GroupId::CONTROL, Probation::UNTIL_TOLD).await?;
+            host.admit_group(GroupId::CONTROL, Probation::UNTIL_BOOTSTRAP).await?;
         }
-        let (copies, catalog) = ControlWatch::channel();
-        let context = assemble((config, metrics), &identity, (host, stores, catalog), clock)?;
+        let (catalog_tx, catalog) = ControlWatch::channel();
+        let context = build_context((config, metrics), &identity, (host, stores, catalog), clock)?;
         let root = RootSupervisor::start(context.groups.node()).await?;
-        keep_catalog(&context, &root, copies);
-        keep_wrapped(&context, &root, &encryption);
+        spawn_catalog_watch(&context, &root, catalog_tx);
+        spawn_key_rotation(&context, &root, &encryption);
 
-        let (failed, failures) = mpsc::channel(4);
-        watch_stores(&root, raftdb, statedb, failed.clone());
-        let listening = Listening::new(failed);
+        let (failure_tx, failures) = mpsc::channel(4);
+        watch_stores(&root, raftdb, statedb, failure_tx.clone());
+        let listeners = Listeners::new(failure_tx);
         let membership = Membership::new(context.clone());
         let tls = context.config.tls.clone();
-        let observed = Observed::default();
-        let door = Door::new(context.clone(), observed.clone(), identity.authentication);
-        let gate = Gate::new(context.clone(), membership.clone(), door, covey_mlflow::refusal);
+        let observed = AuditBuffer::default();
+        let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
+        let gate = AdmissionControl::new(context.clone(), membership.clone(), authorizer, covey_mlflow::error_response);
         let peer_routes = services::peer_routes(&context, &membership, gate.clone());
-        listening
+        listeners
             .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)
             .await;
-        founding::write_down(&context.groups, &context.config, &data, identity.clone()).await?;
+        bootstrap::record_cluster(&context.groups, &context.config, &data, identity.clone()).await?;
         let data = Arc::new(data);
         let last_known = identity.seeds.iter().map(|seed| seed.peer_addr.clone());
         let former = data.former_addresses()?;
-        let places = places.into_iter().chain(last_known).chain(former).collect();
-        keep_seeds(&context, &root, &data, identity);
-        membership.spawn(&root, places);
+        let seeds = seeds.into_iter().chain(last_known).chain(former).collect();
+        spawn_seed_persistence(&context, &root, &data, identity);
+        membership.spawn(&root, seeds);
         services::spawn(&context, &root, observed).await?;
         let (health, api_routes) = services::public_routes(&context, gate).await?;
-        listening
+        listeners
             .serve((ports.api, tls), Audience::Clients, api_routes)
             .await;
         tracing::info!(node = %context.groups.node(), api = %context.config.api_listen, peers = %context.config.peer_listen, "ready");
@@ -137,7 +137,7 @@ impl RunningNode {
             membership,
             root,
             health,
-            ports: listening,
+            ports: listeners,
             failures: Mutex::new(failures),
             _data: data,
         })
@@ -155,13 +155,13 @@ impl RunningNode {
         self.ports.api.cancel();
         self.context.jobs.stop();
         covey_drift::flush_before_stop(&self.context).await;
-        self.membership.members().hand_over(HAND_OVER_LIMIT).await;
+        self.membership.members().hand_over(TRANSFER_TIMEOUT).await;
         self.root.stop().await;
         // Consensus stops first, because the peers' streams end with it, and the port would wait for them.
         self.context.groups.host().clone().shutdown().await;
         self.ports.peer.cancel();
         let tasks = std::mem::take(&mut *self.ports.tasks.lock().await);
-        if tokio::time::timeout(DRAIN_LIMIT, join_all(tasks)).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, join_all(tasks)).await.is_err() {
             tracing::debug!("aborted connections that did not drain in time");
         }
         if let Err(error) = self.context.groups.statedb().flush() {
@@ -177,11 +177,11 @@ async fn open_stores(
     identity: &Identity,
     metrics: &Metrics,
     encryption: &Encryption,
-) -> anyhow::Result<Opened> {
-    external::clean(&config.store_path(FOLDER)).context("cannot remove the directories of external models")?;
+) -> anyhow::Result<NodeStores> {
+    external::clean(&config.store_path(EXTERNAL_DIR)).context("cannot remove the directories of external models")?;
     rebuild::finish(config)?;
-    let failure = match Opened::open(config, metrics, encryption).await {
-        Err(failure) if rebuild::is_damage(&failure) && !identity.seeds.is_empty() => failure,
+    let failure = match NodeStores::open(config, metrics, encryption).await {
+        Err(failure) if rebuild::is_corruption(&failure) && !identity.seeds.is_empty() => failure,
         opened => return opened,
     };
     let damage = format!("{failure:#}");
@@ -189,24 +189,24 @@ async fn open_stores(
         damage,
         "the stores are corrupt; this node will leave its groups and rebuild from its peers"
     );
-    rebuild::begin_anew(config, identity).await?;
-    Opened::open(config, metrics, encryption).await
+    rebuild::leave_and_erase(config, identity).await?;
+    NodeStores::open(config, metrics, encryption).await
 }
 
-impl Opened {
+impl NodeStores {
     pub(super) async fn open(
         config: &Config,
         metrics: &Metrics,
         encryption: &Encryption,
     ) -> anyhow::Result<Self> {
         let paths = ["raft", "state", "artifacts"].map(|part| config.store_path(part));
-        let division = Division::of(config.memory);
+        let pool_sizes = PoolSizes::from_total(config.memory);
         let encryption = encryption.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let [raft, state, artifacts] = paths;
             Ok::<_, covey_storage::Error>(Self {
-                raftdb: RaftDb::open(&raft, settings::of_log(&division, &encryption))?,
-                statedb: StateDb::open(&state, settings::of_state(&division, &encryption))?,
+                raftdb: RaftDb::open(&raft, settings::log_config(&pool_sizes, &encryption))?,
+                statedb: StateDb::open(&state, settings::state_config(&pool_sizes, &encryption))?,
                 artifacts: ArtifactStore::open_with(&artifacts, encryption)?,
             })
         });
@@ -219,14 +219,14 @@ impl Opened {
 async fn start_host(
     (config, metrics): (&Config, &Metrics),
     identity: &Identity,
-    stores: &Opened,
+    stores: &NodeStores,
     machine: Arc<TimedMachine>,
 ) -> anyhow::Result<Host> {
     let settings = HostConfig {
         registry: Some(metrics.registry().clone()),
-        ..settings::of_consensus(config)
+        ..settings::host_config(config)
     };
-    let own = covey_cluster::Identity {
+    let local = covey_cluster::Identity {
         cluster: identity.cluster_id,
         node: identity.node_id,
         incarnation: identity.incarnation,
@@ -236,24 +236,24 @@ async fn start_host(
         statedb: stores.statedb.clone(),
         snapshot_dir: config.store_path("snapshots"),
     };
-    let host = Host::start(settings, own, stores, machine)
+    let host = Host::start(settings, local, stores, machine)
         .await
         .context("cannot start consensus")?;
     for seed in &identity.seeds {
-        host.knows(seed.clone())?;
+        host.upsert_peer(seed.clone())?;
     }
     Ok(host)
 }
 
-fn assemble(
+fn build_context(
     (config, metrics): (Arc<Config>, Arc<Metrics>),
     identity: &Identity,
-    below: (Host, Opened, ControlWatch),
+    components: (Host, NodeStores, ControlWatch),
     clock: Clock,
 ) -> anyhow::Result<Context> {
-    let (host, stores, control) = below;
-    let division = Division::of(config.memory);
-    let memory = Memory::new(division, stores.raftdb, stores.statedb.clone());
+    let (host, stores, control) = components;
+    let pool_sizes = PoolSizes::from_total(config.memory);
+    let memory = Memory::new(pool_sizes, stores.raftdb, stores.statedb.clone());
     let peers = Peers::new(host.clone());
     let disks = Disks::new(identity.node_id, &config.data_dir, config.disk_full_at);
     let artifacts = Artifacts::new(
@@ -274,17 +274,17 @@ fn assemble(
         clock: clock.clone(),
         disks: disks.clone(),
     });
-    Ok(Context::new(context::Parts {
+    Ok(Context::new(context::NodeComponents {
         groups,
         control,
-        plans: Plans::default(),
+        plans: PlanCache::default(),
         peers,
         artifacts,
         liveness: Liveness::new(config.dead_after),
         metrics,
         memory,
-        compute: ComputePool::of_this_machine(),
-        background: Background::of_this_machine(),
+        compute: ComputePool::from_cpu_count(),
+        background: Background::from_cpu_count(),
         jobs: RunningJobs::default(),
         clock,
         disks,
@@ -295,27 +295,27 @@ fn assemble(
     }))
 }
 
-fn keep_catalog(context: &Context, root: &RootSupervisor, copies: watch::Sender<Arc<ControlState>>) {
+fn spawn_catalog_watch(context: &Context, root: &RootSupervisor, catalog_tx: watch::Sender<Arc<ControlState>>) {
     let (host, statedb) = (context.groups.host().clone(), context.groups.statedb().clone());
     root.run("catalog", move || {
-        feed(host.clone(), statedb.clone(), copies.clone())
+        run_updater(host.clone(), statedb.clone(), catalog_tx.clone())
     });
     let (host, catalog) = (context.groups.host().clone(), context.control.clone());
     root.run("catalog confirmation", move || {
-        confirm(host.clone(), catalog.clone())
+        confirm_caught_up(host.clone(), catalog.clone())
     });
 }
 
 /// Saves the addresses of the other nodes outside the groups, so that a node that has lost all its groups can still find the
 /// others.
-fn keep_seeds(context: &Context, root: &RootSupervisor, data: &Arc<DataDir>, identity: Identity) {
+fn spawn_seed_persistence(context: &Context, root: &RootSupervisor, data: &Arc<DataDir>, identity: Identity) {
     let (catalog, data) = (context.control.clone(), Arc::clone(data));
     let identity = Identity {
         founding: None,
         ..identity
     };
     root.run("seeds", move || {
-        covey_membership::keep_seeds(catalog.changes(), Arc::clone(&data), identity.clone())
+        covey_membership::persist_seeds(catalog.changes(), Arc::clone(&data), identity.clone())
     });
 }
 
@@ -324,10 +324,10 @@ fn watch_stores(
     root: &RootSupervisor,
     raftdb: RaftDb,
     statedb: StateDb,
-    failed: mpsc::Sender<anyhow::Error>,
+    failure_tx: mpsc::Sender<anyhow::Error>,
 ) {
     root.run("stores", move || {
-        let (raftdb, statedb, failed) = (raftdb.clone(), statedb.clone(), failed.clone());
+        let (raftdb, statedb, failure_tx) = (raftdb.clone(), statedb.clone(), failure_tx.clone());
         async move {
             let reason = loop {
                 if let Some(failure) = raftdb.failure() {
@@ -338,18 +338,18 @@ fn watch_stores(
                         .to_owned();
                 }
                 // sleep: no event signals that a store has stopped.
-                tokio::time::sleep(STORES_LOOK_EVERY).await;
+                tokio::time::sleep(STORE_CHECK_INTERVAL).await;
             };
             // The channel has capacity for one failure per component, and there cannot be more.
-            drop(failed.try_send(anyhow!(reason)));
+            drop(failure_tx.try_send(anyhow!(reason)));
         }
     });
 }
 
-impl Listening {
-    fn new(failed: mpsc::Sender<anyhow::Error>) -> Self {
+impl Listeners {
+    fn new(failure_tx: mpsc::Sender<anyhow::Error>) -> Self {
         Self {
-            failed,
+            failure_tx,
             api: CancellationToken::new(),
             peer: CancellationToken::new(),
             tasks: Mutex::default(),
@@ -367,11 +367,11 @@ impl Listening {
             Audience::Clients => self.api.clone(),
             Audience::Peers => self.peer.clone(),
         };
-        let failed = self.failed.clone();
+        let failure_tx = self.failure_tx.clone();
         let task = tokio::spawn(async move {
             if let Err(error) = covey_http::serve(port, audience, routes, stopping).await {
                 // The channel has capacity for one failure per port, and there cannot be more.
-                drop(failed.try_send(error));
+                drop(failure_tx.try_send(error));
             }
         });
         self.tasks.lock().await.push(task);

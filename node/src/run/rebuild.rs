@@ -18,9 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use covey_cluster::membership::ask_each;
+use covey_cluster::membership::try_each_candidate;
 use covey_cluster::{Host, HostConfig, PlanMachine, Stores};
-use covey_membership::ask_dismissal;
+use covey_membership::request_dismissal;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_runtime::config::Config;
@@ -32,18 +32,18 @@ use covey_storage::{RaftDb, RaftDbConfig, StateDb, StateDbConfig};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The marker file of step 2.
-const LET_GO: &str = "let-go";
+const REMOVED_MARKER: &str = "let-go";
 /// Where the host without groups keeps its empty stores.
-const ASIDE: &str = "aside";
+const SCRATCH_DIR: &str = "aside";
 /// How often a failed removal request is retried.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a group may take to remove this node.
-const DISMISS_LIMIT: Duration = Duration::from_secs(10);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for fetching the number of groups from a node.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether stores could not be opened because of corruption.
-pub(super) fn is_damage(failure: &anyhow::Error) -> bool {
+pub(super) fn is_corruption(failure: &anyhow::Error) -> bool {
     let mut causes = failure.chain();
     causes.any(|cause| {
         let storage = cause.downcast_ref::<covey_storage::Error>();
@@ -52,19 +52,19 @@ pub(super) fn is_damage(failure: &anyhow::Error) -> bool {
 }
 
 /// Runs steps 1 to 3. Waits as long as the groups need, and logs the reason for each delay.
-pub(super) async fn begin_anew(config: &Config, identity: &Identity) -> anyhow::Result<()> {
-    let aside = config.store_path(ASIDE);
-    remove(&aside)?;
-    let host = without_groups(config, &aside, identity).await?;
-    let groups = groups_of_cluster(config, identity).await;
+pub(super) async fn leave_and_erase(config: &Config, identity: &Identity) -> anyhow::Result<()> {
+    let scratch = config.store_path(SCRATCH_DIR);
+    remove(&scratch)?;
+    let host = start_empty_host(config, &scratch, identity).await?;
+    let groups = wait_for_group_count(config, identity).await;
     let peers = Peers::new(host.clone());
     for group in (0..groups).map(GroupId::new) {
-        be_let_go(&peers, identity, group).await;
+        leave_group(&peers, identity, group).await;
     }
     host.shutdown().await;
-    let mark = config.store_path(LET_GO);
-    let made = fs::File::create(&mark).and_then(|file| file.sync_all());
-    made.with_context(|| format!("cannot write `{}`", mark.display()))?;
+    let marker = config.store_path(REMOVED_MARKER);
+    let created = fs::File::create(&marker).and_then(|file| file.sync_all());
+    created.with_context(|| format!("cannot write `{}`", marker.display()))?;
     sync(&config.data_dir)?;
     tracing::warn!(
         groups,
@@ -75,62 +75,62 @@ pub(super) async fn begin_anew(config: &Config, identity: &Identity) -> anyhow::
 
 /// Runs step 3, if step 2 was reached.
 pub(super) fn finish(config: &Config) -> anyhow::Result<()> {
-    let mark = config.store_path(LET_GO);
-    if !mark.exists() {
+    let marker = config.store_path(REMOVED_MARKER);
+    if !marker.exists() {
         return Ok(());
     }
-    for part in [ASIDE, "state", "snapshots"] {
+    for part in [SCRATCH_DIR, "state", "snapshots"] {
         remove(&config.store_path(part))?;
     }
     RaftDb::remove(&config.store_path("raft"))?;
     sync(&config.data_dir)?;
-    fs::remove_file(&mark).with_context(|| format!("cannot remove `{}`", mark.display()))?;
+    fs::remove_file(&marker).with_context(|| format!("cannot remove `{}`", marker.display()))?;
     sync(&config.data_dir)
 }
 
 /// A host without groups, for calls to the other nodes.
-async fn without_groups(config: &Config, aside: &Path, identity: &Identity) -> anyhow::Result<Host> {
-    let own = covey_cluster::Identity {
+async fn start_empty_host(config: &Config, scratch: &Path, identity: &Identity) -> anyhow::Result<Host> {
+    let local = covey_cluster::Identity {
         cluster: identity.cluster_id,
         node: identity.node_id,
         incarnation: identity.incarnation,
     };
     let stores = Stores {
-        raftdb: RaftDb::open(&aside.join("raft"), RaftDbConfig::default())?,
-        statedb: StateDb::open(&aside.join("state"), StateDbConfig::default())?,
-        snapshot_dir: aside.join("snapshots"),
+        raftdb: RaftDb::open(&scratch.join("raft"), RaftDbConfig::default())?,
+        statedb: StateDb::open(&scratch.join("state"), StateDbConfig::default())?,
+        snapshot_dir: scratch.join("snapshots"),
     };
     let settings = HostConfig {
         tls: config.tls.clone(),
         ..HostConfig::default()
     };
-    let host = Host::start(settings, own, stores, Arc::new(PlanMachine))
+    let host = Host::start(settings, local, stores, Arc::new(PlanMachine))
         .await
         .context("cannot contact the other nodes")?;
     for seed in &identity.seeds {
-        host.knows(seed.clone())?;
+        host.upsert_peer(seed.clone())?;
     }
     Ok(host)
 }
 
 /// The number of groups in the cluster, including the control group, according to the first node that responds.
-async fn groups_of_cluster(config: &Config, identity: &Identity) -> u64 {
-    let mut told = None;
+async fn wait_for_group_count(config: &Config, identity: &Identity) -> u64 {
+    let mut last_reason = None;
     loop {
         for seed in &identity.seeds {
-            match timeout(ANSWER_LIMIT, ask_groups(config, &seed.peer_addr)).await {
+            match timeout(STATUS_TIMEOUT, fetch_group_count(config, &seed.peer_addr)).await {
                 Ok(Ok(groups)) => return groups,
-                Ok(Err(error)) => tell(&mut told, &format!("{}: {error:#}", seed.node)),
-                Err(_) => tell(&mut told, &format!("{} did not respond", seed.node)),
+                Ok(Err(error)) => log_wait_reason(&mut last_reason, &format!("{}: {error:#}", seed.node)),
+                Err(_) => log_wait_reason(&mut last_reason, &format!("{} did not respond", seed.node)),
             }
         }
         // sleep: no event signals that a node is available.
-        sleep(ASK_EVERY).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Uses the peer port, where a node needs no token.
-async fn ask_groups(config: &Config, address: &str) -> anyhow::Result<u64> {
+async fn fetch_group_count(config: &Config, address: &str) -> anyhow::Result<u64> {
     let channel = dial(address, config.tls.as_ref()).await?;
     let status = ClusterClient::new(channel)
         .get_status(v1::GetStatusRequest {})
@@ -139,30 +139,30 @@ async fn ask_groups(config: &Config, address: &str) -> anyhow::Result<u64> {
 }
 
 /// Returns when a group has removed this node.
-async fn be_let_go(peers: &Peers, identity: &Identity, group: GroupId) {
-    let mut told = None;
+async fn leave_group(peers: &Peers, identity: &Identity, group: GroupId) {
+    let mut last_reason = None;
     loop {
         let candidates: Vec<NodeId> = identity.seeds.iter().map(|seed| seed.node).collect();
-        let asked = ask_each(group, candidates, |leader| {
-            ask_dismissal(
+        let removal = try_each_candidate(group, candidates, |leader| {
+            request_dismissal(
                 peers,
                 leader,
                 (group, identity.node_id),
-                Instant::now() + DISMISS_LIMIT,
+                Instant::now() + REMOVAL_TIMEOUT,
             )
         });
-        let Err(obstacle) = asked.await else { return };
-        tell(&mut told, &format!("{group}: {}", chain(&obstacle)));
+        let Err(obstacle) = removal.await else { return };
+        log_wait_reason(&mut last_reason, &format!("{group}: {}", chain(&obstacle)));
         // sleep: no event signals that the group can remove this node.
-        sleep(ASK_EVERY).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Logs why the node has to wait, once for each reason.
-fn tell(told: &mut Option<String>, reason: &str) {
-    if told.as_deref() != Some(reason) {
+fn log_wait_reason(last_reason: &mut Option<String>, reason: &str) {
+    if last_reason.as_deref() != Some(reason) {
         tracing::warn!(reason, "this node cannot be rebuilt yet");
-        *told = Some(reason.to_owned());
+        *last_reason = Some(reason.to_owned());
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_are_removed_only_after_all_groups_have_let_the_node_go_and_then_with_what_a_rewrite_has_left() {
+    fn stores_and_rewrite_leftovers_are_removed_only_after_leaving_all_groups() {
         let directory = tempfile::tempdir().unwrap();
         let config = config(directory.path());
         let parts = ["state", "snapshots", "raft", "raft.new", "aside"];
@@ -205,23 +205,23 @@ mod tests {
         fs::write(config.store_path("raft.rewrite"), "").unwrap();
         finish(&config).unwrap();
         assert!(parts.iter().all(|part| config.store_path(part).exists()));
-        fs::write(config.store_path(LET_GO), "").unwrap();
+        fs::write(config.store_path(REMOVED_MARKER), "").unwrap();
         finish(&config).unwrap();
-        let left: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
-        assert!(left.is_empty(), "{left:?}");
+        let remaining: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
+        assert!(remaining.is_empty(), "{remaining:?}");
     }
 
     #[test]
-    fn only_damage_is_a_reason_to_begin_anew() {
-        let damaged = covey_storage::Error::Corrupt {
-            place: covey_storage::Place::Database { path: "raft".into() },
+    fn only_corruption_triggers_a_rebuild() {
+        let corrupt = covey_storage::Error::Corrupt {
+            location: covey_storage::DataLocation::Database { path: "raft".into() },
             reason: "a checksum does not fit".to_owned(),
         };
-        assert!(is_damage(
-            &anyhow::Error::new(damaged).context("cannot open the stores")
+        assert!(is_corruption(
+            &anyhow::Error::new(corrupt).context("cannot open the stores")
         ));
         let other = covey_storage::Error::Injected("somewhere");
-        assert!(!is_damage(
+        assert!(!is_corruption(
             &anyhow::Error::new(other).context("cannot open the stores")
         ));
     }

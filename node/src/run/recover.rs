@@ -10,7 +10,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
 use covey_cluster::PlanMachine;
-use covey_cluster::remains::{self, Remains};
+use covey_cluster::salvage::{self, SurvivingReplica};
 use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
@@ -18,14 +18,14 @@ use covey_state::clock::GroupClock;
 use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::Encryption;
 
-use super::node::Opened;
+use super::node::NodeStores;
 use super::{encryption, restore};
 
 /// The cluster data that a node holds.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct RecoveryReport {
     /// Its replicas, each with the time of the last entry in its state.
-    pub groups: Vec<(Remains, Timestamp)>,
+    pub groups: Vec<(SurvivingReplica, Timestamp)>,
     /// Groups of the cluster that it has no replica of.
     pub missing: Vec<GroupId>,
     /// The number of incomplete model, dataset and run files.
@@ -33,9 +33,9 @@ pub(crate) struct Survey {
 }
 
 /// Reports the data in this node's directory without changing it.
-pub(crate) async fn survey(config: &Config) -> anyhow::Result<Survey> {
+pub(crate) async fn inspect(config: &Config) -> anyhow::Result<RecoveryReport> {
     let (_data, stores, _) = open(config).await?;
-    tokio::task::spawn_blocking(move || look(&stores)).await?
+    tokio::task::spawn_blocking(move || inspect_stores(&stores)).await?
 }
 
 /// Creates a cluster from this node's data and returns the node's new identity.
@@ -43,32 +43,32 @@ pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
     let (data, stores, encryption) = open(config).await?;
     let config = config.clone();
     let recovering = tokio::task::spawn_blocking(move || {
-        let survey = look(&stores)?;
-        if let Some(group) = survey.missing.first() {
+        let report = inspect_stores(&stores)?;
+        if let Some(group) = report.missing.first() {
             bail!(
                 "this node has no replica of group {group}: recover from a node that has all groups, or restore a backup"
             );
         }
         data.begin_recovery()?;
-        let groups: BTreeSet<GroupId> = survey.groups.iter().map(|(found, _)| found.group).collect();
+        let groups: BTreeSet<GroupId> = report.groups.iter().map(|(found, _)| found.group).collect();
         for group in &groups {
-            remains::catch_up((&stores.raftdb, &stores.statedb), *group, &PlanMachine)?;
+            salvage::catch_up((&stores.raftdb, &stores.statedb), *group, &PlanMachine)?;
         }
-        let identity = restore::alone(&config, &stores, &groups, encryption.is_on())?;
+        let identity = restore::reset_to_single_node(&config, &stores, &groups, encryption.is_enabled())?;
         data.end_recovery(&identity)?;
         Ok(identity)
     });
     recovering.await?
 }
 
-async fn open(config: &Config) -> anyhow::Result<(DataDir, Opened, Encryption)> {
+async fn open(config: &Config) -> anyhow::Result<(DataDir, NodeStores, Encryption)> {
     check_exists(&config.data_dir)?;
     let data = DataDir::lock(&config.data_dir)?;
     data.check_restored()?;
     data.identity()?
         .ok_or_else(|| anyhow!("`{}` does not belong to a node", config.data_dir.display()))?;
     let encryption = encryption::unlock(config, &data).await?;
-    let stores = Opened::open(config, &Metrics::new()?, &encryption).await?;
+    let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
     Ok((data, stores, encryption))
 }
 
@@ -80,14 +80,14 @@ fn check_exists(data_dir: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot read `{}`", data_dir.display()))
 }
 
-fn look(stores: &Opened) -> anyhow::Result<Survey> {
+fn inspect_stores(stores: &NodeStores) -> anyhow::Result<RecoveryReport> {
     let control = stores.statedb.group(GroupId::CONTROL).read();
     let Some(Record::Cluster(cluster)) = control.get(&Key::Cluster)? else {
         bail!(
             "this node has no replica of the control group, which defines the cluster: recover from another node, or restore a backup"
         );
     };
-    let mut survey = Survey {
+    let mut report = RecoveryReport {
         groups: Vec::new(),
         missing: Vec::new(),
         files_missing: 0,
@@ -96,21 +96,21 @@ fn look(stores: &Opened) -> anyhow::Result<Survey> {
         let Some(Record::Placement(placement)) = control.get(&Key::Placement(group))? else {
             continue;
         };
-        match remains::look_at((&stores.raftdb, &stores.statedb), group)? {
+        match salvage::inspect((&stores.raftdb, &stores.statedb), group)? {
             Some(found) => {
-                let (at, files) = look_into(stores, group)?;
-                survey.groups.push((found, at));
-                survey.files_missing += files;
+                let (at, files) = inspect_group(stores, group)?;
+                report.groups.push((found, at));
+                report.files_missing += files;
             }
-            None if placement.is_made() => survey.missing.push(group),
+            None if placement.is_created() => report.missing.push(group),
             None => {}
         }
     }
-    Ok(survey)
+    Ok(report)
 }
 
 /// The time of a group's last entry, and the number of its files that are incomplete locally.
-fn look_into(stores: &Opened, group: GroupId) -> anyhow::Result<(Timestamp, usize)> {
+fn inspect_group(stores: &NodeStores, group: GroupId) -> anyhow::Result<(Timestamp, usize)> {
     let view = stores.statedb.group(group).read();
     let clock = view.get(&Key::Clock)?;
     let clock = clock.and_then(|record| GroupClock::try_from(record).ok());

@@ -14,16 +14,16 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
-use covey_backup::{Backup, Group, GroupFile, Moment};
+use covey_backup::{Backup, Group, GroupFile, RestorePoint};
 use covey_cluster::Peer;
 use covey_cluster::replay::replay;
-use covey_cluster::restore::begin_again;
-use covey_membership::spec_of;
+use covey_cluster::restore::reinitialize;
+use covey_membership::node_spec;
 use covey_runtime::config::Config;
 use covey_runtime::control::ControlState;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
-use covey_state::second_life;
+use covey_state::restore;
 use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, StateReader as _};
 use covey_storage::artifacts::CHUNK_BYTES;
 use covey_storage::{ArtifactStore, Encryption, SnapshotFile, SnapshotManifest};
@@ -31,7 +31,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::encryption;
-use super::node::Opened;
+use super::node::NodeStores;
 
 /// What a restore writes, besides the identity.
 pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
@@ -39,8 +39,8 @@ pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"]
 pub(super) const STAGING: &str = "snapshots/restored";
 
 /// Restores a backup into the data directory of `config`, and returns the identity of its node.
-pub(crate) async fn restore(config: &Config, moment: &Moment) -> anyhow::Result<Identity> {
-    let version = ClusterVersion::new(moment.base.manifest.cluster_version);
+pub(crate) async fn restore(config: &Config, restore_point: &RestorePoint) -> anyhow::Result<Identity> {
+    let version = ClusterVersion::new(restore_point.base.manifest.cluster_version);
     if version > ClusterVersion::CURRENT {
         bail!(
             "the backup is of a cluster at version {version}, and this binary supports versions up to {}: use a newer release",
@@ -59,27 +59,27 @@ pub(crate) async fn restore(config: &Config, moment: &Moment) -> anyhow::Result<
         }
     }
     let encryption = encryption::unlock(config, &data).await?;
-    let stores = Opened::open(config, &Metrics::new()?, &encryption).await?;
-    let (config, moment) = (config.clone(), moment.clone());
-    let restored = tokio::task::spawn_blocking(move || fill(&config, &moment, &stores, &encryption));
+    let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
+    let (config, restore_point) = (config.clone(), restore_point.clone());
+    let restored = tokio::task::spawn_blocking(move || restore_stores(&config, &restore_point, &stores, &encryption));
     let identity = restored.await??;
     data.end_restore(&identity)?;
     Ok(identity)
 }
 
-fn fill(
+fn restore_stores(
     config: &Config,
-    moment: &Moment,
-    stores: &Opened,
+    restore_point: &RestorePoint,
+    stores: &NodeStores,
     encryption: &Encryption,
 ) -> anyhow::Result<Identity> {
-    let (backup, mut there) = (&moment.base, BTreeSet::new());
-    for from in [backup].into_iter().chain(&moment.next) {
+    let (base, mut restored_files) = (&restore_point.base, BTreeSet::new());
+    for from in [base].into_iter().chain(&restore_point.next) {
         for (sha256, bytes) in from
             .manifest
             .files
             .iter()
-            .filter(|(sha256, _)| there.insert(*sha256))
+            .filter(|(sha256, _)| restored_files.insert(*sha256))
         {
             put_file(
                 (&stores.artifacts, from),
@@ -88,18 +88,18 @@ fn fill(
             )?;
         }
     }
-    for (group, held) in &backup.manifest.groups {
+    for (group, groups) in &base.manifest.groups {
         let staging = config.store_path(STAGING);
-        let manifest = stage((backup, *group, held), &staging, encryption)
+        let manifest = stage((base, *group, groups), &staging, encryption)
             .with_context(|| format!("cannot restore group {group}"))?;
         let installed = stores.statedb.group(manifest.group).install(&manifest, &staging);
         installed.with_context(|| format!("cannot restore group {group}"))?;
         fs::remove_dir_all(&staging).with_context(|| format!("cannot remove `{}`", staging.display()))?;
     }
-    let mut held: BTreeSet<GroupId> = backup.manifest.groups.keys().copied().map(GroupId::new).collect();
-    if let Some(at) = moment.at {
+    let mut groups: BTreeSet<GroupId> = base.manifest.groups.keys().copied().map(GroupId::new).collect();
+    if let Some(at) = restore_point.at {
         let advance = |group: GroupId| {
-            for page in moment.log(group.get()) {
+            for page in restore_point.log(group.get()) {
                 if !replay(&stores.statedb.group(group), &page?.entries, at)? {
                     break;
                 }
@@ -107,30 +107,30 @@ fn fill(
             anyhow::Ok(())
         };
         advance(GroupId::CONTROL).context("cannot apply the log of the control group")?;
-        held.extend(made(stores)?);
-        for group in held.iter().filter(|group| **group != GroupId::CONTROL) {
+        groups.extend(created_groups(stores)?);
+        for group in groups.iter().filter(|group| **group != GroupId::CONTROL) {
             advance(*group).with_context(|| format!("cannot apply the log of group {group}"))?;
         }
     }
-    alone(config, stores, &held, encryption.is_on())
+    reset_to_single_node(config, stores, &groups, encryption.is_enabled())
 }
 
 /// The groups that have been created, according to the control group in these stores.
-pub(super) fn made(stores: &Opened) -> anyhow::Result<BTreeSet<GroupId>> {
+pub(super) fn created_groups(stores: &NodeStores) -> anyhow::Result<BTreeSet<GroupId>> {
     let control = stores.statedb.group(GroupId::CONTROL).read();
-    Ok(ControlState::read(&control, 0)?.made().collect())
+    Ok(ControlState::read(&control, 0)?.created_groups().collect())
 }
 
 /// Makes this node the sole member of a cluster with a new id, and of every group in these stores. No group may be missing.
-pub(super) fn alone(
+pub(super) fn reset_to_single_node(
     config: &Config,
-    stores: &Opened,
-    held: &BTreeSet<GroupId>,
+    stores: &NodeStores,
+    groups: &BTreeSet<GroupId>,
     encrypted: bool,
 ) -> anyhow::Result<Identity> {
     let cluster_id = Uuid::new_v4();
     let control = stores.statedb.group(GroupId::CONTROL).read();
-    let life = second_life::begin_again(&control, cluster_id.as_u128(), &spec_of(config))?
+    let reset = restore::plan_restore(&control, cluster_id.as_u128(), &node_spec(config))?
         .ok_or_else(|| anyhow!("the data contains no cluster"))?;
     let authentication = match control.get(&Key::AccessSettings)? {
         Some(Record::AccessSettings(settings)) => settings.authentication,
@@ -138,29 +138,29 @@ pub(super) fn alone(
     };
     let identity = Identity {
         cluster_id,
-        node_id: life.node,
+        node_id: reset.node,
         incarnation: 0,
-        groups: life.cluster.groups,
+        groups: reset.cluster.groups,
         founding: None,
         seeds: Vec::new(),
-        cluster_version: life.cluster.version,
+        cluster_version: reset.cluster.version,
         authentication,
         encrypted,
     };
-    let me = Peer {
-        node: life.node,
+    let local = Peer {
+        node: reset.node,
         peer_addr: config.peer_advertise.clone(),
         api_addr: config.api_advertise.clone(),
     };
-    if let Some(group) = life.groups.iter().find(|group| !held.contains(group)) {
+    if let Some(group) = reset.groups.iter().find(|group| !groups.contains(group)) {
         bail!("the data is incomplete: group {group} is missing");
     }
-    let (mut changes, both) = (Some(life.changes), (&stores.raftdb, &stores.statedb));
-    for group in held {
-        let of_group = changes.take_if(|_| *group == GroupId::CONTROL);
-        let mut of_group = of_group.unwrap_or_default();
-        of_group.extend(second_life::without_fence(&stores.statedb.group(*group).read())?);
-        begin_again(both, *group, &me, of_group)?;
+    let (mut changes, databases) = (Some(reset.changes), (&stores.raftdb, &stores.statedb));
+    for group in groups {
+        let group_changes = changes.take_if(|_| *group == GroupId::CONTROL);
+        let mut group_changes = group_changes.unwrap_or_default();
+        group_changes.extend(restore::lift_fence(&stores.statedb.group(*group).read())?);
+        reinitialize(databases, *group, &local, group_changes)?;
     }
     stores.statedb.flush().context("cannot write the states")?;
     Ok(identity)
@@ -168,15 +168,15 @@ pub(super) fn alone(
 
 /// Copies a group's files to the staging directory, using this node's encryption.
 fn stage(
-    (backup, group, held): (&Backup, u64, &Group),
+    (backup, group, group_backup): (&Backup, u64, &Group),
     staging: &Path,
     encryption: &Encryption,
 ) -> anyhow::Result<SnapshotManifest> {
     fs::create_dir_all(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
-    let mut files = Vec::with_capacity(held.files.len());
-    for file in &held.files {
+    let mut files = Vec::with_capacity(group_backup.files.len());
+    for file in &group_backup.files {
         check_name(&file.name)?;
-        let source = backup.read_of_group(group, file);
+        let source = backup.read_group_file(group, file);
         let source = source.with_context(|| format!("cannot read `{}`", file.name))?;
         copy(source, &staging.join(&file.name), (file, encryption))?;
         files.push(SnapshotFile {
@@ -187,7 +187,7 @@ fn stage(
             sha256: file.sha256.parse()?,
         });
     }
-    let applied = hex::decode(&held.applied).context("the group's log position is corrupt")?;
+    let applied = hex::decode(&group_backup.applied).context("the group's log position is corrupt")?;
     Ok(SnapshotManifest {
         group: GroupId::new(group),
         applied: Some(applied.into()),
@@ -235,24 +235,24 @@ fn put_file(
     path: &Path,
     (sha256, bytes): (&str, u64),
 ) -> anyhow::Result<()> {
-    let shown = path.display();
+    let display_path = path.display();
     let mut source = backup
         .read(path)
-        .with_context(|| format!("cannot read `{shown}`"))?;
-    let (mut hasher, mut left) = (Sha256::new(), bytes);
-    while left > 0 {
+        .with_context(|| format!("cannot read `{display_path}`"))?;
+    let (mut hasher, mut remaining) = (Sha256::new(), bytes);
+    while remaining > 0 {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         (&mut source).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
         if chunk.is_empty() {
-            bail!("`{shown}` is {left} bytes too short");
+            bail!("`{display_path}` is {remaining} bytes too short");
         }
         hasher.update(&chunk);
-        left = left.saturating_sub(chunk.len() as u64);
+        remaining = remaining.saturating_sub(chunk.len() as u64);
         store.put(&chunk)?;
     }
-    let found = Digest::new(hasher.finalize().into()).to_string();
-    if found != sha256 {
-        bail!("`{shown}` is corrupt: it hashes to {found}");
+    let actual = Digest::new(hasher.finalize().into()).to_string();
+    if actual != sha256 {
+        bail!("`{display_path}` is corrupt: it hashes to {actual}");
     }
     Ok(())
 }

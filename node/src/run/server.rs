@@ -8,7 +8,7 @@ use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 
 use super::node::RunningNode;
-use super::{Beginning, driver, encryption, identify};
+use super::{StartMode, driver, encryption, load_or_create_identity};
 
 /// The time allowed for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -19,23 +19,23 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// jobs and external trainers start the current executable, and therefore need the `covey` binary.
 pub struct Server {
     node: RunningNode,
-    _driver: driver::Attended,
+    _driver: driver::DriverGuard,
 }
 
 impl Server {
     /// Starts a node on the current multi-threaded runtime and returns once it serves requests. This can wait for other nodes.
-    pub async fn start(config: Config, mode: Beginning) -> anyhow::Result<Self> {
-        let driver = driver::attend().context("cannot start a thread")?;
+    pub async fn start(config: Config, mode: StartMode) -> anyhow::Result<Self> {
+        let driver = driver::spawn_waker().context("cannot start a thread")?;
         let data = DataDir::lock(&config.data_dir)?;
         let ports = Ports::bind(config.api_listen, config.peer_listen).await?;
-        let seeds = mode.places();
+        let seeds = mode.seeds();
         let encryption = encryption::unlock(&config, &data).await?;
-        let identity = identify(&config, &data, mode).await?;
+        let identity = load_or_create_identity(&config, &data, mode).await?;
         if config.serve_only && identity.founding.is_some() {
             bail!("the first node of a cluster holds its data: start it without --serve-only");
         }
-        let identity = data.begin(Identity {
-            encrypted: encryption.is_on(),
+        let identity = data.next_incarnation(Identity {
+            encrypted: encryption.is_enabled(),
             ..identity
         })?;
         let node = RunningNode::start(config, (data, encryption), identity, ports, seeds).await?;

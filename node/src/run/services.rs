@@ -13,9 +13,9 @@ use covey_api::serving::ServingApi;
 use covey_api::sources::SourcesApi;
 use covey_api::tracking::TrackingApi;
 use covey_api::training::TrainingApi;
-use covey_auth::{Observed, keep_written};
+use covey_auth::{AuditBuffer, run_audit_flusher};
 use covey_drift::Tallies;
-use covey_http::{Gate, Health};
+use covey_http::{AdmissionControl, Health};
 use covey_inference::InferenceApi;
 use covey_membership::Membership;
 use covey_membership::{durability, upgrade, verify};
@@ -52,13 +52,13 @@ macro_rules! sized {
 pub(super) async fn spawn(
     context: &Context,
     root: &RootSupervisor,
-    observed: Observed,
+    observed: AuditBuffer,
 ) -> Result<(), Failure> {
     let ctx = context.clone();
-    root.run("access", move || keep_written(ctx.clone(), observed.clone()));
+    root.run("access", move || run_audit_flusher(ctx.clone(), observed.clone()));
     if let Some(issuer) = context.config.issuer.clone() {
         root.run("keys of the identity provider", move || {
-            issuer.clone().keep_fetching()
+            issuer.clone().run_key_refresh()
         });
     }
     let (ctx, stop) = (context.clone(), root.stopping());
@@ -67,7 +67,7 @@ pub(super) async fn spawn(
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("clearing of replaced rows", move || {
-        covey_features::load::clearing::run(ctx.clone(), stop.clone())
+        covey_features::load::cleanup::run(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("retention", move || {
@@ -75,32 +75,32 @@ pub(super) async fn spawn(
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("artifact repair", move || {
-        durability::keep_replicated(ctx.clone(), stop.clone())
+        durability::run_replication_monitor(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("artifact scrub", move || {
-        artifacts::keep_sound(ctx.artifacts.clone(), stop.clone())
+        artifacts::run_scrubber(ctx.artifacts.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
-    root.run("erasure", move || erasure::keep_clean(ctx.clone(), stop.clone()));
+    root.run("erasure", move || erasure::run_purger(ctx.clone(), stop.clone()));
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("runs of jobs", move || {
-        covey_tracking::work::keep_shown(ctx.clone(), stop.clone())
+        covey_tracking::work::sync_runs(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("runs of deleted experiments", move || {
-        covey_tracking::sweep::keep_swept(ctx.clone(), stop.clone())
+        covey_tracking::sweep::run(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
-    root.run("verify", move || verify::keep_verified(ctx.clone(), stop.clone()));
+    root.run("verify", move || verify::run_periodic(ctx.clone(), stop.clone()));
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("upgrade", move || {
-        upgrade::keep_finalized(ctx.clone(), stop.clone())
+        upgrade::auto_finalize(ctx.clone(), stop.clone())
     });
     let ctx = context.clone();
-    root.run("alerts", move || alerts::keep_told(ctx.clone()));
+    root.run("alerts", move || alerts::run_alerting(ctx.clone()));
     let ctx = context.clone();
-    root.run("sources", move || covey_features::sources::keep_read(ctx.clone()));
+    root.run("sources", move || covey_features::sources::run_readers(ctx.clone()));
     covey_training::spawn(context).await?;
     let tallies = Tallies::default();
     covey_serving::spawn(context, tallies.clone()).await?;
@@ -108,31 +108,31 @@ pub(super) async fn spawn(
     covey_batch::spawn(context).await?;
     let ctx = context.clone();
     root.run("batch predictions", move || {
-        covey_batch::keep_coordinating(ctx.clone())
+        covey_batch::run_coordinators(ctx.clone())
     });
     let ctx = context.clone();
     root.run("programs", move || {
-        covey_training::programs::keep_running(ctx.clone())
+        covey_training::programs::run_jobs(ctx.clone())
     });
     pipelines::spawn(context).await
 }
 
 /// The routes of the peer port: consensus, calls between nodes, and the service through which new nodes join.
-pub(super) fn peer_routes(context: &Context, membership: &Membership, gate: Gate) -> Routes {
+pub(super) fn peer_routes(context: &Context, membership: &Membership, gate: AdmissionControl) -> Routes {
     let node_peer = NodePeerApi::server(context.clone(), membership.clone());
     let cluster = ClusterApi::new(context.clone()).cluster();
-    let asked = covey_http::behind_front(Routes::new(node_peer).add_service(cluster), gate.for_peers());
+    let rpc_routes = covey_http::with_admission(Routes::new(node_peer).add_service(cluster), gate.for_peers());
     let consensus = Routes::new(context.groups.host().peer_service()).into_axum_router();
     // Consensus streams have no caller and no deadline, so they bypass the request middleware (`api/front.rs`).
-    Routes::from(asked.into_axum_router().merge(consensus.reset_fallback()))
+    Routes::from(rpc_routes.into_axum_router().merge(consensus.reset_fallback()))
 }
 
 /// The routes of the client port, and its health service.
-pub(super) async fn public_routes(context: &Context, gate: Gate) -> anyhow::Result<(Health, Routes)> {
+pub(super) async fn public_routes(context: &Context, gate: AdmissionControl) -> anyhow::Result<(Health, Routes)> {
     let cluster = ClusterApi::new(context.clone());
     let inference = InferenceApi::new(context.clone());
     let (health, health_service) = Health::serving().await;
-    let access = AccessApi::new(context.clone(), gate.door().clone());
+    let access = AccessApi::new(context.clone(), gate.authorizer().clone());
     let services = Routes::new(health_service)
         .add_service(AccessServer::new(access.clone()))
         .add_service(AuditServer::new(access))

@@ -3,7 +3,7 @@
 
 use covey_cluster::HostConfig;
 use covey_runtime::config::Config;
-use covey_runtime::memory::{Division, open_files_of_this_process};
+use covey_runtime::memory::{PoolSizes, open_file_limit};
 use covey_storage::{Encryption, RaftDbConfig, StateDbConfig};
 
 /// The number of memtables being filled or flushed at once, for the state and for the log.
@@ -14,32 +14,32 @@ const STATE_FILES_MAX: u32 = 4_096;
 const LOG_FILES_MAX: u32 = 128;
 
 /// The settings of the log database.
-pub(super) fn of_log(division: &Division, encryption: &Encryption) -> RaftDbConfig {
+pub(super) fn log_config(sizes: &PoolSizes, encryption: &Encryption) -> RaftDbConfig {
     RaftDbConfig {
-        queue_bytes_max: size(division.log_queue),
-        tails_bytes_max: size(division.log_tails),
-        memtable_bytes: size(division.log_memtables / MEMTABLES),
-        open_files_max: (open_files_of_this_process() / 8).min(LOG_FILES_MAX),
+        queue_bytes_max: size(sizes.log_queue),
+        tails_bytes_max: size(sizes.log_tails),
+        memtable_bytes: size(sizes.log_memtables / MEMTABLES),
+        open_files_max: (open_file_limit() / 8).min(LOG_FILES_MAX),
         encryption: encryption.clone(),
         ..RaftDbConfig::default()
     }
 }
 
 /// The settings of the state database. Half of the files that a process may open are left for connections and snapshots.
-pub(super) fn of_state(division: &Division, encryption: &Encryption) -> StateDbConfig {
-    let hot = division.state_cache / 8;
+pub(super) fn state_config(sizes: &PoolSizes, encryption: &Encryption) -> StateDbConfig {
+    let hot = sizes.state_cache / 8;
     StateDbConfig {
-        block_cache_bytes: size(division.state_cache - hot),
+        block_cache_bytes: size(sizes.state_cache - hot),
         hot_bytes: size(hot),
-        memtable_bytes: size(division.state_memtables / MEMTABLES),
-        open_files_max: (open_files_of_this_process() / 4).min(STATE_FILES_MAX),
+        memtable_bytes: size(sizes.state_memtables / MEMTABLES),
+        open_files_max: (open_file_limit() / 4).min(STATE_FILES_MAX),
         encryption: encryption.clone(),
         ..StateDbConfig::default()
     }
 }
 
 /// The settings of the Raft host.
-pub(super) fn of_consensus(config: &Config) -> HostConfig {
+pub(super) fn host_config(config: &Config) -> HostConfig {
     let every = config.snapshot_every;
     HostConfig {
         snapshot_every: every,
@@ -47,7 +47,7 @@ pub(super) fn of_consensus(config: &Config) -> HostConfig {
         purge_batch: (every.unwrap_or(0) / 20).max(1),
         lease_reads: config.lease_reads,
         tls: config.tls.clone(),
-        proposal_bytes_max: size(Division::of(config.memory).proposals),
+        proposal_bytes_max: size(PoolSizes::from_total(config.memory).proposals),
         ..HostConfig::default()
     }
 }
@@ -63,10 +63,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_memory_still_holds_the_largest_entries() {
-        let division = Division::of(MEMORY_MIN);
+    fn minimum_memory_fits_the_largest_entries() {
+        let sizes = PoolSizes::from_total(MEMORY_MIN);
         let consensus = HostConfig::default();
-        assert!(size(division.proposals) >= 2 * consensus.entry_bytes_max);
-        assert!(of_log(&division, &Encryption::default()).queue_bytes_max >= 2 * consensus.entry_bytes_max);
+        assert!(size(sizes.proposals) >= 2 * consensus.entry_bytes_max);
+        assert!(log_config(&sizes, &Encryption::default()).queue_bytes_max >= 2 * consensus.entry_bytes_max);
     }
 }

@@ -10,19 +10,19 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, fmt, registry};
 
-use lines::Lines;
+use lines::IndentingWriter;
 
 /// Logs to stderr as configured and retains recent lines. Does not replace an existing subscriber.
 pub(super) fn install(config: &Config) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&config.log_filter)
         .map_err(|error| anyhow!("log-filter `{}` is invalid: {error}", config.log_filter))?;
-    let kept = registry().with(filter).with(RecentLog);
+    let subscriber = registry().with(filter).with(RecentLog);
     let lines = fmt::layer()
-        .with_writer(|| Lines(std::io::stderr()))
+        .with_writer(|| IndentingWriter(std::io::stderr()))
         .with_timer(SystemTime);
     let installed = match config.log_format {
-        LogFormat::Text => kept.with(lines.with_ansi(false)).try_init(),
-        LogFormat::Json => kept.with(lines.json().flatten_event(true)).try_init(),
+        LogFormat::Text => subscriber.with(lines.with_ansi(false)).try_init(),
+        LogFormat::Json => subscriber.with(lines.json().flatten_event(true)).try_init(),
     };
     if let Err(error) = installed {
         tracing::debug!(%error, "a subscriber is already installed");
@@ -40,9 +40,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Written(Arc<Mutex<Vec<u8>>>);
+    struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Written {
+    impl Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -53,13 +53,13 @@ mod tests {
     }
 
     /// The log output for one message of the consensus library and one of the node.
-    fn written(log_filter: Option<&str>) -> String {
+    fn capture_log(log_filter: Option<&str>) -> String {
         let options = Options {
             log_filter: log_filter.map(str::to_owned),
             ..Options::default()
         };
         let config = Config::resolve(options).unwrap();
-        let lines = Written::default();
+        let lines = CapturedOutput::default();
         let writer = lines.clone();
         let subscriber = tracing_subscriber::fmt()
             .with_env_filter(EnvFilter::try_new(&config.log_filter).unwrap())
@@ -74,10 +74,10 @@ mod tests {
     }
 
     #[test]
-    fn inner_messages_of_the_consensus_library_are_written_only_when_asked_for() {
-        let usual = written(None);
-        assert!(usual.contains("ready") && !usual.contains("inner"), "{usual}");
-        let asked = written(Some("info"));
-        assert!(asked.contains("ready") && asked.contains("inner"), "{asked}");
+    fn consensus_library_logs_are_opt_in() {
+        let by_default = capture_log(None);
+        assert!(by_default.contains("ready") && !by_default.contains("inner"), "{by_default}");
+        let verbose = capture_log(Some("info"));
+        assert!(verbose.contains("ready") && verbose.contains("inner"), "{verbose}");
     }
 }

@@ -19,13 +19,13 @@ const TO: &str = "## Next steps";
 
 /// The operator's machine, the node machines, and one outside the cluster.
 const OPERATOR: &str = "operator";
-const STRANGER: &str = "stranger";
+const OUTSIDER: &str = "stranger";
 const MACHINES: [(&str, Ipv4Addr); 5] = [
     (OPERATOR, Ipv4Addr::new(10, 0, 0, 100)),
     ("covey-1", Ipv4Addr::new(10, 0, 0, 1)),
     ("covey-2", Ipv4Addr::new(10, 0, 0, 2)),
     ("covey-3", Ipv4Addr::new(10, 0, 0, 3)),
-    (STRANGER, Ipv4Addr::new(10, 0, 0, 9)),
+    (OUTSIDER, Ipv4Addr::new(10, 0, 0, 9)),
 ];
 
 const DEFINITIONS: &str = "\
@@ -44,11 +44,11 @@ views: [{view: payments, features: [amount]}]
 ";
 
 /// The documented command lines in their order, each with the machine that its prompt names.
-fn documented() -> Vec<(&'static str, String)> {
+fn documented_commands() -> Vec<(&'static str, String)> {
     let from = MANUAL.find(FROM).unwrap();
     let to = from + MANUAL[from..].find(TO).unwrap();
-    let whole = MANUAL[from..to].replace("\\\n", " ");
-    let lines = whole.lines().filter_map(|line| {
+    let section = MANUAL[from..to].replace("\\\n", " ");
+    let lines = section.lines().filter_map(|line| {
         let (prompt, line) = line.split_once("$ ")?;
         let named = |(name, _): &&(&'static str, Ipv4Addr)| *name == prompt;
         let machine = match prompt {
@@ -70,15 +70,15 @@ fn documented() -> Vec<(&'static str, String)> {
 /// Copies the CA certificate and a node's certificate and key from the operator to the node. The first node stores them under its
 /// own name; the others where they saved the files issued by the cluster.
 fn copy_certificates(machines: &Machines, node: &str) {
-    let from = machines.folder(OPERATOR).join("covey-certs");
+    let from = machines.directory(OPERATOR).join("covey-certs");
     let (to, own) = match node {
-        "covey-1" => (machines.folder(node), node),
-        _ => (machines.folder(node).join("covey-data/tls"), "node"),
+        "covey-1" => (machines.directory(node), node),
+        _ => (machines.directory(node).join("covey-data/tls"), "node"),
     };
-    for (there, here, kind) in [(node, own, "key"), (node, own, "crt"), ("ca", "ca", "crt")] {
+    for (source, target, kind) in [(node, own, "key"), (node, own, "crt"), ("ca", "ca", "crt")] {
         fs::copy(
-            from.join(format!("{there}.{kind}")),
-            to.join(format!("{here}.{kind}")),
+            from.join(format!("{source}.{kind}")),
+            to.join(format!("{target}.{kind}")),
         )
         .unwrap();
     }
@@ -90,13 +90,13 @@ async fn status(machines: &Machines) -> Option<Json> {
 }
 
 /// Waits until this many nodes have joined and all replicas are placed.
-async fn settled(machines: &Machines, count: usize) {
+async fn wait_until_settled(machines: &Machines, count: usize) {
     until(&format!("{count} nodes have joined"), || async {
         let status = status(machines).await?;
         let nodes = status["nodes"].as_array()?;
-        let is_still = status["groups_moving"] == 0 && status["groups_without_leader"] == 0;
-        let all_answer = nodes.iter().all(|node| node["reachable"] == true);
-        (nodes.len() == count && all_answer && is_still).then_some(())
+        let is_stable = status["groups_moving"] == 0 && status["groups_without_leader"] == 0;
+        let all_reachable = nodes.iter().all(|node| node["reachable"] == true);
+        (nodes.len() == count && all_reachable && is_stable).then_some(())
     })
     .await;
 }
@@ -104,7 +104,7 @@ async fn settled(machines: &Machines, count: usize) {
 /// Runs the documented commands, and adds a third node the same way as the second.
 async fn follow_the_manual(machines: &mut Machines) {
     let mut token = String::new();
-    let mut lines = documented();
+    let mut lines = documented_commands();
     lines.push((OPERATOR, "covey node add --host 10.0.0.3".to_owned()));
     assert!(lines.len() >= 9, "{lines:?}");
     for (machine, line) in lines {
@@ -118,13 +118,13 @@ async fn follow_the_manual(machines: &mut Machines) {
             .await;
             continue;
         }
-        let (printed, _) = machines.does(machine, &line, &format!("{token}\n"));
-        if let Some(made) = printed.lines().find_map(|line| line.strip_prefix("token:")) {
-            made.trim().clone_into(&mut token);
+        let (printed, _) = machines.succeeds(machine, &line, &format!("{token}\n"));
+        if let Some(created) = printed.lines().find_map(|line| line.strip_prefix("token:")) {
+            created.trim().clone_into(&mut token);
         }
         if let Some(number) = line.strip_prefix("covey node add --host 10.0.0.") {
             machines.start(&format!("covey-{number}"), printed.trim());
-            settled(machines, number.parse().unwrap()).await;
+            wait_until_settled(machines, number.parse().unwrap()).await;
         }
     }
 }
@@ -133,16 +133,16 @@ async fn follow_the_manual(machines: &mut Machines) {
 type Outcome = Result<u64, String>;
 
 /// Continuously writes to and reads from a node until stopped, reconnecting every tenth request. Stops at the first failure.
-fn load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) -> JoinHandle<Outcome> {
-    let (folder, stop) = (machines.folder(OPERATOR), Arc::clone(stop));
-    machines.within(OPERATOR, move || {
+fn spawn_load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) -> JoinHandle<Outcome> {
+    let (directory, stop) = (machines.directory(OPERATOR), Arc::clone(stop));
+    machines.spawn_on(OPERATOR, move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .unwrap();
         runtime.block_on(async {
-            let token = fs::read_to_string(folder.join("checkout.token")).unwrap();
-            let ca = folder.join("covey-certs/ca.crt");
+            let token = fs::read_to_string(directory.join("checkout.token")).unwrap();
+            let ca = directory.join("covey-certs/ca.crt");
             let connect = async || {
                 let identity = Identity::open(Files {
                     ca: ca.clone(),
@@ -153,25 +153,25 @@ fn load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) -> JoinH
                 let client = client.token(&token).without_retries().connect().await;
                 client.map_err(|error| format!("{error:?}"))
             };
-            let (mut client, mut answered) = (connect().await?, 0);
+            let (mut client, mut completed) = (connect().await?, 0);
             while !stop.load(Ordering::Relaxed) {
-                if answered % 10 == 0 {
+                if completed % 10 == 0 {
                     client = connect().await?;
                 }
-                use_once(&client, answered)
+                write_and_read(&client, completed)
                     .await
-                    .map_err(|status| format!("request {answered} at {address}: {status}"))?;
-                answered += 1;
+                    .map_err(|status| format!("request {completed} at {address}: {status}"))?;
+                completed += 1;
             }
-            Ok(answered)
+            Ok(completed)
         })
     })
 }
 
 /// Writes a row and reads it.
-async fn use_once(client: &Client, number: u64) -> Result<(), tonic::Status> {
+async fn write_and_read(client: &Client, number: u64) -> Result<(), tonic::Status> {
     let card = format!("c{}", number % 100);
-    #[allow(clippy::cast_precision_loss, reason = "far fewer requests")]
+    #[check_size(clippy::cast_precision_loss, reason = "far fewer requests")]
     let amount = number as f64;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now = i64::try_from(now.unwrap().as_micros()).unwrap();
@@ -195,7 +195,7 @@ async fn use_once(client: &Client, number: u64) -> Result<(), tonic::Status> {
 }
 
 /// Each node's certificate expiry, by address.
-async fn ends(machines: &Machines) -> Option<Vec<(String, String)>> {
+async fn certificate_expiries(machines: &Machines) -> Option<Vec<(String, String)>> {
     let status = status(machines).await?;
     let text = |node: &Json, field: &str| node[field].as_str().map(str::to_owned);
     let nodes = status["nodes"].as_array()?.iter();
@@ -206,26 +206,26 @@ async fn ends(machines: &Machines) -> Option<Vec<(String, String)>> {
 
 /// Gives every node a new certificate while clients write and read at all of them.
 async fn replace_certificates_under_load(machines: &Machines) {
-    fs::write(machines.folder(OPERATOR).join("definitions.yaml"), DEFINITIONS).unwrap();
-    machines.does(OPERATOR, "covey apply -f definitions.yaml", "");
+    fs::write(machines.directory(OPERATOR).join("definitions.yaml"), DEFINITIONS).unwrap();
+    machines.succeeds(OPERATOR, "covey apply -f definitions.yaml", "");
     let create = "covey token create checkout --role engineer --output json";
-    let made: Json = serde_json::from_str(&machines.does(OPERATOR, create, "").0).unwrap();
-    let token = made["token"].as_str().unwrap();
-    fs::write(machines.folder(OPERATOR).join("checkout.token"), token).unwrap();
+    let created: Json = serde_json::from_str(&machines.succeeds(OPERATOR, create, "").0).unwrap();
+    let token = created["token"].as_str().unwrap();
+    fs::write(machines.directory(OPERATOR).join("checkout.token"), token).unwrap();
 
     let stop = Arc::new(AtomicBool::new(false));
     let nodes = &MACHINES[1..4];
     let clients: Vec<_> = nodes
         .iter()
-        .map(|(_, address)| load(machines, *address, &stop))
+        .map(|(_, address)| spawn_load(machines, *address, &stop))
         .collect();
     for (node, address) in nodes {
-        let before = ends(machines).await.unwrap();
+        let before = certificate_expiries(machines).await.unwrap();
         let line = format!("covey cert create-node {node} --host {address} --life 100d");
-        machines.does(OPERATOR, &line, "");
+        machines.succeeds(OPERATOR, &line, "");
         copy_certificates(machines, node);
         until(&format!("{node} shows its new certificate"), || async {
-            let now = ends(machines).await?;
+            let now = certificate_expiries(machines).await?;
             let changed = now.iter().zip(&before).filter(|(now, before)| now != before);
             (changed.count() == 1).then_some(())
         })
@@ -233,58 +233,58 @@ async fn replace_certificates_under_load(machines: &Machines) {
     }
     stop.store(true, Ordering::Relaxed);
     for client in clients {
-        let answered = client.join().unwrap();
-        assert!(matches!(answered, Ok(20..)), "{answered:?}");
+        let completed = client.join().unwrap();
+        assert!(matches!(completed, Ok(20..)), "{completed:?}");
     }
 }
 
 /// Tries to join a node whose certificate is from another cluster with the same name.
-async fn refuse_the_stranger(machines: &mut Machines) {
-    machines.does(STRANGER, "covey cert create-ca --cluster fraud", "");
-    machines.does(STRANGER, "covey cert create-node covey-4 --host 10.0.0.9", "");
-    let folder = machines.folder(STRANGER);
+async fn assert_outsider_is_rejected(machines: &mut Machines) {
+    machines.succeeds(OUTSIDER, "covey cert create-ca --cluster fraud", "");
+    machines.succeeds(OUTSIDER, "covey cert create-node covey-4 --host 10.0.0.9", "");
+    let directory = machines.directory(OUTSIDER);
     let [ours, theirs] =
-        [OPERATOR, STRANGER].map(|name| fs::read(machines.folder(name).join("covey-certs/ca.crt")).unwrap());
-    fs::write(folder.join("both.crt"), [ours, theirs].concat()).unwrap();
+        [OPERATOR, OUTSIDER].map(|name| fs::read(machines.directory(name).join("covey-certs/ca.crt")).unwrap());
+    fs::write(directory.join("both.crt"), [ours, theirs].concat()).unwrap();
     let start = |ca: &str, port: u16| {
         let listen = format!("--api-listen 10.0.0.9:{port} --peer-listen 10.0.0.9:{}", port + 1);
         let own = "--tls-cert covey-certs/covey-4.crt --tls-key covey-certs/covey-4.key";
         format!("covey start --data-dir d{port} {listen} --join 10.0.0.1:7400 --tls-ca {ca} {own}")
     };
-    for (ca, port, told) in [
+    for (ca, port, expected) in [
         ("covey-certs/ca.crt", 7400, "invalid peer certificate"),
         ("both.crt", 7410, "received fatal alert"),
     ] {
-        machines.start(STRANGER, &start(ca, port));
-        until(&format!("the outsider has logged `{told}`"), || async {
-            machines.log(STRANGER).contains(told).then_some(())
+        machines.start(OUTSIDER, &start(ca, port));
+        until(&format!("the outsider has logged `{expected}`"), || async {
+            machines.log(OUTSIDER).contains(expected).then_some(())
         })
         .await;
     }
     assert!(machines.log("covey-1").contains("refused a connection"));
-    assert!(!machines.log(STRANGER).contains("joined"));
+    assert!(!machines.log(OUTSIDER).contains("joined"));
     let line = "covey status --endpoint https://10.0.0.2:7400 --ca both.crt";
-    let refused = String::from_utf8(machines.run(STRANGER, line, "").stderr).unwrap();
-    assert!(refused.contains("does not say who sends it"), "{refused}");
-    settled(machines, 3).await;
+    let error = String::from_utf8(machines.run(OUTSIDER, line, "").stderr).unwrap();
+    assert!(error.contains("does not say who sends it"), "{error}");
+    wait_until_settled(machines, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs namespaces"]
-async fn several_machines_become_a_guarded_cluster_by_the_documented_commands() {
-    let mut machines = Machines::make(&MACHINES).expect("permission to create network namespaces");
+async fn documented_commands_create_a_secured_cluster() {
+    let mut machines = Machines::create(&MACHINES).expect("permission to create network namespaces");
     follow_the_manual(&mut machines).await;
-    let whoami = machines.does(OPERATOR, "covey auth whoami --output json", "").0;
+    let whoami = machines.succeeds(OPERATOR, "covey auth whoami --output json", "").0;
     let whoami: Json = serde_json::from_str(&whoami).unwrap();
     assert_eq!(
         (&whoami["name"], &whoami["proved_by"]),
         (&"root".into(), &"token".into())
     );
-    refuse_the_stranger(&mut machines).await;
+    assert_outsider_is_rejected(&mut machines).await;
     replace_certificates_under_load(&machines).await;
-    machines.does(OPERATOR, "covey audit verify", "");
+    machines.succeeds(OPERATOR, "covey audit verify", "");
     let joined = machines
-        .does(OPERATOR, "covey audit export --object cluster", "")
+        .succeeds(OPERATOR, "covey audit export --object cluster", "")
         .0;
     for node in ["covey-2", "covey-3"] {
         assert!(joined.contains(&format!("\"by\":\"{node}\"")), "{joined}");

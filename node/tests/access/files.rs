@@ -6,15 +6,15 @@ use covey_client::{Client, v1};
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::access::payments::{Account, declared, trained};
+use crate::access::payments::{Account, start_with_definitions, start_with_model};
 use crate::access::people::run;
-use crate::access::world::client;
+use crate::access::fixture::client;
 
-pub(crate) async fn download(who: &Client, file: &v1::Artifact) -> Result<Vec<u8>, Status> {
+pub(crate) async fn download(caller: &Client, file: &v1::Artifact) -> Result<Vec<u8>, Status> {
     let request = v1::DownloadArtifactRequest {
         artifact: Some(file.clone()),
     };
-    let mut parts = who.registry().download_artifact(request).await?.into_inner();
+    let mut parts = caller.registry().download_artifact(request).await?.into_inner();
     let mut content = Vec::new();
     while let Some(part) = parts.message().await? {
         content.extend_from_slice(&part.data);
@@ -30,12 +30,12 @@ pub(crate) fn assert_denied<T: Debug>(result: Result<T, Status>) {
     assert!(status.message().contains("may not read file"), "{status}");
 }
 
-async fn upload(who: &Client, content: &[u8]) -> v1::Artifact {
+async fn upload(caller: &Client, content: &[u8]) -> v1::Artifact {
     let part = v1::UploadArtifactRequest {
         name: "data".to_owned(),
         data: content.to_vec().into(),
     };
-    let reply = who
+    let reply = caller
         .registry()
         .upload_artifact(futures::stream::iter([part]))
         .await;
@@ -43,24 +43,24 @@ async fn upload(who: &Client, content: &[u8]) -> v1::Artifact {
 }
 
 /// Attaches a file to a run of a new experiment, and returns the run's id.
-async fn attach(who: &Client, experiment: &str, file: &v1::Artifact) -> Result<String, Status> {
+async fn attach(caller: &Client, experiment: &str, file: &v1::Artifact) -> Result<String, Status> {
     let request = v1::CreateExperimentRequest {
         name: experiment.to_owned(),
         ..Default::default()
     };
-    who.tracking().create_experiment(request).await.unwrap();
+    caller.tracking().create_experiment(request).await.unwrap();
     let request = v1::CreateRunRequest {
         experiment: experiment.to_owned(),
         ..Default::default()
     };
-    let run = who.tracking().create_run(request).await.unwrap().into_inner().id;
+    let run = caller.tracking().create_run(request).await.unwrap().into_inner().id;
     let request = v1::PutRunFileRequest {
         run: run.clone(),
         experiment: experiment.to_owned(),
         path: "data".to_owned(),
         content: Some(file.clone()),
     };
-    who.tracking().put_run_file(request).await.map(|_| run)
+    caller.tracking().put_run_file(request).await.map(|_| run)
 }
 
 fn batch(id: &str, deployment: &str, dataset: &str, file: Vec<v1::Artifact>) -> v1::SubmitJobRequest {
@@ -83,7 +83,7 @@ fn batch(id: &str, deployment: &str, dataset: &str, file: Vec<v1::Artifact>) -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_team_gets_no_training_set_model_or_batch_output_but_a_backup_does() {
-    let (nodes, admin) = trained("plain", "fraud").await;
+    let (nodes, admin) = start_with_model("plain", "fraud").await;
     let team = Account::new(&nodes, &admin.client, "team", "ads").await;
     let scientist = Account::new(&nodes, &admin.client, "sam", "scientist").await;
     for (line, owner) in [
@@ -95,7 +95,7 @@ async fn another_team_gets_no_training_set_model_or_batch_output_but_a_backup_do
             "model/risk",
         ),
     ] {
-        scientist.does(line);
+        scientist.succeeds(line);
         let error = team.fails(line);
         assert!(error.contains(&format!("`read {owner}`")), "{error}");
     }
@@ -121,7 +121,7 @@ async fn another_team_gets_no_training_set_model_or_batch_output_but_a_backup_do
     assert_denied(download(&team.client, &job.output[0]).await);
 
     let backup = Account::new(&nodes, &admin.client, "nightly", "backup").await;
-    backup.does("backup create ~/backups");
+    backup.succeeds("backup create ~/backups");
     for owner in ["dataset/risk", "model/risk", "job/scores"] {
         admin.until_audited("team", owner, "denied").await;
         admin.until_audited("sam", owner, "done").await;
@@ -131,7 +131,7 @@ async fn another_team_gets_no_training_set_model_or_batch_output_but_a_backup_do
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_teams_file_cannot_be_attached_copied_or_used_as_an_input() {
-    let (nodes, admin) = trained("plain", "fraud").await;
+    let (nodes, admin) = start_with_model("plain", "fraud").await;
     let team = Account::new(&nodes, &admin.client, "team", "ads").await.client;
     let spec = v1::VersionSpec {
         service: String::new(),
@@ -194,16 +194,16 @@ async fn another_teams_file_cannot_be_attached_copied_or_used_as_an_input() {
             200,
         ),
     ] {
-        let answer = curator
+        let response = curator
             .http(&format!("POST /api/2.0/mlflow/{route}"), &body.to_string())
             .await;
-        assert_eq!(answer.status, status, "{body}: {}", answer.json());
+        assert_eq!(response.status, status, "{body}: {}", response.json());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_chunk_needs_a_readable_owner_or_an_upload_through_any_node() {
-    let (nodes, admin) = declared(2).await;
+    let (nodes, admin) = start_with_definitions(2).await;
     let team = Account::new(&nodes, &admin.client, "team", "ads").await;
     let colleague = Account::new(&nodes, &admin.client, "colleague", "ads")
         .await

@@ -12,16 +12,16 @@ use tonic::codegen::http::Request;
 use tonic::{Code, Status};
 
 use crate::access::people::declare;
-use crate::access::world::{good_token, guarded};
+use crate::access::fixture::{valid_token, start_secured};
 
 /// Creates a client with its own connection and no retries.
-fn impatient(nodes: &Nodes, token: &str) -> Client {
+fn client_without_retries(nodes: &Nodes, token: &str) -> Client {
     let builder = Client::builder(&format!("http://{}", nodes.node(0).api()));
     builder.token(token).without_retries().connect_lazy().unwrap()
 }
 
 /// Creates a role with these limits and returns a token for it.
-async fn limited(admin: &Client, name: &str, limits: v1::Limits) -> String {
+async fn limited_token(admin: &Client, name: &str, limits: v1::Limits) -> String {
     let grant = v1::Grant {
         actions: vec!["write".to_owned()],
         kinds: ["model", "deployment", "view"].map(str::to_owned).to_vec(),
@@ -35,11 +35,11 @@ async fn limited(admin: &Client, name: &str, limits: v1::Limits) -> String {
     };
     let request = v1::ApplyRoleRequest { role: Some(role) };
     admin.access().apply_role(request).await.unwrap();
-    good_token(admin, &format!("t-{name}"), name).await
+    valid_token(admin, &format!("t-{name}"), name).await
 }
 
 /// Sends requests until one is rejected.
-async fn refusal(client: &Client) -> Status {
+async fn first_rejection(client: &Client) -> Status {
     for _ in 0..1_000 {
         if let Err(status) = client.registry().list_models(v1::ListModelsRequest {}).await {
             return status;
@@ -49,8 +49,8 @@ async fn refusal(client: &Client) -> Status {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_role_holds_its_senders_to_requests_and_bytes_and_says_when_to_try_again() {
-    let (nodes, admin) = guarded(1).await;
+async fn role_limits_throttle_requests_and_bytes_and_return_a_retry_delay() {
+    let (nodes, admin) = start_secured(1).await;
     let slow = v1::Limits {
         requests_per_second: 1,
         ..v1::Limits::default()
@@ -59,16 +59,16 @@ async fn a_role_holds_its_senders_to_requests_and_bytes_and_says_when_to_try_aga
         bytes_per_second: 10,
         ..v1::Limits::default()
     };
-    let slow = limited(&admin, "slow", slow).await;
-    let small = limited(&admin, "small", small).await;
+    let slow = limited_token(&admin, "slow", slow).await;
+    let small = limited_token(&admin, "small", small).await;
     for (token, limit) in [
         (&slow, "`t-slow`, whose limit `requests_per_second` is 1,"),
         (&small, "`t-small`, whose limit `bytes_per_second` is 10,"),
     ] {
-        let refused = refusal(&impatient(&nodes, token)).await;
-        assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-        assert!(refused.message().starts_with(limit), "{refused}");
-        assert!(refused.metadata().contains_key("retry-after-ms"), "{refused:?}");
+        let error = first_rejection(&client_without_retries(&nodes, token)).await;
+        assert_eq!(error.code(), Code::ResourceExhausted, "{error}");
+        assert!(error.message().starts_with(limit), "{error}");
+        assert!(error.metadata().contains_key("retry-after-ms"), "{error:?}");
     }
     assert!(
         admin
@@ -79,11 +79,11 @@ async fn a_role_holds_its_senders_to_requests_and_bytes_and_says_when_to_try_aga
     );
 
     // Administrative calls also count.
-    let client = impatient(&nodes, &slow);
-    let mut answered = 0;
+    let client = client_without_retries(&nodes, &slow);
+    let mut accepted = 0;
     while client.access().who_am_i(v1::WhoAmIRequest {}).await.is_ok() {
-        answered += 1;
-        assert!(answered < 1_000, "none of 1,000 requests was rejected");
+        accepted += 1;
+        assert!(accepted < 1_000, "none of 1,000 requests was rejected");
     }
 
     let mut channel = nodes.node(0).channel();
@@ -106,32 +106,32 @@ async fn a_role_holds_its_senders_to_requests_and_bytes_and_says_when_to_try_aga
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_sender_with_many_connections_leaves_room_to_the_others() {
-    let (nodes, admin) = guarded(1).await;
-    let [greedy, modest] = ["greedy", "modest"].map(|name| good_token(&admin, name, "engineer"));
+async fn one_caller_with_many_connections_does_not_starve_others() {
+    let (nodes, admin) = start_secured(1).await;
+    let [greedy, modest] = ["greedy", "modest"].map(|name| valid_token(&admin, name, "engineer"));
     let (greedy, modest) = (greedy.await, modest.await);
-    let mut unanswered = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     // A node admits 2,048 concurrent requests across all connections.
     for _ in 0..15 {
-        let client = impatient(&nodes, &greedy);
+        let client = client_without_retries(&nodes, &greedy);
         for _ in 0..200 {
             let client = client.clone();
             let mut request = tonic::Request::new(futures::stream::pending::<v1::PushRequest>());
             request.set_timeout(Duration::from_secs(600));
-            unanswered.spawn(async move { client.features().push_stream(request).await.unwrap_err() });
+            in_flight.spawn(async move { client.features().push_stream(request).await.unwrap_err() });
         }
     }
-    let refused = timeout(Duration::from_secs(60), unanswered.join_next()).await;
-    let refused = refused.unwrap().unwrap().unwrap();
+    let error = timeout(Duration::from_secs(60), in_flight.join_next()).await;
+    let error = error.unwrap().unwrap().unwrap();
     assert!(
-        refused
+        error
             .message()
             .starts_with("`greedy`, whose limit `in_flight` is"),
-        "{refused}"
+        "{error}"
     );
-    let modest = impatient(&nodes, &modest);
-    let answered = modest.registry().list_models(v1::ListModelsRequest {}).await;
-    assert!(answered.is_ok(), "{answered:?}");
+    let modest = client_without_retries(&nodes, &modest);
+    let result = modest.registry().list_models(v1::ListModelsRequest {}).await;
+    assert!(result.is_ok(), "{result:?}");
 }
 
 /// Pushes one row per person, spread over the groups. The request ID is derived from `people`.
@@ -155,21 +155,21 @@ async fn push(client: &Client, people: usize) -> Result<u64, Status> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sender_stores_no_more_rows_than_its_role_says_also_after_a_restart() {
-    let (mut nodes, admin) = guarded(1).await;
+async fn the_stored_rows_quota_is_enforced_across_a_restart() {
+    let (mut nodes, admin) = start_secured(1).await;
     declare(&admin).await;
     until("the view accepts rows", || async { push(&admin, 40).await.ok() }).await;
     let limits = v1::Limits {
         stored_rows: 30,
         ..v1::Limits::default()
     };
-    let feeder = impatient(&nodes, &limited(&admin, "feeder", limits).await);
-    assert_eq!(push(&feeder, 20).await.unwrap(), 20);
-    assert_eq!(push(&feeder, 20).await.unwrap(), 20, "a retry uses no quota");
-    let told = "sender `t-feeder` is at 20 rows, and its limit `stored_rows` of 30 has no room for 11 more";
-    let refused = push(&feeder, 11).await.unwrap_err();
-    assert!(refused.message().starts_with(told), "{refused}");
-    assert_eq!(code_of(&refused), "wrong_state");
+    let producer = client_without_retries(&nodes, &limited_token(&admin, "feeder", limits).await);
+    assert_eq!(push(&producer, 20).await.unwrap(), 20);
+    assert_eq!(push(&producer, 20).await.unwrap(), 20, "a retry uses no quota");
+    let expected = "sender `t-feeder` is at 20 rows, and its limit `stored_rows` of 30 has no room for 11 more";
+    let error = push(&producer, 11).await.unwrap_err();
+    assert!(error.message().starts_with(expected), "{error}");
+    assert_eq!(code_of(&error), "wrong_state");
 
     nodes.node_mut(0).kill();
     nodes.node_mut(0).start(None);
@@ -177,13 +177,13 @@ async fn a_sender_stores_no_more_rows_than_its_role_says_also_after_a_restart() 
         push(&admin, 41).await.ok()
     })
     .await;
-    let refused = until("the node responds to the feeder", || async {
-        let refused = push(&feeder, 11).await.unwrap_err();
-        (refused.code() != Code::Unavailable).then_some(refused)
+    let error = until("the node responds to the feeder", || async {
+        let error = push(&producer, 11).await.unwrap_err();
+        (error.code() != Code::Unavailable).then_some(error)
     });
-    assert!(refused.await.message().starts_with(told));
-    assert_eq!(push(&feeder, 10).await.unwrap(), 10);
+    assert!(error.await.message().starts_with(expected));
+    assert_eq!(push(&producer, 10).await.unwrap(), 10);
 
-    let colleague = impatient(&nodes, &good_token(&admin, "colleague", "feeder").await);
+    let colleague = client_without_retries(&nodes, &valid_token(&admin, "colleague", "feeder").await);
     assert_eq!(push(&colleague, 30).await.unwrap(), 30, "usage is counted per caller");
 }

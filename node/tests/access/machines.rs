@@ -15,55 +15,55 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
 
 /// Where `ip netns` keeps the namespaces.
-const ENTRANCES: &str = "/run/netns";
+const NETNS_DIR: &str = "/run/netns";
 
 /// The machines, and the network between them.
 pub(crate) struct Machines {
     tag: String,
     names: Vec<&'static str>,
     running: Vec<Child>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Machines {
     /// Connects machines with these names and addresses. Fails if namespaces cannot be created, e.g. without root.
-    pub(crate) fn make(machines: &[(&'static str, Ipv4Addr)]) -> Result<Self, String> {
+    pub(crate) fn create(machines: &[(&'static str, Ipv4Addr)]) -> Result<Self, String> {
         let this = Self {
             tag: format!("ca{}", std::process::id()),
             names: machines.iter().map(|(name, _)| *name).collect(),
             running: Vec::new(),
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
         };
         let hub = this.namespace("hub");
         ip(&["netns", "add", &hub])?;
         ip(&["-n", &hub, "link", "add", "name", "bridge", "type", "bridge"])?;
         ip(&["-n", &hub, "link", "set", "bridge", "up"])?;
         for (number, (name, address)) in machines.iter().enumerate() {
-            let (space, port) = (this.namespace(name), format!("port{number}"));
-            ip(&["netns", "add", &space])?;
+            let (namespace, port) = (this.namespace(name), format!("port{number}"));
+            ip(&["netns", "add", &namespace])?;
             ip(&[
-                "-n", &hub, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &space,
+                "-n", &hub, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &namespace,
             ])?;
             ip(&["-n", &hub, "link", "set", &port, "master", "bridge", "up"])?;
             ip(&[
                 "-n",
-                &space,
+                &namespace,
                 "addr",
                 "add",
                 &format!("{address}/24"),
                 "dev",
                 "eth0",
             ])?;
-            ip(&["-n", &space, "link", "set", "eth0", "up"])?;
-            ip(&["-n", &space, "link", "set", "lo", "up"])?;
-            fs::create_dir(this.folder(name)).unwrap();
+            ip(&["-n", &namespace, "link", "set", "eth0", "up"])?;
+            ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
+            fs::create_dir(this.directory(name)).unwrap();
         }
         Ok(this)
     }
 
     /// Returns the working directory of a machine.
-    pub(crate) fn folder(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+    pub(crate) fn directory(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
     }
 
     /// Runs a `covey` command line on a machine, with `input` on stdin.
@@ -78,12 +78,12 @@ impl Machines {
     }
 
     /// Runs a command line that must succeed, and returns its stdout and stderr.
-    pub(crate) fn does(&self, name: &str, line: &str, input: &str) -> (String, String) {
+    pub(crate) fn succeeds(&self, name: &str, line: &str, input: &str) -> (String, String) {
         let output = self.run(name, line, input);
-        let [printed, remarked] =
+        let [stdout, stderr] =
             [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-        assert!(output.status.success(), "{name}$ {line}\n{printed}{remarked}");
-        (printed, remarked)
+        assert!(output.status.success(), "{name}$ {line}\n{stdout}{stderr}");
+        (stdout, stderr)
     }
 
     /// Starts a command line that runs until the machines are dropped.
@@ -105,15 +105,15 @@ impl Machines {
     }
 
     /// Runs `work` on a thread in a machine's network namespace.
-    pub(crate) fn within<T, F>(&self, name: &str, work: F) -> JoinHandle<T>
+    pub(crate) fn spawn_on<T, F>(&self, name: &str, work: F) -> JoinHandle<T>
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let entrance = Path::new(ENTRANCES).join(self.namespace(name));
+        let namespace = Path::new(NETNS_DIR).join(self.namespace(name));
         thread::spawn(move || {
-            let entrance = File::open(entrance).unwrap();
-            move_into_link_name_space(entrance.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+            let namespace = File::open(namespace).unwrap();
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
             work()
         })
     }
@@ -127,17 +127,17 @@ impl Machines {
             .args(["netns", "exec", &self.namespace(name)])
             .arg(env!("CARGO_BIN_EXE_covey"))
             .args(words)
-            .current_dir(self.folder(name))
+            .current_dir(self.directory(name))
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .envs(variable.and_then(|word| word.split_once('=')))
-            .env("HOME", self.folder(name))
+            .env("HOME", self.directory(name))
             .env("COVEY_LOG", "info,covey_tls=debug,openraft=error");
         command
     }
 
     fn log_path(&self, name: &str) -> PathBuf {
-        self.folder(name).with_extension("log")
+        self.directory(name).with_extension("log")
     }
 
     fn namespace(&self, name: &str) -> String {
@@ -168,8 +168,8 @@ fn ip(arguments: &[&str]) -> Result<(), String> {
     match output.status.success() {
         true => Ok(()),
         false => {
-            let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            Err(format!("`ip {}`: {said}", arguments.join(" ")))
+            let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+            Err(format!("`ip {}`: {stderr}", arguments.join(" ")))
         }
     }
 }

@@ -1,23 +1,23 @@
 //! PII that a model was trained on stays hidden in its files and reports, and an erasure names the model.
 
 use covey_client::{TableBuilder, v1};
-use covey_testkit::http::Answer;
+use covey_testkit::http::HttpResponse;
 use covey_testkit::nodes::until;
 use serde_json::Value as Json;
 
 use crate::access::files::{assert_denied, download};
-use crate::access::payments::{Account, trained};
+use crate::access::payments::{Account, start_with_model};
 
 /// Every PII value ends with this.
 const PII: &str = "@example.org";
 
-fn status_and_pii(answer: &Answer) -> (u16, bool) {
-    (answer.status, String::from_utf8_lossy(&answer.body).contains(PII))
+fn status_and_pii(response: &HttpResponse) -> (u16, bool) {
+    (response.status, String::from_utf8_lossy(&response.body).contains(PII))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_route_gives_a_scientist_the_files_of_a_model_trained_on_pii() {
-    let (nodes, admin) = trained("with_email", "fraud").await;
+    let (nodes, admin) = start_with_model("with_email", "fraud").await;
     let scientist = Account::new(&nodes, &admin.client, "sam", "scientist").await;
     for route in [
         "/api/2.0/mlflow-artifacts/artifacts/registry/risk/1/",
@@ -47,17 +47,17 @@ async fn no_route_gives_a_scientist_the_files_of_a_model_trained_on_pii() {
 
     // The column is empty in the scientist's own training set, so that model holds no PII.
     scientist.train("own", "with_email", "fraud");
-    let answer = scientist.http("GET /dbfs/registry/own/1/profile.json", "").await;
-    assert_eq!(status_and_pii(&answer), (200, false));
+    let response = scientist.http("GET /dbfs/registry/own/1/profile.json", "").await;
+    assert_eq!(status_and_pii(&response), (200, false));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pii_column_of_the_spine_is_hidden_in_reports_exports_and_drift() {
-    let (nodes, admin) = trained("with_payee", "fraud").await;
+    let (nodes, admin) = start_with_model("with_payee", "fraud").await;
     let viewer = Account::new(&nodes, &admin.client, "vic", "viewer").await;
     let scientist = Account::new(&nodes, &admin.client, "sam", "scientist").await;
-    assert!(admin.does("model report risk").contains(PII));
-    assert!(!viewer.does("model report risk").contains(PII));
+    assert!(admin.succeeds("model report risk").contains(PII));
+    assert!(!viewer.succeeds("model report risk").contains(PII));
     let error = scientist.fails("model export risk@1 --format lightgbm --to ~/model.txt");
     assert!(error.contains("payee"), "{error}");
 
@@ -66,7 +66,7 @@ async fn a_pii_column_of_the_spine_is_hidden_in_reports_exports_and_drift() {
         "monitor.yaml",
         "kind: Monitor\nname: daily\ndeployment: live\nwindow: 1d\nrows_min: 10\n",
     );
-    admin.does("apply -f ~/monitor.yaml");
+    admin.succeeds("apply -f ~/monitor.yaml");
     let rows = TableBuilder::default()
         .texts("card_id", ["c1"; 50])
         .texts("payee", ["new"; 50])
@@ -95,21 +95,21 @@ async fn a_pii_column_of_the_spine_is_hidden_in_reports_exports_and_drift() {
     assert_eq!(masked.map(|score| &score.feature).collect::<Vec<_>>(), ["payee"]);
 
     // The lineage outlives the file of the training set.
-    admin.does("feature erase --entity card_id=c1");
-    assert!(!viewer.does("model report risk").contains(PII));
+    admin.succeeds("feature erase --entity card_id=c1");
+    assert!(!viewer.succeeds("model report risk").contains(PII));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_classes_of_a_pii_label_are_hidden_from_a_viewer() {
-    let (nodes, admin) = trained("plain", "payee").await;
+    let (nodes, admin) = start_with_model("plain", "payee").await;
     let viewer = Account::new(&nodes, &admin.client, "vic", "viewer").await;
     admin.deploy().await;
-    for (account, sees) in [(&admin, true), (&viewer, false)] {
-        assert_eq!(account.does("model report risk").contains(PII), sees);
-        assert_eq!(format!("{:?}", account.version().await).contains(PII), sees);
+    for (account, visible) in [(&admin, true), (&viewer, false)] {
+        assert_eq!(account.succeeds("model report risk").contains(PII), visible);
+        assert_eq!(format!("{:?}", account.version().await).contains(PII), visible);
         assert_eq!(
             status_and_pii(&account.http("GET /v2/models/live", "").await),
-            (200, sees)
+            (200, visible)
         );
     }
     assert_eq!(
@@ -122,9 +122,9 @@ async fn the_classes_of_a_pii_label_are_hidden_from_a_viewer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_erasure_names_the_models_that_were_trained_on_the_entity() {
-    let (_nodes, admin) = trained("with_email", "fraud").await;
+    let (_nodes, admin) = start_with_model("with_email", "fraud").await;
     let left = |card: &str| {
-        let output = admin.does(&format!("feature erase --entity card_id={card}"));
+        let output = admin.succeeds(&format!("feature erase --entity card_id={card}"));
         serde_json::from_str::<Json>(&output).unwrap()["left"].to_string()
     };
     assert!(!left("c4").contains("model"), "this card has no payments");

@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::codegen::http::Request;
 
-use crate::access::world::{client, good_token, guarded};
+use crate::access::fixture::{client, valid_token, start_secured};
 
 const ROLE: &str = "\
 kind: Role
@@ -32,20 +32,20 @@ subjects: [user:alice]
 
 /// A CLI user with a contexts file.
 pub(crate) struct User {
-    pub(crate) folder: tempfile::TempDir,
+    pub(crate) directory: tempfile::TempDir,
     pub(crate) endpoint: String,
 }
 
 impl User {
-    pub(crate) fn of(nodes: &Nodes) -> Self {
+    pub(crate) fn new(nodes: &Nodes) -> Self {
         Self {
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             endpoint: format!("http://{}", nodes.node(0).api()),
         }
     }
 
     fn contexts(&self) -> PathBuf {
-        self.folder.path().join("covey/contexts.json")
+        self.directory.path().join("covey/contexts.json")
     }
 
     fn run(&self, arguments: &[&str]) -> Output {
@@ -62,15 +62,15 @@ impl User {
     }
 
     /// Runs a command that must succeed. Returns its stdout.
-    pub(crate) fn does(&self, arguments: &[&str]) -> String {
+    pub(crate) fn succeeds(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "covey {}: {said}", arguments.join(" "));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
         String::from_utf8(output.stdout).unwrap()
     }
 
     pub(crate) fn json(&self, arguments: &[&str]) -> Json {
-        serde_json::from_str(&self.does(arguments)).unwrap()
+        serde_json::from_str(&self.succeeds(arguments)).unwrap()
     }
 
     /// Runs a command that must fail. Returns its stderr.
@@ -82,11 +82,11 @@ impl User {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_guards_a_cluster_and_sees_who_has_done_what() {
+async fn an_operator_secures_a_cluster_and_audits_its_users() {
     let nodes = Nodes::start(1, 2).await;
-    let user = User::of(&nodes);
-    let at = ["--endpoint", &user.endpoint];
-    let open = |arguments: &[&'static str]| [arguments, &at[..]].concat();
+    let user = User::new(&nodes);
+    let endpoint_args = ["--endpoint", &user.endpoint];
+    let open = |arguments: &[&'static str]| [arguments, &endpoint_args[..]].concat();
 
     assert_eq!(
         user.json(&open(&["auth", "whoami", "--user", "ada"]))["proved_by"],
@@ -94,28 +94,28 @@ async fn an_operator_guards_a_cluster_and_sees_who_has_done_what() {
     );
     let locked_out = user.fails(&open(&["auth", "enable"]));
     assert!(locked_out.contains("covey token create"), "{locked_out}");
-    let made = user.json(&open(&["token", "create", "root", "--role", "admin"]));
-    let token = made["token"].as_str().unwrap();
-    user.does(&open(&["auth", "enable"]));
+    let created = user.json(&open(&["token", "create", "root", "--role", "admin"]));
+    let token = created["token"].as_str().unwrap();
+    user.succeeds(&open(&["auth", "enable"]));
 
-    let refused = user.fails(&open(&["status"]));
-    assert!(refused.contains("covey login"), "{refused}");
-    user.does(&[&["login", "prod", "--token", token][..], &at[..]].concat());
+    let error = user.fails(&open(&["status"]));
+    assert!(error.contains("covey login"), "{error}");
+    user.succeeds(&[&["login", "prod", "--token", token][..], &endpoint_args[..]].concat());
     let mode = std::fs::metadata(user.contexts()).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     assert_eq!(user.json(&["status"])["nodes"].as_array().unwrap().len(), 1);
 
-    let definitions = user.folder.path().join("roles.yaml");
+    let definitions = user.directory.path().join("roles.yaml");
     std::fs::write(&definitions, ROLE).unwrap();
     let definitions = definitions.to_str().unwrap();
-    user.does(&["apply", "-f", definitions]);
+    user.succeeds(&["apply", "-f", definitions]);
     assert_eq!(user.json(&["apply", "-f", definitions])[0]["change"], "unchanged");
-    let may = user.json(&["auth", "can-i", "predict", "deployment/shop-1", "--as", "alice"]);
-    assert!(may["reason"].as_str().unwrap().contains("`shop-team`"), "{may}");
+    let decision = user.json(&["auth", "can-i", "predict", "deployment/shop-1", "--as", "alice"]);
+    assert!(decision["reason"].as_str().unwrap().contains("`shop-team`"), "{decision}");
     user.fails(&["auth", "can-i", "predict", "deployment/fraud", "--as", "alice"]);
 
-    let made = user.json(&["token", "create", "till", "--role", "shop"]);
-    let till = ["--token", made["token"].as_str().unwrap()];
+    let created = user.json(&["token", "create", "till", "--role", "shop"]);
+    let till = ["--token", created["token"].as_str().unwrap()];
     let denied = user.fails(&[&["deploy", "remove", "shop-1"][..], &till[..]].concat());
     assert!(
         denied.contains("`till` may not alter deployment/shop-1"),
@@ -123,12 +123,12 @@ async fn an_operator_guards_a_cluster_and_sees_who_has_done_what() {
     );
 
     until("the denial is in the audit log", || async {
-        let found = user.json(&["audit", "list", "--by", "till"]);
-        let is_it = |record: &&Json| record["object"] == "deployment/shop-1" && record["outcome"] == "denied";
-        found.as_array().unwrap().iter().find(is_it).cloned()
+        let records = user.json(&["audit", "list", "--by", "till"]);
+        let is_denial = |record: &&Json| record["object"] == "deployment/shop-1" && record["outcome"] == "denied";
+        records.as_array().unwrap().iter().find(is_denial).cloned()
     })
     .await;
-    let changes = user.does(&["audit", "export", "--by", "root", "--object", "access"]);
+    let changes = user.succeeds(&["audit", "export", "--by", "root", "--object", "access"]);
     let changes: Vec<Json> = changes
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -143,80 +143,80 @@ async fn an_operator_guards_a_cluster_and_sees_who_has_done_what() {
         user.json(&["audit", "list", "--user", "till"]),
         user.json(&["audit", "list", "--by", "till"])
     );
-    user.does(&["audit", "verify"]);
+    user.succeeds(&["audit", "verify"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_go_to_the_cluster_of_the_context_that_is_in_use() {
+async fn commands_use_the_current_context() {
     let clusters = [Nodes::start(1, 1).await, Nodes::start(1, 1).await];
-    let user = User::of(&clusters[0]);
+    let user = User::new(&clusters[0]);
     for (name, nodes) in ["prod", "test"].into_iter().zip(&clusters) {
-        user.does(&["login", name, "--endpoint", &User::of(nodes).endpoint]);
+        user.succeeds(&["login", name, "--endpoint", &User::new(nodes).endpoint]);
     }
-    let asked = || user.json(&["status"])["nodes"][0]["api"].clone();
-    assert_eq!(asked(), clusters[1].node(0).api());
-    user.does(&["context", "use", "prod"]);
-    assert_eq!(asked(), clusters[0].node(0).api());
+    let current_api = || user.json(&["status"])["nodes"][0]["api"].clone();
+    assert_eq!(current_api(), clusters[1].node(0).api());
+    user.succeeds(&["context", "use", "prod"]);
+    assert_eq!(current_api(), clusters[0].node(0).api());
     assert_eq!(user.json(&["context", "list"]).as_array().unwrap().len(), 2);
     assert!(user.fails(&["context", "use", "nowhere"]).contains("nowhere"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_flipped_bit_in_an_audit_record_is_named() {
+async fn verification_identifies_an_audit_record_with_a_flipped_bit() {
     let mut nodes = Nodes::start(1, 1).await;
-    let user = User::of(&nodes);
-    user.does(&["login", "--endpoint", &user.endpoint]);
+    let user = User::new(&nodes);
+    user.succeeds(&["login", "--endpoint", &user.endpoint]);
     for days in ["500d", "600d", "700d"] {
-        user.does(&["audit", "keep", days]);
+        user.succeeds(&["audit", "keep", days]);
     }
-    user.does(&["audit", "verify"]);
+    user.succeeds(&["audit", "verify"]);
 
     // Write through the store so that its own checksums stay valid.
     assert!(nodes.node_mut(0).stop().await);
     {
         let state = StateDb::open(&nodes.node(0).dir().join("state"), StateDbConfig::default());
-        let (group, place) = (state.unwrap().group(GroupId::CONTROL), Key::Audit(2));
+        let (group, key) = (state.unwrap().group(GroupId::CONTROL), Key::Audit(2));
         let mut batch = group.batch();
-        let Some(Record::Audit(mut sealed)) = batch.get(&place).unwrap() else {
+        let Some(Record::Audit(mut sealed)) = batch.get(&key).unwrap() else {
             panic!("three changes have three records");
         };
         sealed.record.times ^= 2;
-        batch.stage(Change::Put(place, Record::Audit(sealed)));
+        batch.stage(Change::Put(key, Record::Audit(sealed)));
         batch.commit(group.applied().unwrap().unwrap()).unwrap();
     }
     nodes.node_mut(0).start(None);
     nodes.settled(1).await;
-    let told = user.fails(&["audit", "verify"]);
+    let error = user.fails(&["audit", "verify"]);
     assert!(
-        told.contains("the audit trail was changed: group 0, record 2"),
-        "{told}"
+        error.contains("the audit trail was changed: group 0, record 2"),
+        "{error}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_token_is_refused_by_every_node_and_a_node_joins_once_with_a_token_for_it() {
-    let (mut nodes, admin) = guarded(2).await;
-    let ci = good_token(&admin, "ci", "viewer").await;
-    let at_other = client(&nodes, 1, &ci);
-    let ask = async || at_other.cluster().get_status(v1::GetStatusRequest {}).await;
-    assert_eq!(ask().await.unwrap().into_inner().nodes.len(), 2);
+async fn a_revoked_token_is_rejected_by_every_node_and_a_join_token_is_single_use() {
+    let (mut nodes, admin) = start_secured(2).await;
+    let ci = valid_token(&admin, "ci", "viewer").await;
+    let other_client = client(&nodes, 1, &ci);
+    let get_status = async || other_client.cluster().get_status(v1::GetStatusRequest {}).await;
+    assert_eq!(get_status().await.unwrap().into_inner().nodes.len(), 2);
     let request = v1::RevokeTokenRequest {
         name: "ci".to_owned(),
     };
     admin.access().revoke_token(request).await.unwrap();
-    let refused = ask().await.unwrap_err();
+    let error = get_status().await.unwrap_err();
     assert_eq!(
-        (refused.code(), refused.message()),
+        (error.code(), error.message()),
         (Code::Unauthenticated, "token `ci` is revoked")
     );
 
-    let user = User::of(&nodes);
-    let root = good_token(&admin, "second", "admin").await;
+    let user = User::new(&nodes);
+    let root = valid_token(&admin, "second", "admin").await;
     let create = ["token", "create", "join-3", "--role", "node", "--once"];
-    let made = user.json(&[&create[..], &["--token", &root, "--endpoint", &user.endpoint]].concat());
-    let once = made["token"].as_str().unwrap();
+    let created = user.json(&[&create[..], &["--token", &root, "--endpoint", &user.endpoint]].concat());
+    let once = created["token"].as_str().unwrap();
     for (number, joins) in [(3, true), (4, false)] {
-        let position = nodes.join_as(nodes.plan().with(&["--token", once]));
+        let position = nodes.join_as(nodes.next_node().with(&["--token", once]));
         match joins {
             true => {
                 until("the node has joined", || async {
@@ -227,7 +227,7 @@ async fn a_revoked_token_is_refused_by_every_node_and_a_node_joins_once_with_a_t
                 .await;
             }
             false => {
-                assert!(!nodes.node_mut(position).ended().await);
+                assert!(!nodes.node_mut(position).wait_for_exit().await);
                 let log = nodes.node(position).log();
                 assert!(
                     log.contains("does not let this node join") && !log.contains(once),
@@ -239,11 +239,11 @@ async fn a_revoked_token_is_refused_by_every_node_and_a_node_joins_once_with_a_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tools_that_know_nothing_else_show_the_token_as_a_password() {
-    let (nodes, admin) = guarded(1).await;
-    let token = good_token(&admin, "tool", "viewer").await;
+async fn a_token_is_accepted_as_a_basic_auth_password() {
+    let (nodes, admin) = start_secured(1).await;
+    let token = valid_token(&admin, "tool", "viewer").await;
     let mut channel = nodes.node(0).channel();
-    for (password, wanted) in [(token.as_str(), 200), ("hunter2", 401)] {
+    for (password, expected) in [(token.as_str(), 200), ("hunter2", 401)] {
         let credentials = STANDARD.encode(format!("anybody:{password}"));
         let request = Request::builder()
             .uri("/v2/models")
@@ -254,7 +254,7 @@ async fn tools_that_know_nothing_else_show_the_token_as_a_password() {
             .await
             .unwrap();
         let response = channel.call(request).await.unwrap();
-        assert_eq!(response.status(), wanted);
-        assert_eq!(response.headers().contains_key("www-authenticate"), wanted == 401);
+        assert_eq!(response.status(), expected);
+        assert_eq!(response.headers().contains_key("www-authenticate"), expected == 401);
     }
 }

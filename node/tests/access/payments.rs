@@ -3,11 +3,11 @@
 use std::fs;
 
 use covey_client::{Client, v1};
-use covey_testkit::http::{self, Answer};
+use covey_testkit::http::{self, HttpResponse};
 use covey_testkit::nodes::{Nodes, until};
 
 use crate::access::operator::User;
-use crate::access::world::{client, good_token, guarded};
+use crate::access::fixture::{client, valid_token, start_secured};
 
 const DEFINITIONS: &str = "\
 kind: Entity
@@ -71,18 +71,18 @@ pub(crate) struct Account {
 
 impl Account {
     pub(crate) async fn new(nodes: &Nodes, admin: &Client, name: &str, role: &str) -> Self {
-        let token = good_token(admin, name, role).await;
+        let token = valid_token(admin, name, role).await;
         Self {
             client: client(nodes, 0, &token),
-            user: User::of(nodes),
+            user: User::new(nodes),
             token,
         }
     }
 
     /// Runs a command that must succeed, and returns its output. `~` is the account's directory.
-    pub(crate) fn does(&self, line: &str) -> String {
+    pub(crate) fn succeeds(&self, line: &str) -> String {
         self.user
-            .does(&self.complete(line).split(' ').collect::<Vec<_>>())
+            .succeeds(&self.complete(line).split(' ').collect::<Vec<_>>())
     }
 
     /// Runs a command that must fail, and returns its error.
@@ -92,11 +92,11 @@ impl Account {
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) {
-        fs::write(self.user.folder.path().join(name), text).unwrap();
+        fs::write(self.user.directory.path().join(name), text).unwrap();
     }
 
     /// Sends an HTTP request such as `GET /version`.
-    pub(crate) async fn http(&self, request: &str, json: &str) -> Answer {
+    pub(crate) async fn http(&self, request: &str, json: &str) -> HttpResponse {
         let headers = format!(
             "Authorization: Bearer {}\nContent-Type: application/json",
             self.token
@@ -107,8 +107,8 @@ impl Account {
 
     /// Builds a training set and trains a model, both with this name.
     pub(crate) fn train(&self, name: &str, service: &str, label: &str) {
-        self.does(&format!("dataset build {name} --service {service} --spine-view outcomes --label {label} --from 2026-01-01 --until 2026-02-01"));
-        self.does(&format!(
+        self.succeeds(&format!("dataset build {name} --service {service} --spine-view outcomes --label {label} --from 2026-01-01 --until 2026-02-01"));
+        self.succeeds(&format!(
             "train --dataset {name} --algorithm gradient_boosting --set n_estimators=3 --model {name} --wait"
         ));
     }
@@ -164,23 +164,23 @@ impl Account {
     }
 
     fn complete(&self, line: &str) -> String {
-        let line = line.replace('~', self.user.folder.path().to_str().unwrap());
+        let line = line.replace('~', self.user.directory.path().to_str().unwrap());
         format!("{line} --endpoint {} --token {}", self.user.endpoint, self.token)
     }
 }
 
 /// A cluster with the definitions, and its administrator `boss`.
-pub(crate) async fn declared(count: usize) -> (Nodes, Account) {
-    let (nodes, root) = guarded(count).await;
+pub(crate) async fn start_with_definitions(count: usize) -> (Nodes, Account) {
+    let (nodes, root) = start_secured(count).await;
     let admin = Account::new(&nodes, &root, "boss", "admin").await;
     admin.write("all.yaml", DEFINITIONS);
-    admin.does("apply -f ~/all.yaml");
+    admin.succeeds("apply -f ~/all.yaml");
     (nodes, admin)
 }
 
 /// One node with the training set and the model `risk`, and its administrator.
-pub(crate) async fn trained(service: &str, label: &str) -> (Nodes, Account) {
-    let (nodes, admin) = declared(1).await;
+pub(crate) async fn start_with_model(service: &str, label: &str) -> (Nodes, Account) {
+    let (nodes, admin) = start_with_definitions(1).await;
     let cards: Vec<_> = (0..5)
         .map(|i| format!("c{i},2026-01-01,holder{i}@example.org,{i}"))
         .collect();
@@ -197,7 +197,7 @@ pub(crate) async fn trained(service: &str, label: &str) -> (Nodes, Account) {
         ("outcomes", "payment_id,event_time,card_id,payee,fraud", outcomes),
     ] {
         admin.write("rows.csv", &format!("{header}\n{}\n", rows.join("\n")));
-        admin.does(&format!("feature push {view} --file ~/rows.csv"));
+        admin.succeeds(&format!("feature push {view} --file ~/rows.csv"));
     }
     admin.train("risk", service, label);
     (nodes, admin)

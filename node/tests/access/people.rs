@@ -3,10 +3,10 @@
 use covey_client::{Client, TableBuilder, v1};
 use covey_testkit::nodes::{Nodes, until};
 
-use crate::access::world::guarded;
+use crate::access::fixture::start_secured;
 
 const DAY: i64 = 86_400_000_000;
-const BEGIN: i64 = 20_000 * DAY;
+const START: i64 = 20_000 * DAY;
 const PEOPLE: i64 = 400;
 /// A numeric PII feature.
 pub(crate) const INCOME: &str = "people__income";
@@ -14,8 +14,8 @@ pub(crate) const INCOME: &str = "people__income";
 pub(crate) const TRADE: &str = "people__trade";
 
 /// Returns the event time of each person's row.
-fn moments() -> impl Iterator<Item = i64> {
-    (0..PEOPLE).map(|number| BEGIN + number * (2 * DAY / PEOPLE))
+fn event_times() -> impl Iterator<Item = i64> {
+    (0..PEOPLE).map(|number| START + number * (2 * DAY / PEOPLE))
 }
 
 fn names() -> Vec<String> {
@@ -28,12 +28,12 @@ pub(crate) fn view(pii: bool) -> v1::FeatureView {
         data_type: data_type.into(),
         ..v1::Column::default()
     };
-    let lowest = v1::Rule {
+    let minimum = v1::Rule {
         kind: Some(v1::rule::Kind::Min(0.0)),
     };
     let income = v1::Column {
         pii,
-        rules: vec![lowest],
+        rules: vec![minimum],
         ..column("income", v1::DataType::Float64)
     };
     v1::FeatureView {
@@ -99,8 +99,8 @@ async fn push(admin: &Client) {
                 "late",
                 (0..count).map(|number| Some(i64::from(spent(number) > 50.0))),
             )
-            .times("asked", moments().take(names.len()).map(|at| at + 1))
-            .times("event_time", moments().take(names.len()))
+            .times("asked", event_times().take(names.len()).map(|at| at + 1))
+            .times("event_time", event_times().take(names.len()))
             .build()
     };
     let request = |rows| v1::PushRequest {
@@ -118,12 +118,12 @@ async fn push(admin: &Client) {
     assert!(pushed.refused[0].reason.contains("-4711"), "{pushed:?}");
 }
 
-pub(crate) async fn build(who: &Client, name: &str) -> v1::DatasetManifest {
+pub(crate) async fn build(client: &Client, name: &str) -> v1::DatasetManifest {
     let view = v1::spine::ViewSpine {
         view: "people".to_owned(),
         timestamp: "asked".to_owned(),
-        from_micros: BEGIN,
-        until_micros: BEGIN + 2 * DAY,
+        from_micros: START,
+        until_micros: START + 2 * DAY,
     };
     let spec = v1::DatasetSpec {
         name: name.to_owned(),
@@ -134,7 +134,7 @@ pub(crate) async fn build(who: &Client, name: &str) -> v1::DatasetManifest {
         label: "late".to_owned(),
     };
     let request = v1::BuildDatasetRequest { spec: Some(spec) };
-    let mut messages = who.features().build_dataset(request).await.unwrap().into_inner();
+    let mut messages = client.features().build_dataset(request).await.unwrap().into_inner();
     let mut manifest = None;
     while let Some(message) = messages.message().await.unwrap() {
         manifest = message.manifest.or(manifest);
@@ -200,7 +200,7 @@ pub(crate) fn prediction() -> v1::PredictRequest {
                 .texts("person", names.iter().map(String::as_str))
                 .build(),
         ),
-        as_of_micros: moments().map(|at| at + 1).collect(),
+        as_of_micros: event_times().map(|at| at + 1).collect(),
         ids: names,
         return_features: true,
         ..v1::PredictRequest::default()
@@ -226,12 +226,12 @@ pub(crate) fn scores() -> v1::SubmitJobRequest {
 
 /// Submits a job and waits until it has succeeded.
 pub(crate) async fn run(admin: &Client, request: v1::SubmitJobRequest) {
-    let asked = v1::GetJobRequest {
+    let get_request = v1::GetJobRequest {
         id: request.id.clone(),
     };
     admin.training().submit_job(request).await.unwrap();
     until("the job is done", || async {
-        let job = admin.training().get_job(asked.clone()).await.ok()?.into_inner();
+        let job = admin.training().get_job(get_request.clone()).await.ok()?.into_inner();
         assert_ne!(job.state(), v1::JobState::Failed, "{}", job.reason);
         (job.state() == v1::JobState::Succeeded).then_some(())
     })
@@ -239,8 +239,8 @@ pub(crate) async fn run(admin: &Client, request: v1::SubmitJobRequest) {
 }
 
 /// Starts a secured cluster with the full fixture, and returns it with an `admin` client.
-pub(crate) async fn prepared() -> (Nodes, Client) {
-    let (nodes, admin) = guarded(1).await;
+pub(crate) async fn start_with_people() -> (Nodes, Client) {
+    let (nodes, admin) = start_secured(1).await;
     declare(&admin).await;
     push(&admin).await;
     serve(&admin).await;

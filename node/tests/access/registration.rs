@@ -3,11 +3,11 @@
 use covey_client::v1;
 use tonic::Code;
 
-use crate::access::world::{client, good_token, guarded};
+use crate::access::fixture::{client, valid_token, start_secured};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_registers_a_version_with_features_that_it_may_not_read() {
-    let (nodes, admin) = guarded(1).await;
+async fn registering_a_version_requires_read_permission_on_its_feature_service() {
+    let (nodes, admin) = start_secured(1).await;
     let grant = v1::Grant {
         actions: vec!["write".to_owned()],
         kinds: vec!["model".to_owned()],
@@ -20,7 +20,7 @@ async fn nobody_registers_a_version_with_features_that_it_may_not_read() {
     };
     let request = v1::ApplyRoleRequest { role: Some(role) };
     admin.access().apply_role(request).await.unwrap();
-    let registrar = client(&nodes, 0, &good_token(&admin, "registrar", "registrar").await);
+    let registrar = client(&nodes, 0, &valid_token(&admin, "registrar", "registrar").await);
 
     let import = async |service: &str| {
         let request = v1::ImportModelRequest {
@@ -41,11 +41,11 @@ async fn nobody_registers_a_version_with_features_that_it_may_not_read() {
         };
         registrar.registry().create_version(request).await.unwrap_err()
     };
-    for refused in [import("people").await, create("people").await] {
-        assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-        assert!(refused.message().contains("read service/people"), "{refused}");
+    for denied in [import("people").await, create("people").await] {
+        assert_eq!(denied.code(), Code::PermissionDenied, "{denied}");
+        assert!(denied.message().contains("read service/people"), "{denied}");
     }
-    for wrong in [import("").await, create("").await] {
-        assert_ne!(wrong.code(), Code::PermissionDenied, "{wrong}");
+    for error in [import("").await, create("").await] {
+        assert_ne!(error.code(), Code::PermissionDenied, "{error}");
     }
 }

@@ -6,8 +6,8 @@ use covey_testkit::nodes::{Node, Nodes, until};
 use tokio::process::{Child, Command};
 
 use crate::backup::writer::{Writer, row};
-use crate::backup::{covey, fill, json, printed, succeeds, tells};
-use crate::features::definitions::{NOON, integer, moment, push, table, text};
+use crate::backup::{covey, populate, json, combined_output, succeeds, any_file_contains};
+use crate::features::definitions::{NOON, integer, timestamp, push, table, text};
 
 /// A value that is erased.
 const SECRET: &str = "Q7ZK4W9XJ2";
@@ -17,10 +17,10 @@ fn endpoint(node: &Node) -> String {
 }
 
 /// Returns the arguments of a `covey mirror` subcommand for the data directory of `node`.
-fn verb<'a>(verb: &'a str, node: &'a Node, endpoint: &'a str) -> [&'a str; 6] {
+fn mirror_args<'a>(subcommand: &'a str, node: &'a Node, endpoint: &'a str) -> [&'a str; 6] {
     [
         "mirror",
-        verb,
+        subcommand,
         "--data-dir",
         node.dir().to_str().unwrap(),
         "--endpoint",
@@ -31,7 +31,7 @@ fn verb<'a>(verb: &'a str, node: &'a Node, endpoint: &'a str) -> [&'a str; 6] {
 fn follow(node: &Node, endpoint: &str) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
     command
-        .args(verb("follow", node, endpoint))
+        .args(mirror_args("follow", node, endpoint))
         .kill_on_drop(true)
         .spawn()
         .unwrap()
@@ -41,7 +41,7 @@ fn follow(node: &Node, endpoint: &str) -> Child {
 async fn caught_up(node: &Node) -> i64 {
     let now = jiff::Timestamp::now().as_microsecond();
     until("the mirror has caught up", || async {
-        let told = covey(&[
+        let status = covey(&[
             "mirror",
             "status",
             "--output",
@@ -49,43 +49,43 @@ async fn caught_up(node: &Node) -> i64 {
             "--data-dir",
             node.dir().to_str().unwrap(),
         ]);
-        let told: serde_json::Value = serde_json::from_slice(&told.stdout).ok()?;
-        let as_of = moment_of_text(told["as_of"].as_str()?).unwrap().micros();
-        (as_of >= now && told["lag_seconds"].is_number()).then_some(now)
+        let status: serde_json::Value = serde_json::from_slice(&status.stdout).ok()?;
+        let as_of = moment_of_text(status["as_of"].as_str()?).unwrap().micros();
+        (as_of >= now && status["lag_seconds"].is_number()).then_some(now)
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mirror_that_takes_over_under_load_has_every_acknowledged_row_and_the_old_cluster_takes_no_more() {
+async fn promoting_a_mirror_under_load_keeps_acknowledged_rows_and_fences_the_source() {
     let (old, mut new) = (Nodes::start(3, 4).await, Nodes::empty());
-    let (source, first) = (endpoint(old.node(1)), new.plan());
-    let mut following = follow(&first, &source);
+    let (source, first) = (endpoint(old.node(1)), new.next_node());
+    let mut follower = follow(&first, &source);
     caught_up(&first).await;
     succeeds(&["--endpoint", &source, "namespace", "create", "later"]);
-    fill(&mut FeaturesClient::new(old.node(0).channel())).await;
+    populate(&mut FeaturesClient::new(old.node(0).channel())).await;
     let writer = Writer::start(old.node(0));
-    writer.go_on().await;
+    writer.wait_for_progress().await;
     caught_up(&first).await;
-    following.kill().await.unwrap();
+    follower.kill().await.unwrap();
     let started = first.command("start").output().unwrap();
-    assert!(printed(&started).contains("is a mirror"), "{}", printed(&started));
+    assert!(combined_output(&started).contains("is a mirror"), "{}", combined_output(&started));
 
     let other = Nodes::start(1, 1).await;
-    let refused = covey(&verb("promote", &first, &endpoint(other.node(0))));
+    let rejected = covey(&mirror_args("promote", &first, &endpoint(other.node(0))));
     assert!(
-        printed(&refused).contains("is not this cluster"),
+        combined_output(&rejected).contains("is not this cluster"),
         "{}",
-        printed(&refused)
+        combined_output(&rejected)
     );
-    writer.go_on().await;
-    assert_eq!(json(&verb("promote", &first, &source))["complete"], true);
-    let written = writer.refused().await;
+    writer.wait_for_progress().await;
+    assert_eq!(json(&mirror_args("promote", &first, &source))["complete"], true);
+    let written = writer.wait_for_rejection().await;
     new.resume(first);
     new.settled(1).await;
-    assert_eq!(writer.found_at(new.node(0)).await, written);
+    assert_eq!(writer.stored_rows(new.node(0)).await, written);
     assert_eq!(
-        writer.found_at(old.node(2)).await,
+        writer.stored_rows(old.node(2)).await,
         written,
         "the old cluster still serves reads"
     );
@@ -98,14 +98,14 @@ async fn a_mirror_that_takes_over_under_load_has_every_acknowledged_row_and_the_
     ]);
 
     let mut features = FeaturesClient::new(old.node(0).channel());
-    let refused = features.push(row(written)).await.unwrap_err();
-    assert!(refused.message().contains("fenced"), "{refused}");
+    let rejected = features.push(row(written)).await.unwrap_err();
+    assert!(rejected.message().contains("fenced"), "{rejected}");
     FeaturesClient::new(new.node(0).channel())
         .push(row(written))
         .await
         .unwrap();
     assert_eq!(
-        writer.found_at(new.node(0)).await,
+        writer.stored_rows(new.node(0)).await,
         written + 1,
         "the new cluster does not treat the push as a duplicate"
     );
@@ -114,14 +114,14 @@ async fn a_mirror_that_takes_over_under_load_has_every_acknowledged_row_and_the_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mirror_gets_over_a_cut_log_forgets_what_is_erased_and_takes_over_from_a_lost_cluster() {
+async fn a_mirror_survives_log_truncation_applies_erasures_and_replaces_a_lost_cluster() {
     let (mut old, mut new) = (Nodes::start(1, 2).await, Nodes::empty());
-    let (source, first) = (endpoint(old.node(0)), new.plan());
-    fill(&mut FeaturesClient::new(old.node(0).channel())).await;
+    let (source, first) = (endpoint(old.node(0)), new.next_node());
+    populate(&mut FeaturesClient::new(old.node(0).channel())).await;
     let secret = table([
         ("flight_id", vec![text("F1")]),
-        ("event_time", vec![moment(NOON)]),
-        ("departure", vec![moment(NOON)]),
+        ("event_time", vec![timestamp(NOON)]),
+        ("departure", vec![timestamp(NOON)]),
         ("origin", vec![text(SECRET)]),
         ("hour", vec![integer(12)]),
     ]);
@@ -129,14 +129,14 @@ async fn a_mirror_gets_over_a_cut_log_forgets_what_is_erased_and_takes_over_from
         .push(push("flights", secret))
         .await
         .unwrap();
-    let mut following = follow(&first, &source);
+    let mut follower = follow(&first, &source);
     caught_up(&first).await;
-    following.kill().await.unwrap();
-    assert!(tells(first.dir(), SECRET));
+    follower.kill().await.unwrap();
+    assert!(any_file_contains(first.dir(), SECRET));
 
     // An erasure truncates the log of its group.
     let writer = Writer::start(old.node(0));
-    writer.go_on().await;
+    writer.wait_for_progress().await;
     succeeds(&[
         "--endpoint",
         &source,
@@ -145,18 +145,18 @@ async fn a_mirror_gets_over_a_cut_log_forgets_what_is_erased_and_takes_over_from
         "--entity",
         "flight_id=F1",
     ]);
-    let mut following = follow(&first, &source);
-    let safe = caught_up(&first).await;
+    let mut follower = follow(&first, &source);
+    let caught_up_at = caught_up(&first).await;
     old.node_mut(0).kill();
-    following.kill().await.unwrap();
-    assert!(!tells(first.dir(), SECRET));
+    follower.kill().await.unwrap();
+    assert!(!any_file_contains(first.dir(), SECRET));
 
-    let promote = verb("promote", &first, &source);
-    let refused = covey(&promote);
+    let promote = mirror_args("promote", &first, &source);
+    let rejected = covey(&promote);
     assert!(
-        printed(&refused).contains("--accept-loss"),
+        combined_output(&rejected).contains("--accept-loss"),
         "{}",
-        printed(&refused)
+        combined_output(&rejected)
     );
     assert_eq!(
         json(&[&promote[..], &["--accept-loss"]].concat())["complete"],
@@ -164,5 +164,5 @@ async fn a_mirror_gets_over_a_cut_log_forgets_what_is_erased_and_takes_over_from
     );
     new.resume(first);
     new.settled(1).await;
-    assert!(writer.found_at(new.node(0)).await >= writer.before(safe));
+    assert!(writer.stored_rows(new.node(0)).await >= writer.acknowledged_before(caught_up_at));
 }

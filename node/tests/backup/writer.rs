@@ -32,11 +32,11 @@ pub(crate) fn row(number: usize) -> v1::PushRequest {
 impl Writer {
     pub(crate) fn start(node: &Node) -> Self {
         let acknowledged = Arc::<Mutex<Vec<i64>>>::default();
-        let (mut features, noted) = (FeaturesClient::new(node.channel()), Arc::clone(&acknowledged));
+        let (mut features, ack_times) = (FeaturesClient::new(node.channel()), Arc::clone(&acknowledged));
         let task = tokio::spawn(async move {
             for number in 0.. {
                 match features.push(row(number)).await {
-                    Ok(_) => noted
+                    Ok(_) => ack_times
                         .lock()
                         .unwrap()
                         .push(jiff::Timestamp::now().as_microsecond()),
@@ -48,7 +48,7 @@ impl Writer {
     }
 
     /// Returns the number of rows acknowledged before `micros`.
-    pub(crate) fn before(&self, micros: i64) -> usize {
+    pub(crate) fn acknowledged_before(&self, micros: i64) -> usize {
         self.acknowledged
             .lock()
             .unwrap()
@@ -56,29 +56,29 @@ impl Writer {
     }
 
     /// Waits for twenty more rows.
-    pub(crate) async fn go_on(&self) {
-        let wanted = self.before(i64::MAX) + 20;
+    pub(crate) async fn wait_for_progress(&self) {
+        let target = self.acknowledged_before(i64::MAX) + 20;
         until("more rows are written", || async {
-            (self.before(i64::MAX) >= wanted).then_some(())
+            (self.acknowledged_before(i64::MAX) >= target).then_some(())
         })
         .await;
     }
 
     /// Waits until a row is rejected, and returns the number of acknowledged rows.
-    pub(crate) async fn refused(&self) -> usize {
+    pub(crate) async fn wait_for_rejection(&self) -> usize {
         until("a row is rejected", || async {
-            self.task.is_finished().then(|| self.before(i64::MAX))
+            self.task.is_finished().then(|| self.acknowledged_before(i64::MAX))
         })
         .await
     }
 
     /// Counts this writer's rows in a cluster, and asserts that they form a prefix without gaps.
-    pub(crate) async fn found_at(&self, node: &Node) -> usize {
-        let numbers: Vec<usize> = (0..self.before(i64::MAX) + 2).collect();
-        let mut there = Vec::new();
+    pub(crate) async fn stored_rows(&self, node: &Node) -> usize {
+        let numbers: Vec<usize> = (0..self.acknowledged_before(i64::MAX) + 2).collect();
+        let mut present = Vec::new();
         for numbers in numbers.chunks(1_000) {
             let origins = numbers.iter().map(|number| text(&name(*number))).collect();
-            let fresh = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
+            let linearizable = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
             let request = v1::GetOnlineFeaturesRequest {
                 service: "delays".to_owned(),
                 entities: Some(table([
@@ -86,7 +86,7 @@ impl Writer {
                     ("hour", vec![integer(12); numbers.len()]),
                 ])),
                 as_of_micros: vec![NOON + 1],
-                consistency: Some(v1::Consistency { kind: Some(fresh) }),
+                consistency: Some(v1::Consistency { kind: Some(linearizable) }),
                 packed: false,
             };
             let read = || async {
@@ -105,11 +105,11 @@ impl Writer {
                 .iter()
                 .find(|column| column.name == "weather__wind")
                 .unwrap();
-            there.extend(wind.values.iter().map(|value| value.kind.is_some()));
+            present.extend(wind.values.iter().map(|value| value.kind.is_some()));
         }
-        let found = there.iter().take_while(|is_there| **is_there).count();
+        let found = present.iter().take_while(|is_present| **is_present).count();
         assert!(
-            !there[found..].contains(&true),
+            !present[found..].contains(&true),
             "row {found} is missing, but a later row is present"
         );
         found

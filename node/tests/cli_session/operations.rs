@@ -37,14 +37,14 @@ pipeline: demand-again
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_declares_watches_retrains_and_cancels_from_the_command_line() {
-    let session = Session::begin(1).await;
+async fn an_operator_declares_monitors_retrains_and_cancels_from_the_cli() {
+    let session = Session::start(1).await;
     declare_and_push(&session);
     build_and_train(&session);
     operations_are_declared_from_a_file(&session);
-    jobs_are_listed_shown_watched_and_ended(&session);
+    jobs_are_listed_shown_watched_and_cancelled(&session);
     drift_is_listed(&session);
-    a_pipeline_is_started_by_hand(&session);
+    a_pipeline_is_started_manually(&session);
 }
 
 fn operations_are_declared_from_a_file(session: &Session) {
@@ -84,17 +84,17 @@ fn operations_are_declared_from_a_file(session: &Session) {
         ),
         (&"demand-drift".into(), &0.3.into(), &Value::Null)
     );
-    let nobody = session.file(
+    let dangling = session.file(
         "nobody.yaml",
         &OPERATIONS
             .replace("demand-live", "nobody")
             .replacen("nobody", "x", 1),
     );
-    let said = session.refused(&["apply", "-f", &nobody]);
-    assert!(said.contains("`nobody`"), "{said}");
+    let stderr = session.fails(&["apply", "-f", &dangling]);
+    assert!(stderr.contains("`nobody`"), "{stderr}");
 }
 
-fn jobs_are_listed_shown_watched_and_ended(session: &Session) {
+fn jobs_are_listed_shown_watched_and_cancelled(session: &Session) {
     let jobs = session.json(&["job", "list"]);
     assert_eq!(
         (&jobs[0]["job"], &jobs[0]["dataset"]),
@@ -106,21 +106,21 @@ fn jobs_are_listed_shown_watched_and_ended(session: &Session) {
         (&"succeeded".into(), &1.into())
     );
     assert_eq!(session.json(&["job", "watch", "first"]), shown);
-    let said = session.refused(&["job", "cancel", "first"]);
-    assert!(said.contains("finished with version 1"), "{said}");
-    let said = session.refused(&["job", "show", "second"]);
-    assert!(said.contains("`second`"), "{said}");
+    let stderr = session.fails(&["job", "cancel", "first"]);
+    assert!(stderr.contains("finished with version 1"), "{stderr}");
+    let stderr = session.fails(&["job", "show", "second"]);
+    assert!(stderr.contains("`second`"), "{stderr}");
 }
 
 fn drift_is_listed(session: &Session) {
     // All amounts are greater than any in the training set.
     let rows = "id,shop,amount\na,s1,900\nb,s2,901\nc,s3,902\n";
-    let asked = session.file("far.csv", rows);
+    let input = session.file("far.csv", rows);
     let predict = [
         "predict",
         "demand-live",
         "--file",
-        &asked,
+        &input,
         "--id-column",
         "id",
         "--as-of",
@@ -160,7 +160,7 @@ fn drift_is_listed(session: &Session) {
     );
 }
 
-fn a_pipeline_is_started_by_hand(session: &Session) {
+fn a_pipeline_is_started_manually(session: &Session) {
     let pipelines = session.json(&["pipeline", "list"]);
     assert_eq!(pipelines[0]["pipeline"], "demand-again");
     // The drift alert has already started a run; this one can start only after the first has ended.
@@ -174,8 +174,8 @@ fn a_pipeline_is_started_by_hand(session: &Session) {
         "60s",
         "--as-of",
     ];
-    let said = session.refused(&[&start[..], &["2024-01-06"]].concat());
-    assert!(said.contains("demand-again"), "{said}");
+    let stderr = session.fails(&[&start[..], &["2024-01-06"]].concat());
+    assert!(stderr.contains("demand-again"), "{stderr}");
     // The champion was trained on the first ten days, so only later days can be used to compare it with a candidate.
     let mut newer = "shop,event_time,amount,sold_out\n".to_owned();
     for number in 0..60 {
@@ -194,13 +194,13 @@ fn a_pipeline_is_started_by_hand(session: &Session) {
     assert_eq!(runs[0]["run"], run["run"]);
     let first = runs.as_array().unwrap().last().unwrap();
     assert_eq!((&first["run"], &first["stage"]), (&1.into(), &"failed".into()));
-    let said = session.refused(&["pipeline", "start", "nothing"]);
-    assert!(said.contains("`nothing`"), "{said}");
+    let stderr = session.fails(&["pipeline", "start", "nothing"]);
+    assert!(stderr.contains("`nothing`"), "{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_drains_decommissions_and_removes_a_node_from_the_command_line() {
-    let session = Session::begin(4).await;
+    let session = Session::start(4).await;
     let ids = |nodes: &Value| -> Vec<String> {
         let nodes = nodes.as_array().unwrap().iter();
         nodes
@@ -208,26 +208,26 @@ async fn an_operator_drains_decommissions_and_removes_a_node_from_the_command_li
             .collect()
     };
     assert_eq!(ids(&session.json(&["node", "list"])), ["n1", "n2", "n3", "n4"]);
-    let command = session.said(&["node", "add", "--data-dir", "n5"]);
+    let command = session.succeeds(&["node", "add", "--data-dir", "n5"]);
     assert!(
         command.contains("covey start --data-dir n5") && command.contains("--join"),
         "{command}"
     );
-    session.said(&["node", "wait", "n4", "--wait", "60s"]);
+    session.succeeds(&["node", "wait", "n4", "--wait", "60s"]);
 
-    session.said(&["node", "drain", "n3", "--wait", "60s"]);
+    session.succeeds(&["node", "drain", "n3", "--wait", "60s"]);
     let third = || session.json(&["node", "list"])[2].clone();
     let drained = third();
     assert_eq!(
         (&drained["state"], &drained["leaders"]),
         (&"draining".into(), &0.into())
     );
-    session.said(&["node", "undrain", "n3"]);
+    session.succeeds(&["node", "undrain", "n3"]);
     assert_eq!(third()["state"], "active");
 
-    let said = session.refused(&["node", "remove", "n3"]);
-    assert!(said.contains("n3"), "{said}");
-    session.said(&["node", "decommission", "n3", "--wait", "90s"]);
+    let stderr = session.fails(&["node", "remove", "n3"]);
+    assert!(stderr.contains("n3"), "{stderr}");
+    session.succeeds(&["node", "decommission", "n3", "--wait", "90s"]);
     until("the decommissioned node can be removed", || async {
         session
             .run(&["node", "remove", "n3"])
@@ -237,8 +237,8 @@ async fn an_operator_drains_decommissions_and_removes_a_node_from_the_command_li
     })
     .await;
     assert_eq!(third()["state"], "removed");
-    let said = session.refused(&["node", "undrain", "n3"]);
-    assert!(said.contains("removed"), "{said}");
-    let said = session.refused(&["node", "drain", "n9"]);
-    assert!(said.contains("n9"), "{said}");
+    let stderr = session.fails(&["node", "undrain", "n3"]);
+    assert!(stderr.contains("removed"), "{stderr}");
+    let stderr = session.fails(&["node", "drain", "n9"]);
+    assert!(stderr.contains("n9"), "{stderr}");
 }

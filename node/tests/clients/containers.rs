@@ -5,13 +5,13 @@ use std::process::{Command, Stdio};
 
 use covey_proto::v1;
 
-use crate::clients::external::{ENDS, PROGRAM, ask, import, program, replica, succeeded};
+use crate::clients::external::{WIND_EXIT, SERVER_SCRIPT, predict_wind, import, program, replica, assert_success};
 use crate::clients::python::Python;
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, trips};
 
 /// The script that writes the image.
-const IMAGE: &str = "container_image.py";
+const IMAGE_SCRIPT: &str = "container_image.py";
 
 /// An image with Python and the test server's dependencies. Dropping it removes the image and its containers.
 struct Image {
@@ -22,11 +22,11 @@ struct Image {
 
 impl Image {
     /// Builds the image. Returns `None` if this machine cannot run containers.
-    fn make(python: &Python) -> Option<Self> {
-        let runs = |engine: &str, verb: &str| {
+    fn build(python: &Python) -> Option<Self> {
+        let runs = |engine: &str, subcommand: &str| {
             let mut command = Command::new(engine);
             let status = command
-                .arg(verb)
+                .arg(subcommand)
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .status();
@@ -38,14 +38,14 @@ impl Image {
         let engine = engine.filter(|engine| runs(engine, "info"))?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("tests/clients")
-            .join(IMAGE);
+            .join(IMAGE_SCRIPT);
         let mut write = python.command();
-        let mut written = write.arg(script).stdout(Stdio::piped()).spawn().unwrap();
+        let mut writer = write.arg(script).stdout(Stdio::piped()).spawn().unwrap();
         let image = Self {
             engine,
             name: format!("covey-test:{}", std::process::id()),
         };
-        let made = image.run(
+        let image_id = image.run(
             &[
                 "import",
                 "--change",
@@ -53,9 +53,9 @@ impl Image {
                 "-",
                 &image.name,
             ],
-            written.stdout.take().unwrap().into(),
+            writer.stdout.take().unwrap().into(),
         );
-        assert!(written.wait().unwrap().success() && !made.is_empty());
+        assert!(writer.wait().unwrap().success() && !image_id.is_empty());
         Some(image)
     }
 
@@ -63,15 +63,15 @@ impl Image {
     fn run(&self, arguments: &[&str], input: Stdio) -> String {
         let output = Command::new(self.engine).args(arguments).stdin(input).output();
         let output = output.unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{arguments:?}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{arguments:?}: {stderr}");
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Inspects each of the image's containers with a format template.
     fn containers(&self, template: &str) -> Vec<String> {
-        let of_image = format!("ancestor={}", self.name);
-        let listed = self.run(&["ps", "--all", "--quiet", "--filter", &of_image], Stdio::null());
+        let filter = format!("ancestor={}", self.name);
+        let listed = self.run(&["ps", "--all", "--quiet", "--filter", &filter], Stdio::null());
         let inspect = |id| {
             let mut inspect = Command::new(self.engine);
             let output = inspect
@@ -79,8 +79,8 @@ impl Image {
                 .output()
                 .unwrap();
             // Skip containers that were removed in the meantime.
-            let said = String::from_utf8(output.stdout).unwrap();
-            output.status.success().then(|| said.trim().to_owned())
+            let stdout = String::from_utf8(output.stdout).unwrap();
+            output.status.success().then(|| stdout.trim().to_owned())
         };
         listed.lines().filter_map(inspect).collect()
     }
@@ -96,9 +96,9 @@ impl Drop for Image {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs containers"]
-async fn an_image_answers_in_a_container_with_few_rights_which_goes_with_its_node() {
+async fn an_image_serves_from_an_unprivileged_container_that_stops_with_its_node() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
-    let image = Image::make(&python).expect("a running Docker or Podman");
+    let image = Image::build(&python).expect("a running Docker or Podman");
     let mut cluster = Cluster::start_with_options(1, &["--allow-external-models"]).await;
     world::declare(&cluster).await;
     world::push(&cluster, &trips(0..1, 0.0)).await;
@@ -110,33 +110,33 @@ async fn an_image_answers_in_a_container_with_few_rights_which_goes_with_its_nod
             &image.name,
             "--command",
             "/usr/bin/python3",
-            PROGRAM,
+            SERVER_SCRIPT,
             address,
         ];
         import(&cluster, &[&inputs[..], &run].concat())
     };
-    succeeded(&import_at("unix:{socket}"));
+    assert_success(&import_at("unix:{socket}"));
     world::deploy_model(&cluster, "outside", "wind", (1, 1)).await;
 
-    let some = &trips(0..1, 0.0)[..7];
+    let sample = &trips(0..1, 0.0)[..7];
     let request = v1::PredictRequest {
         deployment: "outside".to_owned(),
-        rows: Some(world::keys(some)),
+        rows: Some(world::keys(sample)),
         ..v1::PredictRequest::default()
     };
     let reply = cluster.serving(0).predict(request).await.unwrap().into_inner();
-    let expected = some.iter().map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
+    let expected = sample.iter().map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
     assert_eq!(reply.predictions, expected.collect::<Vec<_>>());
-    let rights = "{{.HostConfig.Privileged}} {{.HostConfig.ReadonlyRootfs}} {{.HostConfig.NetworkMode}}";
+    let privileges = "{{.HostConfig.Privileged}} {{.HostConfig.ReadonlyRootfs}} {{.HostConfig.NetworkMode}}";
     // The container started by the import may still be shutting down.
     until("one container", async || {
-        (image.containers(rights) == ["false true none"]).then_some(())
+        (image.containers(privileges) == ["false true none"]).then_some(())
     })
     .await;
 
-    let ended = ask(&cluster, ENDS).await.unwrap_err();
-    assert!(ended.message().contains("this wind ends me"), "{ended}");
-    until("another container", async || ask(&cluster, 1.0).await.ok()).await;
+    let error = predict_wind(&cluster, WIND_EXIT).await.unwrap_err();
+    assert!(error.message().contains("this wind ends me"), "{error}");
+    until("another container", async || predict_wind(&cluster, 1.0).await.ok()).await;
     until("its restart to be counted", async || {
         let replica = replica(&cluster).await;
         (replica.state == "ready" && replica.restarts == 1).then_some(())
@@ -144,9 +144,9 @@ async fn an_image_answers_in_a_container_with_few_rights_which_goes_with_its_nod
     .await;
 
     // The next version listens on a TCP port.
-    succeeded(&import_at("0.0.0.0:{port}"));
-    world::ready(&cluster, "outside", (1, 2)).await;
-    ask(&cluster, 1.0).await.unwrap();
+    assert_success(&import_at("0.0.0.0:{port}"));
+    world::wait_until_ready(&cluster, "outside", (1, 2)).await;
+    predict_wind(&cluster, 1.0).await.unwrap();
     cluster.kill(0).await;
     until("the containers to be removed", async || {
         image.containers("{{.Id}}").is_empty().then_some(())

@@ -10,15 +10,15 @@ use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, trips};
 
 /// The model server script, which documents its responses.
-pub(crate) const PROGRAM: &str = "external_model.py";
+pub(crate) const SERVER_SCRIPT: &str = "external_model.py";
 /// Wind values that trigger special behavior in the server.
-const REFUSED: f64 = -1.0;
-pub(crate) const ENDS: f64 = 666.0;
-const TELLS_ID: f64 = 777.0;
+const WIND_REJECT: f64 = -1.0;
+pub(crate) const WIND_EXIT: f64 = 666.0;
+const WIND_RETURN_PID: f64 = 777.0;
 
 pub(crate) fn program() -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
-    folder.join(PROGRAM).display().to_string()
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
+    directory.join(SERVER_SCRIPT).display().to_string()
 }
 
 /// Runs `covey model import wind` with these arguments.
@@ -39,13 +39,13 @@ pub(crate) fn import(cluster: &Cluster, arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-pub(crate) fn succeeded(output: &Output) {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+pub(crate) fn assert_success(output: &Output) {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
 }
 
 /// Requests a prediction with `wind` as a raw input.
-pub(crate) async fn ask(cluster: &Cluster, wind: f64) -> Result<f64, tonic::Status> {
+pub(crate) async fn predict_wind(cluster: &Cluster, wind: f64) -> Result<f64, tonic::Status> {
     let trip = Trip {
         wind,
         ..trips(0..1, 0.0)[0].clone()
@@ -61,35 +61,35 @@ pub(crate) async fn ask(cluster: &Cluster, wind: f64) -> Result<f64, tonic::Stat
 }
 
 /// Returns the model server's PID.
-async fn process(cluster: &Cluster) -> String {
-    let id = until("the model server to respond", async || {
-        ask(cluster, TELLS_ID).await.ok()
+async fn server_pid(cluster: &Cluster) -> String {
+    let pid = until("the model server to respond", async || {
+        predict_wind(cluster, WIND_RETURN_PID).await.ok()
     })
     .await;
-    let id = format!("{id}");
-    assert!(runs(&id), "{id}");
-    id
+    let pid = format!("{pid}");
+    assert!(is_running(&pid), "{pid}");
+    pid
 }
 
-fn runs(id: &str) -> bool {
+fn is_running(pid: &str) -> bool {
     // A zombie process has an empty command line.
-    std::fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| !line.is_empty())
+    std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty())
 }
 
 /// Returns the parent's PID.
-fn parent(id: &str) -> String {
-    let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
+fn parent(pid: &str) -> String {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"));
     parent.unwrap().trim().to_owned()
 }
 
-async fn ends(id: &str) {
-    until("the model server to exit", async || (!runs(id)).then_some(())).await;
+async fn wait_for_exit(pid: &str) {
+    until("the model server to exit", async || (!is_running(pid)).then_some(())).await;
 }
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_gets_the_features_and_lives_as_long_as_its_version_is_served() {
+async fn an_external_model_receives_features_and_runs_while_its_version_is_served() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let python = python.command().get_program().to_str().unwrap().to_owned();
     let mut cluster = Cluster::start_with_options(1, &["--allow-external-models"]).await;
@@ -97,57 +97,57 @@ async fn a_program_gets_the_features_and_lives_as_long_as_its_version_is_served(
     world::push(&cluster, &trips(0..1, 0.0)).await;
     let program = program();
     let inputs = ["--inputs", "trips__wind,trips__origin:text", "--with", &program];
-    let command = ["--command", &python, PROGRAM, "127.0.0.1:{port}"];
-    succeeded(&import(&cluster, &[&inputs[..], &command].concat()));
+    let command = ["--command", &python, SERVER_SCRIPT, "127.0.0.1:{port}"];
+    assert_success(&import(&cluster, &[&inputs[..], &command].concat()));
     world::deploy_model(&cluster, "outside", "wind", (1, 1)).await;
 
-    let some = &trips(0..1, 0.0)[..7];
+    let sample = &trips(0..1, 0.0)[..7];
     let request = v1::PredictRequest {
         deployment: "outside".to_owned(),
-        rows: Some(world::keys(some)),
+        rows: Some(world::keys(sample)),
         ..v1::PredictRequest::default()
     };
     let reply = cluster.serving(0).predict(request).await.unwrap().into_inner();
-    let expected = some.iter().map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
+    let expected = sample.iter().map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
     assert_eq!(reply.predictions, expected.collect::<Vec<_>>());
-    let refused = ask(&cluster, REFUSED).await.unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::InvalidArgument);
-    assert!(refused.message().contains("the wind is negative"), "{refused}");
+    let rejected = predict_wind(&cluster, WIND_REJECT).await.unwrap_err();
+    assert_eq!(rejected.code(), tonic::Code::InvalidArgument);
+    assert!(rejected.message().contains("the wind is negative"), "{rejected}");
 
-    let first = process(&cluster).await;
-    let ended = ask(&cluster, ENDS).await.unwrap_err();
-    assert_eq!(ended.code(), tonic::Code::Internal, "{ended}");
-    ends(&first).await;
-    let second = process(&cluster).await;
+    let first = server_pid(&cluster).await;
+    let crashed = predict_wind(&cluster, WIND_EXIT).await.unwrap_err();
+    assert_eq!(crashed.code(), tonic::Code::Internal, "{crashed}");
+    wait_for_exit(&first).await;
+    let second = server_pid(&cluster).await;
     assert_ne!(first, second);
     // The server also exits, and is restarted, if its supervisor process is killed.
     let killed = Command::new("kill").args(["-KILL", &parent(&second)]).status();
     assert!(killed.unwrap().success());
-    ends(&second).await;
-    let third = process(&cluster).await;
+    wait_for_exit(&second).await;
+    let third = server_pid(&cluster).await;
 
     // The next version is described by a file, and listens on a Unix socket.
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("wind.yaml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("wind.yaml");
     let text = format!(
-        "command: ['{python}', {PROGRAM}, 'unix:{{socket}}']\nanswer: number\nstart_within: 50s\n\
+        "command: ['{python}', {SERVER_SCRIPT}, 'unix:{{socket}}']\nanswer: number\nstart_within: 50s\n\
          inputs: [{{name: trips__wind}}, {{name: trips__origin, kind: text}}]\n"
     );
-    let described = ["--file", file.to_str().unwrap(), "--with", &program];
+    let file_args = ["--file", file.to_str().unwrap(), "--with", &program];
     std::fs::write(&file, format!("{text}outputs: [time, distance]\n")).unwrap();
-    let refused = import(&cluster, &described);
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let rejected = import(&cluster, &file_args);
+    let stderr = String::from_utf8_lossy(&rejected.stderr);
     assert!(
-        !refused.status.success() && said.contains("file.outputs"),
-        "{said}"
+        !rejected.status.success() && stderr.contains("file.outputs"),
+        "{stderr}"
     );
     std::fs::write(&file, text).unwrap();
-    succeeded(&import(&cluster, &described));
-    world::ready(&cluster, "outside", (1, 2)).await;
-    ends(&third).await;
-    let fourth = process(&cluster).await;
+    assert_success(&import(&cluster, &file_args));
+    world::wait_until_ready(&cluster, "outside", (1, 2)).await;
+    wait_for_exit(&third).await;
+    let fourth = server_pid(&cluster).await;
     cluster.kill(0).await;
-    ends(&fourth).await;
+    wait_for_exit(&fourth).await;
 }
 
 /// The first replica of the deployment.
@@ -159,27 +159,27 @@ pub(crate) async fn replica(cluster: &Cluster) -> v1::Replica {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_does_not_start_is_tried_less_and_less_and_so_is_the_one_before() {
+async fn a_version_that_fails_to_start_and_its_predecessor_are_retried_with_backoff() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let python = python.command().get_program().to_str().unwrap().to_owned();
     let cluster = Cluster::start_with_options(1, &["--allow-external-models"]).await;
     world::declare(&cluster).await;
-    let folder = tempfile::tempdir().unwrap();
-    let (allowed, tries) = (folder.path().join("allowed"), folder.path().join("tries"));
+    let directory = tempfile::tempdir().unwrap();
+    let (allowed, attempt_log) = (directory.path().join("allowed"), directory.path().join("tries"));
     std::fs::write(&allowed, "").unwrap();
     let script = format!(
-        "echo $0 >> {}; test -e {} && exec {python} {PROGRAM} 127.0.0.1:$1",
-        tries.display(),
+        "echo $0 >> {}; test -e {} && exec {python} {SERVER_SCRIPT} 127.0.0.1:$1",
+        attempt_log.display(),
         allowed.display()
     );
     let program = program();
     for version in ["first", "second"] {
         let inputs = ["--inputs", "trips__wind,trips__origin:text", "--with", &program];
         let command = ["--command", "sh", "-c", &script, version, "{port}"];
-        succeeded(&import(&cluster, &[&inputs[..], &command].concat()));
+        assert_success(&import(&cluster, &[&inputs[..], &command].concat()));
     }
     std::fs::remove_file(&allowed).unwrap();
-    std::fs::write(&tries, "").unwrap();
+    std::fs::write(&attempt_log, "").unwrap();
     let spec = v1::DeploymentSpec {
         name: "outside".to_owned(),
         model: "wind".to_owned(),
@@ -189,28 +189,28 @@ async fn a_version_that_does_not_start_is_tried_less_and_less_and_so_is_the_one_
     };
     let request = v1::ApplyDeploymentRequest { spec: Some(spec) };
     cluster.serving(0).apply_deployment(request).await.unwrap();
-    let tried = |version: &str| {
-        let tries = std::fs::read_to_string(&tries).unwrap();
-        tries.lines().filter(|line| *line == version).count()
+    let attempts = |version: &str| {
+        let attempt_log = std::fs::read_to_string(&attempt_log).unwrap();
+        attempt_log.lines().filter(|line| *line == version).count()
     };
-    until("four attempts", async || (tried("second") >= 4).then_some(())).await;
-    assert!(tried("first") <= 5, "{} attempts", tried("first"));
+    until("four attempts", async || (attempts("second") >= 4).then_some(())).await;
+    assert!(attempts("first") <= 5, "{} attempts", attempts("first"));
     let error = replica(&cluster).await.error;
     assert!(error.starts_with("version 2 of model `wind`"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_runs_no_program_unless_it_is_allowed() {
+async fn external_models_require_operator_opt_in() {
     let cluster = Cluster::start(1).await;
     world::declare(&cluster).await;
     let inputs = ["--inputs", "trips__wind,trips__origin:text"];
-    let refused = import(
+    let rejected = import(
         &cluster,
         &[&inputs[..], &["--command", "sleep", "{port}"]].concat(),
     );
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let stderr = String::from_utf8_lossy(&rejected.stderr);
     assert!(
-        !refused.status.success() && said.contains("--allow-external-models"),
-        "{said}"
+        !rejected.status.success() && stderr.contains("--allow-external-models"),
+        "{stderr}"
     );
 }

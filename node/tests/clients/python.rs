@@ -9,7 +9,7 @@ const REQUIREMENTS: &str = include_str!("requirements.txt");
 /// The environment's interpreter.
 #[derive(Debug, Clone)]
 pub(crate) struct Python {
-    program: PathBuf,
+    interpreter: PathBuf,
     /// The bytecode cache directory.
     bytecode: PathBuf,
 }
@@ -17,23 +17,23 @@ pub(crate) struct Python {
 impl Python {
     /// Creates the environment unless it already exists with the same requirements.
     pub(crate) fn prepare() -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients-of-other-servers");
-        fs::create_dir_all(&folder).unwrap();
+        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients-of-other-servers");
+        fs::create_dir_all(&directory).unwrap();
         // Concurrent test runs may share the target directory.
-        let lock = File::create(folder.join("lock")).unwrap();
+        let lock = File::create(directory.join("lock")).unwrap();
         lock.lock().unwrap();
-        let (installed, environment) = (folder.join("installed.txt"), folder.join("environment"));
+        let (installed, environment) = (directory.join("installed.txt"), directory.join("environment"));
         let python = Self {
-            program: environment.join("bin/python"),
-            bytecode: folder.join("bytecode"),
+            interpreter: environment.join("bin/python"),
+            bytecode: directory.join("bytecode"),
         };
         if fs::read_to_string(&installed).is_ok_and(|installed| installed == REQUIREMENTS) {
             return python;
         }
-        let requirements = folder.join("requirements.txt");
+        let requirements = directory.join("requirements.txt");
         fs::write(&requirements, REQUIREMENTS).unwrap();
-        let mut make = Command::new("python3");
-        succeed(make.args(["-m", "venv", "--clear"]).arg(&environment));
+        let mut create_venv = Command::new("python3");
+        succeed(create_venv.args(["-m", "venv", "--clear"]).arg(&environment));
         let mut install = python.command();
         install.args([
             "-m",
@@ -52,15 +52,15 @@ impl Python {
 
     /// Returns an interpreter command that writes no files next to the scripts.
     pub(crate) fn command(&self) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(&self.interpreter);
         command.env("PYTHONPYCACHEPREFIX", &self.bytecode);
         command
     }
 
     /// Runs a script from this directory, which must succeed.
-    pub(crate) fn run(&self, script: &str, facts: &Path) {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
-        succeed(self.command().arg(folder.join(script)).arg(facts));
+    pub(crate) fn run(&self, script: &str, fixture: &Path) {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
+        succeed(self.command().arg(directory.join(script)).arg(fixture));
     }
 }
 
@@ -69,6 +69,6 @@ fn succeed(command: &mut Command) {
     let output = command
         .output()
         .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let said = [&output.stdout, &output.stderr].map(|said| String::from_utf8_lossy(said));
-    assert!(output.status.success(), "{command:?}\n{}", said.concat());
+    let captured = [&output.stdout, &output.stderr].map(|captured| String::from_utf8_lossy(captured));
+    assert!(output.status.success(), "{command:?}\n{}", captured.concat());
 }

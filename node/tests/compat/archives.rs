@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use covey_testkit::nodes::{Node, until};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::compat::answers::assert_kept;
-use crate::compat::release::{self, Questions, Release};
+use crate::compat::responses::assert_compatible;
+use crate::compat::release::{self, QuerySet, Release};
 use crate::compat::terminal::Terminal;
 
 const BACKUP: &str = "backup.tar.zst";
@@ -32,9 +32,9 @@ async fn the_encrypted_incremental_backup_of_a_release_restores_completely() {
             String::from_utf8_lossy(&output.stderr)
         );
         node.start(None);
-        let terminal = Terminal::at(&node);
+        let terminal = Terminal::new(&node);
         wait_for_deployments(&terminal, &[]).await;
-        assert_recorded(&release, &terminal, Questions::Data);
+        assert_recorded(&release, &terminal, QuerySet::Data);
     }
 }
 
@@ -48,11 +48,11 @@ async fn the_encrypted_directory_of_a_release_opens_with_its_tokens_and_masking(
         release.extract(ENCRYPTED, node.dir());
         // The release runs second: a rollback must work until the upgrade is finalized.
         for covey in [env!("CARGO_BIN_EXE_covey").into(), release.covey(root.path())] {
-            node.run_by(&covey);
+            node.set_binary(&covey);
             node.start(None);
-            let terminal = Terminal::with(&covey, &node);
+            let terminal = Terminal::with_binary(&covey, &node);
             wait_for_deployments(&terminal, &["--token", &release.admin_token()]).await;
-            assert_recorded(&release, &terminal, Questions::Encrypted);
+            assert_recorded(&release, &terminal, QuerySet::Encrypted);
             assert!(node.stop().await, "{}", node.log());
         }
     }
@@ -61,22 +61,22 @@ async fn the_encrypted_directory_of_a_release_opens_with_its_tokens_and_masking(
 #[tokio::test]
 #[ignore = "needs releases_and_faketime"]
 async fn the_expiring_records_of_a_release_are_kept_within_their_retention() {
-    for release in release::with_file(Questions::Expiring.file()) {
+    for release in release::with_file(QuerySet::Expiring.file()) {
         let root = tempfile::tempdir().unwrap();
         let covey = with_clock_at(release.recorded_at() + SignedDuration::from_hours(1), root.path());
         let mut node = Node::new(root.path(), 1);
         release.data(node.dir());
-        node.run_by(&covey);
+        node.set_binary(&covey);
         node.start(None);
-        let terminal = Terminal::with(&covey, &node);
+        let terminal = Terminal::with_binary(&covey, &node);
         wait_for_deployments(&terminal, &[]).await;
-        assert_recorded(&release, &terminal, Questions::Expiring);
+        assert_recorded(&release, &terminal, QuerySet::Expiring);
     }
 }
 
-fn assert_recorded(release: &Release, terminal: &Terminal, questions: Questions) {
-    assert_kept(&release.commit, &release.answers(questions), || {
-        release.ask(terminal, questions)
+fn assert_recorded(release: &Release, terminal: &Terminal, queries: QuerySet) {
+    assert_compatible(&release.commit, &release.recorded_responses(queries), || {
+        release.query(terminal, queries)
     });
 }
 

@@ -13,14 +13,14 @@ use crate::compat::record::{self, INTERFACE, Record};
 
 /// The interface of the built binary.
 pub(crate) fn built() -> Record {
-    of(&descriptors())
+    describe(&descriptors())
 }
 
 fn descriptors() -> FileDescriptorSet {
     FileDescriptorSet::decode(covey_proto::FILE_DESCRIPTOR_SET).unwrap()
 }
 
-fn of(descriptors: &FileDescriptorSet) -> Record {
+fn describe(descriptors: &FileDescriptorSet) -> Record {
     let mut record = Record::new();
     for file in &descriptors.file {
         let package = file.package();
@@ -40,12 +40,12 @@ fn of(descriptors: &FileDescriptorSet) -> Record {
 fn add_message(record: &mut Record, scope: &str, message: &DescriptorProto) {
     let name = format!("{scope}.{}", message.name());
     let field = |field: &FieldDescriptorProto| {
-        let choice = field
+        let oneof = field
             .oneof_index
             .filter(|_| !field.proto3_optional())
             .and_then(|index| message.oneof_decl.get(usize::try_from(index).unwrap()));
-        let choice = choice.map_or(String::new(), |choice| format!(" in {}", choice.name()));
-        format!("{} {} {}{choice}", field.number(), field.name(), type_of(field))
+        let oneof = oneof.map_or(String::new(), |oneof| format!(" in {}", oneof.name()));
+        format!("{} {} {}{oneof}", field.number(), field.name(), type_of(field))
     };
     let fields = message.field.iter().map(field).collect();
     record.insert(format!("message {name}"), fields);
@@ -87,38 +87,38 @@ fn add_service(record: &mut Record, package: &str, service: &ServiceDescriptorPr
         stream.to_owned() + name.trim_start_matches('.')
     };
     let method = |method: &MethodDescriptorProto| {
-        let asked = side(method.client_streaming(), method.input_type());
-        let answered = side(method.server_streaming(), method.output_type());
-        format!("{} {asked} -> {answered}", method.name())
+        let input = side(method.client_streaming(), method.input_type());
+        let output = side(method.server_streaming(), method.output_type());
+        format!("{} {input} -> {output}", method.name())
     };
     let methods = service.method.iter().map(method).collect();
     record.insert(format!("service {package}.{}", service.name()), methods);
 }
 
 /// The parts of the released interface that are missing or changed.
-fn lost(released: &Record, now: &Record) -> Vec<String> {
+fn breaking_changes(released: &Record, current: &Record) -> Vec<String> {
     let mut lost = Vec::new();
     for (name, parts) in released {
-        let Some(now) = now.get(name) else {
+        let Some(current) = current.get(name) else {
             lost.push(name.clone());
             continue;
         };
-        for part in parts.difference(now) {
+        for part in parts.difference(current) {
             // The current part with the same number, or, for a method, with the same name.
             let first = |part: &str| part.split(' ').next().map(str::to_owned);
-            let instead = now.iter().find(|other| first(other) == first(part));
-            let instead = instead.map_or("nothing", String::as_str);
-            lost.push(format!("{name}: `{part}`, now {instead}"));
+            let replacement = current.iter().find(|other| first(other) == first(part));
+            let replacement = replacement.map_or("nothing", String::as_str);
+            lost.push(format!("{name}: `{part}`, now {replacement}"));
         }
     }
     lost
 }
 
 #[test]
-fn everything_that_a_release_offers_on_the_wire_is_still_there() {
-    let now = built();
+fn the_released_grpc_interface_is_preserved() {
+    let current = built();
     for (commit, released) in record::all(INTERFACE) {
-        let lost = lost(&released, &now);
+        let lost = breaking_changes(&released, &current);
         assert!(lost.is_empty(), "since {commit}:\n{}", lost.join("\n"));
     }
 }
@@ -128,10 +128,10 @@ mod tests {
     use super::*;
 
     /// Returns the breaking changes that `change` would cause in the current interface.
-    fn lost_by(change: impl FnOnce(&mut FileDescriptorSet)) -> Vec<String> {
+    fn broken_by(change: impl FnOnce(&mut FileDescriptorSet)) -> Vec<String> {
         let mut changed = descriptors();
         change(&mut changed);
-        lost(&built(), &of(&changed))
+        breaking_changes(&built(), &describe(&changed))
     }
 
     fn push_request(descriptors: &mut FileDescriptorSet) -> &mut DescriptorProto {
@@ -143,8 +143,8 @@ mod tests {
     }
 
     #[test]
-    fn additions_are_no_loss() {
-        let added = lost_by(|descriptors| {
+    fn additions_are_compatible() {
+        let added = broken_by(|descriptors| {
             let request = push_request(descriptors);
             let mut more = request.field[0].clone();
             more.number = Some(99);
@@ -155,9 +155,9 @@ mod tests {
     }
 
     #[test]
-    fn a_field_with_another_number_name_type_or_label_is_named() {
+    fn a_changed_field_number_name_type_or_label_is_reported() {
         let view = |change: fn(&mut FieldDescriptorProto)| {
-            lost_by(|descriptors| change(&mut push_request(descriptors).field[0]))
+            broken_by(|descriptors| change(&mut push_request(descriptors).field[0]))
         };
         let lost = "message covey.v1.PushRequest: `1 view string`, now ";
         assert_eq!(
@@ -176,8 +176,8 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_leaves_its_choice_a_missing_message_and_a_missing_value_are_named() {
-        let of_features = |descriptors: &mut FileDescriptorSet, change: fn(&mut DescriptorProto)| {
+    fn a_field_leaving_its_oneof_and_a_removed_message_or_enum_value_are_reported() {
+        let edit_value_message = |descriptors: &mut FileDescriptorSet, change: fn(&mut DescriptorProto)| {
             let messages = descriptors
                 .file
                 .iter_mut()
@@ -186,18 +186,18 @@ mod tests {
                 .filter(|message| message.name() == "Value")
                 .for_each(change);
         };
-        let freed = lost_by(|descriptors| {
-            of_features(descriptors, |value| value.field[0].oneof_index = None);
+        let moved = broken_by(|descriptors| {
+            edit_value_message(descriptors, |value| value.field[0].oneof_index = None);
         });
-        assert_eq!(freed.len(), 1, "{freed:?}");
-        let gone = lost_by(|descriptors| {
+        assert_eq!(moved.len(), 1, "{moved:?}");
+        let removed = broken_by(|descriptors| {
             descriptors
                 .file
                 .iter_mut()
                 .for_each(|file| file.message_type.retain(|message| message.name() != "Value"));
         });
-        assert_eq!(gone, ["message covey.v1.Value"]);
-        let fewer = lost_by(|descriptors| {
+        assert_eq!(removed, ["message covey.v1.Value"]);
+        let fewer = broken_by(|descriptors| {
             let mut enums = descriptors.file.iter_mut().flat_map(|file| &mut file.enum_type);
             enums
                 .find(|values| values.name() == "NodeState")
@@ -209,9 +209,9 @@ mod tests {
     }
 
     #[test]
-    fn a_method_that_streams_or_answers_otherwise_is_named() {
+    fn a_changed_streaming_mode_or_response_type_is_reported() {
         let method = |change: fn(&mut MethodDescriptorProto)| {
-            lost_by(|descriptors| {
+            broken_by(|descriptors| {
                 let services = descriptors.file.iter_mut().flat_map(|file| &mut file.service);
                 let mut methods = services.flat_map(|service| &mut service.method);
                 change(methods.find(|method| method.name() == "Predict").unwrap());

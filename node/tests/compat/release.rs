@@ -6,12 +6,12 @@ use std::process::{Command, Stdio};
 
 use jiff::Timestamp;
 
-use crate::compat::answers::{self, Answer};
+use crate::compat::responses::{self, CliResponse};
 use crate::compat::record;
 use crate::compat::terminal::Terminal;
 
 /// The directory of the releases, relative to the package.
-const FOLDER: &str = "../../shared/compat";
+const RELEASES_DIR: &str = "../../shared/compat";
 /// The CPU architecture of their binaries.
 const ARCHITECTURE: &str = "x86_64";
 /// The script that queries a cluster.
@@ -21,12 +21,12 @@ const SCRIPT: &str = "answers.sh";
 pub(crate) struct Release {
     /// The commit from which it was built.
     pub(crate) commit: String,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 /// A set of queries in a release's script.
 #[derive(Clone, Copy)]
-pub(crate) enum Questions {
+pub(crate) enum QuerySet {
     /// The permanent contents of the data directory and of its backup.
     Data,
     /// The contents of the encrypted directory, as different users see them.
@@ -35,7 +35,7 @@ pub(crate) enum Questions {
     Expiring,
 }
 
-impl Questions {
+impl QuerySet {
     /// The file with the recorded responses.
     pub(crate) fn file(self) -> &'static str {
         match self {
@@ -61,19 +61,19 @@ pub(crate) fn all() -> Vec<Release> {
         ARCHITECTURE,
         "the released binaries cannot run here"
     );
-    let folders = std::fs::read_dir(FOLDER).unwrap_or_else(|error| panic!("{FOLDER}: {error}"));
-    let mut releases: Vec<Release> = folders
-        .map(|folder| folder.unwrap().path())
-        .filter(|folder| folder.is_dir())
-        .map(|folder| Release {
-            commit: folder.file_name().unwrap().to_str().unwrap().to_owned(),
-            folder,
+    let directories = std::fs::read_dir(RELEASES_DIR).unwrap_or_else(|error| panic!("{RELEASES_DIR}: {error}"));
+    let mut releases: Vec<Release> = directories
+        .map(|directory| directory.unwrap().path())
+        .filter(|directory| directory.is_dir())
+        .map(|directory| Release {
+            commit: directory.file_name().unwrap().to_str().unwrap().to_owned(),
+            directory,
         })
         .collect();
     releases.sort_by(|one, other| one.commit.cmp(&other.commit));
     for (commit, _) in record::all(record::INTERFACE) {
         let is_present = releases.iter().any(|release| release.commit == commit);
-        assert!(is_present, "release {commit} is missing from {FOLDER}");
+        assert!(is_present, "release {commit} is missing from {RELEASES_DIR}");
     }
     releases
 }
@@ -81,8 +81,8 @@ pub(crate) fn all() -> Vec<Release> {
 /// The releases that include this file. Fails the test if there is none.
 pub(crate) fn with_file(name: &str) -> Vec<Release> {
     let mut releases = all();
-    releases.retain(|release| release.folder.join(name).is_file());
-    assert!(!releases.is_empty(), "no release in {FOLDER} has {name}");
+    releases.retain(|release| release.directory.join(name).is_file());
+    assert!(!releases.is_empty(), "no release in {RELEASES_DIR} has {name}");
     releases
 }
 
@@ -107,7 +107,7 @@ impl Release {
 
     /// Copies the encryption key into a directory, with the permissions that Covey requires.
     pub(crate) fn key(&self, into: &Path) -> PathBuf {
-        install(&self.folder.join("test.key"), into.join("test.key"), "600")
+        install(&self.directory.join("test.key"), into.join("test.key"), "600")
     }
 
     /// The administrator's token for the encrypted directory.
@@ -139,21 +139,21 @@ impl Release {
     }
 
     /// The recorded responses.
-    pub(crate) fn answers(&self, questions: Questions) -> Vec<Answer> {
-        let recorded = answers::read(&self.read(questions.file()));
-        assert!(!recorded.is_empty(), "{} has no responses", questions.file());
+    pub(crate) fn recorded_responses(&self, queries: QuerySet) -> Vec<CliResponse> {
+        let recorded = responses::read(&self.read(queries.file()));
+        assert!(!recorded.is_empty(), "{} has no responses", queries.file());
         recorded
     }
 
     /// The current responses to the same queries.
-    pub(crate) fn ask(&self, terminal: &Terminal, questions: Questions) -> Vec<Answer> {
+    pub(crate) fn query(&self, terminal: &Terminal, queries: QuerySet) -> Vec<CliResponse> {
         let output = Command::new("bash")
-            .arg(self.folder.join(SCRIPT))
+            .arg(self.directory.join(SCRIPT))
             .arg(terminal.covey())
-            .args([terminal.endpoint(), questions.argument()])
+            .args([terminal.endpoint(), queries.argument()])
             .output()
             .unwrap();
-        let current = answers::read(&String::from_utf8(output.stdout).unwrap());
+        let current = responses::read(&String::from_utf8(output.stdout).unwrap());
         assert!(
             !current.is_empty(),
             "{SCRIPT}: {}",
@@ -173,7 +173,7 @@ impl Release {
     }
 
     fn open(&self, name: &str) -> File {
-        let path = self.folder.join(name);
+        let path = self.directory.join(name);
         File::open(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use covey_testkit::nodes::Node;
 use serde_json::Value;
 
-use crate::compat::answers::Answer;
+use crate::compat::responses::CliResponse;
 
 /// A binary, and the node that its commands use.
 pub(crate) struct Terminal {
@@ -16,12 +16,12 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     /// Uses the built binary.
-    pub(crate) fn at(node: &Node) -> Self {
-        Self::with(Path::new(env!("CARGO_BIN_EXE_covey")), node)
+    pub(crate) fn new(node: &Node) -> Self {
+        Self::with_binary(Path::new(env!("CARGO_BIN_EXE_covey")), node)
     }
 
     /// Uses the given binary.
-    pub(crate) fn with(covey: &Path, node: &Node) -> Self {
+    pub(crate) fn with_binary(covey: &Path, node: &Node) -> Self {
         Self {
             covey: covey.to_owned(),
             endpoint: format!("http://{}", node.api()),
@@ -46,23 +46,23 @@ impl Terminal {
     }
 
     /// Runs a command that must succeed. Returns its standard output as JSON.
-    pub(crate) fn must(&self, arguments: &[&str]) -> Value {
+    pub(crate) fn json(&self, arguments: &[&str]) -> Value {
         let output = self.run(arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "covey {}: {said}", arguments.join(" "));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
     /// Runs commands, each given as space-separated arguments, and returns their responses.
-    pub(crate) fn ask(&self, questions: &[&str]) -> Vec<Answer> {
-        let ask = |question: &&str| {
-            let words: Vec<&str> = question.split(' ').collect();
-            Answer {
-                question: (*question).to_owned(),
-                said: self.must(&words),
+    pub(crate) fn query(&self, queries: &[&str]) -> Vec<CliResponse> {
+        let run_query = |query: &&str| {
+            let words: Vec<&str> = query.split(' ').collect();
+            CliResponse {
+                query: (*query).to_owned(),
+                output: self.json(&words),
                 exit: "exit 0".to_owned(),
             }
         };
-        questions.iter().map(ask).collect()
+        queries.iter().map(run_query).collect()
     }
 }

@@ -20,11 +20,11 @@ use super::receiver::{self, Receiver};
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn at(folder: &Path) -> Self {
-        fs::create_dir_all(folder).unwrap();
-        let mounted = mount("tmpfs", folder, "tmpfs", MountFlags::empty(), c"size=256m");
+    fn mount_at(directory: &Path) -> Self {
+        fs::create_dir_all(directory).unwrap();
+        let mounted = mount("tmpfs", directory, "tmpfs", MountFlags::empty(), c"size=256m");
         mounted.expect("permission to mount a tmpfs");
-        Self(folder.to_owned())
+        Self(directory.to_owned())
     }
 
     /// Writes a file until 1% of the disk is free. Returns its path.
@@ -32,11 +32,11 @@ impl SmallDisk {
         let path = self.0.join("ballast");
         let mut ballast = File::create(&path).unwrap();
         let block = vec![0; 1 << 20];
-        let has_room = || {
-            let found = rustix::fs::statvfs(&self.0).unwrap();
-            found.f_bavail * 100 > found.f_blocks
+        let has_space = || {
+            let stats = rustix::fs::statvfs(&self.0).unwrap();
+            stats.f_bavail * 100 > stats.f_blocks
         };
-        while has_room() {
+        while has_space() {
             ballast.write_all(&block).unwrap();
         }
         path
@@ -67,37 +67,37 @@ async fn models(node: &Node) -> Vec<String> {
 }
 
 /// Asserts that the error names these nodes and suggests a fix.
-fn assert_names(refused: &Status, nodes: &str) {
-    let code = refused.metadata().get("covey-code").unwrap();
+fn assert_disk_full(error: &Status, nodes: &str) {
+    let code = error.metadata().get("covey-code").unwrap();
     assert_eq!(
-        (refused.code(), code.as_bytes()),
+        (error.code(), code.as_bytes()),
         (Code::ResourceExhausted, &b"disk_full"[..])
     );
     for part in [nodes, "make room"] {
-        assert!(refused.message().contains(part), "{refused:?}");
+        assert!(error.message().contains(part), "{error:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mounts"]
-async fn a_node_with_a_full_disk_takes_no_data_answers_reads_and_goes_on_when_there_is_room() {
+async fn a_node_with_a_full_disk_rejects_writes_serves_reads_and_recovers_when_space_is_freed() {
     let mut cluster = Nodes::empty();
-    let node = cluster.plan().with(&["--memory", "512MiB"]);
-    let disk = SmallDisk::at(node.dir());
-    cluster.found(node, 1, 1);
+    let node = cluster.next_node().with(&["--memory", "512MiB"]);
+    let disk = SmallDisk::mount_at(node.dir());
+    cluster.bootstrap(node, 1, 1);
     cluster.settled(1).await;
     let node = cluster.node(0);
     create(node, "before").await.unwrap();
     let ballast = disk.fill();
     // The node notices within half a second. Each attempt needs a new model name.
     let mut number = 0;
-    let refused = until("writes are rejected", || {
+    let error = until("writes are rejected", || {
         number += 1;
         let (node, name) = (cluster.node(0), format!("late-{number}"));
         async move { create(node, &name).await.err() }
     })
     .await;
-    assert_names(&refused, "node n1");
+    assert_disk_full(&error, "node n1");
     assert!(models(node).await.contains(&"before".to_owned()));
     fs::remove_file(ballast).unwrap();
     until("writes are accepted again", || async {
@@ -115,7 +115,7 @@ async fn a_node_with_a_full_disk_takes_no_data_answers_reads_and_goes_on_when_th
 }
 
 /// Returns the node at `position` once the cluster reports that its disk is full and it leads no group.
-async fn given_up(cluster: &Nodes, position: usize) -> Option<v1::Node> {
+async fn stepped_down(cluster: &Nodes, position: usize) -> Option<v1::Node> {
     let status = cluster.status().await?;
     let address = cluster.node(position).api();
     let node = status.nodes.into_iter().find(|node| node.api_addr == address)?;
@@ -125,7 +125,7 @@ async fn given_up(cluster: &Nodes, position: usize) -> Option<v1::Node> {
 fn restart(cluster: &mut Nodes, position: usize, fault: &str) {
     let node = cluster.node_mut(position);
     node.kill();
-    node.break_at(fault);
+    node.set_fail_points(fault);
     node.start(None);
 }
 
@@ -144,20 +144,20 @@ async fn watch_disks(node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_goes_on_while_one_disk_is_full_refuses_at_two_loses_nothing_and_tells_people() {
+async fn a_cluster_tolerates_one_full_disk_rejects_writes_at_two_and_alerts_without_data_loss() {
     const FULL: &str = "disk::used=return(99)";
-    const ROOM: &str = "disk::used=return(10)";
+    const NOT_FULL: &str = "disk::used=return(10)";
     let receiver = Receiver::start().await;
     let file = receiver.file();
     let mut cluster = Nodes::start_with(3, 2, &["--alert-receivers", file.to_str().unwrap()]).await;
     watch_disks(cluster.node(0)).await;
 
     restart(&mut cluster, 2, FULL);
-    let third = until("the full node leads nothing", || given_up(&cluster, 2)).await;
-    let known = Instant::now();
+    let third = until("the full node leads nothing", || stepped_down(&cluster, 2)).await;
+    let detected_at = Instant::now();
     let subject = format!("node/{}", third.id);
-    let first = receiver.letters(&subject, "raised", 1).await;
-    assert!(known.elapsed() < Duration::from_secs(10), "{:?}", known.elapsed());
+    let first = receiver.wait_for(&subject, "raised", 1).await;
+    assert!(detected_at.elapsed() < Duration::from_secs(10), "{:?}", detected_at.elapsed());
     assert!(first[0].is_signed, "{first:?}");
     for position in 0..3 {
         let name = format!("one-{position}");
@@ -168,26 +168,26 @@ async fn a_cluster_goes_on_while_one_disk_is_full_refuses_at_two_loses_nothing_a
     let leader = leader_of(&cluster, 0).await;
     let other = 1 - leader;
     restart(&mut cluster, leader, FULL);
-    let repeated = receiver.letters(&subject, "raised", 2).await;
+    let repeated = receiver.wait_for(&subject, "raised", 2).await;
     assert!(
-        repeated.iter().all(|letter| letter.id == first[0].id),
+        repeated.iter().all(|notification| notification.id == first[0].id),
         "{repeated:?}"
     );
 
     let second = until("the second full node leads nothing", || {
-        given_up(&cluster, leader)
+        stepped_down(&cluster, leader)
     })
     .await;
-    let refused = until("writes are rejected", || async {
-        let refused = create(cluster.node(other), "late").await.err();
-        refused.filter(|refused| refused.code() != Code::Unavailable)
+    let error = until("writes are rejected", || async {
+        let error = create(cluster.node(other), "late").await.err();
+        error.filter(|error| error.code() != Code::Unavailable)
     });
     let mut full = [second.id.clone(), third.id];
     full.sort_unstable();
-    assert_names(&refused.await, &full.join(", "));
+    assert_disk_full(&error.await, &full.join(", "));
     assert!(models(cluster.node(leader)).await.len() >= 3, "reads continue");
 
-    restart(&mut cluster, leader, ROOM);
+    restart(&mut cluster, leader, NOT_FULL);
     until("writes are accepted again", || async {
         create(cluster.node(leader), "after").await.ok()
     })
@@ -199,5 +199,5 @@ async fn a_cluster_goes_on_while_one_disk_is_full_refuses_at_two_loses_nothing_a
             "{name} is missing from {models:?}"
         );
     }
-    receiver.letters(&format!("node/{}", second.id), "ended", 1).await;
+    receiver.wait_for(&format!("node/{}", second.id), "ended", 1).await;
 }

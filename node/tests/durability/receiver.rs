@@ -14,13 +14,13 @@ pub(crate) const NAME: &str = "oncall";
 
 /// The receiver and its configuration file.
 pub(crate) struct Receiver {
-    came: Arc<Mutex<Vec<Letter>>>,
-    folder: TempDir,
+    received: Arc<Mutex<Vec<WebhookNotification>>>,
+    directory: TempDir,
 }
 
 /// A received notification.
 #[derive(Debug, Clone)]
-pub(crate) struct Letter {
+pub(crate) struct WebhookNotification {
     /// The deduplication header.
     pub(crate) id: String,
     pub(crate) is_signed: bool,
@@ -31,43 +31,43 @@ impl Receiver {
     pub(crate) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let named = format!("{NAME}:\n  url: http://{address}/alerts\n  secret: 0123456789abcdef\n");
-        std::fs::write(folder.path().join("receivers.yaml"), named).unwrap();
-        let came = Arc::<Mutex<Vec<Letter>>>::default();
-        let kept = Arc::clone(&came);
+        let directory = tempfile::tempdir().unwrap();
+        let config = format!("{NAME}:\n  url: http://{address}/alerts\n  secret: 0123456789abcdef\n");
+        std::fs::write(directory.path().join("receivers.yaml"), config).unwrap();
+        let received = Arc::<Mutex<Vec<WebhookNotification>>>::default();
+        let sink = Arc::clone(&received);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 // A killed node may disconnect mid-request.
-                if let Some(letter) = take(stream).await {
-                    kept.lock().unwrap().push(letter);
+                if let Some(notification) = handle_request(stream).await {
+                    sink.lock().unwrap().push(notification);
                 }
             }
         });
-        Self { came, folder }
+        Self { received, directory }
     }
 
     /// The file for `--alert-receivers`.
     pub(crate) fn file(&self) -> PathBuf {
-        self.folder.path().join("receivers.yaml")
+        self.directory.path().join("receivers.yaml")
     }
 
     /// Waits for `count` notifications with this subject and state, and returns them.
-    pub(crate) async fn letters(&self, subject: &str, state: &str, count: usize) -> Vec<Letter> {
-        let is_meant = |letter: &&Letter| letter.body["subject"] == subject && letter.body["state"] == state;
+    pub(crate) async fn wait_for(&self, subject: &str, state: &str, count: usize) -> Vec<WebhookNotification> {
+        let is_match = |notification: &&WebhookNotification| notification.body["subject"] == subject && notification.body["state"] == state;
         until(&format!("{count} notifications report that {subject} is {state}"), || {
-            let came = self.came.lock().unwrap();
-            let meant: Vec<Letter> = came.iter().filter(is_meant).cloned().collect();
-            std::future::ready((meant.len() >= count).then_some(meant))
+            let received = self.received.lock().unwrap();
+            let matching: Vec<WebhookNotification> = received.iter().filter(is_match).cloned().collect();
+            std::future::ready((matching.len() >= count).then_some(matching))
         })
         .await
     }
 }
 
 /// Reads a request and responds to it.
-async fn take(mut stream: TcpStream) -> Option<Letter> {
+async fn handle_request(mut stream: TcpStream) -> Option<WebhookNotification> {
     let mut request = Vec::new();
-    let (head, body_at) = loop {
+    let (head, body_offset) = loop {
         let text = String::from_utf8_lossy(&request).into_owned();
         if let Some(end) = text.find("\r\n\r\n") {
             break (text[..end].to_lowercase(), end + 4);
@@ -79,20 +79,20 @@ async fn take(mut stream: TcpStream) -> Option<Letter> {
     let header = |name: &str| {
         let mut lines = head.lines().filter_map(|line| line.split_once(": "));
         lines
-            .find(|(known, _)| *known == name)
+            .find(|(key, _)| *key == name)
             .map(|(_, value)| value.to_owned())
     };
     let bytes: usize = header("content-length")?.parse().ok()?;
-    while request.len() < body_at + bytes {
+    while request.len() < body_offset + bytes {
         if stream.read_buf(&mut request).await.ok()? == 0 {
             return None;
         }
     }
-    let answer = "HTTP/1.1 204 No Content\r\n\r\n";
-    stream.write_all(answer.as_bytes()).await.ok()?;
-    Some(Letter {
+    let response = "HTTP/1.1 204 No Content\r\n\r\n";
+    stream.write_all(response.as_bytes()).await.ok()?;
+    Some(WebhookNotification {
         id: header("webhook-id")?,
         is_signed: header("webhook-signature").is_some(),
-        body: serde_json::from_slice(&request[body_at..]).ok()?,
+        body: serde_json::from_slice(&request[body_offset..]).ok()?,
     })
 }

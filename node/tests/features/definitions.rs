@@ -137,7 +137,7 @@ pub(crate) fn winds(rows: &[(&str, i64, f64)]) -> v1::Table {
         (
             "event_time",
             rows.iter()
-                .map(|(_, hours, _)| moment(NOON + hours * HOUR))
+                .map(|(_, hours, _)| timestamp(NOON + hours * HOUR))
                 .collect(),
         ),
         ("wind", rows.iter().map(|(_, _, wind)| float(*wind)).collect()),
@@ -168,7 +168,7 @@ pub(crate) fn flag(flag: bool) -> v1::Value {
     }
 }
 
-pub(crate) fn moment(micros: i64) -> v1::Value {
+pub(crate) fn timestamp(micros: i64) -> v1::Value {
     v1::Value {
         kind: Some(Kind::TimestampMicros(micros)),
     }

@@ -6,10 +6,10 @@ use covey_proto::v1;
 use tonic::Code;
 
 use crate::features::definitions::{
-    HOUR, NOON, flag, float, integer, moment, null, push, table, text, winds,
+    HOUR, NOON, flag, float, integer, timestamp, null, push, table, text, winds,
 };
 use crate::features::training_sets::{build, flights, training_set};
-use crate::features::{column, dead_letters, read, ready, refusal};
+use crate::features::{column, dead_letters, read, start_with_catalog, code_and_message};
 
 /// Returns the files under `directory` that contain `bytes`.
 fn files_with(bytes: &[u8], directory: &Path) -> Vec<PathBuf> {
@@ -18,8 +18,8 @@ fn files_with(bytes: &[u8], directory: &Path) -> Vec<PathBuf> {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(files_with(bytes, &path));
-        } else if let Ok(held) = std::fs::read(&path)
-            && held.windows(bytes.len()).any(|window| window == bytes)
+        } else if let Ok(contents) = std::fs::read(&path)
+            && contents.windows(bytes.len()).any(|window| window == bytes)
         {
             found.push(path);
         }
@@ -34,28 +34,28 @@ pub(crate) fn erase(origin: v1::Value) -> v1::EraseEntitiesRequest {
 }
 
 #[tokio::test]
-async fn an_erased_entity_is_gone_from_features_refused_rows_and_training_sets() {
-    let (_server, mut features) = ready().await;
+async fn an_erased_entity_is_removed_from_features_dead_letters_and_training_sets() {
+    let (_server, mut features) = start_with_catalog().await;
     let rows = winds(&[("JFK", -2, 2.0), ("JFK", -1, 4.0), ("LGA", -1, 3.0)]);
     features.push(push("weather", rows)).await.unwrap();
-    let refused = table([
+    let invalid = table([
         ("origin", vec![text("JFK"), text("LGA")]),
-        ("event_time", vec![moment(NOON); 2]),
+        ("event_time", vec![timestamp(NOON); 2]),
         ("wind", vec![text("strong"), text("weak")]),
     ]);
-    features.push(push("weather", refused)).await.unwrap();
+    features.push(push("weather", invalid)).await.unwrap();
     features.push(push("flights", flights())).await.unwrap();
     let with_both = build(&mut features, training_set()).await.unwrap();
-    let mut of_lga = training_set();
-    of_lga.name = "lga".to_owned();
-    let Some(v1::spine::Kind::View(spine)) = of_lga.spine.as_mut().and_then(|spine| spine.kind.as_mut())
+    let mut lga_spec = training_set();
+    lga_spec.name = "lga".to_owned();
+    let Some(v1::spine::Kind::View(spine)) = lga_spec.spine.as_mut().and_then(|spine| spine.kind.as_mut())
     else {
         panic!("expected a view spine");
     };
     // Only the second flight, from LGA.
     (spine.from_micros, spine.until_micros) = (NOON + HOUR / 4, NOON + HOUR);
-    let kept = build(&mut features, of_lga).await.unwrap();
-    assert_eq!((with_both.rows, kept.rows), (3, 1));
+    let unaffected = build(&mut features, lga_spec).await.unwrap();
+    assert_eq!((with_both.rows, unaffected.rows), (3, 1));
 
     let reply = features
         .erase_entities(erase(text("JFK")))
@@ -65,7 +65,7 @@ async fn an_erased_entity_is_gone_from_features_refused_rows_and_training_sets()
     let erased: Vec<(&str, &str, u64)> = reply
         .erased
         .iter()
-        .map(|thing| (thing.kind.as_str(), thing.name.as_str(), thing.count))
+        .map(|object| (object.kind.as_str(), object.name.as_str(), object.count))
         .collect();
     let expected = [
         ("dead letters", "weather", 1),
@@ -89,7 +89,7 @@ async fn an_erased_entity_is_gone_from_features_refused_rows_and_training_sets()
         version: 1,
     };
     let status = features.verify_dataset(verify("late_flights")).await.unwrap_err();
-    let (name, message) = refusal(&status);
+    let (name, message) = code_and_message(&status);
     assert!(
         name == "wrong_state" && message.contains("is erased"),
         "{message}"
@@ -108,12 +108,12 @@ async fn an_erased_entity_is_gone_from_features_refused_rows_and_training_sets()
 async fn no_file_of_the_node_holds_an_erased_value() {
     // Compression leaves the first occurrence of a string intact.
     let (secret, other) = ("Zk3vQx9TqLw8RbY1", "mP7dHs2JcUf5GnE4");
-    let (server, mut features) = ready().await;
+    let (server, mut features) = start_with_catalog().await;
     let flight = |number: &str, origin: &str| {
         table([
             ("flight_id", vec![text(number)]),
-            ("event_time", vec![moment(NOON)]),
-            ("departure", vec![moment(NOON)]),
+            ("event_time", vec![timestamp(NOON)]),
+            ("departure", vec![timestamp(NOON)]),
             ("origin", vec![text(origin)]),
             ("hour", vec![integer(12)]),
             ("late", vec![flag(true)]),
@@ -142,12 +142,12 @@ async fn no_file_of_the_node_holds_an_erased_value() {
 }
 
 #[tokio::test]
-async fn an_entity_that_is_not_named_by_its_join_keys_is_refused() {
-    let (_server, mut features) = ready().await;
+async fn an_erasure_without_valid_join_keys_is_rejected() {
+    let (_server, mut features) = start_with_catalog().await;
     let status = features.erase_entities(erase(integer(3))).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
     assert_eq!(
-        refusal(&status).1,
+        code_and_message(&status).1,
         "entities.origin is invalid: 3 of row 1 is no string"
     );
     let unknown = v1::EraseEntitiesRequest {
@@ -155,14 +155,14 @@ async fn an_entity_that_is_not_named_by_its_join_keys_is_refused() {
     };
     let status = features.erase_entities(unknown).await.unwrap_err();
     assert!(
-        refusal(&status)
+        code_and_message(&status)
             .1
             .contains("no entity has the join keys `airline`"),
         "{status}"
     );
-    let nothing = features
+    let empty = features
         .erase_entities(v1::EraseEntitiesRequest::default())
         .await
         .unwrap_err();
-    assert_eq!(refusal(&nothing).1, "entities is invalid: it names no entity");
+    assert_eq!(code_and_message(&empty).1, "entities is invalid: it names no entity");
 }

@@ -9,7 +9,7 @@ use tonic::Status;
 use crate::features::definitions::{NOON, catalog, float, integer, null, push, table, text, winds};
 use crate::features::erasure::erase;
 use crate::features::training_sets::{build, flights, training_set};
-use crate::features::{Features, column, read, ready, refusal};
+use crate::features::{Features, column, read, start_with_catalog, code_and_message};
 
 const AIRPORTS: [&str; 3] = ["JFK", "LGA", "EWR"];
 
@@ -23,7 +23,7 @@ async fn begin(features: &mut Features) -> u32 {
         .load
 }
 
-async fn fill(features: &mut Features, load: u32, rows: &[(&str, i64, f64)]) -> Result<(), Status> {
+async fn push_rows(features: &mut Features, load: u32, rows: &[(&str, i64, f64)]) -> Result<(), Status> {
     let request = v1::PushRequest {
         load,
         ..push("weather", winds(rows))
@@ -40,48 +40,48 @@ async fn end(features: &mut Features, load: u32) -> Result<u32, Status> {
     Ok(features.end_load(request).await?.into_inner().schema_version)
 }
 
-async fn now(features: &mut Features, feature: &str) -> Vec<v1::Value> {
+async fn current_values(features: &mut Features, feature: &str) -> Vec<v1::Value> {
     column(&read(features, &AIRPORTS, &[0]).await, feature).to_vec()
 }
 
 #[tokio::test]
-async fn nothing_of_a_load_is_read_before_its_end_and_nothing_else_after_it() {
-    let (_server, mut features) = ready().await;
-    fill(&mut features, 0, &[("JFK", -1, 2.0), ("LGA", -1, 3.0)])
+async fn a_load_is_invisible_until_it_ends_and_then_replaces_all_rows() {
+    let (_server, mut features) = start_with_catalog().await;
+    push_rows(&mut features, 0, &[("JFK", -1, 2.0), ("LGA", -1, 3.0)])
         .await
         .unwrap();
     features.push(push("flights", flights())).await.unwrap();
     build(&mut features, training_set()).await.unwrap();
     let load = begin(&mut features).await;
-    fill(&mut features, load, &[("JFK", -2, 7.0), ("EWR", -1, 8.0)])
+    push_rows(&mut features, load, &[("JFK", -2, 7.0), ("EWR", -1, 8.0)])
         .await
         .unwrap();
     assert_eq!(
-        now(&mut features, "weather__wind").await,
+        current_values(&mut features, "weather__wind").await,
         [float(2.0), float(3.0), null()]
     );
 
     assert_eq!(end(&mut features, load).await.unwrap(), 2);
     assert_eq!(
-        now(&mut features, "weather__wind").await,
+        current_values(&mut features, "weather__wind").await,
         [float(7.0), null(), float(8.0)]
     );
-    fill(&mut features, 0, &[("JFK", -1, 9.0)]).await.unwrap();
+    push_rows(&mut features, 0, &[("JFK", -1, 9.0)]).await.unwrap();
     assert_eq!(
-        now(&mut features, "weather__wind_count_3h").await,
+        current_values(&mut features, "weather__wind_count_3h").await,
         [2, 0, 1].map(integer)
     );
-    let late = fill(&mut features, load, &[("LGA", -1, 1.0)]).await.unwrap_err();
-    assert!(refusal(&late).1.contains("not open"), "{late:?}");
+    let late = push_rows(&mut features, load, &[("LGA", -1, 1.0)]).await.unwrap_err();
+    assert!(code_and_message(&late).1.contains("not open"), "{late:?}");
 
     let verify = |version| v1::VerifyDatasetRequest {
         name: "late_flights".to_owned(),
         version,
     };
-    let gone = features.verify_dataset(verify(1)).await.unwrap_err();
+    let error = features.verify_dataset(verify(1)).await.unwrap_err();
     assert!(
-        refusal(&gone).1.contains("replaced by those of version 2"),
-        "{gone:?}"
+        code_and_message(&error).1.contains("replaced by those of version 2"),
+        "{error:?}"
     );
     assert_eq!(
         build(&mut features, training_set()).await.unwrap().view_versions["weather"],
@@ -98,52 +98,52 @@ async fn nothing_of_a_load_is_read_before_its_end_and_nothing_else_after_it() {
 }
 
 #[tokio::test]
-async fn of_two_loads_only_the_later_one_can_end() {
-    let (_server, mut features) = ready().await;
+async fn only_the_later_of_two_loads_can_complete() {
+    let (_server, mut features) = start_with_catalog().await;
     let first = begin(&mut features).await;
-    fill(&mut features, first, &[("JFK", -1, 1.0)]).await.unwrap();
+    push_rows(&mut features, first, &[("JFK", -1, 1.0)]).await.unwrap();
     let second = begin(&mut features).await;
-    fill(&mut features, second, &[("LGA", -1, 2.0)]).await.unwrap();
+    push_rows(&mut features, second, &[("LGA", -1, 2.0)]).await.unwrap();
     assert_eq!(
-        refusal(&end(&mut features, first).await.unwrap_err()).0,
+        code_and_message(&end(&mut features, first).await.unwrap_err()).0,
         "wrong_state"
     );
     end(&mut features, second).await.unwrap();
     assert_eq!(
-        now(&mut features, "weather__wind").await,
+        current_values(&mut features, "weather__wind").await,
         [null(), float(2.0), null()]
     );
 }
 
 #[tokio::test]
-async fn an_erasure_reaches_the_rows_of_an_open_load() {
-    let (_server, mut features) = ready().await;
+async fn an_erasure_covers_the_rows_of_an_open_load() {
+    let (_server, mut features) = start_with_catalog().await;
     let load = begin(&mut features).await;
-    fill(&mut features, load, &[("JFK", -1, 1.0), ("LGA", -1, 2.0)])
+    push_rows(&mut features, load, &[("JFK", -1, 1.0), ("LGA", -1, 2.0)])
         .await
         .unwrap();
     features.erase_entities(erase(text("JFK"))).await.unwrap();
     end(&mut features, load).await.unwrap();
     assert_eq!(
-        now(&mut features, "weather__wind").await,
+        current_values(&mut features, "weather__wind").await,
         [null(), float(2.0), null()]
     );
 }
 
 #[tokio::test]
-async fn a_producer_cannot_have_rows_of_a_load_count_as_repeats() {
-    let (_server, mut features) = ready().await;
+async fn a_load_rejects_pushes_with_a_producer() {
+    let (_server, mut features) = start_with_catalog().await;
     let request = v1::PushRequest {
         load: begin(&mut features).await,
         producer: "nightly".to_owned(),
         sequence: 1,
         ..push("weather", winds(&[("JFK", -1, 1.0)]))
     };
-    assert_eq!(refusal(&features.push(request).await.unwrap_err()).0, "invalid");
+    assert_eq!(code_and_message(&features.push(request).await.unwrap_err()).0, "invalid");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_read_of_any_node_has_rows_of_two_loads() {
+async fn no_read_mixes_rows_from_two_loads() {
     const LOADS: u32 = 5;
     let nodes = Nodes::start(3, 4).await;
     let connect = async |node| {
@@ -163,7 +163,7 @@ async fn no_read_of_any_node_has_rows_of_two_loads() {
         as_of_micros: vec![NOON],
         ..Default::default()
     };
-    let (reads, mut counted) = watch::channel(0);
+    let (reads, mut read_count) = watch::channel(0);
     let reader = async |node| {
         let mut features = connect(node).await;
         loop {
@@ -181,14 +181,14 @@ async fn no_read_of_any_node_has_rows_of_two_loads() {
         }
     };
     let writer = async {
-        counted.wait_for(|reads| *reads > 3).await.unwrap();
+        read_count.wait_for(|reads| *reads > 3).await.unwrap();
         for number in 1..=LOADS {
             let load = begin(&mut features).await;
             let rows: Vec<_> = airports
                 .iter()
                 .map(|airport| (airport.as_str(), -1, number.into()))
                 .collect();
-            fill(&mut features, load, &rows).await.unwrap();
+            push_rows(&mut features, load, &rows).await.unwrap();
             end(&mut features, load).await.unwrap();
         }
     };

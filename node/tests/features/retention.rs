@@ -10,12 +10,12 @@ use crate::features::server::Server;
 use crate::features::training_sets::{build, flights, training_set};
 
 /// The retention, counted from now, that reaches back to this many hours before noon.
-fn back_to(hours: i64) -> i64 {
+fn retention_back_to(hours: i64) -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     i64::try_from(now.as_micros()).unwrap() - NOON + hours * HOUR
 }
 
-fn begins_at(manifest: &v1::DatasetManifest) -> i64 {
+fn spine_start(manifest: &v1::DatasetManifest) -> i64 {
     match manifest.spec.clone().unwrap().spine.unwrap().kind {
         Some(Kind::View(spine)) => spine.from_micros,
         other => panic!("{other:?}"),
@@ -23,12 +23,12 @@ fn begins_at(manifest: &v1::DatasetManifest) -> i64 {
 }
 
 #[tokio::test]
-async fn what_a_view_keeps_no_longer_is_refused_and_not_told_as_missing() {
+async fn reads_beyond_retention_are_rejected_instead_of_reported_as_missing() {
     let server = Server::start(2);
     let mut features = server.features().await;
     let mut declared = catalog();
     declared.views[0] = v1::FeatureView {
-        retention_micros: back_to(12),
+        retention_micros: retention_back_to(12),
         ..weather()
     };
     features.apply_catalog(declared).await.unwrap();
@@ -53,12 +53,12 @@ async fn what_a_view_keeps_no_longer_is_refused_and_not_told_as_missing() {
         features.get_online_features(request).await
     };
     assert!(read(0).await.is_ok());
-    let refused = read(-7).await.unwrap_err();
+    let error = read(-7).await.unwrap_err();
     assert!(
-        refused
+        error
             .message()
             .contains("`weather` keeps its rows for a time only"),
-        "{refused:?}"
+        "{error:?}"
     );
 
     features.push(push("flights", flights())).await.unwrap();
@@ -69,16 +69,16 @@ async fn what_a_view_keeps_no_longer_is_refused_and_not_told_as_missing() {
         }
         spec
     };
-    let refused = build(&mut features, from(NOON - 8 * HOUR)).await.unwrap_err();
-    assert!(refused.message().contains("`weather`"), "{refused:?}");
+    let error = build(&mut features, from(NOON - 8 * HOUR)).await.unwrap_err();
+    assert!(error.message().contains("`weather`"), "{error:?}");
     let built = build(&mut features, from(0)).await.unwrap();
     assert_eq!(built.rows, 3);
-    assert!((NOON - 6 * HOUR..NOON).contains(&begins_at(&built)), "{built:?}");
+    assert!((NOON - 6 * HOUR..NOON).contains(&spine_start(&built)), "{built:?}");
 
     // The same training set cannot be built again after the view's retention was shortened.
     let mut shorter = catalog();
     shorter.views[0] = v1::FeatureView {
-        retention_micros: back_to(-12),
+        retention_micros: retention_back_to(-12),
         ..weather()
     };
     features.apply_catalog(shorter).await.unwrap();
@@ -86,6 +86,6 @@ async fn what_a_view_keeps_no_longer_is_refused_and_not_told_as_missing() {
         name: "late_flights".to_owned(),
         version: 1,
     };
-    let refused = features.verify_dataset(verify).await.unwrap_err();
-    assert!(refused.message().contains("can be told as of"), "{refused:?}");
+    let error = features.verify_dataset(verify).await.unwrap_err();
+    assert!(error.message().contains("can be told as of"), "{error:?}");
 }

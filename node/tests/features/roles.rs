@@ -15,7 +15,7 @@ use covey_proto::v1::training_client::TrainingClient;
 use covey_testkit::nodes::until;
 
 use crate::features::Features;
-use crate::features::definitions::{HOUR, NOON, column, entity, flag, float, moment, push, table, text};
+use crate::features::definitions::{HOUR, NOON, column, entity, flag, float, timestamp, push, table, text};
 use crate::features::server::Server;
 use crate::features::training_sets::{build, download};
 
@@ -77,7 +77,7 @@ async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
     let (users, amounts) = (["ann", "bob", "cid"], [1.0, 20.0, 300.0]);
     let payments = table([
         ("user_id", users.map(text).to_vec()),
-        ("event_time", vec![moment(NOON); 3]),
+        ("event_time", vec![timestamp(NOON); 3]),
         ("amount", amounts.map(float).to_vec()),
     ]);
     features.push(push("payments", payments)).await.unwrap();
@@ -91,21 +91,21 @@ async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
     let [buyers, sellers] = parties();
     let trades = table([
         ("trade_id", ["1", "2"].map(text).to_vec()),
-        ("event_time", vec![moment(at); 2]),
+        ("event_time", vec![timestamp(at); 2]),
         buyers,
         sellers,
         ("cheated", vec![flag(true), flag(false)]),
     ]);
     features.push(push("trades", trades)).await.unwrap();
 
-    let asked = |entities| v1::GetOnlineFeaturesRequest {
+    let request = |entities| v1::GetOnlineFeaturesRequest {
         service: "risk".to_owned(),
         entities: Some(entities),
         as_of_micros: vec![at],
         consistency: Some(crate::features::linearizable()),
         packed: false,
     };
-    let reply = features.get_online_features(asked(table(parties()))).await;
+    let reply = features.get_online_features(request(table(parties()))).await;
     let reply = reply.unwrap().into_inner();
     let expected = [[1.0, 20.0], [300.0, 1.0]];
     for (name, expected) in FEATURES.into_iter().zip(expected) {
@@ -116,18 +116,18 @@ async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
         );
     }
     let [buyers, _] = parties();
-    let refused = features
-        .get_online_features(asked(table([buyers])))
+    let error = features
+        .get_online_features(request(table([buyers])))
         .await
         .unwrap_err();
     assert!(
-        refused
+        error
             .message()
             .contains("join key `seller_id` (string) of view `payments` is missing"),
-        "{refused:?}"
+        "{error:?}"
     );
 
-    let batch = built(&server, &mut features, (Kind::View(every_trade()), "cheated")).await;
+    let batch = build_and_read(&server, &mut features, (Kind::View(every_trade()), "cheated")).await;
     for (name, expected) in FEATURES.into_iter().zip(expected) {
         assert_eq!(floats(&batch, name), expected, "{name}");
     }
@@ -142,7 +142,7 @@ fn every_trade() -> ViewSpine {
 }
 
 /// Builds the training set `trades` from these examples, and reads it.
-async fn built(server: &Server, features: &mut Features, (spine, label): (Kind, &str)) -> RecordBatch {
+async fn build_and_read(server: &Server, features: &mut Features, (spine, label): (Kind, &str)) -> RecordBatch {
     let spec = v1::DatasetSpec {
         name: "trades".to_owned(),
         service: "risk".to_owned(),
@@ -173,7 +173,7 @@ async fn deploy(server: &Server, features: &mut Features) {
     };
     let payments = table([
         ("user_id", users(1, 10)),
-        ("event_time", vec![moment(paid); 10]),
+        ("event_time", vec![timestamp(paid); 10]),
         ("amount", (0..10).map(f64::from).map(float).collect()),
     ]);
     features.push(push("payments", payments)).await.unwrap();
@@ -182,13 +182,13 @@ async fn deploy(server: &Server, features: &mut Features) {
             "trade_id",
             (0..40).map(|number| text(&number.to_string())).collect(),
         ),
-        ("event_time", vec![moment(traded); 40]),
+        ("event_time", vec![timestamp(traded); 40]),
         ("buyer_id", users(1, 40)),
         ("seller_id", users(3, 40)),
         ("cheated", (0..40).map(|number| flag(number % 10 > 4)).collect()),
     ]);
     features.push(push("trades", trades)).await.unwrap();
-    built(server, features, (Kind::View(every_trade()), "cheated")).await;
+    build_and_read(server, features, (Kind::View(every_trade()), "cheated")).await;
     let job = v1::SubmitJobRequest {
         id: "first".to_owned(),
         spec: Some(v1::JobSpec {
@@ -219,7 +219,7 @@ async fn deploy(server: &Server, features: &mut Features) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn predictions_take_the_keys_of_each_role_and_are_kept_with_them() {
+async fn predictions_take_and_log_the_keys_of_each_role() {
     let server = Server::start(1);
     let mut features = server.features().await;
     deploy(&server, &mut features).await;
@@ -229,7 +229,7 @@ async fn predictions_take_the_keys_of_each_role_and_are_kept_with_them() {
             ("seller_id", vec![text("user7"), text("user2")]),
         ])
     };
-    let asked = v1::PredictRequest {
+    let request = v1::PredictRequest {
         deployment: "live".to_owned(),
         rows: Some(parties()),
         ids: vec!["a".to_owned(), "b".to_owned()],
@@ -238,7 +238,7 @@ async fn predictions_take_the_keys_of_each_role_and_are_kept_with_them() {
     };
     let serving = ServingClient::new(server.channel().await);
     let reply = until("the model to be ready", async || {
-        serving.clone().predict(asked.clone()).await.ok()
+        serving.clone().predict(request.clone()).await.ok()
     })
     .await;
     let columns = reply.into_inner().features.unwrap().columns;
@@ -248,12 +248,12 @@ async fn predictions_take_the_keys_of_each_role_and_are_kept_with_them() {
         assert_eq!(column.values, expected.map(float), "{name}");
     }
 
-    let mut protocol = GrpcInferenceServiceClient::new(server.channel().await);
-    let about = ModelMetadataRequest {
+    let mut inference = GrpcInferenceServiceClient::new(server.channel().await);
+    let metadata_request = ModelMetadataRequest {
         name: "live".to_owned(),
         version: String::new(),
     };
-    let inputs = protocol.model_metadata(about).await.unwrap().into_inner().inputs;
+    let inputs = inference.model_metadata(metadata_request).await.unwrap().into_inner().inputs;
     let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
     assert_eq!(names, ["buyer_id", "seller_id"]);
 
@@ -266,7 +266,7 @@ async fn predictions_take_the_keys_of_each_role_and_are_kept_with_them() {
         deployment: "live".to_owned(),
         ..ServedSpine::default()
     };
-    let batch = built(&server, &mut features, (Kind::Served(served), "")).await;
+    let batch = build_and_read(&server, &mut features, (Kind::Served(served), "")).await;
     for (name, expected) in FEATURES.into_iter().zip(expected) {
         assert_eq!(floats(&batch, name), expected, "{name}");
     }
@@ -276,16 +276,16 @@ async fn predictions_take_the_keys_of_each_role_and_are_kept_with_them() {
 }
 
 #[tokio::test]
-async fn a_role_for_a_key_that_the_view_has_not_is_refused() {
+async fn a_role_with_an_unknown_join_key_is_rejected() {
     let server = Server::start(1);
     let mut features = server.features().await;
     let mut declared = trades();
     declared.services[0].views[0].keys = [("card_id".to_owned(), "buyer_id".to_owned())].into();
-    let refused = features.apply_catalog(declared).await.unwrap_err();
+    let error = features.apply_catalog(declared).await.unwrap_err();
     assert!(
-        refused
+        error
             .message()
             .contains("`card_id` is no join key of view `payments`"),
-        "{refused:?}"
+        "{error:?}"
     );
 }

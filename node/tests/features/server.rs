@@ -21,11 +21,11 @@ impl Server {
     /// Initialises a cluster with `groups` data groups and starts its node.
     pub(crate) fn start(groups: u64) -> Self {
         let data = TempDir::new().unwrap();
-        let made = covey(data.path())
+        let init = covey(data.path())
             .args(["init", "--groups", &groups.to_string()])
             .output()
             .unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        assert!(init.status.success(), "{}", String::from_utf8_lossy(&init.stderr));
         let (api, peer) = (free_address(), free_address());
         let mut start = covey(data.path());
         start.args(["start", "--api-listen", &api, "--peer-listen", &peer]);

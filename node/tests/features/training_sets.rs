@@ -6,8 +6,8 @@ use covey_proto::v1::spine::{Kind, ViewSpine};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::features::definitions::{HOUR, NOON, flag, integer, moment, null, push, table, text, winds};
-use crate::features::{Features, column, ready};
+use crate::features::definitions::{HOUR, NOON, flag, integer, timestamp, null, push, table, text, winds};
+use crate::features::{Features, column, start_with_catalog};
 
 /// Flights from JFK and LGA around noon, the last one without an outcome.
 pub(crate) fn flights() -> v1::Table {
@@ -18,12 +18,12 @@ pub(crate) fn flights() -> v1::Table {
         (
             "event_time",
             departures
-                .map(|minutes| moment(NOON + minutes * minute + HOUR))
+                .map(|minutes| timestamp(NOON + minutes * minute + HOUR))
                 .to_vec(),
         ),
         (
             "departure",
-            departures.map(|minutes| moment(NOON + minutes * minute)).to_vec(),
+            departures.map(|minutes| timestamp(NOON + minutes * minute)).to_vec(),
         ),
         ("origin", ["JFK", "LGA", "JFK", "EWR"].map(text).to_vec()),
         ("hour", vec![integer(12); 4]),
@@ -64,8 +64,8 @@ pub(crate) async fn build(
 }
 
 #[tokio::test]
-async fn a_training_set_holds_what_an_online_read_gives_and_is_the_same_bytes_again() {
-    let (server, mut features) = ready().await;
+async fn a_training_set_matches_online_reads_and_rebuilds_to_identical_bytes() {
+    let (server, mut features) = start_with_catalog().await;
     let rows = winds(&[
         ("JFK", -2, 2.0),
         ("JFK", -1, 4.5),
@@ -123,7 +123,7 @@ async fn a_training_set_holds_what_an_online_read_gives_and_is_the_same_bytes_ag
 }
 
 /// A request for the features of one airport as of a given time.
-pub(crate) fn asked(origin: &str, at: i64) -> v1::GetOnlineFeaturesRequest {
+pub(crate) fn read_request(origin: &str, at: i64) -> v1::GetOnlineFeaturesRequest {
     v1::GetOnlineFeaturesRequest {
         service: "delays".to_owned(),
         entities: Some(table([
@@ -138,7 +138,7 @@ pub(crate) fn asked(origin: &str, at: i64) -> v1::GetOnlineFeaturesRequest {
 
 async fn read_at(features: &mut Features, origin: &str, at: i64) -> v1::GetOnlineFeaturesReply {
     features
-        .get_online_features(asked(origin, at))
+        .get_online_features(read_request(origin, at))
         .await
         .unwrap()
         .into_inner()
@@ -175,8 +175,8 @@ fn parquet_floats(file: Vec<u8>, names: &[&str]) -> Vec<(String, Vec<f64>)> {
 }
 
 #[tokio::test]
-async fn a_training_set_that_makes_no_sense_is_refused_by_the_name_of_what_is_wrong() {
-    let (_server, mut features) = ready().await;
+async fn an_invalid_training_set_is_rejected_with_the_offending_name() {
+    let (_server, mut features) = start_with_catalog().await;
     let label = v1::DatasetSpec {
         label: "early".to_owned(),
         ..training_set()

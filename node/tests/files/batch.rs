@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use covey_files::{TableFile, Types, Wanted};
+use covey_files::{TableFile, ColumnTypes, ColumnSelection};
 use covey_state::Value as Cell;
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ fn definitions(name: &str) -> String {
 
 /// Starts a node with a model that predicts returning customers.
 async fn with_model() -> Terminal {
-    let terminal = Terminal::with(&definitions("definitions")).await;
+    let terminal = Terminal::start(&definitions("definitions")).await;
     let mut visits = "visit_id,event_time,branch,minutes,came_back\n".to_owned();
     for number in 0..300 {
         let (day, hour, branch) = (1 + number / 24, number % 24, ["001", "002"][number % 2]);
@@ -36,7 +36,7 @@ async fn with_model() -> Terminal {
 
 /// Reads a column from a Parquet file.
 fn column(file: &str, name: &str) -> Vec<Cell> {
-    let mut table = TableFile::open(Path::new(file), Wanted::with_others(Types::new()), 10_000).unwrap();
+    let mut table = TableFile::open(Path::new(file), ColumnSelection::with_undeclared(ColumnTypes::new()), 10_000).unwrap();
     let mut values = Vec::new();
     while let Some(batch) = table.next_batch().unwrap() {
         values.extend_from_slice(batch.column(name).unwrap());
@@ -45,7 +45,7 @@ fn column(file: &str, name: &str) -> Vec<Cell> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_is_predicted_for_as_row_by_row_and_a_repeated_command_finds_its_job() {
+async fn batch_predictions_match_online_ones_and_a_repeated_command_reuses_its_job() {
     let terminal = with_model().await;
     let rows = "branch,minutes,id\n001,20,1\n002,n/a,2\n002,20,3\n";
     let rows = terminal.file("ask.csv", rows.as_bytes());
@@ -77,8 +77,8 @@ async fn a_file_is_predicted_for_as_row_by_row_and_a_repeated_command_finds_its_
     );
 
     std::fs::remove_file(&to).unwrap();
-    let (again, said) = terminal.both(&predict);
-    assert!(said.contains("job night was submitted before"), "{said}");
+    let (again, stderr) = terminal.json_and_stderr(&predict);
+    assert!(stderr.contains("job night was submitted before"), "{stderr}");
     assert_eq!(again["submitted"], done["submitted"]);
     assert_eq!(column(&to, "prediction"), online);
     let jobs = terminal.json(&["job", "list"]);
@@ -87,16 +87,16 @@ async fn a_file_is_predicted_for_as_row_by_row_and_a_repeated_command_finds_its_
 
     // A marker file next to the output names an interrupted job.
     let other = terminal.file("other.parquet", b"");
-    let note = terminal.file("other.parquet.job", b"night");
-    let (_, said) = terminal.both(&["predict", "comes-back", "--file", &rows, "--to", &other]);
-    assert!(said.contains("job night was submitted before"), "{said}");
-    assert!(!Path::new(&note).exists(), "the marker is removed when the output is complete");
-    let (_, said) = terminal.both(&["predict", "comes-back", "--file", &rows, "--to", &other]);
+    let marker = terminal.file("other.parquet.job", b"night");
+    let (_, stderr) = terminal.json_and_stderr(&["predict", "comes-back", "--file", &rows, "--to", &other]);
+    assert!(stderr.contains("job night was submitted before"), "{stderr}");
+    assert!(!Path::new(&marker).exists(), "the marker is removed when the output is complete");
+    let (_, stderr) = terminal.json_and_stderr(&["predict", "comes-back", "--file", &rows, "--to", &other]);
     assert!(
-        !said.contains("submitted before"),
-        "rerunning a finished command starts a new job: {said}"
+        !stderr.contains("submitted before"),
+        "rerunning a finished command starts a new job: {stderr}"
     );
-    let refused = terminal.refused(&[
+    let error = terminal.fails(&[
         "predict",
         "comes-back",
         "--file",
@@ -106,7 +106,7 @@ async fn a_file_is_predicted_for_as_row_by_row_and_a_repeated_command_finds_its_
         "--id",
         "night",
     ]);
-    assert!(refused.contains("another job `night`"), "{refused}");
+    assert!(error.contains("another job `night`"), "{error}");
 }
 
 const SCORES: &str = "kind: Entity\nname: branch\njoin_keys: [{name: branch, type: string}]\n---\n\
@@ -114,7 +114,7 @@ const SCORES: &str = "kind: Entity\nname: branch\njoin_keys: [{name: branch, typ
                       kind: FeatureService\nname: scores\nviews: [{view: scores}]\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn predictions_go_into_a_view_once_and_at_the_time_of_their_rows() {
+async fn predictions_are_written_to_a_view_once_with_their_row_timestamps() {
     let terminal = with_model().await;
     terminal.apply(SCORES);
     let rows =
@@ -122,18 +122,18 @@ async fn predictions_go_into_a_view_once_and_at_the_time_of_their_rows() {
     let rows = terminal.file("ask.csv", rows.as_bytes());
     let online = ["predict", "comes-back", "--file", &rows, "--as-of", "asked"];
     let into = |view| [&online[..], &["--to-view", view, "--id", "night"]].concat();
-    let refused = terminal.refused(&into("visits"));
+    let error = terminal.fails(&into("visits"));
     assert!(
-        refused.contains("`visits` has no column `prediction`"),
-        "{refused}"
+        error.contains("`visits` has no column `prediction`"),
+        "{error}"
     );
-    let (_, said) = terminal.both(&into("scores"));
+    let (_, stderr) = terminal.json_and_stderr(&into("scores"));
     assert!(
-        said.contains("2 rows accepted, 0 present") && !said.contains("submitted before"),
-        "{said}"
+        stderr.contains("2 rows accepted, 0 present") && !stderr.contains("submitted before"),
+        "{stderr}"
     );
-    let (_, said) = terminal.both(&into("scores"));
-    assert!(said.contains("0 rows accepted, 2 present"), "{said}");
+    let (_, stderr) = terminal.json_and_stderr(&into("scores"));
+    assert!(stderr.contains("0 rows accepted, 2 present"), "{stderr}");
 
     let online = terminal.json(&online);
     assert_ne!(online[0]["prediction"], online[1]["prediction"]);
@@ -174,15 +174,15 @@ const TREE: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlab
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_model_in_yaml_is_registered_once_and_its_alias_follows_the_file() {
-    let terminal = Terminal::with(&definitions("definitions")).await;
+    let terminal = Terminal::start(&definitions("definitions")).await;
     terminal.file("model.txt", TREE.as_bytes());
     let rows = terminal.file("rows.csv", b"branch,minutes\n001,20\n001,21\n");
     let model = "kind: Model\nname: stay\nfile: model.txt\nservice: comes_back\nalias: champion\n---\n\
                  kind: Deployment\nname: stay\nmodel: stay\nalias: champion\n---\n\
                  kind: BatchPrediction\nid: stay-1\ndeployment: stay\nfile: rows.csv\nto: scores.parquet\n";
     let yaml = terminal.file("stay.yaml", model.as_bytes());
-    let changes = |more: &[&str]| -> Vec<(String, String)> {
-        let listed = terminal.json(&[&["apply", "-f", &yaml], more].concat());
+    let changes = |extra_args: &[&str]| -> Vec<(String, String)> {
+        let listed = terminal.json(&[&["apply", "-f", &yaml], extra_args].concat());
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let rows = listed.as_array().unwrap().iter();
         rows.map(|row| (text(&row["kind"]), text(&row["change"])))
@@ -218,12 +218,12 @@ async fn a_model_in_yaml_is_registered_once_and_its_alias_follows_the_file() {
     );
     changes(&[]);
     assert_eq!(versions(&terminal), 2, "the first version was reused");
-    let moves = terminal.json(&["model", "alias", "history", "stay", "champion"]);
-    let pointed: Vec<u64> = moves
+    let history = terminal.json(&["model", "alias", "history", "stay", "champion"]);
+    let targets: Vec<u64> = history
         .as_array()
         .unwrap()
         .iter()
-        .map(|moved| moved["version"].as_u64().unwrap())
+        .map(|entry| entry["version"].as_u64().unwrap())
         .collect();
-    assert_eq!(pointed, [1, 2, 1]);
+    assert_eq!(targets, [1, 2, 1]);
 }

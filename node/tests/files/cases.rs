@@ -32,12 +32,12 @@ views: [{view: shops}]
 ";
 
 /// The expected content of a file: the shop, the feature and its value.
-type Held = (&'static str, &'static str, Value);
+type ExpectedFeature = (&'static str, &'static str, Value);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_form_is_stored_as_what_it_says() {
-    let terminal = Terminal::with(SHOPS).await;
-    let cases: Vec<(&str, u64, Vec<Held>)> = vec![
+async fn every_csv_variant_is_stored_correctly() {
+    let terminal = Terminal::start(SHOPS).await;
+    let cases: Vec<(&str, u64, Vec<ExpectedFeature>)> = vec![
         (
             "05_zone_name.csv",
             2,
@@ -75,10 +75,10 @@ async fn every_form_is_stored_as_what_it_says() {
         ),
         ("19_SALES.CSV", 1, vec![("S001", "visits", json!(12))]),
     ];
-    for (name, accepted, held) in cases {
-        let (found, refused, said) = terminal.push("shops", &input(&format!("cases/{name}")));
-        assert_eq!((found, refused), (accepted, 0), "{name}: {said}");
-        for (shop, feature, expected) in held {
+    for (name, accepted, features) in cases {
+        let (found, rejected, output) = terminal.push("shops", &input(&format!("cases/{name}")));
+        assert_eq!((found, rejected), (accepted, 0), "{name}: {output}");
+        for (shop, feature, expected) in features {
             let found = terminal.feature("shops", &format!("shop_id={shop}"), feature);
             assert_eq!(found, expected, "{name}: {feature} of {shop}");
         }
@@ -86,16 +86,16 @@ async fn every_form_is_stored_as_what_it_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn parquet_files_of_other_systems_are_read_or_refused_and_never_misread() {
-    let terminal = Terminal::with(SHOPS).await;
+async fn third_party_parquet_files_are_read_correctly_or_rejected() {
+    let terminal = Terminal::start(SHOPS).await;
     let push = |name: &str| terminal.push("shops", &input(&format!("cases/{name}")));
     for name in [
         "03_int96_year_9999.parquet",
         "11_unused_decimal.parquet",
         "12_gzip.parquet",
     ] {
-        let (accepted, refused, said) = push(name);
-        assert!(accepted > 0 && refused == 0, "{name}: {said}");
+        let (accepted, rejected, output) = push(name);
+        assert!(accepted > 0 && rejected == 0, "{name}: {output}");
         if name.starts_with("03") {
             let opened = terminal.feature("shops", "shop_id=S002", "opened_at");
             assert!(opened.as_str().unwrap().starts_with("9999-12-31"), "{opened}");
@@ -103,16 +103,16 @@ async fn parquet_files_of_other_systems_are_read_or_refused_and_never_misread() 
             assert!(terminal.feature("shops", "shop_id=S001", "visits").is_i64());
         }
     }
-    let (_, refused, said) = push("07_uint64_hash.parquet");
-    assert!(refused > 0, "{said}");
+    let (_, rejected, output) = push("07_uint64_hash.parquet");
+    assert!(rejected > 0, "{output}");
     for part in ["visits", "int64", "first_line"] {
-        assert!(said.contains(part), "no `{part}` in {said}");
+        assert!(output.contains(part), "no `{part}` in {output}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bad_time_costs_its_row_only_and_the_rest_counts_once() {
-    let terminal = Terminal::with(SHOPS).await;
+async fn an_invalid_timestamp_rejects_only_its_row_and_the_rest_count_once() {
+    let terminal = Terminal::start(SHOPS).await;
     let count = |shop: &str, at: &str| {
         terminal.apply("kind: FeatureService\nname: counted\nviews: [{view: counted}]\n");
         let get = [
@@ -134,7 +134,7 @@ async fn a_bad_time_costs_its_row_only_and_the_rest_counts_once() {
             .clone()
     };
     let file = input("cases/01_bad_time_late.csv");
-    let (pushed, said) = terminal.both(&["feature", "push", "counted", "--file", &file, "--batch-size", "2"]);
+    let (pushed, output) = terminal.json_and_stderr(&["feature", "push", "counted", "--file", &file, "--batch-size", "2"]);
     assert_eq!((&pushed["accepted"], &pushed["refused"]), (&json!(10), &json!(1)));
     assert_eq!(pushed["reasons"][0]["first_line"], 12);
     let reason = pushed["reasons"][0]["reason"].as_str().unwrap();
@@ -142,7 +142,7 @@ async fn a_bad_time_costs_its_row_only_and_the_rest_counts_once() {
         reason.contains("event_time") && reason.contains("2025-03-04"),
         "{reason}"
     );
-    assert!(said.contains("push the whole file again"), "{said}");
+    assert!(output.contains("push the whole file again"), "{output}");
     let corrected = terminal.file(
         "corrected.csv",
         b"shop_id,event_time,visits\nS001,2025-03-04T08:10:00Z,1\n",
@@ -150,40 +150,40 @@ async fn a_bad_time_costs_its_row_only_and_the_rest_counts_once() {
     assert_eq!(terminal.push("counted", &corrected).0, 1);
     assert_eq!(count("shop_id=S001", "2025-03-04T08:30:00Z"), 11);
 
-    let (accepted, refused, said) = terminal.push("counted", &input("cases/02_one_row_refused.csv"));
-    assert_eq!((accepted, refused), (2, 1));
+    let (accepted, rejected, output) = terminal.push("counted", &input("cases/02_one_row_refused.csv"));
+    assert_eq!((accepted, rejected), (2, 1));
     for part in ["`n/a`", "`visits`", "push them alone", "\"first_line\": 3"] {
-        assert!(said.contains(part), "no `{part}` in {said}");
+        assert!(output.contains(part), "no `{part}` in {output}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_padded_key_is_stored_as_given_with_a_warning_and_a_row_without_a_key_is_skipped() {
-    let terminal = Terminal::with(SHOPS).await;
+    let terminal = Terminal::start(SHOPS).await;
     let rows = "\u{feff}Visits of March\n\nShop_ID ;Event_Time;VISITS\nS001;2024-03-01;1\n S001;2024-03-02;99\n;;100\nTotal;;100\n";
     let file = terminal.file("report.csv", rows.as_bytes());
-    let (accepted, refused, said) = terminal.push("shops", &file);
-    assert_eq!((accepted, refused), (2, 0), "{said}");
+    let (accepted, rejected, output) = terminal.push("shops", &file);
+    assert_eq!((accepted, rejected), (2, 0), "{output}");
     assert!(
-        said.contains("WARNING: join key `shop_id` has leading or trailing spaces"),
-        "{said}"
+        output.contains("WARNING: join key `shop_id` has leading or trailing spaces"),
+        "{output}"
     );
-    assert!(said.contains("rows: 1, the first in line 5"), "{said}");
+    assert!(output.contains("rows: 1, the first in line 5"), "{output}");
     assert_eq!(terminal.feature("shops", "shop_id= S001", "visits"), 99);
-    assert!(said.contains("passed over"), "{said}");
+    assert!(output.contains("passed over"), "{output}");
     assert_eq!(terminal.feature("shops", "shop_id=S001", "visits"), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_description_is_none_and_messages_are_for_people() {
-    let terminal = Terminal::with(SHOPS).await;
+async fn an_empty_description_is_accepted_and_errors_are_human_readable() {
+    let terminal = Terminal::start(SHOPS).await;
     terminal.json(&["apply", "-f", &input("cases/20_empty_description.yaml")]);
     let future = terminal.file("future.csv", b"shop_id,event_time,visits\nS001,2999-01-01,1\n");
-    let (_, refused, said) = terminal.push("shops", &future);
-    assert_eq!(refused, 1);
+    let (_, rejected, output) = terminal.push("shops", &future);
+    assert_eq!(rejected, 1);
     assert!(
-        said.contains("event time 2999-01-01T00:00:00Z is after") && said.contains("tolerance of 1h"),
-        "{said}"
+        output.contains("event time 2999-01-01T00:00:00Z is after") && output.contains("tolerance of 1h"),
+        "{output}"
     );
     let letters = terminal.json(&["feature", "dead-letters", "shops"]).to_string();
     assert!(letters.contains("event time 2999-01-01T00:00:00Z"), "{letters}");

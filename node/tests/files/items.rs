@@ -59,8 +59,8 @@ fn stock() -> (String, String) {
 
 fn features(terminal: &Terminal, item: i32) -> Value {
     let entity = format!("item_id={item}");
-    let moment = "2024-06-01T12:00:00Z";
-    let found = terminal.json(&["feature", "get", "items", "--entity", &entity, "--as-of", moment]);
+    let as_of = "2024-06-01T12:00:00Z";
+    let found = terminal.json(&["feature", "get", "items", "--entity", &entity, "--as-of", as_of]);
     let features = found.as_array().unwrap().iter();
     let named = features.map(|found| {
         let name = found["feature"].as_str().unwrap().trim_start_matches("items__");
@@ -70,25 +70,25 @@ fn features(terminal: &Terminal, item: i32) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn items_of_a_folder_are_stored_once_found_by_nearness_and_learnt_from() {
-    let terminal = Terminal::with(ITEMS).await;
+async fn items_from_a_directory_are_stored_once_searched_by_similarity_and_trained_on() {
+    let terminal = Terminal::start(ITEMS).await;
     let object = json!({
         "item_id": 1, "event_time": "2024-06-01", "embedding": [1, 0, 0], "labels": ["red", "wool"],
         "stock": 3, "weight": 0.1, "listed": "2024-05-01", "digest": "aGk=",
     });
-    let wrong = [
+    let extra_rows = [
         r#"2,2024-06-01,"[0.9,0.1,0]","[""red""]",7,1.5,2024-05-02"#,
         r#"3,2024-06-01,"[0,0,1]",[],3000000000,1,2024-05-02"#,
         r#"4,2024-06-01,"[0,1]",[],1,1,2024-05-02"#,
     ];
     let (items, sales) = stock();
     let first = terminal.file("items.jsonl", object.to_string().as_bytes());
-    let folder = first.trim_end_matches("items.jsonl").to_owned() + "items";
-    std::fs::create_dir_all(format!("{folder}/day=2")).unwrap();
-    std::fs::rename(&first, format!("{folder}/a.jsonl")).unwrap();
-    std::fs::write(format!("{folder}/day=2/b.csv"), items + &wrong.join("\n")).unwrap();
-    std::fs::write(format!("{folder}/_SUCCESS"), "").unwrap();
-    let push = ["feature", "push", "items", "--file", &folder];
+    let directory = first.trim_end_matches("items.jsonl").to_owned() + "items";
+    std::fs::create_dir_all(format!("{directory}/day=2")).unwrap();
+    std::fs::rename(&first, format!("{directory}/a.jsonl")).unwrap();
+    std::fs::write(format!("{directory}/day=2/b.csv"), items + &extra_rows.join("\n")).unwrap();
+    std::fs::write(format!("{directory}/_SUCCESS"), "").unwrap();
+    let push = ["feature", "push", "items", "--file", &directory];
     let pushed = terminal.json(&push);
     assert_eq!(
         (&pushed["accepted"], &pushed["refused"]),
@@ -110,25 +110,25 @@ async fn items_of_a_folder_are_stored_once_found_by_nearness_and_learnt_from() {
         "listed": "2024-05-01", "digest": "aGk=", "stock_last2_1d": [3], "stock_top1_1d": [3],
     });
     assert_eq!(features(&terminal, 1), expected);
-    let nearest = |more: &[&str]| {
-        let found = terminal.json(&[&["feature", "nearest", "items", "--count", "1"], more].concat());
+    let nearest = |extra_args: &[&str]| {
+        let found = terminal.json(&[&["feature", "nearest", "items", "--count", "1"], extra_args].concat());
         found[0]["item_id"].clone()
     };
     assert_eq!(nearest(&["--entity", "item_id=1"]), 2);
     assert_eq!(nearest(&["--vector", "0,33.2,1", "--by", "euclidean"]), 33);
-    let said = terminal.refused(&["feature", "nearest", "items", "--vector", "1,2"]);
+    let error = terminal.fails(&["feature", "nearest", "items", "--vector", "1,2"]);
     assert!(
-        said.contains("it has 2 numbers, the vectors of `embedding` have 3"),
-        "{said}"
+        error.contains("it has 2 numbers, the vectors of `embedding` have 3"),
+        "{error}"
     );
 
     let sales = terminal.file("sales.csv", sales.as_bytes());
     assert_eq!(terminal.push("sales", &sales).0, 60);
-    learn(&terminal);
+    train_and_serve(&terminal);
 }
 
 /// Trains a model on the supported feature types, serves it, and queries feature usage.
-fn learn(terminal: &Terminal) {
+fn train_and_serve(terminal: &Terminal) {
     let dataset = "kind: Dataset\nname: returns\nservice: items\nlabel: returned\n\
         spine: {view: sales, from: \"2024-06-01\", until: \"2024-07-01\"}\n";
     terminal.apply(dataset);
@@ -137,26 +137,26 @@ fn learn(terminal: &Terminal) {
         true
     );
     let train = "train --dataset returns --algorithm logistic_regression --model returns";
-    let said = terminal.refused(&train.split(' ').collect::<Vec<_>>());
+    let error = terminal.fails(&train.split(' ').collect::<Vec<_>>());
     assert!(
-        said.contains("models read numbers, texts and truth values; exclude it"),
-        "{said}"
+        error.contains("models read numbers, texts and truth values; exclude it"),
+        "{error}"
     );
-    let learning = "kind: Training\nid: first\ndataset: returns\nalgorithm: logistic_regression\n\
+    let training = "kind: Training\nid: first\ndataset: returns\nalgorithm: logistic_regression\n\
         model: returns\nalias: champion\n\
         exclude: [items__embedding, items__labels, items__digest, items__stock_last2_1d, items__stock_top1_1d]\n---\n\
         kind: Deployment\nname: returns\nmodel: returns\nalias: champion\n";
-    terminal.apply(learning);
+    terminal.apply(training);
     let predicted = terminal.eventually(&["predict", "returns", "--row", "item_id=11"]);
     assert!(predicted[0]["prediction"].as_f64().unwrap() > 0.5, "{predicted}");
 
     let usage = terminal.json(&["feature", "usage", "items"]);
-    let of = |feature: &str| {
+    let usage_of = |feature: &str| {
         let mut features = usage.as_array().unwrap().iter();
         features.find(|found| found["feature"] == feature).unwrap()
     };
     assert_eq!(
-        (&of("weight")["deployments"], &of("embedding")["models"]),
+        (&usage_of("weight")["deployments"], &usage_of("embedding")["models"]),
         (&json!("returns"), &json!("")),
         "{usage}"
     );
@@ -165,6 +165,6 @@ fn learn(terminal: &Terminal) {
         (found.as_array().unwrap().len(), &found[0]["name"]),
         (1, &json!("item"))
     );
-    let fresh = terminal.json(&["feature", "freshness", "items"]);
-    assert_eq!(fresh["entities"], 62, "{fresh}");
+    let freshness = terminal.json(&["feature", "freshness", "items"]);
+    assert_eq!(freshness["entities"], 62, "{freshness}");
 }

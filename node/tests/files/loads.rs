@@ -22,8 +22,8 @@ views: [{view: shops}]
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_replaces_all_rows_or_none_and_the_former_ones_are_cleared_away() {
-    let terminal = Terminal::with(SHOPS).await;
+async fn a_file_replaces_all_rows_atomically_and_the_old_rows_are_deleted() {
+    let terminal = Terminal::start(SHOPS).await;
     let file = |rows: &str| {
         terminal.file(
             "shops.csv",
@@ -32,8 +32,8 @@ async fn a_file_replaces_all_rows_or_none_and_the_former_ones_are_cleared_away()
     };
     let visits = |shop: u32| terminal.feature("shops", &format!("shop_id={shop}"), "visits");
     let keys = || -> u64 {
-        let verdicts = terminal.json(&["verify"]);
-        verdicts
+        let results = terminal.json(&["verify"]);
+        results
             .as_array()
             .unwrap()
             .iter()
@@ -48,14 +48,14 @@ async fn a_file_replaces_all_rows_or_none_and_the_former_ones_are_cleared_away()
         ("1,2024-06-01,7\n2,2024-06-01,-1\n", "rows were refused"),
         ("", "there are no rows"),
     ] {
-        let said = terminal.refused(&["feature", "push", "shops", "--replace", "--file", &file(rows)]);
+        let output = terminal.fails(&["feature", "push", "shops", "--replace", "--file", &file(rows)]);
         assert!(
-            said.contains(reason) && said.contains("keeps the rows that it had"),
-            "{said}"
+            output.contains(reason) && output.contains("keeps the rows that it had"),
+            "{output}"
         );
         assert_eq!((visits(1), visits(2)), (json!(5), json!(5)));
     }
-    let (_, said) = terminal.both(&[
+    let (_, output) = terminal.json_and_stderr(&[
         "feature",
         "push",
         "shops",
@@ -63,7 +63,7 @@ async fn a_file_replaces_all_rows_or_none_and_the_former_ones_are_cleared_away()
         "--file",
         &file("1,2024-06-01,7\n"),
     ]);
-    assert!(said.contains("as version 2"), "{said}");
+    assert!(output.contains("as version 2"), "{output}");
     assert_eq!((visits(1), visits(2)), (json!(7), json!(null)));
     until("the old rows are deleted", async || (keys() < 400).then_some(())).await;
     assert_eq!(visits(1), json!(7));

@@ -6,17 +6,17 @@ use serde_json::Value;
 
 use super::terminal::{Terminal, input};
 
-fn definitions(folder: &str, name: &str) -> String {
-    std::fs::read_to_string(input(&format!("{folder}/{name}.yaml"))).unwrap()
+fn definitions(directory: &str, name: &str) -> String {
+    std::fs::read_to_string(input(&format!("{directory}/{name}.yaml"))).unwrap()
 }
 
 /// Customers return at a rate of 90% at branch 001, 10% at 002, and 50% at 010.
 fn visits() -> String {
     let mut csv = "visit_id,event_time,branch,minutes,came_back\n".to_owned();
     for number in 0..300 {
-        let (branch, of_ten) = [("001", 9), ("002", 1), ("010", 5)][number % 3];
+        let (branch, tenths) = [("001", 9), ("002", 1), ("010", 5)][number % 3];
         let (day, hour, turn) = (1 + number / 24, number % 24, number / 3);
-        let (minutes, came_back) = (5 + turn * 7 % 50, turn % 10 < of_ten);
+        let (minutes, came_back) = (5 + turn * 7 % 50, turn % 10 < tenths);
         writeln!(
             csv,
             "{number:05},2024-01-{day:02}T{hour:02}:00:00Z,{branch},{minutes},{came_back}"
@@ -32,8 +32,8 @@ fn scores(predicted: &Value) -> Vec<f64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_customer_gets_one_score_however_the_row_is_given() {
-    let terminal = Terminal::with(&definitions("branches", "definitions")).await;
+async fn a_row_gets_the_same_score_in_every_input_format() {
+    let terminal = Terminal::start(&definitions("branches", "definitions")).await;
     let visits = terminal.file("visits.csv", visits().as_bytes());
     assert_eq!(terminal.push("visits", &visits).0, 300);
     terminal.apply(&definitions("branches", "training"));
@@ -41,20 +41,20 @@ async fn one_customer_gets_one_score_however_the_row_is_given() {
     let first = scores(&terminal.eventually(&row))[0];
     assert!(first > 0.7, "{first}");
     let (csv, jsonl) = (input("branches/ask.csv"), input("branches/ask.jsonl"));
-    let ask = |file: &str, more: &[&str]| {
-        terminal.json(&[&["predict", "comes-back", "--file", file], more].concat())
+    let predict = |file: &str, extra_args: &[&str]| {
+        terminal.json(&[&["predict", "comes-back", "--file", file], extra_args].concat())
     };
-    let expected = scores(&ask(&csv, &["--id-column", "id"]));
+    let expected = scores(&predict(&csv, &["--id-column", "id"]));
     assert!(expected[0] == first && expected[1] < 0.3, "{expected:?}");
-    for (file, more) in [
+    for (file, extra_args) in [
         (&jsonl, &["--id-column", "id"][..]),
         (&csv, &["--raw"]),
         (&jsonl, &["--raw"]),
     ] {
-        let answered = ask(file, more);
-        assert_eq!(scores(&answered), expected, "{file} {more:?}");
+        let predictions = predict(file, extra_args);
+        assert_eq!(scores(&predictions), expected, "{file} {extra_args:?}");
         assert_eq!(
-            (&answered[1]["id"], &answered[1]["branch"]),
+            (&predictions[1]["id"], &predictions[1]["branch"]),
             (&"00018".into(), &"002".into())
         );
     }
@@ -81,15 +81,15 @@ async fn one_customer_gets_one_score_however_the_row_is_given() {
         "{joined}"
     );
     let later = terminal.file("later.csv", b"ID;Label\n00017;maybe\n00018;\n00019;no\n");
-    let (joined, said) = terminal.both(&["label", "push", "comes-back", "--file", &later]);
+    let (joined, output) = terminal.json_and_stderr(&["label", "push", "comes-back", "--file", &later]);
     assert_eq!(
         (&joined["refused"], &joined["came_before"]),
         (&1.into(), &1.into()),
         "{joined}"
     );
     assert!(
-        said.contains("line 2") && said.contains("`maybe`") && said.contains("not known yet"),
-        "{said}"
+        output.contains("line 2") && output.contains("`maybe`") && output.contains("not known yet"),
+        "{output}"
     );
 }
 
@@ -110,8 +110,8 @@ fn orders() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bad_row_gets_its_reason_and_the_others_their_answers() {
-    let terminal = Terminal::with(&definitions("orders", "definitions")).await;
+async fn an_invalid_row_gets_an_error_and_the_others_get_predictions() {
+    let terminal = Terminal::start(&definitions("orders", "definitions")).await;
     let mut customers = "customer_id,event_time,orders_so_far\nk1,2024-02-10,50\n".to_owned();
     (0..40).for_each(|number| writeln!(customers, "k{number},2024-01-01,{number}").unwrap());
     assert_eq!(
@@ -128,37 +128,37 @@ async fn a_bad_row_gets_its_reason_and_the_others_their_answers() {
     );
     terminal.apply(&definitions("orders", "training"));
     let file = input("orders/ask.csv");
-    let answered = terminal.eventually(&["predict", "returns", "--file", &file]);
-    let rows = answered.as_array().unwrap();
-    let without = |row: &&Value| row["prediction"].is_null();
+    let predictions = terminal.eventually(&["predict", "returns", "--file", &file]);
+    let rows = predictions.as_array().unwrap();
+    let is_unscored = |row: &&Value| row["prediction"].is_null();
     assert_eq!(
-        (rows.len(), rows.iter().filter(without).count()),
+        (rows.len(), rows.iter().filter(is_unscored).count()),
         (6, 1),
-        "{answered}"
+        "{predictions}"
     );
     let reason = rows[1]["reason"].as_str().unwrap();
     assert!(reason.starts_with("line 3, column `amount`: `n/a`"), "{reason}");
 
-    let mut night = "customer_id,amount,channel\n".to_owned();
+    let mut batch = "customer_id,amount,channel\n".to_owned();
     for number in 0..1200 {
         let amount = if number == 1100 {
             "n/a".to_owned()
         } else {
             (10 + number % 90).to_string()
         };
-        writeln!(night, "k{},{amount},shop", number % 40).unwrap();
+        writeln!(batch, "k{},{amount},shop", number % 40).unwrap();
     }
-    night.push_str(",,\n,5,shop\n");
-    let night = terminal.file("night.csv", night.as_bytes());
-    let (answered, said) = terminal.both(&["predict", "returns", "--file", &night]);
-    let rows = answered.as_array().unwrap();
-    assert_eq!((rows.len(), rows.iter().filter(without).count()), (1200, 1));
+    batch.push_str(",,\n,5,shop\n");
+    let batch = terminal.file("night.csv", batch.as_bytes());
+    let (predictions, output) = terminal.json_and_stderr(&["predict", "returns", "--file", &batch]);
+    let rows = predictions.as_array().unwrap();
+    assert_eq!((rows.len(), rows.iter().filter(is_unscored).count()), (1200, 1));
     assert!(
-        said.contains("without a key passed over: 1") && said.contains("1199 predictions"),
-        "{said}"
+        output.contains("without a key passed over: 1") && output.contains("1199 predictions"),
+        "{output}"
     );
 
-    let said = terminal.refused(&[
+    let output = terminal.fails(&[
         "predict",
         "returns",
         "--row",
@@ -166,11 +166,11 @@ async fn a_bad_row_gets_its_reason_and_the_others_their_answers() {
         "amount=n/a",
         "channel=shop",
     ]);
-    assert!(said.contains("`n/a` is no number"), "{said}");
-    each_row_is_as_of_its_own_time(&terminal);
+    assert!(output.contains("`n/a` is no number"), "{output}");
+    each_row_uses_its_own_timestamp(&terminal);
 }
 
-fn each_row_is_as_of_its_own_time(terminal: &Terminal) {
+fn each_row_uses_its_own_timestamp(terminal: &Terminal) {
     let rows = "order;customer_id;amount;channel;Event_Time\n1;k1;20;shop;2024-02-01\n2;k1;20;shop;2024-02-20 08:30\n3;k1;20;shop;\n";
     let file = terminal.file("timed.csv", rows.as_bytes());
     let predict = [
@@ -182,22 +182,22 @@ fn each_row_is_as_of_its_own_time(terminal: &Terminal) {
         "--id-column",
         "order",
     ];
-    let answered = terminal.json(&predict);
-    let seen = |row: usize| {
+    let predictions = terminal.json(&predict);
+    let features = |row: usize| {
         (
-            &answered[row]["order"],
-            &answered[row]["customers__orders_so_far"],
+            &predictions[row]["order"],
+            &predictions[row]["customers__orders_so_far"],
         )
     };
-    assert_eq!(seen(0), (&"1".into(), &1.into()));
-    assert_eq!(seen(1), (&"2".into(), &50.into()));
+    assert_eq!(features(0), (&"1".into(), &1.into()));
+    assert_eq!(features(1), (&"2".into(), &50.into()));
     assert!(
-        answered[2]["reason"].as_str().unwrap().contains("event_time"),
-        "{answered}"
+        predictions[2]["reason"].as_str().unwrap().contains("event_time"),
+        "{predictions}"
     );
-    let at_once = terminal.json(&[&predict[..], &["--as-of", "2024-02-01"]].concat());
+    let fixed_time = terminal.json(&[&predict[..], &["--as-of", "2024-02-01"]].concat());
     assert!(
-        (0..3).all(|row| at_once[row]["customers__orders_so_far"] == 1),
-        "{at_once}"
+        (0..3).all(|row| fixed_time[row]["customers__orders_so_far"] == 1),
+        "{fixed_time}"
     );
 }

@@ -39,7 +39,7 @@ fn options(file: &str) -> [&str; 8] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn examples_are_read_as_their_service_declares_them() {
-    let terminal = Terminal::with(BASKETS).await;
+    let terminal = Terminal::start(BASKETS).await;
     let shops = terminal.file(
         "shops.csv",
         b"shop_id,event_time,visits\nS001,2024-01-01,12\nS002,2024-01-01,13\n",
@@ -65,8 +65,8 @@ async fn examples_are_read_as_their_service_declares_them() {
 
     let rows = "shop_id,at,items,bad\nS001,2024-06-03,1,1\nS002,03/04/2024,2,0\n";
     let file = terminal.file("ambiguous.csv", rows.as_bytes());
-    let said = terminal.refused(&[&["dataset", "build", "baskets"], &options(&file)[..]].concat());
+    let error = terminal.fails(&[&["dataset", "build", "baskets"], &options(&file)[..]].concat());
     for part in ["line 3", "`at`", "`03/04/2024`", "2024-04-03"] {
-        assert!(said.contains(part), "no `{part}` in {said}");
+        assert!(error.contains(part), "no `{part}` in {error}");
     }
 }

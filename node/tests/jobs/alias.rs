@@ -3,7 +3,7 @@
 use crate::jobs::merchant_ids::with_orders;
 use crate::jobs::terminal::Terminal;
 
-pub(crate) async fn deployed() -> Terminal {
+pub(crate) async fn with_deployment() -> Terminal {
     let terminal = with_orders().await;
     for (model, seed) in [("returns", 1), ("returns", 2)] {
         terminal.json(&format!(
@@ -15,16 +15,16 @@ pub(crate) async fn deployed() -> Terminal {
     terminal
 }
 
-pub(crate) const ASK: &str = "predict returns --row merchant=m3 amount=20";
+pub(crate) const PREDICT: &str = "predict returns --row merchant=m3 amount=20";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_alias_that_is_served_goes_by_force_only_and_the_predictions_go_on_after_a_restart_too() {
-    let mut terminal = deployed().await;
-    let before = terminal.json(ASK);
-    let said = terminal.refused("model alias set returns champion --remove");
+async fn removing_a_served_alias_requires_force_and_predictions_continue_across_a_restart() {
+    let mut terminal = with_deployment().await;
+    let before = terminal.json(PREDICT);
+    let stderr = terminal.fails("model alias set returns champion --remove");
     assert!(
-        said.contains("served by deployment `returns`") && said.contains("force"),
-        "{said}"
+        stderr.contains("served by deployment `returns`") && stderr.contains("force"),
+        "{stderr}"
     );
     assert_eq!(
         terminal
@@ -36,18 +36,18 @@ async fn an_alias_that_is_served_goes_by_force_only_and_the_predictions_go_on_af
     );
 
     terminal.json("model alias set returns champion --remove --force");
-    let is_told = |shown: &serde_json::Value| {
+    let reports_removal = |shown: &serde_json::Value| {
         let error = shown["replicas"][0]["error"].as_str().unwrap_or_default();
         error.contains("was taken away; version 2, its last one, stays")
     };
-    terminal.eventually("deploy show returns", is_told).await;
-    assert_eq!(terminal.json(ASK), before);
+    terminal.eventually("deploy show returns", reports_removal).await;
+    assert_eq!(terminal.json(PREDICT), before);
 
     terminal.node().kill();
     terminal.node().start(None);
     terminal.nodes.settled(1).await;
-    let answer = terminal.eventually(ASK, |_| true).await;
-    assert_eq!(answer, before);
+    let after = terminal.eventually(PREDICT, |_| true).await;
+    assert_eq!(after, before);
 
     terminal.json("model alias set returns champion 1");
     terminal
@@ -58,23 +58,23 @@ async fn an_alias_that_is_served_goes_by_force_only_and_the_predictions_go_on_af
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_alias_that_nobody_serves_goes_without_force() {
-    let terminal = deployed().await;
+async fn an_unserved_alias_is_removed_without_force() {
+    let terminal = with_deployment().await;
     terminal.json("model alias set returns canary 1");
     terminal.json("model alias set returns canary --remove");
-    let said = terminal.refused("model alias set returns canary --remove");
-    assert!(said.contains("does not exist"), "{said}");
+    let stderr = terminal.fails("model alias set returns canary --remove");
+    assert!(stderr.contains("does not exist"), "{stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_protected_alias_moves_when_one_person_approves_and_another_one_sets_it() {
-    let terminal = deployed().await;
+    let terminal = with_deployment().await;
     terminal.json("model alias protect returns champion");
     let set = "model alias set returns champion 1 --user";
-    assert!(terminal.refused(&format!("{set} bob")).contains("is protected"));
+    assert!(terminal.fails(&format!("{set} bob")).contains("is protected"));
     terminal.json("model alias approve returns champion 1 --user eve");
     assert_eq!(terminal.json("model alias protected")[0]["approved_by"], "eve");
-    terminal.refused(&format!("{set} eve"));
+    terminal.fails(&format!("{set} eve"));
     terminal.json(&format!("{set} bob"));
     let history = terminal.json("model alias history returns champion");
     assert_eq!(history[2]["reason"], "approved by eve");

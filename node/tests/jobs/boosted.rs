@@ -9,13 +9,13 @@ use crate::jobs::terminal::Terminal;
 const ROW: &str = "merchant=m900 device=d1 postcode=p1";
 
 /// Returns a deployment's prediction for an order of this amount.
-fn ask(terminal: &Terminal, deployment: &str, amount: u32) -> f64 {
-    let answer: Value = terminal.json(&format!("predict {deployment} --row {ROW} amount={amount}"));
-    answer[0]["prediction"].as_f64().unwrap()
+fn predict(terminal: &Terminal, deployment: &str, amount: u32) -> f64 {
+    let response: Value = terminal.json(&format!("predict {deployment} --row {ROW} amount={amount}"));
+    response[0]["prediction"].as_f64().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn boosted_trees_are_served_and_answer_the_same_after_a_way_through_lightgbms_format() {
+async fn boosted_trees_predict_the_same_after_a_lightgbm_round_trip() {
     let terminal = with_orders().await;
     let train =
         "train --dataset returns --algorithm gradient_boosting --model returns --alias champion --wait";
@@ -32,28 +32,28 @@ async fn boosted_trees_are_served_and_answer_the_same_after_a_way_through_lightg
         terminal.json(&format!("deploy {model} --model {model} --alias champion"));
     }
     assert!(
-        ask(&terminal, "returns", 190) > ask(&terminal, "returns", 10) + 0.02,
+        predict(&terminal, "returns", 190) > predict(&terminal, "returns", 10) + 0.02,
         "expensive orders are returned"
     );
     for amount in [10, 60, 110, 190] {
-        assert_eq!(ask(&terminal, "returns", amount), ask(&terminal, "copy", amount));
+        assert_eq!(predict(&terminal, "returns", amount), predict(&terminal, "copy", amount));
     }
-    let refused = terminal.refused("model export copy --to nowhere.txt");
+    let error = terminal.fails("model export copy --to nowhere.txt");
     assert!(
-        refused.contains("only models that Covey has trained"),
-        "{refused}"
+        error.contains("only models that Covey has trained"),
+        "{error}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calibrated_trees_answer_the_same_after_a_way_through_onnx_and_bad_words_are_refused() {
+async fn calibrated_trees_predict_the_same_after_an_onnx_round_trip_and_invalid_options_are_rejected() {
     let terminal = with_orders().await;
     let train =
         "train --dataset returns --algorithm gradient_boosting --model returns --alias champion --wait";
-    let refused = terminal.refused(&format!("{train} --set objective=binari"));
+    let error = terminal.fails(&format!("{train} --set objective=binari"));
     assert!(
-        refused.contains("objective is binari: must be one of binary"),
-        "{refused}"
+        error.contains("objective is binari: must be one of binary"),
+        "{error}"
     );
     terminal.json(&format!(
         "{train} --set objective=binary --set calibration=isotonic"
@@ -67,9 +67,9 @@ async fn calibrated_trees_answer_the_same_after_a_way_through_onnx_and_bad_words
         terminal.json(&format!("deploy {model} --model {model} --alias champion"));
     }
     for amount in [10, 60, 110, 190] {
-        let (own, copied) = (ask(&terminal, "returns", amount), ask(&terminal, "copy", amount));
-        assert!((own - copied).abs() < 1e-5, "{own} {copied}");
+        let (original, copied) = (predict(&terminal, "returns", amount), predict(&terminal, "copy", amount));
+        assert!((original - copied).abs() < 1e-5, "{original} {copied}");
     }
-    let refused = terminal.refused("model export returns --format lightgbm --to nowhere.txt");
-    assert!(refused.contains("boosted trees without calibration"), "{refused}");
+    let error = terminal.fails("model export returns --format lightgbm --to nowhere.txt");
+    assert!(error.contains("boosted trees without calibration"), "{error}");
 }

@@ -1,9 +1,9 @@
 //! A pipeline whose champion was trained elsewhere.
 
-use crate::jobs::calm_weeks::{start, with_checks};
+use crate::jobs::single_class::{start, with_checks};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_champion_from_another_library_is_judged_beside_a_new_model() {
+async fn an_imported_champion_is_evaluated_against_a_new_model() {
     let terminal = with_checks().await;
     terminal.json("dataset build early --service failure --label failed --spine-view checks --from 2024-01-01 --until 2024-02-01");
     terminal.json("train --dataset early --algorithm gradient_boosting --model made_elsewhere --wait");

@@ -39,7 +39,7 @@ fn payments() -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
-    let terminal = Terminal::begin().await;
+    let terminal = Terminal::start().await;
     let definitions = terminal.file("definitions.yaml", DEFINITIONS);
     let rows = terminal.file("payments.csv", &payments());
     terminal.json(&format!("apply -f {definitions}"));
@@ -62,15 +62,15 @@ async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
 
     terminal.json("deploy outcome --model outcome --alias champion");
     for (amount, country, outcome) in [(90, "de", "fraud"), (70, "fr", "chargeback"), (70, "nl", "none")] {
-        let answer = terminal.json(&format!(
+        let response = terminal.json(&format!(
             "predict outcome --row amount={amount} country={country}"
         ));
-        assert_eq!(answer[0]["label"], outcome, "{answer}");
+        assert_eq!(response[0]["label"], outcome, "{response}");
         assert_eq!(
-            answer[0]["prediction"],
+            response[0]["prediction"],
             names.iter().position(|name| *name == outcome).unwrap() as f64
         );
-        assert!(answer[0][outcome].as_f64() > Some(0.5), "{answer}");
+        assert!(response[0][outcome].as_f64() > Some(0.5), "{response}");
     }
 
     let report = terminal.json("model report outcome");
@@ -88,10 +88,10 @@ async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
         terminal.json("model show copy")["classes"],
         serde_json::json!(names)
     );
-    let refused = terminal.refused("model report copy");
-    assert!(refused.contains("was not trained here"), "{refused}");
-    assert!(refused.contains("`covey drift performance"), "{refused}");
-    let refused =
-        terminal.refused("train --dataset payments --algorithm linear_regression --model outcome --wait");
-    assert!(refused.contains("texts are classes"), "{refused}");
+    let error = terminal.fails("model report copy");
+    assert!(error.contains("was not trained here"), "{error}");
+    assert!(error.contains("`covey drift performance"), "{error}");
+    let error =
+        terminal.fails("train --dataset payments --algorithm linear_regression --model outcome --wait");
+    assert!(error.contains("texts are classes"), "{error}");
 }

@@ -22,7 +22,7 @@ name: sales
 views: [{view: sales}]
 ";
 
-const WRONG: &str = "\
+const INVALID: &str = "\
 kind: FeatureView
 name: orders
 entity: order
@@ -34,15 +34,15 @@ views: [{view: nowhere}]
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dry_run_names_everything_that_the_cluster_would_refuse_and_changes_nothing() {
+async fn a_dry_run_reports_every_rejection_and_changes_nothing() {
     let terminal = with_orders().await;
-    let (new, wrong) = (terminal.file("new.yaml", NEW), terminal.file("wrong.yaml", WRONG));
-    let said = terminal.refused(&format!("apply -f {new} -f {wrong} --dry-run"));
+    let (new, invalid) = (terminal.file("new.yaml", NEW), terminal.file("wrong.yaml", INVALID));
+    let error = terminal.fails(&format!("apply -f {new} -f {invalid} --dry-run"));
     assert!(
-        said.contains("FeatureView `orders`: ") && said.contains("FeatureService `lost`: "),
-        "{said}"
+        error.contains("FeatureView `orders`: ") && error.contains("FeatureService `lost`: "),
+        "{error}"
     );
-    assert!(!said.contains("`sales`") && !said.contains("`shop`"), "{said}");
+    assert!(!error.contains("`sales`") && !error.contains("`shop`"), "{error}");
     let changes = |line: &str| {
         let listed = terminal.json(&format!("apply -f {new} {line}"));
         let rows = listed.as_array().unwrap().iter();

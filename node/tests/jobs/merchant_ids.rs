@@ -59,20 +59,20 @@ fn orders() -> String {
     csv
 }
 
-/// Counts the values of a column that occur in at least `least` rows. Training treats rarer ones as one value.
-fn frequent(column: usize, least: u64) -> u64 {
+/// Counts the values of a column that occur in at least `rows_min` rows. Training treats rarer ones as one value.
+fn frequent(column: usize, rows_min: u64) -> u64 {
     let mut rows: BTreeMap<String, u64> = BTreeMap::new();
     for line in orders().lines().skip(1) {
         *rows
             .entry(line.split(',').nth(column).unwrap().to_owned())
             .or_default() += 1;
     }
-    rows.values().filter(|rows| **rows >= least).count() as u64
+    rows.values().filter(|rows| **rows >= rows_min).count() as u64
 }
 
 /// A node with the training set `returns`.
 pub(crate) async fn with_orders() -> Terminal {
-    let terminal = Terminal::begin().await;
+    let terminal = Terminal::start().await;
     let definitions = terminal.file("definitions.yaml", DEFINITIONS);
     let rows = terminal.file("orders.csv", &orders());
     terminal.json(&format!("apply -f {definitions}"));
@@ -83,72 +83,72 @@ pub(crate) async fn with_orders() -> Terminal {
     terminal
 }
 
-fn prediction(answer: &Value) -> f64 {
-    answer[0]["prediction"].as_f64().unwrap()
+fn prediction(response: &Value) -> f64 {
+    response[0]["prediction"].as_f64().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ids_of_thousands_of_values_are_cut_to_the_frequent_ones_and_the_job_says_how_many() {
+async fn high_cardinality_ids_are_truncated_to_frequent_values_and_the_job_reports_the_count() {
     let terminal = with_orders().await;
     // Trees distinguish the 255 most frequent values, however rare, plus every value with at least four rows.
-    let of_trees = [2, 3, 4].map(|column| frequent(column, 4).max(255));
+    let tree_counts = [2, 3, 4].map(|column| frequent(column, 4).max(255));
     for (algorithm, settings, expected) in [
         (
             "logistic_regression",
             "",
             [2, 3, 4].map(|column| frequent(column, 5)),
         ),
-        ("random_forest", "--set trees=5", of_trees),
+        ("random_forest", "--set trees=5", tree_counts),
     ] {
         let trained = terminal.json(&format!(
             "train --dataset returns --algorithm {algorithm} --model {algorithm} --alias champion --wait {settings}"
         ));
         assert_eq!(trained["state"], "succeeded", "{trained}");
         let cut = trained["cut_features"].as_object().unwrap();
-        let kept = |feature: &str| cut[feature].as_u64().unwrap();
-        assert_eq!(["merchant", "device", "postcode"].map(kept), expected, "{cut:?}");
+        let retained = |feature: &str| cut[feature].as_u64().unwrap();
+        assert_eq!(["merchant", "device", "postcode"].map(retained), expected, "{cut:?}");
     }
     terminal.json("deploy returns --model logistic_regression --alias champion");
-    let ask = |merchant: &str| {
+    let predict = |merchant: &str| {
         let row = format!("predict returns --row merchant={merchant} device=d1 postcode=p1 amount=20");
         prediction(&terminal.json(&row))
     };
     assert!(
-        ask("m3") > ask("m700") + 0.2,
+        predict("m3") > predict("m700") + 0.2,
         "a merchant with many returns scores higher"
     );
     assert_eq!(
-        ask("m1499"),
-        ask("new"),
+        predict("m1499"),
+        predict("new"),
         "rare and unseen values share one category"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_model_leaves_out_is_not_asked_for() {
+async fn excluded_features_are_not_required_for_prediction() {
     let terminal = with_orders().await;
     let train = "train --dataset returns --algorithm logistic_regression --model returns --wait --alias";
     terminal.json(&format!("{train} champion --exclude device --exclude postcode"));
     terminal.json("deploy returns --model returns --alias champion");
-    let lean = terminal.json("predict returns --row merchant=m3 amount=20");
+    let minimal = terminal.json("predict returns --row merchant=m3 amount=20");
     let full = terminal.json("predict returns --row merchant=m3 device=d1 postcode=p1 amount=20");
-    assert_eq!(prediction(&lean), prediction(&full));
-    let said = terminal.refused("predict returns --row merchant=m3");
-    assert!(said.contains("`amount`"), "{said}");
+    assert_eq!(prediction(&minimal), prediction(&full));
+    let error = terminal.fails("predict returns --row merchant=m3");
+    assert!(error.contains("`amount`"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_job_under_an_id_that_is_taken_is_refused_and_the_same_one_is_welcome() {
+async fn resubmitting_a_job_is_idempotent_and_a_different_job_with_its_id_is_rejected() {
     let terminal = with_orders().await;
-    let train = |more: &str| {
+    let train = |extra_args: &str| {
         format!(
-            "train --dataset returns --model returns --exclude device --exclude postcode --id first {more}"
+            "train --dataset returns --model returns --exclude device --exclude postcode --id first {extra_args}"
         )
     };
     let first = terminal.json(&train("--algorithm naive_bayes --wait"));
     assert_eq!(terminal.json(&train("--algorithm naive_bayes --wait")), first);
-    let said = terminal.refused(&train("--algorithm linear_regression"));
-    assert!(said.contains("another job `first` exists already"), "{said}");
+    let error = terminal.fails(&train("--algorithm linear_regression"));
+    assert!(error.contains("another job `first` exists already"), "{error}");
     assert_eq!(
         terminal.json("model versions returns").as_array().unwrap().len(),
         1

@@ -7,13 +7,13 @@ use crate::jobs::merchant_ids::with_orders;
 const SERVICE: &str = "kind: FeatureService\nname: amounts\nviews: [{view: orders, features: [amount]}]\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_only_serves_holds_no_data_gets_the_replica_and_is_removed_when_it_is_dead() {
+async fn a_serve_only_node_stores_no_data_hosts_a_model_replica_and_is_removed_when_dead() {
     let mut terminal = with_orders().await;
     terminal.node().kill();
-    terminal.node().settle_on(&["--dead-after", "10s"]);
+    terminal.node().set_options(&["--dead-after", "10s"]);
     terminal.node().start(None);
     for _ in 0..2 {
-        let node = terminal.nodes.plan().with(&["--serve-only"]);
+        let node = terminal.nodes.next_node().with(&["--serve-only"]);
         terminal.nodes.join_as(node);
     }
     let status = terminal.nodes.settled(3).await;
@@ -24,7 +24,7 @@ async fn a_node_that_only_serves_holds_no_data_gets_the_replica_and_is_removed_w
         .collect();
     assert_eq!(votes, [(false, 3), (true, 0), (true, 0)]);
 
-    terminal.at = 1;
+    terminal.target = 1;
     terminal.eventually("status", |_| true).await;
     terminal.json(&format!("apply -f {}", terminal.file("amounts.yaml", SERVICE)));
     terminal.json("train --dataset returns --algorithm naive_bayes --model returns --alias champion --wait");
@@ -35,18 +35,18 @@ async fn a_node_that_only_serves_holds_no_data_gets_the_replica_and_is_removed_w
         replicas.map(|replica| &replica["node"]).eq(["n2", "n3"].iter()),
         "{shown}"
     );
-    let asks = [
+    let queries = [
         "predict returns --row merchant=m3 device=d1 postcode=p1 amount=20",
         "feature get amounts --entity order_id=7",
     ];
-    let answers = asks.map(|ask| terminal.json(ask));
-    assert!(answers[1].to_string().contains("60.41"), "{}", answers[1]);
+    let responses = queries.map(|query| terminal.json(query));
+    assert!(responses[1].to_string().contains("60.41"), "{}", responses[1]);
 
-    terminal.at = 0;
+    terminal.target = 0;
     (1..3).for_each(|position| terminal.nodes.node_mut(position).kill());
-    let are_gone = |nodes: &Value| nodes[1]["state"] == "removed" && nodes[2]["state"] == "removed";
-    terminal.eventually("node list", are_gone).await;
+    let are_removed = |nodes: &Value| nodes[1]["state"] == "removed" && nodes[2]["state"] == "removed";
+    terminal.eventually("node list", are_removed).await;
     terminal.nodes.settled(1).await;
-    let again = terminal.eventually(asks[0], |_| true).await;
-    assert_eq!(again[0]["prediction"], answers[0][0]["prediction"]);
+    let again = terminal.eventually(queries[0], |_| true).await;
+    assert_eq!(again[0]["prediction"], responses[0][0]["prediction"]);
 }

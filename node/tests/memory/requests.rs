@@ -164,7 +164,7 @@ pub(crate) fn read(service: &str, count: usize) -> v1::GetOnlineFeaturesRequest 
 }
 
 /// A Parquet spine file with the same string key in every row. Dictionary encoding stores the string only once.
-pub(crate) fn file_of_repeated_texts(bytes: usize, rows: usize) -> Vec<u8> {
+pub(crate) fn file_with_repeated_key(bytes: usize, rows: usize) -> Vec<u8> {
     let texts = StringArray::from(vec!["k".repeat(bytes)]);
     let keys = DictionaryArray::<Int32Type>::new(Int32Array::from(vec![0; rows]), Arc::new(texts));
     let times = TimestampMicrosecondArray::from(vec![NOON + HOUR; rows]);
@@ -218,11 +218,11 @@ fn spec(name: &str, service: &str, kind: Kind) -> v1::DatasetSpec {
 }
 
 /// Sends a GET request to the node and returns the raw response.
-pub(crate) async fn page(address: &str, path: &str) -> String {
+pub(crate) async fn http_get(address: &str, path: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut page = String::new();
-    stream.read_to_string(&mut page).await.unwrap();
-    page
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }

@@ -8,13 +8,13 @@ use covey_testkit::leader::leader_of;
 use covey_testkit::nodes::{Nodes, until};
 
 use crate::mlflow::python::{Python, Release};
-use crate::mlflow::script;
+use crate::mlflow::run_script;
 
 const NODES: usize = 3;
 const GROUPS: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_logs_while_the_leader_dies_loses_and_doubles_nothing() {
+async fn logging_during_leader_failure_loses_and_duplicates_nothing() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
     let mut cluster = Nodes::start(NODES, GROUPS).await;
     let client = Client::connect(&format!("http://{}", cluster.node(0).api()))
@@ -32,17 +32,17 @@ async fn a_client_that_logs_while_the_leader_dies_loses_and_doubles_nothing() {
 
     // The client knows only one address, so that node must stay up.
     let node = cluster.node((leader + 1) % NODES).api().to_owned();
-    let folder = tempfile::tempdir().unwrap();
-    let (run_file, begun, killed) = (
-        folder.path().join("run"),
-        folder.path().join("begun"),
-        folder.path().join("killed"),
+    let directory = tempfile::tempdir().unwrap();
+    let (run_file, started, killed) = (
+        directory.path().join("run"),
+        directory.path().join("begun"),
+        directory.path().join("killed"),
     );
     std::fs::write(&run_file, &run).unwrap();
     let logging = tokio::spawn(async move {
-        script(&python, Release::Three, "failover.py", &node, &run_file).await;
+        run_script(&python, Release::Three, "failover.py", &node, &run_file).await;
     });
-    until("the client to log", || async { begun.exists().then_some(()) }).await;
+    until("the client to log", || async { started.exists().then_some(()) }).await;
     cluster.node_mut(leader).kill();
     std::fs::write(killed, "").unwrap();
     let done = tokio::time::timeout(Duration::from_secs(180), logging).await;

@@ -7,7 +7,7 @@ use std::process::Command;
 
 const REQUIREMENTS: &str = include_str!("requirements.txt");
 /// The last MLflow 2 client release.
-const FORMER: &str = "mlflow-skinny==2.22.5";
+const MLFLOW_2: &str = "mlflow-skinny==2.22.5";
 
 /// A major version of the MLflow client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,9 +19,9 @@ pub(crate) enum Release {
 /// The environment's interpreter.
 #[derive(Debug, Clone)]
 pub(crate) struct Python {
-    program: PathBuf,
+    interpreter: PathBuf,
     /// The MLflow 2 installation directory.
-    former: PathBuf,
+    mlflow_2: PathBuf,
     /// The bytecode cache directory, which keeps compiled modules out of the source tree.
     bytecode: PathBuf,
 }
@@ -29,42 +29,42 @@ pub(crate) struct Python {
 impl Python {
     /// Creates the environment unless it already exists with the same requirements.
     pub(crate) fn prepare() -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients-of-mlflow");
-        fs::create_dir_all(&folder).unwrap();
+        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients-of-mlflow");
+        fs::create_dir_all(&directory).unwrap();
         // Concurrent test runs may share the target directory.
-        let lock = File::create(folder.join("lock")).unwrap();
+        let lock = File::create(directory.join("lock")).unwrap();
         lock.lock().unwrap();
         let python = Self {
-            program: folder.join("environment/bin/python"),
-            former: folder.join("former"),
-            bytecode: folder.join("bytecode"),
+            interpreter: directory.join("environment/bin/python"),
+            mlflow_2: directory.join("former"),
+            bytecode: directory.join("bytecode"),
         };
-        let (installed, wanted) = (folder.join("installed.txt"), format!("{REQUIREMENTS}{FORMER}\n"));
-        if fs::read_to_string(&installed).is_ok_and(|installed| installed == wanted) {
+        let (installed, expected) = (directory.join("installed.txt"), format!("{REQUIREMENTS}{MLFLOW_2}\n"));
+        if fs::read_to_string(&installed).is_ok_and(|installed| installed == expected) {
             return python;
         }
-        let requirements = folder.join("requirements.txt");
+        let requirements = directory.join("requirements.txt");
         fs::write(&requirements, REQUIREMENTS).unwrap();
-        let mut make = Command::new("python3");
+        let mut create_venv = Command::new("python3");
         succeed(
-            make.args(["-m", "venv", "--clear"])
-                .arg(folder.join("environment")),
+            create_venv.args(["-m", "venv", "--clear"])
+                .arg(directory.join("environment")),
         );
         succeed(python.install().arg("-r").arg(&requirements));
-        let mut former = python.install();
+        let mut install_v2 = python.install();
         succeed(
-            former
+            install_v2
                 .args(["--upgrade", "--no-deps", "--target"])
-                .arg(&python.former)
-                .arg(FORMER),
+                .arg(&python.mlflow_2)
+                .arg(MLFLOW_2),
         );
-        fs::write(installed, wanted).unwrap();
+        fs::write(installed, expected).unwrap();
         python
     }
 
     /// `pip install`. Most of the modules are never imported.
     fn install(&self) -> Command {
-        let mut install = Command::new(&self.program);
+        let mut install = Command::new(&self.interpreter);
         install.args([
             "-m",
             "pip",
@@ -78,12 +78,12 @@ impl Python {
 
     /// Copies everything from one node to another, treating the source as an MLflow server.
     pub(crate) fn copy(&self, source: &str, target: &str) {
-        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python/src/covey/from_mlflow.py");
-        let mut command = Command::new(&self.program);
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python/src/covey/from_mlflow.py");
+        let mut command = Command::new(&self.interpreter);
         // `-P` keeps the script's sibling modules off `sys.path`.
         command
             .arg("-P")
-            .arg(program)
+            .arg(script)
             .args([source, target].map(|node| format!("http://{node}")))
             .env("PYTHONPYCACHEPREFIX", &self.bytecode)
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
@@ -93,8 +93,8 @@ impl Python {
 
     /// Runs a script from this directory against a node with the given client version. It must succeed.
     pub(crate) fn run(&self, release: Release, script: &str, (node, file): (&str, &Path)) {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mlflow");
-        let mut command = Command::new(&self.program);
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mlflow");
+        let mut command = Command::new(&self.interpreter);
         command
             .env("PYTHONPYCACHEPREFIX", &self.bytecode)
             .env("MLFLOW_TRACKING_URI", format!("http://{node}"))
@@ -104,9 +104,9 @@ impl Python {
             .env("MLFLOW_HTTP_REQUEST_MAX_RETRIES", "1")
             .env("GIT_PYTHON_REFRESH", "quiet");
         if release == Release::Two {
-            command.env("PYTHONPATH", &self.former);
+            command.env("PYTHONPATH", &self.mlflow_2);
         }
-        succeed(command.arg(folder.join(script)).arg(file));
+        succeed(command.arg(directory.join(script)).arg(file));
     }
 }
 
@@ -115,6 +115,6 @@ fn succeed(command: &mut Command) {
     let output = command
         .output()
         .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let said = [&output.stdout, &output.stderr].map(|said| String::from_utf8_lossy(said));
-    assert!(output.status.success(), "{command:?}\n{}", said.concat());
+    let captured = [&output.stdout, &output.stderr].map(|captured| String::from_utf8_lossy(captured));
+    assert!(output.status.success(), "{command:?}\n{}", captured.concat());
 }

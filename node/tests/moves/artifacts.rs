@@ -106,13 +106,13 @@ async fn wait_for_counts(node: &Node, missing_copies: u64, lost_files: u64) {
 /// One node with replication factor 1, and a second one that holds no data group.
 async fn unreplicated_pair() -> (Nodes, User) {
     let mut cluster = Nodes::empty();
-    cluster.found(cluster.plan(), 1, 1);
+    cluster.bootstrap(cluster.next_node(), 1, 1);
     cluster.settled(1).await;
     let user = User::seed(cluster.node(0));
     cluster.join();
     cluster.settled(2).await;
     if !crate::moves::settled(cluster.node(0), 1).await.0.contains("n1") {
-        crate::moves::taken(|| crate::moves::move_replica(cluster.node(0).channel(), 1, "n2", "n1")).await;
+        crate::moves::retry_while_unavailable(|| crate::moves::move_replica(cluster.node(0).channel(), 1, "n2", "n1")).await;
         cluster.settled(2).await;
     }
     (cluster, user)
@@ -121,7 +121,7 @@ async fn unreplicated_pair() -> (Nodes, User) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn artifacts_survive_replacing_every_node_back_to_back() {
     let mut cluster = Nodes::empty();
-    cluster.found(cluster.plan(), 2, 3);
+    cluster.bootstrap(cluster.next_node(), 2, 3);
     for count in 2..=3 {
         cluster.join();
         cluster.settled(count).await;
@@ -250,7 +250,7 @@ async fn a_lost_artifact_is_reported_and_a_backup_saves_everything_else() {
     assert!(String::from_utf8_lossy(&metrics.body).contains("\ncovey_artifact_lost_files 1\n"));
 
     let mut restored = Nodes::empty();
-    let target = restored.plan();
+    let target = restored.next_node();
     fs::create_dir(target.dir()).unwrap();
     std::os::unix::fs::symlink(target.dir(), user.path("restored")).unwrap();
     for (line, exit_code) in [

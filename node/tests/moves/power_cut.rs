@@ -30,20 +30,20 @@ const STEPS: [&str; 14] = [
 ];
 
 /// A command that makes a group go through a step.
-struct Cause {
-    hands_over: bool,
+struct StepTrigger {
+    transfers_leader: bool,
     from: String,
     to: String,
 }
 
-impl Cause {
+impl StepTrigger {
     /// For this step, moves the leader's replica of group 1 to the node that has none, or transfers leadership to another voter.
-    async fn of(step: &str, ask: &Node) -> Self {
-        let hands_over = step.contains("hand");
+    async fn for_step(step: &str, gateway: &Node) -> Self {
+        let transfers_leader = step.contains("hand");
         until(
             "the group has settled and its last move is cleaned up",
             || async {
-                let detail = show(ask, 1).await.filter(|detail| detail.settled)?;
+                let detail = show(gateway, 1).await.filter(|detail| detail.settled)?;
                 let from = detail
                     .replicas
                     .iter()
@@ -53,25 +53,25 @@ impl Cause {
                 let placement = detail.placement?;
                 let to = (1..=4)
                     .map(|number| format!("n{number}"))
-                    .find(|node| match hands_over {
+                    .find(|node| match transfers_leader {
                         true => {
                             placement.voters.contains(node)
                                 && ![&from, &placement.preferred_leader].contains(&node)
                         }
                         // A node that has just started may not have reported its replica yet.
                         false => {
-                            let holds = placement.voters.contains(node) || placement.learners.contains(node);
-                            !holds && detail.replicas.iter().all(|replica| replica.node != *node)
+                            let is_member = placement.voters.contains(node) || placement.learners.contains(node);
+                            !is_member && detail.replicas.iter().all(|replica| replica.node != *node)
                         }
                     })?;
-                Some(Self { hands_over, from, to })
+                Some(Self { transfers_leader, from, to })
             },
         )
         .await
     }
 
-    async fn ask(&self, channel: Channel) -> Result<(), Status> {
-        if !self.hands_over {
+    async fn send(&self, channel: Channel) -> Result<(), Status> {
+        if !self.transfers_leader {
             return move_replica(channel, 1, &self.from, &self.to).await;
         }
         let request = v1::TransferLeaderRequest {
@@ -85,38 +85,38 @@ impl Cause {
     }
 
     /// Whether the move is complete.
-    async fn is_done(&self, ask: Channel) -> Option<()> {
+    async fn is_done(&self, gateway: Channel) -> Option<()> {
         let request = v1::GetGroupRequest { group: 1 };
-        let detail = ClusterClient::new(ask)
+        let detail = ClusterClient::new(gateway)
             .get_group(request)
             .await
             .ok()?
             .into_inner();
         let leader = detail.replicas.iter().find(|replica| replica.role == "leader")?;
-        let done = match self.hands_over {
+        let done = match self.transfers_leader {
             true => leader.node == self.to,
             false => leader.voters.contains(&self.to) && !leader.voters.contains(&self.from),
         };
         // The old replica must have been deleted as well.
-        let erased = self.hands_over || detail.replicas.iter().all(|replica| replica.node != self.from);
+        let erased = self.transfers_leader || detail.replicas.iter().all(|replica| replica.node != self.from);
         (done && erased && detail.settled).then_some(())
     }
 }
 
 /// How many polls must find the move complete and no node stopped, before the move counts as complete without passing the step.
-const CALM_LOOKS: u32 = 30;
+const QUIET_POLLS: u32 = 30;
 
 /// Requests the move and waits until it is complete. Returns whether a node was stopped at the step. None is stopped if the
 /// target happened to be elected leader after the restart.
-async fn is_cut_off(cluster: &mut Nodes, step: &str, cause: &Cause, cut: &mut usize) -> bool {
+async fn crashes_at_step(cluster: &mut Nodes, step: &str, trigger: &StepTrigger, crashes: &mut usize) -> bool {
     // After a restart, leadership returns to the preferred nodes. So a node may stop at the step before the move is requested,
     // and must be restarted to accept the request.
     until(&format!("the trigger for {step} is accepted"), || {
-        *cut += cluster.restart_ended();
+        *crashes += cluster.restart_exited();
         let channels = [0, 1, 2, 3].map(|position| cluster.node(position).channel());
         async move {
             for channel in channels {
-                match cause.ask(channel).await {
+                match trigger.send(channel).await {
                     Ok(()) => return Some(()),
                     // An earlier attempt succeeded, but the node stopped before it could respond.
                     Err(status) if status.code() == Code::InvalidArgument => return Some(()),
@@ -127,21 +127,21 @@ async fn is_cut_off(cluster: &mut Nodes, step: &str, cause: &Cause, cut: &mut us
         }
     })
     .await;
-    let calm = Cell::new(0);
+    let quiet_polls = Cell::new(0);
     until(&format!("the move that leads to {step} is done"), || {
-        *cut += cluster.restart_ended();
-        let (done, is_cut, calm) = (cause.is_done(cluster.node(0).channel()), *cut > 0, &calm);
+        *crashes += cluster.restart_exited();
+        let (done, has_crashed, quiet_polls) = (trigger.is_done(cluster.node(0).channel()), *crashes > 0, &quiet_polls);
         async move {
             done.await?;
-            calm.set(calm.get() + 1);
-            (is_cut || calm.get() > CALM_LOOKS).then_some(is_cut)
+            quiet_polls.set(quiet_polls.get() + 1);
+            (has_crashed || quiet_polls.get() > QUIET_POLLS).then_some(has_crashed)
         }
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_power_cut_at_any_step_of_a_move_loses_nothing_and_the_move_goes_on() {
+async fn a_power_failure_at_any_step_loses_nothing_and_the_move_resumes() {
     let mut cluster = Nodes::start(3, 1).await;
     cluster.join();
     cluster.settled(4).await;
@@ -150,26 +150,26 @@ async fn a_power_cut_at_any_step_of_a_move_loses_nothing_and_the_move_goes_on() 
         let name = step.replace("::", "-");
         write(cluster.node(0), &name).await;
         written.insert(name);
-        let mut cause = Cause::of(step, cluster.node(0)).await;
+        let mut trigger = StepTrigger::for_step(step, cluster.node(0)).await;
         // Makes every node stop when it reaches the step, but only once.
         for position in 0..4 {
             let node = cluster.node_mut(position);
             node.kill();
-            node.break_at(&format!("{step}=1*return"));
+            node.set_fail_points(&format!("{step}=1*return"));
             node.start(None);
-            node.break_at("");
+            node.set_fail_points("");
         }
-        let mut cut = 0;
-        while !is_cut_off(&mut cluster, step, &cause, &mut cut).await {
-            cause = Cause::of(step, cluster.node(0)).await;
+        let mut crashes = 0;
+        while !crashes_at_step(&mut cluster, step, &trigger, &mut crashes).await {
+            trigger = StepTrigger::for_step(step, cluster.node(0)).await;
         }
         // Another node can still reach its fail point after the move.
         let found = until("the models are listed", || {
-            cut += cluster.restart_ended();
+            crashes += cluster.restart_exited();
             models(cluster.node(0))
         })
         .await;
         assert_eq!(found, written, "after {step}");
-        println!("{step}: {cut} nodes crashed");
+        println!("{step}: {crashes} nodes crashed");
     }
 }

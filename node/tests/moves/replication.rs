@@ -9,33 +9,33 @@ use tokio::process::Command;
 use crate::moves::{models, settled, write};
 
 /// Runs a command, retrying during leader changes. Returns its exit code and combined output.
-async fn covey(node: &Node, words: &str) -> (i32, String) {
-    until(words, || async {
+async fn covey(node: &Node, line: &str) -> (i32, String) {
+    until(line, || async {
         let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
         command.args(["--endpoint", &format!("http://{}", node.api()), "--user", "ada"]);
-        let output = command.args(words.split(' ')).output().await.unwrap();
-        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        Some((output.status.code().unwrap(), printed)).filter(|(code, _)| *code != 3)
+        let output = command.args(line.split(' ')).output().await.unwrap();
+        let combined = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        Some((output.status.code().unwrap(), combined)).filter(|(code, _)| *code != 3)
     })
     .await
 }
 
-async fn done(node: &Node, words: &str) -> String {
-    let (code, printed) = covey(node, words).await;
-    assert_eq!(code, 0, "{words}: {printed}");
-    printed
+async fn succeeds(node: &Node, line: &str) -> String {
+    let (code, combined) = covey(node, line).await;
+    assert_eq!(code, 0, "{line}: {combined}");
+    combined
 }
 
-async fn refused(node: &Node, words: &str, told: &str) {
-    let (code, printed) = covey(node, words).await;
-    assert!(code != 0 && printed.contains(told), "{words}: {printed}");
+async fn fails_with(node: &Node, line: &str, expected: &str) {
+    let (code, combined) = covey(node, line).await;
+    assert!(code != 0 && combined.contains(expected), "{line}: {combined}");
 }
 
 /// Sets the factor while models are written, and returns their names.
 async fn set_while_writing(node: &Node, factor: usize) -> BTreeSet<String> {
     let is_set = Cell::new(false);
     let setting = async {
-        done(node, &format!("replication-factor {factor} --force --wait 60s")).await;
+        succeeds(node, &format!("replication-factor {factor} --force --wait 60s")).await;
         is_set.set(true);
     };
     let writing = async {
@@ -54,32 +54,32 @@ async fn set_while_writing(node: &Node, factor: usize) -> BTreeSet<String> {
     written
 }
 
-async fn holds(node: &Node, written: &BTreeSet<String>) {
+async fn assert_models(node: &Node, written: &BTreeSet<String>) {
     assert_eq!(&until("the models are listed", || models(node)).await, written);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_a_factor_raised_to_five_any_two_nodes_may_be_lost() {
     let mut cluster = Nodes::start(3, 2).await;
-    refused(cluster.node(0), "replication-factor 5", "add 2 first").await;
-    refused(cluster.node(0), "replication-factor 4", "4 is not an odd number").await;
+    fails_with(cluster.node(0), "replication-factor 5", "add 2 first").await;
+    fails_with(cluster.node(0), "replication-factor 4", "4 is not an odd number").await;
     cluster.join();
     cluster.join();
     cluster.settled(5).await;
     let mut written = set_while_writing(cluster.node(0), 5).await;
-    let trail = done(
+    let audit_log = succeeds(
         cluster.node(0),
         "audit list --user ada --object cluster --output json",
     )
     .await;
-    assert!(trail.contains(r#""outcome": "done""#), "{trail}");
+    assert!(audit_log.contains(r#""outcome": "done""#), "{audit_log}");
 
     cluster.node_mut(0).kill();
     cluster.node_mut(1).kill();
     write(cluster.node(2), "without-two").await;
     written.insert("without-two".to_owned());
-    holds(cluster.node(2), &written).await;
-    refused(
+    assert_models(cluster.node(2), &written).await;
+    fails_with(
         cluster.node(2),
         "replication-factor 3",
         "node `n1` is not answering",
@@ -90,16 +90,16 @@ async fn with_a_factor_raised_to_five_any_two_nodes_may_be_lost() {
     cluster.node_mut(1).start(None);
     assert_eq!(cluster.settled(5).await.replication_factor, 5);
     written.extend(set_while_writing(cluster.node(2), 3).await);
-    holds(cluster.node(0), &written).await;
+    assert_models(cluster.node(0), &written).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_three_shrinks_to_one_node_and_grows_again() {
     let mut cluster = Nodes::start(3, 2).await;
-    refused(cluster.node(0), "replication-factor 1", "use force").await;
+    fails_with(cluster.node(0), "replication-factor 1", "use force").await;
     let mut written = set_while_writing(cluster.node(0), 1).await;
     for node in ["n2", "n3"] {
-        done(cluster.node(0), &format!("node decommission {node} --wait 60s")).await;
+        succeeds(cluster.node(0), &format!("node decommission {node} --wait 60s")).await;
         until("the node is removed", || async {
             (covey(cluster.node(0), &format!("node remove {node}")).await.0 == 0).then_some(())
         })
@@ -108,12 +108,12 @@ async fn a_cluster_of_three_shrinks_to_one_node_and_grows_again() {
     (0..3).for_each(|position| cluster.node_mut(position).kill());
     cluster.node_mut(0).start(None);
     assert_eq!(cluster.settled(1).await.replication_factor, 1);
-    holds(cluster.node(0), &written).await;
+    assert_models(cluster.node(0), &written).await;
 
     cluster.join();
     cluster.join();
     cluster.settled(3).await;
     written.extend(set_while_writing(cluster.node(0), 3).await);
     cluster.node_mut(0).kill();
-    holds(cluster.node(3), &written).await;
+    assert_models(cluster.node(3), &written).await;
 }

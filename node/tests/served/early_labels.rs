@@ -3,12 +3,12 @@
 use crate::served::shop::{Shop, user_of};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_label_that_comes_before_its_prediction_waits_and_one_that_comes_twice_is_not_without() {
+async fn an_early_label_waits_for_its_prediction_and_a_duplicate_is_not_unmatched() {
     let shop = Shop::open().await;
     let user = |visit| format!("u{}", user_of(visit));
-    let told = shop.label(&[("early-0", true), ("early-1", false), ("nobody", true)]);
+    let counts = shop.label(&[("early-0", true), ("early-1", false), ("nobody", true)]);
     assert_eq!(
-        (&told["joined"], &told["without_prediction"], &told["waiting"]),
+        (&counts["joined"], &counts["without_prediction"], &counts["waiting"]),
         (&0.into(), &3.into(), &3.into())
     );
     shop.visit(("early", 3), Some("2024-07-01"), user);
@@ -16,9 +16,9 @@ async fn a_label_that_comes_before_its_prediction_waits_and_one_that_comes_twice
     let labels = || shop.json(&["drift", "performance", "buys"])[0]["labels"].clone();
     assert_eq!(labels(), 2, "both labels are joined to their predictions");
 
-    let told = shop.label(&[("early-0", true), ("early-2", true), ("nobody", true)]);
+    let counts = shop.label(&[("early-0", true), ("early-2", true), ("nobody", true)]);
     assert_eq!(
-        (&told["joined"], &told["without_prediction"], &told["came_before"]),
+        (&counts["joined"], &counts["without_prediction"], &counts["came_before"]),
         (&1.into(), &0.into(), &2.into())
     );
     assert_eq!(labels(), 3);

@@ -12,20 +12,20 @@ watch: [spending__monthly, spending__plan]
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn features_of_users_who_are_not_found_have_drifted_and_an_empty_column_disturbs_nothing() {
+async fn features_of_unknown_users_drift_and_an_always_null_column_does_not() {
     let shop = Shop::open().await;
     shop.apply(MONITOR);
     let known = |visit| format!("u{}", user_of(visit + 5_000));
-    let strange = |visit| format!("eu-{}", known(visit));
+    let unknown = |visit| format!("eu-{}", known(visit));
     shop.visit(("usual", 400), Some("2024-07-01T10:30:00Z"), known);
     shop.visit(("half", 400), Some("2024-07-01T11:30:00Z"), |visit| {
         if visit % 2 == 0 {
             known(visit)
         } else {
-            strange(visit)
+            unknown(visit)
         }
     });
-    shop.visit(("none", 400), Some("2024-07-01T12:30:00Z"), strange);
+    shop.visit(("none", 400), Some("2024-07-01T12:30:00Z"), unknown);
     shop.json(&["drift", "flush", "buys"]);
 
     let windows = shop.list(&["drift", "list", "buys"]);
@@ -35,9 +35,9 @@ async fn features_of_users_who_are_not_found_have_drifted_and_an_empty_column_di
         let hour = score["window"].as_str().unwrap();
         let went_missing =
             !hour.contains("T10") && score["feature"].as_str().unwrap().starts_with("spending__");
-        let was_there = score["feature"] != "spending__credits";
+        let was_present = score["feature"] != "spending__credits";
         if score["feature"] != "prediction" {
-            assert_eq!(score["drifted"], went_missing && was_there, "{score}");
+            assert_eq!(score["drifted"], went_missing && was_present, "{score}");
         }
     }
     let alerts = shop.list(&["drift", "alerts", "buys"]);

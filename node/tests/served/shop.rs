@@ -36,7 +36,7 @@ views: [{view: spending}]
 request: [{name: pages, type: int64}]
 ";
 
-const LEARNING: &str = "\
+const MODEL_DEFINITIONS: &str = "\
 kind: Dataset
 name: buys
 service: buys
@@ -60,7 +60,7 @@ log_predictions: true
 /// A single-node cluster with the shop's objects, and commands against it.
 pub(crate) struct Shop {
     pub(crate) nodes: Nodes,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 /// Reproducible numbers that are evenly distributed between 0 and 1.
@@ -83,7 +83,7 @@ impl Shop {
     pub(crate) async fn open() -> Self {
         let shop = Self {
             nodes: Nodes::start(1, 2).await,
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
         };
         shop.apply(CATALOG);
         let mut spending = "user_id,event_time,monthly,plan,credits\n".to_owned();
@@ -103,7 +103,7 @@ impl Shop {
             .unwrap();
         }
         shop.push("visits", &visits);
-        shop.apply(LEARNING);
+        shop.apply(MODEL_DEFINITIONS);
         until("the model is served", async || {
             let shown = shop.run(&["deploy", "show", "buys"]);
             let shown: Value = serde_json::from_slice(&shown.stdout).ok()?;
@@ -133,11 +133,11 @@ impl Shop {
         as_of: Option<&str>,
         user: impl Fn(usize) -> String,
     ) -> Value {
-        let mut asked = "id,user_id,pages\n".to_owned();
+        let mut csv = "id,user_id,pages\n".to_owned();
         for visit in 0..count {
-            writeln!(asked, "{prefix}-{visit},{},{}", user(visit), 1 + visit % 20).unwrap();
+            writeln!(csv, "{prefix}-{visit},{},{}", user(visit), 1 + visit % 20).unwrap();
         }
-        let file = self.file("asked.csv", &asked);
+        let file = self.file("asked.csv", &csv);
         let mut predict = vec![
             "predict",
             "buys",
@@ -153,16 +153,16 @@ impl Shop {
 
     /// Reports labels. Returns the printed counts.
     pub(crate) fn label(&self, labels: &[(&str, bool)]) -> Value {
-        let mut told = "id,label\n".to_owned();
+        let mut csv = "id,label\n".to_owned();
         for (id, label) in labels {
-            writeln!(told, "{id},{label}").unwrap();
+            writeln!(csv, "{id},{label}").unwrap();
         }
-        let file = self.file("labels.csv", &told);
+        let file = self.file("labels.csv", &csv);
         self.json(&["label", "push", "buys", "--file", &file])
     }
 
     pub(crate) fn path(&self, name: &str) -> String {
-        let path: PathBuf = self.folder.path().join(name);
+        let path: PathBuf = self.directory.path().join(name);
         path.to_str().unwrap().to_owned()
     }
 
@@ -184,8 +184,8 @@ impl Shop {
     /// Runs a command that must succeed. Returns its standard output as JSON.
     pub(crate) fn json(&self, arguments: &[&str]) -> Value {
         let output = self.run(arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "covey {}: {said}", arguments.join(" "));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "covey {}: {stderr}", arguments.join(" "));
         serde_json::from_slice(&output.stdout).unwrap()
     }
 

@@ -8,10 +8,10 @@ use covey_proto::v1::alerting_client::AlertingClient;
 use covey_proto::v1::cluster_client::ClusterClient;
 use tokio::time::Instant;
 
-use crate::durability::receiver::{self, Letter, Receiver};
+use crate::durability::receiver::{self, WebhookNotification, Receiver};
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, DAY, Trip, inputs, keys, trips};
-use crate::serving::{learn, request};
+use crate::serving::{train_and_deploy, request};
 
 const LIVE: &str = "deployment/live";
 const VIEW: &str = "view/trips";
@@ -26,7 +26,7 @@ async fn start() -> (Cluster, Receiver) {
 }
 
 /// Declares a rule through a node.
-async fn rule(cluster: &Cluster, node: usize, name: &str, (watch, of, limit): (&str, &str, f64)) {
+async fn apply_rule(cluster: &Cluster, node: usize, name: &str, (watch, of, limit): (&str, &str, f64)) {
     let rule = v1::AlertRule {
         name: name.to_owned(),
         watch: watch.to_owned(),
@@ -42,29 +42,29 @@ async fn rule(cluster: &Cluster, node: usize, name: &str, (watch, of, limit): (&
 }
 
 /// Returns the notifications received so far for a rule.
-async fn came(receiver: &Receiver, (rule, subject, state): (&str, &str, &str)) -> Vec<Letter> {
-    let mut letters = receiver.letters(subject, state, 0).await;
-    letters.retain(|letter| letter.body["rule"] == rule);
-    letters
+async fn received(receiver: &Receiver, (rule, subject, state): (&str, &str, &str)) -> Vec<WebhookNotification> {
+    let mut notifications = receiver.wait_for(subject, state, 0).await;
+    notifications.retain(|notification| notification.body["rule"] == rule);
+    notifications
 }
 
-/// Repeats `meanwhile` until a rule has sent `count` notifications, and returns the last one.
-async fn told_while(
+/// Repeats `action` until a rule has sent `count` notifications, and returns the last one.
+async fn repeat_until_notified(
     receiver: &Receiver,
-    wanted: (&str, &str, &str),
+    expected: (&str, &str, &str),
     count: usize,
-    meanwhile: impl AsyncFn(),
-) -> Letter {
-    until(&format!("{count} notifications for {wanted:?}"), || async {
-        meanwhile().await;
-        let mut letters = came(receiver, wanted).await;
-        (letters.len() >= count).then(|| letters.pop().unwrap())
+    action: impl AsyncFn(),
+) -> WebhookNotification {
+    until(&format!("{count} notifications for {expected:?}"), || async {
+        action().await;
+        let mut notifications = received(receiver, expected).await;
+        (notifications.len() >= count).then(|| notifications.pop().unwrap())
     })
     .await
 }
 
-async fn told(receiver: &Receiver, wanted: (&str, &str, &str)) -> Letter {
-    told_while(receiver, wanted, 1, async || {}).await
+async fn wait_for_notification(receiver: &Receiver, expected: (&str, &str, &str)) -> WebhookNotification {
+    repeat_until_notified(receiver, expected, 1, async || {}).await
 }
 
 /// The position of the node that leads the control group.
@@ -89,7 +89,7 @@ async fn leader(cluster: &Cluster) -> usize {
 }
 
 /// Sends five pushes that fail because the view does not exist.
-async fn push_in_vain(cluster: &Cluster, node: usize) {
+async fn send_failing_pushes(cluster: &Cluster, node: usize) {
     let request = v1::PushRequest {
         view: "nowhere".to_owned(),
         rows: Some(keys(&trips(0..1, 0.0)[..1])),
@@ -101,23 +101,23 @@ async fn push_in_vain(cluster: &Cluster, node: usize) {
 }
 
 async fn predict(cluster: &Cluster, node: usize) {
-    let asked = request(inputs(&trips(0..1, 0.0)[..1]), true);
+    let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
     for _ in 0..5 {
-        cluster.serving(node).predict(asked.clone()).await.unwrap();
+        cluster.serving(node).predict(predict_request.clone()).await.unwrap();
     }
 }
 
 /// Serves a day's trips, flushes their drift window, and records their labels.
 pub(crate) async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) -> bool) {
     world::push(cluster, day).await;
-    let fresh = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
-    let asked = v1::PredictRequest {
+    let linearizable = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
+    let predict_request = v1::PredictRequest {
         as_of_micros: day.iter().map(|trip| trip.at + 1).collect(),
         ids: day.iter().map(|trip| trip.id.clone()).collect(),
-        consistency: Some(v1::Consistency { kind: Some(fresh) }),
+        consistency: Some(v1::Consistency { kind: Some(linearizable) }),
         ..request(keys(day), false)
     };
-    cluster.serving(1).predict(asked).await.unwrap();
+    cluster.serving(1).predict(predict_request).await.unwrap();
     let deployment = "live".to_owned();
     let flush = v1::FlushDriftRequest {
         deployment: deployment.clone(),
@@ -136,18 +136,18 @@ pub(crate) async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drift_bad_quality_and_stale_rows_are_told_and_so_are_their_ends() {
+async fn drift_quality_and_freshness_alerts_fire_and_resolve() {
     let (cluster, receiver) = start().await;
-    learn(&cluster, 3).await;
+    train_and_deploy(&cluster, 3).await;
     world::watch_wind(&cluster, "").await;
-    rule(&cluster, 0, "lenient", ("freshness", "", 1e10)).await;
-    rule(&cluster, 0, "others", ("drift", "other*", 0.0)).await;
-    rule(&cluster, 0, "drifts", ("drift", "li*", 0.0)).await;
-    rule(&cluster, 0, "bad", ("quality", "live", 0.6)).await;
-    rule(&cluster, 0, "stale", ("freshness", "trips", 3_600.0)).await;
+    apply_rule(&cluster, 0, "lenient", ("freshness", "", 1e10)).await;
+    apply_rule(&cluster, 0, "others", ("drift", "other*", 0.0)).await;
+    apply_rule(&cluster, 0, "drifts", ("drift", "li*", 0.0)).await;
+    apply_rule(&cluster, 0, "bad", ("quality", "live", 0.6)).await;
+    apply_rule(&cluster, 0, "stale", ("freshness", "trips", 3_600.0)).await;
 
     serve(&cluster, &trips(4..5, 8.0), |trip| !trip.late).await;
-    let caused = Instant::now();
+    let triggered_at = Instant::now();
     let alerts = [
         ("drifts", LIVE, "trips__wind"),
         ("bad", LIVE, "version 1"),
@@ -155,15 +155,15 @@ async fn drift_bad_quality_and_stale_rows_are_told_and_so_are_their_ends() {
     ];
     let mut raised = Vec::new();
     for (rule, subject, part) in alerts {
-        let letter = told(&receiver, (rule, subject, "raised")).await;
-        assert!(letter.body["what"].as_str().unwrap().contains(part), "{letter:?}");
-        assert!(letter.is_signed);
-        raised.push(letter.id);
+        let notification = wait_for_notification(&receiver, (rule, subject, "raised")).await;
+        assert!(notification.body["what"].as_str().unwrap().contains(part), "{notification:?}");
+        assert!(notification.is_signed);
+        raised.push(notification.id);
     }
     assert!(
-        caused.elapsed() < Duration::from_secs(10),
+        triggered_at.elapsed() < Duration::from_secs(10),
         "{:?}",
-        caused.elapsed()
+        triggered_at.elapsed()
     );
 
     serve(&cluster, &trips(5..6, 0.0), |trip| trip.late).await;
@@ -172,41 +172,41 @@ async fn drift_bad_quality_and_stale_rows_are_told_and_so_are_their_ends() {
     new.at = i64::try_from(now.as_micros()).unwrap() - 1_000_000;
     world::push(&cluster, &[new]).await;
     for ((rule, subject, _), id) in alerts.into_iter().zip(raised) {
-        let end = told(&receiver, (rule, subject, "ended")).await;
+        let end = wait_for_notification(&receiver, (rule, subject, "ended")).await;
         assert_eq!(end.id, format!("{id}-end"));
     }
-    assert!(came(&receiver, ("lenient", VIEW, "raised")).await.is_empty());
-    assert!(came(&receiver, ("others", LIVE, "raised")).await.is_empty());
+    assert!(received(&receiver, ("lenient", VIEW, "raised")).await.is_empty());
+    assert!(received(&receiver, ("others", LIVE, "raised")).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn alerts_on_latency_and_errors_keep_their_ids_when_the_leader_is_killed_and_end_when_all_is_well() {
+async fn latency_and_error_alerts_keep_their_ids_across_leader_failure_and_resolve() {
     let (mut cluster, receiver) = start().await;
-    learn(&cluster, 3).await;
-    rule(&cluster, 0, "lenient", ("latency", "", 60.0)).await;
-    rule(&cluster, 0, "slow", ("latency", "live", 1e-6)).await;
-    rule(&cluster, 0, "failing", ("errors", PUSH, 0.5)).await;
+    train_and_deploy(&cluster, 3).await;
+    apply_rule(&cluster, 0, "lenient", ("latency", "", 60.0)).await;
+    apply_rule(&cluster, 0, "slow", ("latency", "live", 1e-6)).await;
+    apply_rule(&cluster, 0, "failing", ("errors", PUSH, 0.5)).await;
     let (slow, failing) = (("slow", LIVE, "raised"), ("failing", PUSHES, "raised"));
     let first = [
-        told_while(&receiver, slow, 1, async || predict(&cluster, 1).await).await,
-        told_while(&receiver, failing, 1, async || push_in_vain(&cluster, 2).await).await,
+        repeat_until_notified(&receiver, slow, 1, async || predict(&cluster, 1).await).await,
+        repeat_until_notified(&receiver, failing, 1, async || send_failing_pushes(&cluster, 2).await).await,
     ];
 
     // The next leader has seen none of these requests.
     let killed = leader(&cluster).await;
-    let known = [
-        came(&receiver, slow).await.len(),
-        came(&receiver, failing).await.len(),
+    let prior_count = [
+        received(&receiver, slow).await.len(),
+        received(&receiver, failing).await.len(),
     ];
     cluster.kill(killed).await;
-    for ((alert, first), known) in [slow, failing].into_iter().zip(first).zip(known) {
-        let again = told_while(&receiver, alert, known + 1, async || {}).await;
+    for ((alert, first), prior_count) in [slow, failing].into_iter().zip(first).zip(prior_count) {
+        let again = repeat_until_notified(&receiver, alert, prior_count + 1, async || {}).await;
         assert_eq!(again.id, first.id);
-        assert!(came(&receiver, (alert.0, alert.1, "ended")).await.is_empty());
+        assert!(received(&receiver, (alert.0, alert.1, "ended")).await.is_empty());
     }
 
-    let left = (killed + 1) % 3;
-    rule(&cluster, left, "slow", ("latency", "live", 60.0)).await;
+    let survivor = (killed + 1) % 3;
+    apply_rule(&cluster, survivor, "slow", ("latency", "live", 60.0)).await;
     let mut rows = keys(&trips(0..1, 0.0)[..1]);
     let values = world::values(&trips(0..1, 0.0)[..1]);
     rows.columns.extend(values);
@@ -215,32 +215,32 @@ async fn alerts_on_latency_and_errors_keep_their_ids_when_the_leader_is_killed_a
         rows: Some(rows),
         ..v1::PushRequest::default()
     };
-    let well = async || {
-        predict(&cluster, left).await;
+    let healthy_traffic = async || {
+        predict(&cluster, survivor).await;
         // A few may fail while groups elect their leaders.
-        drop(cluster.features(left).push(good.clone()).await);
+        drop(cluster.features(survivor).push(good.clone()).await);
     };
-    told_while(&receiver, ("slow", LIVE, "ended"), 1, &well).await;
-    told_while(&receiver, ("failing", PUSHES, "ended"), 1, &well).await;
-    assert!(came(&receiver, ("lenient", LIVE, "raised")).await.is_empty());
+    repeat_until_notified(&receiver, ("slow", LIVE, "ended"), 1, &healthy_traffic).await;
+    repeat_until_notified(&receiver, ("failing", PUSHES, "ended"), 1, &healthy_traffic).await;
+    assert!(received(&receiver, ("lenient", LIVE, "raised")).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn errors_of_the_last_minute_count_although_their_node_is_gone() {
+async fn recent_errors_still_count_after_their_node_dies() {
     let (mut cluster, receiver) = start().await;
     let other = (leader(&cluster).await + 1) % 3;
-    rule(&cluster, 0, "failing", ("errors", PUSH, 0.5)).await;
+    apply_rule(&cluster, 0, "failing", ("errors", PUSH, 0.5)).await;
     let failing = ("failing", PUSHES, "raised");
-    told_while(&receiver, failing, 1, async || {
-        push_in_vain(&cluster, other).await
+    repeat_until_notified(&receiver, failing, 1, async || {
+        send_failing_pushes(&cluster, other).await
     })
     .await;
     cluster.kill(other).await;
     // By the time the second alert arrives, the rules have been evaluated at least once without the node.
-    let gone = format!("node/n{}", other + 1);
+    let dead_node = format!("node/n{}", other + 1);
     for name in ["gone", "still-gone"] {
-        rule(&cluster, (other + 1) % 3, name, ("node", "", 0.0)).await;
-        told(&receiver, (name, &gone, "raised")).await;
+        apply_rule(&cluster, (other + 1) % 3, name, ("node", "", 0.0)).await;
+        wait_for_notification(&receiver, (name, &dead_node, "raised")).await;
     }
-    assert!(came(&receiver, ("failing", PUSHES, "ended")).await.is_empty());
+    assert!(received(&receiver, ("failing", PUSHES, "ended")).await.is_empty());
 }

@@ -15,13 +15,13 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use tonic::Code;
 
 use crate::serving::cluster::{Cluster, EVERY_NODE, until};
-use crate::serving::world::{self, BEGIN, DAY, Trip, inputs, keys, trips};
-use crate::serving::{learn, learnt, request};
+use crate::serving::world::{self, START, DAY, Trip, inputs, keys, trips};
+use crate::serving::{train_and_deploy, start_with_model, request};
 
 /// Enough rows for twelve chunks.
 const ROWS: usize = 12 * 1_024;
 /// A timestamp after all trips.
-const LATER: i64 = BEGIN + 40 * DAY;
+const LATER: i64 = START + 40 * DAY;
 
 /// Builds a file that cycles through the trips, with an as-of timestamp for each row.
 fn file(trips: &[Trip], rows: usize, at: impl Fn(usize) -> Option<i64>) -> Bytes {
@@ -76,7 +76,7 @@ async fn submit(
 }
 
 /// Polls a node until the job satisfies a condition.
-async fn job(cluster: &Cluster, node: usize, id: &str, is_there: impl Fn(&v1::Job) -> bool) -> v1::Job {
+async fn wait_for_job(cluster: &Cluster, node: usize, id: &str, condition: impl Fn(&v1::Job) -> bool) -> v1::Job {
     let get = v1::GetJobRequest { id: id.to_owned() };
     until("the job to reach the expected state", async || {
         let job = cluster
@@ -86,7 +86,7 @@ async fn job(cluster: &Cluster, node: usize, id: &str, is_there: impl Fn(&v1::Jo
             .ok()?
             .into_inner();
         assert_ne!(job.state(), v1::JobState::Failed, "{}", job.reason);
-        is_there(&job).then_some(job)
+        condition(&job).then_some(job)
     })
     .await
 }
@@ -97,7 +97,7 @@ fn has_succeeded(job: &v1::Job) -> bool {
 
 /// The rows of a finished job.
 async fn result(cluster: &Cluster, node: usize, job: &v1::Job) -> RecordBatch {
-    let mut whole = Vec::new();
+    let mut bytes = Vec::new();
     for part in &job.output {
         let request = v1::DownloadArtifactRequest {
             artifact: Some(part.clone()),
@@ -109,10 +109,10 @@ async fn result(cluster: &Cluster, node: usize, job: &v1::Job) -> RecordBatch {
             .unwrap()
             .into_inner();
         while let Some(part) = parts.message().await.unwrap() {
-            whole.extend_from_slice(&part.data);
+            bytes.extend_from_slice(&part.data);
         }
     }
-    let file = ParquetRecordBatchReaderBuilder::try_new(Bytes::from(whole)).unwrap();
+    let file = ParquetRecordBatchReaderBuilder::try_new(Bytes::from(bytes)).unwrap();
     let schema = Arc::clone(file.schema());
     let batches: Vec<RecordBatch> = file.build().unwrap().map(Result::unwrap).collect();
     concat_batches(&schema, &batches).unwrap()
@@ -126,26 +126,26 @@ fn numbers(rows: &RecordBatch, name: &str) -> arrow_array::Float64Array {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_row_gets_the_online_answer_although_the_coordinator_is_killed() {
+async fn every_row_matches_its_online_prediction_after_the_coordinator_is_killed() {
     // Each step of a chunk takes a second, so the job is not done before the node is killed.
     let mut cluster = Cluster::start_with_faults(3, (EVERY_NODE, "batch::step=sleep(1000)")).await;
-    learn(&cluster, 3).await;
+    train_and_deploy(&cluster, 3).await;
     let trips = trips(0..4, 0.0);
-    let odd = 7_000;
-    let rows = file(&trips, ROWS, |row| (row != odd).then_some(LATER));
+    let invalid_row = 7_000;
+    let rows = file(&trips, ROWS, |row| (row != invalid_row).then_some(LATER));
     let uploaded = upload(&cluster, rows).await;
     submit(&cluster, "night", uploaded, |_| ()).await.unwrap();
-    let begun = job(&cluster, 0, "night", |job| job.step > 0).await;
-    assert_eq!(begun.state(), v1::JobState::Running, "the job is still in progress");
-    let batch = begun.spec.unwrap().batch.unwrap();
+    let running = wait_for_job(&cluster, 0, "night", |job| job.step > 0).await;
+    assert_eq!(running.state(), v1::JobState::Running, "the job is still in progress");
+    let batch = running.spec.unwrap().batch.unwrap();
     assert_eq!(
         (batch.rows, batch.piece_rows, batch.version),
         (ROWS as u64, 1_024, 1)
     );
-    let coordinator: usize = begun.coordinator.trim_start_matches('n').parse().unwrap();
+    let coordinator: usize = running.coordinator.trim_start_matches('n').parse().unwrap();
     cluster.kill(coordinator - 1).await;
     let survivor = coordinator % 3;
-    let done = job(&cluster, survivor, "night", has_succeeded).await;
+    let done = wait_for_job(&cluster, survivor, "night", has_succeeded).await;
     assert!(done.epoch > 1, "another node resumed the job");
     assert_eq!((done.version, done.metrics["without_prediction"]), (1, 1.0));
 
@@ -167,35 +167,35 @@ async fn every_row_gets_the_online_answer_although_the_coordinator_is_killed() {
         numbers(&found, "prediction"),
         found.column_by_name("reason").unwrap(),
     );
-    for row in (0..ROWS).filter(|row| *row != odd) {
+    for row in (0..ROWS).filter(|row| *row != invalid_row) {
         let expected = online.predictions[row % trips.len()];
         assert_eq!(predictions.value(row).to_bits(), expected.to_bits(), "row {row}");
         assert!(predictions.is_valid(row) && reasons.is_null(row));
     }
-    assert!(predictions.is_null(odd));
-    let reason = reasons.as_string::<i32>().value(odd);
+    assert!(predictions.is_null(invalid_row));
+    let reason = reasons.as_string::<i32>().value(invalid_row);
     assert!(reason.contains("`event_time`"), "{reason}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_is_cancelled_stops_and_makes_room_and_a_repeat_finds_it() {
+async fn a_cancelled_job_frees_capacity_and_resubmitting_returns_it() {
     let cluster = Cluster::start_with_faults(1, (0, "batch::step=sleep(500)")).await;
-    learn(&cluster, 1).await;
+    train_and_deploy(&cluster, 1).await;
     let trips = trips(0..1, 0.0);
     let uploaded = upload(&cluster, file(&trips, ROWS, |_| Some(LATER))).await;
     submit(&cluster, "long", uploaded.clone(), |_| ()).await.unwrap();
-    let predicts = |job: &v1::Job| {
+    let is_predicting = |job: &v1::Job| {
         let progress = job.progress.as_ref();
         progress.is_some_and(|progress| progress.stage == "predicting" && progress.done > 0)
     };
-    job(&cluster, 0, "long", predicts).await;
+    wait_for_job(&cluster, 0, "long", is_predicting).await;
     let cancel = v1::GetJobRequest {
         id: "long".to_owned(),
     };
     cluster.training(0).cancel_job(cancel).await.unwrap();
     let short = upload(&cluster, file(&trips, 100, |_| Some(LATER))).await;
     submit(&cluster, "short", short, |_| ()).await.unwrap();
-    let done = job(&cluster, 0, "short", has_succeeded).await;
+    let done = wait_for_job(&cluster, 0, "short", has_succeeded).await;
     assert_eq!(result(&cluster, 0, &done).await.num_rows(), 100);
     let again = submit(&cluster, "long", uploaded.clone(), |_| ()).await.unwrap();
     assert_eq!(again.state(), v1::JobState::Cancelled);
@@ -204,14 +204,14 @@ async fn a_job_that_is_cancelled_stops_and_makes_room_and_a_repeat_finds_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn inputs_of_the_model_are_scored_as_they_are_and_a_bad_one_costs_its_row() {
-    let cluster = learnt(1, 1).await;
-    let some = &trips(1..2, 0.0)[..50];
-    let winds = some.iter().enumerate().map(|(row, trip)| match row {
+async fn raw_inputs_are_scored_directly_and_an_invalid_one_fails_only_its_row() {
+    let cluster = start_with_model(1, 1).await;
+    let sample = &trips(1..2, 0.0)[..50];
+    let winds = sample.iter().enumerate().map(|(row, trip)| match row {
         20 => "strong".to_owned(),
         _ => trip.wind.to_string(),
     });
-    let origins = some.iter().map(|trip| Some(trip.origin));
+    let origins = sample.iter().map(|trip| Some(trip.origin));
     let columns: [(&str, ArrayRef); 2] = [
         ("trips__wind", Arc::new(StringArray::from_iter_values(winds))),
         ("trips__origin", Arc::new(origins.collect::<StringArray>())),
@@ -221,9 +221,9 @@ async fn inputs_of_the_model_are_scored_as_they_are_and_a_bad_one_costs_its_row(
     submit(&cluster, "raw", uploaded, |batch| batch.raw = true)
         .await
         .unwrap();
-    let done = job(&cluster, 0, "raw", has_succeeded).await;
+    let done = wait_for_job(&cluster, 0, "raw", has_succeeded).await;
     let found = result(&cluster, 0, &done).await;
-    let online = cluster.serving(0).predict(request(inputs(some), true)).await;
+    let online = cluster.serving(0).predict(request(inputs(sample), true)).await;
     let online = online.unwrap().into_inner().predictions;
     let predictions = numbers(&found, "prediction");
     for row in (0..50).filter(|row| *row != 20) {
@@ -251,32 +251,32 @@ async fn inputs_of_the_model_are_scored_as_they_are_and_a_bad_one_costs_its_row(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_predicted_for_is_refused_at_once() {
-    let cluster = learnt(1, 1).await;
+async fn an_invalid_batch_prediction_is_rejected_on_submission() {
+    let cluster = start_with_model(1, 1).await;
     let trips = trips(0..1, 0.0);
     let good = upload(&cluster, file(&trips, 10, |_| Some(LATER))).await;
-    let refused = submit(&cluster, "a", good.clone(), |batch| {
+    let rejected = submit(&cluster, "a", good.clone(), |batch| {
         batch.deployment = "nothing".to_owned()
     })
     .await;
-    assert_eq!(refused.unwrap_err().code(), Code::NotFound);
+    assert_eq!(rejected.unwrap_err().code(), Code::NotFound);
     let missing = AsOf::AsOfColumn("landed".to_owned());
-    let refused = submit(&cluster, "a", good.clone(), |batch| batch.as_of = Some(missing))
+    let rejected = submit(&cluster, "a", good.clone(), |batch| batch.as_of = Some(missing))
         .await
         .unwrap_err();
-    assert!(refused.message().contains("`landed`"), "{refused}");
-    let refused = submit(&cluster, "a", good, |batch| batch.raw = true)
+    assert!(rejected.message().contains("`landed`"), "{rejected}");
+    let rejected = submit(&cluster, "a", good, |batch| batch.raw = true)
         .await
         .unwrap_err();
-    assert!(refused.message().contains("`trips__wind`"), "{refused}");
+    assert!(rejected.message().contains("`trips__wind`"), "{rejected}");
     let empty = upload(&cluster, file(&trips, 0, |_| None)).await;
-    let refused = submit(&cluster, "a", empty, |_| ()).await.unwrap_err();
-    assert!(refused.message().contains("no rows"), "{refused}");
+    let rejected = submit(&cluster, "a", empty, |_| ()).await.unwrap_err();
+    assert!(rejected.message().contains("no rows"), "{rejected}");
     let other = upload(&cluster, Bytes::from_static(b"trip,event_time\n")).await;
-    let refused = submit(&cluster, "a", other, |_| ()).await.unwrap_err();
+    let rejected = submit(&cluster, "a", other, |_| ()).await.unwrap_err();
     assert!(
-        refused.message().contains("not a readable Parquet file"),
-        "{refused}"
+        rejected.message().contains("not a readable Parquet file"),
+        "{rejected}"
     );
     let none = v1::GetJobRequest { id: "a".to_owned() };
     assert_eq!(
@@ -286,8 +286,8 @@ async fn what_cannot_be_predicted_for_is_refused_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_training_set_is_predicted_for_as_of_the_times_of_its_examples() {
-    let cluster = learnt(1, 1).await;
+async fn a_training_set_is_scored_as_of_its_example_timestamps() {
+    let cluster = start_with_model(1, 1).await;
     let spec = v1::JobSpec {
         dataset: "history".to_owned(),
         batch: Some(v1::BatchPrediction {
@@ -301,19 +301,19 @@ async fn a_training_set_is_predicted_for_as_of_the_times_of_its_examples() {
         spec: Some(spec),
     };
     cluster.training(0).submit_job(request).await.unwrap();
-    let done = job(&cluster, 0, "history", has_succeeded).await;
+    let done = wait_for_job(&cluster, 0, "history", has_succeeded).await;
     let found = result(&cluster, 0, &done).await;
     assert_eq!(found.num_rows() as i64, 4 * world::TRIPS_PER_DAY);
-    let some: Vec<usize> = (0..found.num_rows()).step_by(37).collect();
+    let sample: Vec<usize> = (0..found.num_rows()).step_by(37).collect();
     let trip = found.column_by_name("trip").unwrap().as_string::<i32>().clone();
-    let asked = found.column_by_name("asked").unwrap();
-    let asked = asked.as_primitive::<arrow_array::types::TimestampMicrosecondType>();
+    let timestamps = found.column_by_name("asked").unwrap();
+    let timestamps = timestamps.as_primitive::<arrow_array::types::TimestampMicrosecondType>();
     let key = |row: &usize| Kind::StringValue(trip.value(*row).to_owned());
     let online = v1::PredictRequest {
-        as_of_micros: some.iter().map(|row| asked.value(*row)).collect(),
+        as_of_micros: sample.iter().map(|row| timestamps.value(*row)).collect(),
         ..crate::serving::request(
             v1::Table {
-                columns: vec![world::column("trip", &some, key)],
+                columns: vec![world::column("trip", &sample, key)],
                 ..v1::Table::default()
             },
             false,
@@ -327,7 +327,7 @@ async fn a_training_set_is_predicted_for_as_of_the_times_of_its_examples() {
         .into_inner()
         .predictions;
     let predictions = numbers(&found, "prediction");
-    for (row, expected) in some.iter().zip(online) {
+    for (row, expected) in sample.iter().zip(online) {
         assert_eq!(predictions.value(*row).to_bits(), expected.to_bits(), "row {row}");
     }
 }

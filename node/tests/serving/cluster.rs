@@ -18,10 +18,10 @@ use tokio::process::{Child, Command};
 use tonic::transport::{Channel, Endpoint};
 
 /// Time limit for every condition that a test waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node number that injects the faults into every node.
-#[allow(dead_code, reason = "not every test that uses this file needs it")]
+#[check_size(dead_code, reason = "not every test that uses this file needs it")]
 pub(crate) const EVERY_NODE: usize = usize::MAX;
 
 /// A running cluster. Dropping it kills the processes.
@@ -50,7 +50,7 @@ impl Cluster {
     }
 
     /// Like `start`, with extra `covey start` options.
-    #[allow(dead_code, reason = "used by the external model tests")]
+    #[check_size(dead_code, reason = "used by the external model tests")]
     pub(crate) async fn start_with_options(count: usize, options: &'static [&'static str]) -> Self {
         Self::start_as(count, (0, ""), options).await
     }
@@ -67,13 +67,13 @@ impl Cluster {
             let (api, peer) = (ports::free_port(), ports::free_port());
             if number == 0 {
                 first_peer = peer;
-                let made = cluster
+                let init = cluster
                     .command("init", number)
                     .args(["--groups", "4"])
                     .status()
                     .await
                     .unwrap();
-                assert!(made.success());
+                assert!(init.success());
             }
             let mut command = cluster.command("start", number);
             command.args(["--api-listen", &format!("127.0.0.1:{api}")]);
@@ -84,9 +84,9 @@ impl Cluster {
             }
             let child = Some(command.spawn().unwrap());
             cluster.nodes.push(Node { child, api });
-            cluster.answers(number).await;
+            cluster.wait_until_reachable(number).await;
         }
-        cluster.is_settled(count).await;
+        cluster.wait_until_settled(count).await;
         cluster
     }
 
@@ -96,7 +96,7 @@ impl Cluster {
     }
 
     /// A node's client address.
-    #[allow(dead_code, reason = "used by the Triton and KServe client tests")]
+    #[check_size(dead_code, reason = "used by the Triton and KServe client tests")]
     pub(crate) fn address(&self, node: usize) -> String {
         format!("127.0.0.1:{}", self.nodes[node].api)
     }
@@ -127,15 +127,15 @@ impl Cluster {
             .connect_lazy()
     }
 
-    fn command(&self, verb: &str, number: usize) -> Command {
-        let folder: PathBuf = self.dir.path().join(format!("node-{}", number + 1));
+    fn command(&self, subcommand: &str, number: usize) -> Command {
+        let directory: PathBuf = self.dir.path().join(format!("node-{}", number + 1));
         let log = File::options()
             .create(true)
             .append(true)
-            .open(folder.with_extension("log"))
+            .open(directory.with_extension("log"))
             .unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-        command.arg(verb).arg("--data-dir").arg(folder).kill_on_drop(true);
+        command.arg(subcommand).arg("--data-dir").arg(directory).kill_on_drop(true);
         if [number, EVERY_NODE].contains(&self.faults.0) {
             command.env("FAILPOINTS", self.faults.1);
         }
@@ -146,7 +146,7 @@ impl Cluster {
         command
     }
 
-    async fn answers(&self, node: usize) {
+    async fn wait_until_reachable(&self, node: usize) {
         let client = ClusterClient::new(self.channel(node));
         until("a node to respond", async || {
             client
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     /// Waits until replica placement has settled, so that joining nodes do not disturb the test.
-    async fn is_settled(&self, count: usize) {
+    async fn wait_until_settled(&self, count: usize) {
         let client = ClusterClient::new(self.channel(0));
         until("the groups to settle", async || {
             let status = client
@@ -193,13 +193,13 @@ impl Drop for Cluster {
     }
 }
 
-/// Polls until `look` returns a value; panics after [`PATIENCE`].
-pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMut() -> F) -> T {
-    let mut looks = tokio::time::interval(Duration::from_millis(100));
-    let found = tokio::time::timeout(PATIENCE, async {
+/// Polls until `poll` returns a value; panics after [`WAIT_TIMEOUT`].
+pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut poll: impl FnMut() -> F) -> T {
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    let found = tokio::time::timeout(WAIT_TIMEOUT, async {
         loop {
-            looks.tick().await;
-            if let Some(found) = look().await {
+            ticks.tick().await;
+            if let Some(found) = poll().await {
                 return found;
             }
         }

@@ -8,14 +8,14 @@ use tokio::process::Command;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, keys, trips};
-use crate::serving::{learnt, request};
+use crate::serving::{start_with_model, request};
 
 const MANUAL: &str = include_str!("../../../docs/operations/cost.md");
 
-async fn covey_cost(cluster: &Cluster, more: &[&str]) -> Output {
+async fn covey_cost(cluster: &Cluster, extra_args: &[&str]) -> Output {
     let endpoint = format!("http://{}", cluster.address(0));
     let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-    command.args(["cost", "--endpoint", &endpoint]).args(more);
+    command.args(["cost", "--endpoint", &endpoint]).args(extra_args);
     command.output().await.unwrap()
 }
 
@@ -43,8 +43,8 @@ fn line<'a>(costs: &'a Json, kind: &str, name: &str) -> &'a Json {
     found.unwrap_or_else(|| panic!("no {kind} {name} in {costs:#}"))
 }
 
-fn whole(line: &Json, figure: &str) -> u64 {
-    line[figure].as_u64().unwrap()
+fn integer_field(line: &Json, field: &str) -> u64 {
+    line[field].as_u64().unwrap()
 }
 
 fn idle(costs: &Json) -> Vec<&str> {
@@ -53,7 +53,7 @@ fn idle(costs: &Json) -> Vec<&str> {
 }
 
 /// Assigns owners to the view and the service, and declares an unused view.
-async fn own(cluster: &Cluster) {
+async fn assign_owners(cluster: &Cluster) {
     let catalog = cluster
         .features(0)
         .get_catalog(v1::GetCatalogRequest::default())
@@ -75,23 +75,23 @@ async fn own(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn costs_are_counted_once_by_model_view_and_team_and_priced_and_what_is_idle_is_named() {
-    let mut cluster = learnt(3, 2).await;
-    own(&cluster).await;
+async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_listed() {
+    let mut cluster = start_with_model(3, 2).await;
+    assign_owners(&cluster).await;
     world::deploy(&cluster, "spare", (1, 1)).await;
     let before = costs(&cluster).await;
-    let unasked = [
+    let unused = [
         "deployment/live",
         "deployment/spare",
         "model/delay",
         "view/unused",
     ];
-    assert_eq!(idle(&before), unasked);
+    assert_eq!(idle(&before), unused);
 
     // One node has no replica and forwards its requests.
-    for (number, some) in trips(0..1, 0.0).chunks(20).enumerate() {
+    for (number, chunk) in trips(0..1, 0.0).chunks(20).enumerate() {
         let mut serving = cluster.serving(number % 3);
-        serving.predict(request(keys(some), false)).await.unwrap();
+        serving.predict(request(keys(chunk), false)).await.unwrap();
     }
     let new = trips(4..5, 0.0);
     world::push(&cluster, &new).await;
@@ -99,43 +99,43 @@ async fn costs_are_counted_once_by_model_view_and_team_and_priced_and_what_is_id
     assert_eq!(idle(&after), ["deployment/spare", "view/unused"]);
 
     let model = line(&after, "model", "delay");
-    let moved = (whole(model, "requests"), whole(model, "bytes_moved"));
+    let moved = (integer_field(model, "requests"), integer_field(model, "bytes_moved"));
     assert_eq!(moved, (10, 200 * 3 * 8), "two inputs and one output for each row");
     let (earlier, view) = (line(&before, "view", "trips"), line(&after, "view", "trips"));
-    let more = |figure| whole(view, figure) - whole(earlier, figure);
+    let delta = |field| integer_field(view, field) - integer_field(earlier, field);
     let pushed: u64 = new.iter().map(|trip| trip.id.len() as u64 + 3 + 4 * 8).sum();
     assert_eq!(
-        (more("requests"), more("bytes_moved")),
+        (delta("requests"), delta("bytes_moved")),
         (10 + 1, 200 * (8 + 3) + pushed)
     );
-    assert!(more("bytes_stored") > 2 * pushed, "a quorum has the rows: {view}");
-    for used in [model, view, line(&after, "rest", "")] {
-        assert!(used["processor_seconds"].as_f64().unwrap() > 0.0, "{used}");
-        assert!(whole(used, "bytes_stored") > 0, "{used}");
+    assert!(delta("bytes_stored") > 2 * pushed, "a quorum has the rows: {view}");
+    for usage in [model, view, line(&after, "rest", "")] {
+        assert!(usage["processor_seconds"].as_f64().unwrap() > 0.0, "{usage}");
+        assert!(integer_field(usage, "bytes_stored") > 0, "{usage}");
     }
-    assert_eq!(whole(line(&after, "view", "unused"), "bytes_stored"), 0);
-    let set = whole(line(&after, "dataset", "history"), "bytes_stored");
-    let stored = |team| whole(line(&after, "team", team), "bytes_stored");
+    assert_eq!(integer_field(line(&after, "view", "unused"), "bytes_stored"), 0);
+    let set = integer_field(line(&after, "dataset", "history"), "bytes_stored");
+    let stored = |team| integer_field(line(&after, "team", team), "bytes_stored");
     assert!(set > 0);
-    assert_eq!(stored("risk"), whole(model, "bytes_stored") + set);
-    assert_eq!(stored("weather"), whole(view, "bytes_stored"));
+    assert_eq!(stored("risk"), integer_field(model, "bytes_stored") + set);
+    assert_eq!(stored("weather"), integer_field(view, "bytes_stored"));
 
     prices_give_an_estimate(&cluster).await;
     cluster.kill(2).await;
-    let without = until("the groups to have leaders", async || {
+    let degraded = until("the groups to have leaders", async || {
         let output = covey_cost(&cluster, &["--output", "json"]).await;
         output.status.success().then_some(output)
     })
     .await;
-    assert!(String::from_utf8_lossy(&without.stderr).contains("node n3 is away"));
-    assert!(idle(&json(&without)).is_empty());
+    assert!(String::from_utf8_lossy(&degraded.stderr).contains("node n3 is away"));
+    assert!(idle(&json(&degraded)).is_empty());
 }
 
 async fn prices_give_an_estimate(cluster: &Cluster) {
     let per_month = |line: &Json| line["per_month"].as_f64().unwrap();
     let by_bytes = json(&with_prices(cluster, "stored_gib_month: 1073741824", "json").await);
     let view = line(&by_bytes, "view", "trips");
-    assert!((per_month(view) - whole(view, "bytes_stored") as f64).abs() < 0.5);
+    assert!((per_month(view) - integer_field(view, "bytes_stored") as f64).abs() < 0.5);
 
     for prices in ["cpu_hour: 1", "processor_hour: 1"] {
         let by_cpu = json(&with_prices(cluster, prices, "json").await);
@@ -163,11 +163,11 @@ async fn prices_give_an_estimate(cluster: &Cluster) {
         ("moved_gib: -1", "`moved_gib` is -1"),
         ("gpu_hour: 2", "gpu_hour"),
     ] {
-        let refused = with_prices(cluster, prices, "table").await;
-        assert_eq!(refused.status.code(), Some(2));
+        let rejected = with_prices(cluster, prices, "table").await;
+        assert_eq!(rejected.status.code(), Some(2));
         assert!(
-            String::from_utf8_lossy(&refused.stderr).contains(part),
-            "{refused:?}"
+            String::from_utf8_lossy(&rejected.stderr).contains(part),
+            "{rejected:?}"
         );
     }
 }

@@ -3,12 +3,12 @@
 use covey_proto::v1;
 
 use crate::serving::cluster::{Cluster, until};
-use crate::serving::world::{self, BEGIN, DAY, Trip, keys, trips};
-use crate::serving::{learnt, request};
+use crate::serving::world::{self, START, DAY, Trip, keys, trips};
+use crate::serving::{start_with_model, request};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drift_is_counted_once_and_leads_to_a_better_champion() {
-    let cluster = learnt(1, 2).await;
+    let cluster = start_with_model(1, 2).await;
     watch(&cluster).await;
     // The data changes: the wind is stronger, and so is the limit above which a trip is late.
     let changed = trips(4..7, 8.0);
@@ -23,11 +23,11 @@ async fn drift_is_counted_once_and_leads_to_a_better_champion() {
     let reports = reports(&cluster).await;
     let rows: Vec<(i64, u64)> = reports
         .iter()
-        .map(|report| ((report.window_start_micros - BEGIN) / DAY, report.rows))
+        .map(|report| ((report.window_start_micros - START) / DAY, report.rows))
         .collect();
     assert_eq!(rows, [(4, 200), (5, 200), (6, 200)]);
     assert!(reports.iter().all(|report| report.drifted), "{reports:?}");
-    labels_tell_how_good_the_predictions_were(&cluster, &changed).await;
+    labels_measure_prediction_quality(&cluster, &changed).await;
     an_alert_has_started_the_pipeline(&cluster).await;
 }
 
@@ -54,12 +54,12 @@ async fn watch(cluster: &Cluster) {
 }
 
 async fn serve(cluster: &Cluster, trips: &[Trip]) {
-    let asked = v1::PredictRequest {
+    let predict_request = v1::PredictRequest {
         as_of_micros: trips.iter().map(|trip| trip.at + 1).collect(),
         ids: trips.iter().map(|trip| trip.id.clone()).collect(),
         ..request(keys(trips), false)
     };
-    cluster.serving(0).predict(asked).await.unwrap();
+    cluster.serving(0).predict(predict_request).await.unwrap();
 }
 
 async fn flush(cluster: &Cluster) {
@@ -82,7 +82,7 @@ async fn reports(cluster: &Cluster) -> Vec<v1::DriftReport> {
         .reports
 }
 
-async fn labels_tell_how_good_the_predictions_were(cluster: &Cluster, served: &[Trip]) {
+async fn labels_measure_prediction_quality(cluster: &Cluster, served: &[Trip]) {
     let label = |trip: &Trip| v1::Label {
         id: trip.id.clone(),
         label: f64::from(u8::from(trip.late)),
@@ -171,5 +171,5 @@ async fn an_alert_has_started_the_pipeline(cluster: &Cluster) {
         "{run:?}"
     );
     assert!(run.candidate_metric < run.champion_metric, "{run:?}");
-    world::ready(cluster, "live", (2, 2)).await;
+    world::wait_until_ready(cluster, "live", (2, 2)).await;
 }

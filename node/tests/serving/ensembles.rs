@@ -15,10 +15,10 @@ use tonic::Code;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, keys, trips};
-use crate::serving::{learnt, request};
+use crate::serving::{start_with_model, request};
 
 /// Trains a second model whose predictions differ from those of `delay`.
-pub(crate) async fn learn_other(cluster: &Cluster) {
+pub(crate) async fn train_other(cluster: &Cluster) {
     let version = world::train_model(cluster, "other", "other", (0.000_1, "champion")).await;
     assert_eq!(version, 1);
 }
@@ -60,20 +60,20 @@ pub(crate) async fn deploy(cluster: &Cluster, spec: v1::DeploymentSpec) {
         let listed = cluster.serving(0).list_deployments(request).await;
         let found = listed.ok()?.into_inner().deployments.pop()?;
         let is_ready = |replica: &&v1::Replica| replica.state == "ready" && replica.revision >= revision;
-        let wanted = found.spec.as_ref()?.replicas as usize;
-        (found.replicas.iter().filter(is_ready).count() == wanted).then_some(())
+        let desired = found.spec.as_ref()?.replicas as usize;
+        (found.replicas.iter().filter(is_ready).count() == desired).then_some(())
     })
     .await;
 }
 
 /// Requests a deployment's predictions for these trips by join key.
-async fn ask(cluster: &Cluster, (node, deployment): (usize, &str), trips: &[Trip]) -> v1::PredictReply {
-    let asked = v1::PredictRequest {
+async fn predict_by_key(cluster: &Cluster, (node, deployment): (usize, &str), trips: &[Trip]) -> v1::PredictReply {
+    let predict_request = v1::PredictRequest {
         deployment: deployment.to_owned(),
         return_features: true,
         ..request(keys(trips), false)
     };
-    cluster.serving(node).predict(asked).await.unwrap().into_inner()
+    cluster.serving(node).predict(predict_request).await.unwrap().into_inner()
 }
 
 fn switch(value: &str) -> v1::Ensemble {
@@ -105,21 +105,21 @@ pub(crate) fn average(weight: f64) -> v1::Ensemble {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn models_are_switched_between_and_averaged_over_one_read() {
-    let cluster = learnt(2, 2).await;
-    learn_other(&cluster).await;
+    let cluster = start_with_model(2, 2).await;
+    train_other(&cluster).await;
     world::deploy_model(&cluster, "reference", "other", (2, 1)).await;
     deploy(&cluster, spec("by-origin", switch("JFK"))).await;
     deploy(&cluster, spec("mean", average(3.0))).await;
-    let some = &trips(1..2, 0.0)[..30];
+    let sample = &trips(1..2, 0.0)[..30];
     for node in [0, 1] {
-        let one = ask(&cluster, (node, "live"), some).await;
-        let two = ask(&cluster, (node, "reference"), some).await;
+        let one = predict_by_key(&cluster, (node, "live"), sample).await;
+        let two = predict_by_key(&cluster, (node, "reference"), sample).await;
         assert_ne!(one.predictions, two.predictions);
 
-        let switched = ask(&cluster, (node, "by-origin"), some).await;
+        let switched = predict_by_key(&cluster, (node, "by-origin"), sample).await;
         let by: Vec<&str> = switched.answered_by.iter().map(|by| by.model.as_str()).collect();
         assert_eq!(by, ["delay", "other"]);
-        for (row, trip) in some.iter().enumerate() {
+        for (row, trip) in sample.iter().enumerate() {
             let (model, expected) = match trip.origin {
                 "JFK" => (1, &two),
                 _ => (0, &one),
@@ -132,21 +132,21 @@ async fn models_are_switched_between_and_averaged_over_one_read() {
             "all models see the same features"
         );
 
-        let mean = ask(&cluster, (node, "mean"), some).await;
+        let mean = predict_by_key(&cluster, (node, "mean"), sample).await;
         assert_eq!((mean.answered_by.len(), mean.answered.len()), (2, 0));
-        for row in 0..some.len() {
+        for row in 0..sample.len() {
             let expected = (one.predictions[row] + 3.0 * two.predictions[row]) / 4.0;
             assert!((mean.predictions[row] - expected).abs() < 1e-12, "row {row}");
         }
     }
-    let from_jfk: Vec<Trip> = some.iter().filter(|trip| trip.origin == "JFK").cloned().collect();
-    let only = ask(&cluster, (0, "by-origin"), &from_jfk).await;
+    let from_jfk: Vec<Trip> = sample.iter().filter(|trip| trip.origin == "JFK").cloned().collect();
+    let only = predict_by_key(&cluster, (0, "by-origin"), &from_jfk).await;
     assert_eq!((only.model.as_str(), only.version), ("other", 1));
     assert!(only.answered_by.is_empty() && only.answered.is_empty());
-    an_answer_is_an_input(&cluster, some).await;
-    what_was_served_is_counted_by_model(&cluster).await;
-    a_client_asks_for_the_version_of_the_deployment(&cluster, &from_jfk[0]).await;
-    an_alias_in_use_stays(&cluster).await;
+    an_output_feeds_the_next_model(&cluster, sample).await;
+    served_rows_are_counted_by_model(&cluster).await;
+    a_client_requests_the_deployments_version(&cluster, &from_jfk[0]).await;
+    an_alias_in_use_cannot_be_removed(&cluster).await;
 }
 
 /// A LightGBM model that predicts 1 for a risk of up to 0.5, and 2 otherwise.
@@ -157,7 +157,7 @@ const VERDICT: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\n
     parameters:\n[boosting: gbdt]\nend of parameters\n\npandas_categorical:null\n";
 
 /// One model's output is the input of the next, which reads no features itself.
-async fn an_answer_is_an_input(cluster: &Cluster, some: &[Trip]) {
+async fn an_output_feeds_the_next_model(cluster: &Cluster, sample: &[Trip]) {
     let part = v1::UploadArtifactRequest {
         name: "verdict.txt".to_owned(),
         data: VERDICT.into(),
@@ -184,8 +184,8 @@ async fn an_answer_is_an_input(cluster: &Cluster, some: &[Trip]) {
         ..spec("verdict", chain)
     };
     deploy(cluster, verdict).await;
-    let risks = ask(cluster, (0, "live"), some).await.predictions;
-    let reply = ask(cluster, (1, "verdict"), some).await;
+    let risks = predict_by_key(cluster, (0, "live"), sample).await.predictions;
+    let reply = predict_by_key(cluster, (1, "verdict"), sample).await;
     let expected: Vec<f64> = risks
         .iter()
         .map(|risk| if *risk <= 0.5 { 1.0 } else { 2.0 })
@@ -199,26 +199,26 @@ async fn an_answer_is_an_input(cluster: &Cluster, some: &[Trip]) {
 }
 
 /// Drift monitoring and labels attribute each row to the model that served it.
-async fn what_was_served_is_counted_by_model(cluster: &Cluster) {
-    let asked = trips(2..3, 0.0);
-    let before = counted(cluster).await;
+async fn served_rows_are_counted_by_model(cluster: &Cluster) {
+    let served = trips(2..3, 0.0);
+    let before = rows_by_model(cluster).await;
     let predict = v1::PredictRequest {
         deployment: "by-origin".to_owned(),
-        ids: asked.iter().map(|trip| trip.id.clone()).collect(),
-        ..request(keys(&asked), false)
+        ids: served.iter().map(|trip| trip.id.clone()).collect(),
+        ..request(keys(&served), false)
     };
     cluster.serving(0).predict(predict).await.unwrap();
-    let after = counted(cluster).await;
-    let jfk = asked.iter().filter(|trip| trip.origin == "JFK").count() as u64;
-    let more = |model: &str| after[model] - before.get(model).copied().unwrap_or(0);
-    assert_eq!((more("other"), more("delay")), (jfk, asked.len() as u64 - jfk));
+    let after = rows_by_model(cluster).await;
+    let jfk = served.iter().filter(|trip| trip.origin == "JFK").count() as u64;
+    let delta = |model: &str| after[model] - before.get(model).copied().unwrap_or(0);
+    assert_eq!((delta("other"), delta("delay")), (jfk, served.len() as u64 - jfk));
     let label = |trip: &Trip| v1::Label {
         id: trip.id.clone(),
         label: f64::from(u8::from(trip.late)),
     };
     let labels = v1::RecordLabelsRequest {
         deployment: "by-origin".to_owned(),
-        labels: asked.iter().map(label).collect(),
+        labels: served.iter().map(label).collect(),
         ..v1::RecordLabelsRequest::default()
     };
     let joined = cluster
@@ -227,7 +227,7 @@ async fn what_was_served_is_counted_by_model(cluster: &Cluster) {
         .await
         .unwrap()
         .into_inner();
-    assert_eq!((joined.joined, joined.unmatched), (asked.len() as u64, 0));
+    assert_eq!((joined.joined, joined.unmatched), (served.len() as u64, 0));
     let request = v1::ListDriftRequest {
         deployment: "by-origin".to_owned(),
     };
@@ -237,12 +237,12 @@ async fn what_was_served_is_counted_by_model(cluster: &Cluster) {
         .await
         .unwrap()
         .into_inner();
-    let of_other = outcomes.windows.iter().filter(|window| window.model == "other");
-    assert_eq!(of_other.map(|window| window.labels).sum::<u64>(), jfk);
+    let other_windows = outcomes.windows.iter().filter(|window| window.model == "other");
+    assert_eq!(other_windows.map(|window| window.labels).sum::<u64>(), jfk);
 }
 
 /// The rows that drift monitoring has counted for the deployment `by-origin`, by model.
-async fn counted(cluster: &Cluster) -> BTreeMap<String, u64> {
+async fn rows_by_model(cluster: &Cluster) -> BTreeMap<String, u64> {
     let flush = v1::FlushDriftRequest {
         deployment: "by-origin".to_owned(),
     };
@@ -259,7 +259,7 @@ async fn counted(cluster: &Cluster) -> BTreeMap<String, u64> {
 }
 
 /// The response may carry a different version than requested, because another model served the row.
-async fn a_client_asks_for_the_version_of_the_deployment(cluster: &Cluster, from_jfk: &Trip) {
+async fn a_client_requests_the_deployments_version(cluster: &Cluster, from_jfk: &Trip) {
     let job = ("other", "other-again");
     assert_eq!(
         world::train_model(cluster, job.0, job.1, (0.000_2, "champion")).await,
@@ -267,14 +267,14 @@ async fn a_client_asks_for_the_version_of_the_deployment(cluster: &Cluster, from
     );
     let one = std::slice::from_ref(from_jfk);
     until("the new version to serve", async || {
-        let reply = ask(cluster, (0, "by-origin"), one).await;
+        let reply = predict_by_key(cluster, (0, "by-origin"), one).await;
         (reply.version == 2).then_some(())
     })
     .await;
     let address = format!("http://{}", cluster.address(0));
     let mut client = GrpcInferenceServiceClient::connect(address).await.unwrap();
     let mut versions = Vec::new();
-    for wanted in ["1", "9"] {
+    for version in ["1", "9"] {
         let contents = InferTensorContents {
             bytes_contents: vec![from_jfk.id.clone().into()],
             ..InferTensorContents::default()
@@ -288,18 +288,18 @@ async fn a_client_asks_for_the_version_of_the_deployment(cluster: &Cluster, from
         };
         let request = ModelInferRequest {
             model_name: "by-origin".to_owned(),
-            model_version: wanted.to_owned(),
+            model_version: version.to_owned(),
             inputs: vec![trip],
             ..ModelInferRequest::default()
         };
-        let answer = client.model_infer(request).await;
-        versions.push(answer.map(|answer| answer.into_inner().model_version));
+        let response = client.model_infer(request).await;
+        versions.push(response.map(|response| response.into_inner().model_version));
     }
     assert_eq!(versions.remove(0).unwrap(), "2");
     assert_eq!(versions.remove(0).unwrap_err().code(), Code::NotFound);
 }
 
-async fn an_alias_in_use_stays(cluster: &Cluster) {
+async fn an_alias_in_use_cannot_be_removed(cluster: &Cluster) {
     cluster
         .serving(0)
         .remove_deployment(v1::RemoveDeploymentRequest {
@@ -307,20 +307,20 @@ async fn an_alias_in_use_stays(cluster: &Cluster) {
         })
         .await
         .unwrap();
-    let take_away = v1::SetAliasRequest {
+    let remove_alias = v1::SetAliasRequest {
         model: "other".to_owned(),
         alias: "champion".to_owned(),
         ..v1::SetAliasRequest::default()
     };
-    let refused = cluster.registry(0).set_alias(take_away).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert!(refused.message().contains("`by-origin`"), "{}", refused.message());
+    let error = cluster.registry(0).set_alias(remove_alias).await.unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    assert!(error.message().contains("`by-origin`"), "{}", error.message());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_fit_together_is_refused_by_its_field() {
-    let cluster = learnt(1, 1).await;
-    learn_other(&cluster).await;
+async fn an_inconsistent_ensemble_is_rejected_with_the_offending_field() {
+    let cluster = start_with_model(1, 1).await;
+    train_other(&cluster).await;
     let step = v1::Ensemble {
         steps: vec![Step {
             input: "risk".to_owned(),
@@ -332,33 +332,33 @@ async fn what_does_not_fit_together_is_refused_by_its_field() {
     unknown.fallback = Some(Fallback {
         answer: Some(Answer::Member(member("nobody").unwrap())),
     });
-    let mut elsewhere = switch("JFK");
-    if let Some(Choice::Switch(switch)) = &mut elsewhere.choice {
+    let mut unknown_feature = switch("JFK");
+    if let Some(Choice::Switch(switch)) = &mut unknown_feature.choice {
         switch.feature = "trips__colour".to_owned();
     }
-    let improbable = v1::Ensemble {
+    let out_of_range = v1::Ensemble {
         fallback: Some(Fallback {
             answer: Some(Answer::Value(7.0)),
         }),
         ..v1::Ensemble::default()
     };
-    for (ensemble, told) in [
+    for (ensemble, expected) in [
         (
             step,
             "ensemble.steps[0].input is invalid: no later model reads `risk`",
         ),
         (unknown, "ensemble.fallback.member is invalid: "),
         (
-            elsewhere,
+            unknown_feature,
             "ensemble.switch.feature is invalid: neither feature service `delay`",
         ),
         (
-            improbable,
+            out_of_range,
             "ensemble.fallback.value is invalid: 7 is not a probability",
         ),
     ] {
-        let refused = declare(&cluster, spec("odd", ensemble)).await.unwrap_err();
-        assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
-        assert!(refused.message().starts_with(told), "{}", refused.message());
+        let error = declare(&cluster, spec("odd", ensemble)).await.unwrap_err();
+        assert_eq!(error.code(), Code::InvalidArgument, "{error:?}");
+        assert!(error.message().starts_with(expected), "{}", error.message());
     }
 }

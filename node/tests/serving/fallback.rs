@@ -8,15 +8,15 @@ use tonic::Code;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::ensembles::{deploy, spec};
-use crate::serving::world::{BEGIN, DAY, inputs, keys, trips};
-use crate::serving::{learn, request};
+use crate::serving::world::{START, DAY, inputs, keys, trips};
+use crate::serving::{train_and_deploy, request};
 
 const HOUR: i64 = DAY / 24;
 
 /// A node with these faults and the deployment `careful`, whose fallback is 0.25.
 async fn with_constant_fallback(faults: &'static str, replicas: u32) -> Cluster {
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
-    learn(&cluster, 1).await;
+    train_and_deploy(&cluster, 1).await;
     let value = v1::Ensemble {
         fallback: Some(Fallback {
             answer: Some(Answer::Value(0.25)),
@@ -54,53 +54,53 @@ async fn the_fallback_responds_while_a_normally_fast_model_blocks_on_every_repli
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_fallback_answers_when_the_model_fails_or_is_too_late() {
+async fn the_fallback_responds_when_the_model_fails_or_times_out() {
     let faults = "serving::score=1*off->1*panic->1*off->1*sleep(2000)->off";
     let cluster = with_constant_fallback(faults, 1).await;
-    let some = &trips(0..1, 0.0)[..3];
-    let asked = || v1::PredictRequest {
+    let sample = &trips(0..1, 0.0)[..3];
+    let predict_request = || v1::PredictRequest {
         deployment: "careful".to_owned(),
-        ..request(inputs(some), true)
+        ..request(inputs(sample), true)
     };
-    let first = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
+    let first = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
     assert_eq!((first.model.as_str(), first.fallback), ("delay", false));
-    let second = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
+    let second = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
     assert_eq!((second.model.as_str(), second.fallback), ("", true));
     assert_eq!(second.predictions, [0.25; 3]);
     let again = until("the model to respond again", async || {
-        let reply = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
+        let reply = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
         (!reply.fallback).then_some(reply)
     })
     .await;
     assert_eq!(again.predictions, first.predictions);
-    let mut hurried = tonic::Request::new(asked());
-    hurried.set_timeout(Duration::from_millis(500));
-    let late = cluster.serving(0).predict(hurried).await.unwrap().into_inner();
+    let mut short_deadline = tonic::Request::new(predict_request());
+    short_deadline.set_timeout(Duration::from_millis(500));
+    let late = cluster.serving(0).predict(short_deadline).await.unwrap().into_inner();
     assert_eq!((late.fallback, late.predictions), (true, vec![0.25; 3]));
-    let wrong = v1::PredictRequest {
+    let invalid = v1::PredictRequest {
         deployment: "careful".to_owned(),
-        ..request(keys(some), true)
+        ..request(keys(sample), true)
     };
-    let refused = cluster.serving(0).predict(wrong).await.unwrap_err();
+    let error = cluster.serving(0).predict(invalid).await.unwrap_err();
     assert_eq!(
-        refused.code(),
+        error.code(),
         Code::InvalidArgument,
         "an invalid request has no fallback"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_the_fallback_answers_count_in_the_windows_of_the_monitor() {
+async fn fallback_rows_count_in_the_monitors_windows() {
     // The first call goes to the deployment's primary model.
     let cluster = Cluster::start_with_faults(1, (0, "serving::call=1*panic->off")).await;
-    learn(&cluster, 1).await;
-    let before = v1::ensemble::Member {
+    train_and_deploy(&cluster, 1).await;
+    let member = v1::ensemble::Member {
         model: "delay".to_owned(),
         target: Some(v1::ensemble::member::Target::Version(1)),
     };
     let ensemble = v1::Ensemble {
         fallback: Some(Fallback {
-            answer: Some(Answer::Member(before)),
+            answer: Some(Answer::Member(member)),
         }),
         ..v1::Ensemble::default()
     };
@@ -123,13 +123,13 @@ async fn rows_that_the_fallback_answers_count_in_the_windows_of_the_monitor() {
         monitor: Some(monitor),
     };
     cluster.monitoring(0).apply_monitor(monitor).await.unwrap();
-    let asked = v1::PredictRequest {
+    let predict_request = v1::PredictRequest {
         deployment: "careful".to_owned(),
-        as_of_micros: vec![BEGIN + 5 * HOUR + HOUR / 2],
+        as_of_micros: vec![START + 5 * HOUR + HOUR / 2],
         ..request(inputs(&trips(0..1, 0.0)[..3]), true)
     };
-    let answered = cluster.serving(0).predict(asked).await.unwrap().into_inner();
-    assert!(answered.fallback && answered.version == 1, "{answered:?}");
+    let reply = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
+    assert!(reply.fallback && reply.version == 1, "{reply:?}");
     let deployment = "careful".to_owned();
     let flush = v1::FlushDriftRequest {
         deployment: deployment.clone(),
@@ -145,6 +145,6 @@ async fn rows_that_the_fallback_answers_count_in_the_windows_of_the_monitor() {
         .reports;
     let windows = reports
         .iter()
-        .map(|report| (report.window_start_micros - BEGIN, report.rows));
+        .map(|report| (report.window_start_micros - START, report.rows));
     assert_eq!(windows.collect::<Vec<_>>(), [(5 * HOUR, 3)]);
 }

@@ -13,33 +13,33 @@ use tonic::{Code, Request};
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, inputs, trips};
-use crate::serving::{learn, learnt, request};
+use crate::serving::{train_and_deploy, start_with_model, request};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_model_that_panics_fails_one_request_and_its_replica_goes_on() {
+async fn a_model_panic_fails_one_request_and_the_replica_keeps_serving() {
     // Three calls panic: the first, the third (a batch of three rows), and the retry of that batch's second row.
     let faults = "serving::call=1*panic->1*off->1*panic->1*off->1*panic->off;serving::explain=1*panic->off";
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
-    learn(&cluster, 1).await;
-    let asked = || request(inputs(&trips(0..1, 0.0)[..1]), true);
-    let failed = cluster.serving(0).predict(asked()).await.unwrap_err();
+    train_and_deploy(&cluster, 1).await;
+    let predict_request = || request(inputs(&trips(0..1, 0.0)[..1]), true);
+    let failed = cluster.serving(0).predict(predict_request()).await.unwrap_err();
     assert_eq!(failed.code(), Code::Internal);
     let expected = "version 1 of model `delay` failed: it panicked";
     assert!(failed.message().contains(expected), "{}", failed.message());
-    let answered = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
-    assert_eq!(answered.predictions.len(), 1);
+    let served = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+    assert_eq!(served.predictions.len(), 1);
     assert_eq!(replicas(&cluster).await[0].restarts, 0);
-    let each = v1::PredictRequest {
+    let per_row = v1::PredictRequest {
         row_by_row: true,
         ..request(inputs(&trips(1..2, 0.0)[..3]), true)
     };
-    let each = cluster.serving(0).predict(each).await.unwrap().into_inner();
-    assert!(each.reasons[1].starts_with(expected), "{:?}", each.reasons);
-    let answered: Vec<bool> = each.predictions.iter().map(|answer| !answer.is_nan()).collect();
-    assert_eq!(answered, [true, false, true]);
+    let per_row = cluster.serving(0).predict(per_row).await.unwrap().into_inner();
+    assert!(per_row.reasons[1].starts_with(expected), "{:?}", per_row.reasons);
+    let served: Vec<bool> = per_row.predictions.iter().map(|prediction| !prediction.is_nan()).collect();
+    assert_eq!(served, [true, false, true]);
     let explain = || v1::PredictRequest {
         explain: true,
-        ..asked()
+        ..predict_request()
     };
     let failed = cluster.serving(0).predict(explain()).await.unwrap_err();
     assert!(failed.message().contains(expected), "{}", failed.message());
@@ -47,9 +47,9 @@ async fn a_model_that_panics_fails_one_request_and_its_replica_goes_on() {
     assert!(explained.explanations.is_some());
     let faults = "covey_model_faults_total{fault=\"panic\",model=\"delay\",version=\"1\"}";
     assert_eq!(metric(&cluster, faults), Some(4.0));
-    let wrong = request(world::keys(&trips(0..1, 0.0)[..1]), true);
+    let invalid = request(world::keys(&trips(0..1, 0.0)[..1]), true);
     assert_eq!(
-        cluster.serving(0).predict(wrong).await.unwrap_err().code(),
+        cluster.serving(0).predict(invalid).await.unwrap_err().code(),
         Code::InvalidArgument
     );
     let failed = metric(&cluster, "covey_predictions_failed_total{deployment=\"live\"}");
@@ -61,51 +61,51 @@ async fn a_model_that_panics_fails_one_request_and_its_replica_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_that_wait_are_scored_together_with_the_bits_that_each_gets_alone() {
+async fn queued_requests_are_batched_with_bit_identical_results() {
     // A call takes 5 ms however many rows it has.
     let cluster = Cluster::start_with_faults(1, (0, "serving::model=delay(5)")).await;
-    learn(&cluster, 1).await;
+    train_and_deploy(&cluster, 1).await;
     world::deploy(&cluster, "alone", (1, 1)).await;
-    let some = &trips(1..2, 0.0)[..60];
-    let ask = |deployment: &str, trip: &Trip| {
-        let mut asked = request(inputs(std::slice::from_ref(trip)), true);
-        asked.deployment = deployment.to_owned();
+    let sample = &trips(1..2, 0.0)[..60];
+    let predict = |deployment: &str, trip: &Trip| {
+        let mut predict_request = request(inputs(std::slice::from_ref(trip)), true);
+        predict_request.deployment = deployment.to_owned();
         let mut client = cluster.serving(0);
-        async move { client.predict(asked).await.unwrap().into_inner().predictions[0] }
+        async move { client.predict(predict_request).await.unwrap().into_inner().predictions[0] }
     };
     let mut alone = Vec::new();
-    for trip in some {
-        alone.push(ask("alone", trip).await.to_bits());
+    for trip in sample {
+        alone.push(predict("alone", trip).await.to_bits());
     }
-    let together = join_all(some.iter().map(|trip| ask("live", trip))).await;
+    let together = join_all(sample.iter().map(|trip| predict("live", trip))).await;
     let together: Vec<u64> = together.into_iter().map(f64::to_bits).collect();
     assert_eq!(together, alone);
-    let counted = |name: &str, deployment: &str| {
+    let counter = |name: &str, deployment: &str| {
         let name = format!("{name}{{model=\"{deployment}\",version=\"1\"}}");
         metric(&cluster, &name).unwrap()
     };
     for deployment in ["alone", "live"] {
-        assert_eq!(counted("nv_inference_count", deployment), 60.0);
-        assert_eq!(counted("nv_inference_request_success", deployment), 60.0);
+        assert_eq!(counter("nv_inference_count", deployment), 60.0);
+        assert_eq!(counter("nv_inference_request_success", deployment), 60.0);
     }
-    assert_eq!(counted("nv_inference_exec_count", "alone"), 60.0);
-    let calls = counted("nv_inference_exec_count", "live");
+    assert_eq!(counter("nv_inference_exec_count", "alone"), 60.0);
+    let calls = counter("nv_inference_exec_count", "live");
     assert!(calls < 30.0, "60 requests took {calls} calls");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_stays_at_its_node_until_a_queue_forms_there() {
     let cluster = Cluster::start_with_faults(2, (0, "serving::model=delay(20)")).await;
-    learn(&cluster, 2).await;
-    let ask = async |trip: &Trip| {
-        let asked = request(inputs(std::slice::from_ref(trip)), true);
-        cluster.serving(0).predict(asked).await.unwrap().into_inner().node
+    train_and_deploy(&cluster, 2).await;
+    let predict = async |trip: &Trip| {
+        let predict_request = request(inputs(std::slice::from_ref(trip)), true);
+        cluster.serving(0).predict(predict_request).await.unwrap().into_inner().node
     };
-    let some = trips(1..2, 0.0);
-    for trip in &some[..10] {
-        assert_eq!(ask(trip).await, "n1");
+    let sample = trips(1..2, 0.0);
+    for trip in &sample[..10] {
+        assert_eq!(predict(trip).await, "n1");
     }
-    let nodes = join_all(some[10..70].iter().map(ask)).await;
+    let nodes = join_all(sample[10..70].iter().map(predict)).await;
     assert!(
         nodes.contains(&"n1".to_owned()) && nodes.contains(&"n2".to_owned()),
         "{nodes:?}"
@@ -113,26 +113,26 @@ async fn a_request_stays_at_its_node_until_a_queue_forms_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_that_nobody_waits_for_any_more_are_never_scored() {
+async fn expired_requests_are_never_scored() {
     // The first call takes three seconds; any further one would panic and be counted.
     let faults = "serving::in_place=return;serving::call=1*delay(3000)->panic";
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
-    learn(&cluster, 1).await;
-    let some = &trips(1..2, 0.0)[..10];
-    let asked = |trip: &Trip| request(inputs(std::slice::from_ref(trip)), true);
+    train_and_deploy(&cluster, 1).await;
+    let sample = &trips(1..2, 0.0)[..10];
+    let predict_request = |trip: &Trip| request(inputs(std::slice::from_ref(trip)), true);
     let mut client = cluster.serving(0);
-    let first = asked(&some[0]);
+    let first = predict_request(&sample[0]);
     let first = tokio::spawn(async move { client.predict(first).await });
-    let waiting = "covey_replica_queue_depth{deployment=\"live\"}";
+    let queue_depth = "covey_replica_queue_depth{deployment=\"live\"}";
     until("the first request to be scored", async || {
-        (metric(&cluster, waiting)? >= 1.0).then_some(())
+        (metric(&cluster, queue_depth)? >= 1.0).then_some(())
     })
     .await;
-    let late = some[1..].iter().map(|trip| {
-        let mut asked = Request::new(asked(trip));
-        asked.set_timeout(Duration::from_millis(100));
+    let late = sample[1..].iter().map(|trip| {
+        let mut predict_request = Request::new(predict_request(trip));
+        predict_request.set_timeout(Duration::from_millis(100));
         let mut client = cluster.serving(0);
-        async move { client.predict(asked).await.unwrap_err().code() }
+        async move { client.predict(predict_request).await.unwrap_err().code() }
     });
     for code in join_all(late).await {
         assert!(
@@ -143,7 +143,7 @@ async fn requests_that_nobody_waits_for_any_more_are_never_scored() {
     first.await.unwrap().unwrap();
     let faults = "covey_model_faults_total{fault=\"panic\",model=\"delay\",version=\"1\"}";
     assert_eq!(metric(&cluster, faults), None);
-    let last = cluster.serving(0).predict(asked(&some[1])).await.unwrap_err();
+    let last = cluster.serving(0).predict(predict_request(&sample[1])).await.unwrap_err();
     assert_eq!(
         (last.code(), metric(&cluster, faults)),
         (Code::Internal, Some(1.0))
@@ -151,29 +151,29 @@ async fn requests_that_nobody_waits_for_any_more_are_never_scored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_without_end_frees_its_replica_when_another_request_is_late_for_it() {
+async fn a_hung_call_frees_its_replica_when_it_makes_another_request_time_out() {
     // A call takes 5 ms, and the first one 25 seconds.
     let faults = "serving::model=delay(5);serving::call=1*sleep(25000)->off";
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
-    learn(&cluster, 1).await;
-    let some = &trips(1..2, 0.0)[..2];
-    let asked = |trip: &Trip| request(inputs(std::slice::from_ref(trip)), true);
-    let (mut client, first) = (cluster.serving(0), asked(&some[0]));
+    train_and_deploy(&cluster, 1).await;
+    let sample = &trips(1..2, 0.0)[..2];
+    let predict_request = |trip: &Trip| request(inputs(std::slice::from_ref(trip)), true);
+    let (mut client, first) = (cluster.serving(0), predict_request(&sample[0]));
     let first = tokio::spawn(async move { client.predict(first).await });
-    let waiting = "covey_replica_queue_depth{deployment=\"live\"}";
+    let queue_depth = "covey_replica_queue_depth{deployment=\"live\"}";
     until("the first request to be scored", async || {
-        (metric(&cluster, waiting)? >= 1.0).then_some(())
+        (metric(&cluster, queue_depth)? >= 1.0).then_some(())
     })
     .await;
-    let begun = Instant::now();
+    let started = Instant::now();
     until("the first call to be abandoned", async || {
-        let mut late = Request::new(asked(&some[1]));
+        let mut late = Request::new(predict_request(&sample[1]));
         late.set_timeout(Duration::from_millis(100));
         cluster.serving(0).predict(late).await.unwrap_err();
         first.is_finished().then_some(())
     })
     .await;
-    assert!(begun.elapsed() < Duration::from_secs(15));
+    assert!(started.elapsed() < Duration::from_secs(15));
     let failed = first.await.unwrap().unwrap_err();
     let expected = "version 1 of model `delay`, which holds up other requests, did not finish";
     assert_eq!(failed.code(), Code::DeadlineExceeded);
@@ -183,9 +183,9 @@ async fn a_call_without_end_frees_its_replica_when_another_request_is_late_for_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_fails_its_trial_is_reported_and_the_one_before_it_serves() {
+async fn a_version_that_fails_its_trial_is_reported_and_the_previous_one_serves() {
     let cluster = Cluster::start_with_faults(1, (0, "serving::trial=1*off->return")).await;
-    learn(&cluster, 1).await;
+    train_and_deploy(&cluster, 1).await;
     assert_eq!(world::train(&cluster, "second", 0.01, "champion").await, 2);
     let replica = until("the replica to report the error", async || {
         let replica = replicas(&cluster).await.pop()?;
@@ -195,24 +195,24 @@ async fn a_version_that_fails_its_trial_is_reported_and_the_one_before_it_serves
     assert_eq!((replica.state.as_str(), replica.version), ("ready", 1));
     let expected = "trying out version 2 of model `delay` failed";
     assert!(replica.error.contains(expected), "{}", replica.error);
-    let asked = request(inputs(&trips(0..1, 0.0)[..1]), true);
-    let answered = cluster.serving(0).predict(asked).await.unwrap().into_inner();
-    assert_eq!(answered.version, 1);
+    let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
+    let served = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
+    assert_eq!(served.version, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_was_taken_back_while_it_was_loaded_never_answers() {
+async fn a_version_rolled_back_while_loading_never_serves() {
     // The second version's trial prediction takes five seconds.
     let faults = "serving::trial=1*off->1*sleep(5000)->off";
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
-    learn(&cluster, 1).await;
+    train_and_deploy(&cluster, 1).await;
     assert_eq!(world::train(&cluster, "second", 0.01, "champion").await, 2);
     let loaded = || metric(&cluster, "covey_models_loaded");
     until("the second version to be loaded", async || {
         (loaded()? >= 2.0).then_some(())
     })
     .await;
-    let back = v1::SetAliasRequest {
+    let rollback = v1::SetAliasRequest {
         model: "delay".to_owned(),
         alias: "champion".to_owned(),
         version: 1,
@@ -220,17 +220,17 @@ async fn a_version_that_was_taken_back_while_it_was_loaded_never_answers() {
         reason: "it is worse".to_owned(),
         force: false,
     };
-    cluster.registry(0).set_alias(back).await.unwrap();
-    let asked = || request(inputs(&trips(0..1, 0.0)[..1]), true);
+    cluster.registry(0).set_alias(rollback).await.unwrap();
+    let predict_request = || request(inputs(&trips(0..1, 0.0)[..1]), true);
     while loaded() > Some(1.0) {
-        let answered = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
-        assert_eq!(answered.version, 1);
+        let served = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+        assert_eq!(served.version, 1);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_without_an_answer_have_a_reason_and_a_removed_deployment_leaves_no_model() {
-    let cluster = learnt(1, 1).await;
+async fn unscored_rows_have_a_reason_and_removing_a_deployment_unloads_its_model() {
+    let cluster = start_with_model(1, 1).await;
     import_linear(&cluster).await;
     let spec = v1::DeploymentSpec {
         name: "linear".to_owned(),
@@ -241,15 +241,15 @@ async fn rows_without_an_answer_have_a_reason_and_a_removed_deployment_leaves_no
     };
     let deploy = v1::ApplyDeploymentRequest { spec: Some(spec) };
     cluster.serving(0).apply_deployment(deploy).await.unwrap();
-    world::ready(&cluster, "linear", (1, 1)).await;
+    world::wait_until_ready(&cluster, "linear", (1, 1)).await;
 
     let rows = || {
-        let column = |place: usize| {
+        let column = |index: usize| {
             let value = |row: usize| v1::Value {
-                kind: Some(Kind::Float64Value(0.5)).filter(|_| (row, place) != (1, 2)),
+                kind: Some(Kind::Float64Value(0.5)).filter(|_| (row, index) != (1, 2)),
             };
             v1::TableColumn {
-                name: format!("x{place}"),
+                name: format!("x{index}"),
                 values: (0..3).map(value).collect(),
             }
         };
@@ -258,23 +258,23 @@ async fn rows_without_an_answer_have_a_reason_and_a_removed_deployment_leaves_no
             ..v1::Table::default()
         }
     };
-    let asked = |row_by_row| v1::PredictRequest {
+    let predict_request = |row_by_row| v1::PredictRequest {
         deployment: "linear".to_owned(),
         row_by_row,
         ..request(rows(), true)
     };
-    let refused = cluster.serving(0).predict(asked(false)).await.unwrap_err();
+    let error = cluster.serving(0).predict(predict_request(false)).await.unwrap_err();
     let expected = "version 1 of model `linear` answers NaN without `x2`";
-    assert_eq!(refused.code(), Code::InvalidArgument);
-    assert!(refused.message().contains(expected), "{}", refused.message());
-    let answered = cluster
+    assert_eq!(error.code(), Code::InvalidArgument);
+    assert!(error.message().contains(expected), "{}", error.message());
+    let served = cluster
         .serving(0)
-        .predict(asked(true))
+        .predict(predict_request(true))
         .await
         .unwrap()
         .into_inner();
-    assert_eq!(answered.reasons, ["", expected, ""]);
-    assert!(answered.predictions[0].is_finite() && answered.predictions[1].is_nan());
+    assert_eq!(served.reasons, ["", expected, ""]);
+    assert!(served.predictions[0].is_finite() && served.predictions[1].is_nan());
 
     assert_eq!(metric(&cluster, "covey_models_loaded"), Some(2.0));
     for name in ["linear", "live"] {
@@ -295,7 +295,7 @@ const LINEAR_INPUTS: usize = 8;
 async fn import_linear(cluster: &Cluster) {
     let file =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx/linear_regression.onnx");
-    let names: Vec<String> = (0..LINEAR_INPUTS).map(|place| format!("x{place}")).collect();
+    let names: Vec<String> = (0..LINEAR_INPUTS).map(|index| format!("x{index}")).collect();
     let output = Command::new(env!("CARGO_BIN_EXE_covey"))
         .args([
             "model",
@@ -310,8 +310,8 @@ async fn import_linear(cluster: &Cluster) {
         .output()
         .await
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
 }
 
 /// The replicas of the deployment `live`.

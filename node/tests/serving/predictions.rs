@@ -9,27 +9,27 @@ use covey_proto::v1::value::Kind;
 use tonic::Code;
 
 use crate::serving::cluster::{Cluster, until};
-use crate::serving::world::{self, BEGIN, DAY, inputs, keys, trips};
-use crate::serving::{learn, learnt, request};
+use crate::serving::world::{self, START, DAY, inputs, keys, trips};
+use crate::serving::{train_and_deploy, start_with_model, request};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn predictions_survive_a_switch_of_versions_and_the_loss_of_a_node() {
-    let mut cluster = learnt(3, 3).await;
+async fn predictions_survive_a_version_switch_and_a_node_failure() {
+    let mut cluster = start_with_model(3, 3).await;
     predictions_by_key_and_by_value_agree(&cluster).await;
-    wrong_inputs_are_named(&cluster).await;
+    invalid_inputs_are_reported(&cluster).await;
     switching_the_alias_drops_nothing(&cluster).await;
     losing_a_node_fails_nothing_and_counts_nothing_twice(&mut cluster).await;
-    world::ready(&cluster, "live", (3, 2)).await;
-    world::ready(&cluster, "far", (2, 2)).await;
+    world::wait_until_ready(&cluster, "live", (3, 2)).await;
+    world::wait_until_ready(&cluster, "far", (2, 2)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_panics_is_started_again_and_its_request_is_answered() {
+async fn a_replica_that_panics_is_restarted_and_its_request_is_served() {
     let cluster = Cluster::start_with_faults(1, (0, "serving::in_place=return;serving::score=2*panic")).await;
-    learn(&cluster, 1).await;
-    let asked = request(inputs(&trips(0..1, 0.0)[..1]), true);
-    let answered = cluster.serving(0).predict(asked).await.unwrap().into_inner();
-    assert_eq!(answered.predictions.len(), 1);
+    train_and_deploy(&cluster, 1).await;
+    let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
+    let reply = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
+    assert_eq!(reply.predictions.len(), 1);
     let deployments = cluster
         .serving(0)
         .list_deployments(v1::ListDeploymentsRequest::default())
@@ -46,7 +46,7 @@ async fn a_replica_that_panics_is_started_again_and_its_request_is_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_is_done_although_the_supervisor_and_the_worker_of_training_panic() {
+async fn a_job_completes_despite_training_supervisor_and_worker_panics() {
     let faults = "training::look=1*panic;training::work=1*panic";
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
     world::declare(&cluster).await;
@@ -56,31 +56,31 @@ async fn a_job_is_done_although_the_supervisor_and_the_worker_of_training_panic(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_store_cannot_be_read_answers_with_what_the_others_have() {
+async fn a_node_with_an_unreadable_store_serves_features_from_its_peers() {
     let cluster = Cluster::start_with_faults(3, (1, "features::read=return")).await;
-    learn(&cluster, 3).await;
-    let some = &trips(1..2, 0.0)[..40];
+    train_and_deploy(&cluster, 3).await;
+    let sample = &trips(1..2, 0.0)[..40];
     let by_key = || v1::PredictRequest {
         return_features: true,
-        ..request(keys(some), false)
+        ..request(keys(sample), false)
     };
-    let damaged = until("the rows to be replicated", async || {
+    let degraded = until("the rows to be replicated", async || {
         let reply = cluster.serving(1).predict(by_key()).await.unwrap().into_inner();
-        (reply.features == Some(inputs(some))).then_some(reply)
+        (reply.features == Some(inputs(sample))).then_some(reply)
     })
     .await;
-    let whole = cluster.serving(0).predict(by_key()).await.unwrap().into_inner();
-    assert_eq!(damaged.predictions, whole.predictions);
+    let healthy = cluster.serving(0).predict(by_key()).await.unwrap().into_inner();
+    assert_eq!(degraded.predictions, healthy.predictions);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deployment_that_changes_its_model_neither_answers_nor_counts_for_the_one_before() {
-    let cluster = learnt(1, 1).await;
-    let asked = || v1::PredictRequest {
-        as_of_micros: vec![BEGIN],
+async fn switching_a_deployments_model_separates_predictions_and_drift_counts() {
+    let cluster = start_with_model(1, 1).await;
+    let predict_request = || v1::PredictRequest {
+        as_of_micros: vec![START],
         ..request(inputs(&trips(0..1, 0.0)[..1]), true)
     };
-    let before = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
+    let before = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
     let version = world::train_model(&cluster, "other", "other", (0.000_1, "champion")).await;
     assert_eq!(
         (before.version, version),
@@ -90,14 +90,14 @@ async fn a_deployment_that_changes_its_model_neither_answers_nor_counts_for_the_
     world::deploy_model(&cluster, "reference", "other", (1, 1)).await;
     let expected = v1::PredictRequest {
         deployment: "reference".to_owned(),
-        ..asked()
+        ..predict_request()
     };
     let expected = cluster.serving(0).predict(expected).await.unwrap().into_inner();
     assert_ne!(expected.predictions, before.predictions);
 
     world::deploy_model(&cluster, "live", "other", (1, 1)).await;
     let after = until("the other model to serve", async || {
-        let reply = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
+        let reply = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
         (reply.model == "other").then_some(reply)
     })
     .await;
@@ -118,24 +118,24 @@ async fn a_deployment_that_changes_its_model_neither_answers_nor_counts_for_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_is_not_served_is_refused_even_if_no_row_can_be_scored() {
-    let cluster = learnt(1, 1).await;
+async fn an_unserved_version_is_rejected_even_if_no_row_can_be_scored() {
+    let cluster = start_with_model(1, 1).await;
     let mut rows = inputs(&trips(0..1, 0.0)[..1]);
     let strong = Kind::StringValue("strong".to_owned());
     rows.columns[0].values = vec![v1::Value { kind: Some(strong) }];
-    let asked = |version| v1::PredictRequest {
+    let predict_request = |version| v1::PredictRequest {
         version,
         row_by_row: true,
         ..request(rows.clone(), true)
     };
-    let served = cluster.serving(0).predict(asked(1)).await.unwrap().into_inner();
+    let served = cluster.serving(0).predict(predict_request(1)).await.unwrap().into_inner();
     assert!(
         served.reasons[0].contains("must be a number"),
         "{:?}",
         served.reasons
     );
-    let refused = cluster.serving(0).predict(asked(2)).await.unwrap_err();
-    assert_eq!(refused.code(), Code::NotFound, "{refused}");
+    let error = cluster.serving(0).predict(predict_request(2)).await.unwrap_err();
+    assert_eq!(error.code(), Code::NotFound, "{error}");
 }
 
 /// A node is lost while the others serve and flush. The deployment `live` has a replica on every node; `far` does not, so that
@@ -143,17 +143,17 @@ async fn a_version_that_is_not_served_is_refused_even_if_no_row_can_be_scored() 
 async fn losing_a_node_fails_nothing_and_counts_nothing_twice(cluster: &mut Cluster) {
     world::deploy(cluster, "far", (2, 2)).await;
     let (rows, rounds) = (&trips(0..1, 0.0)[..20], 100);
-    let window = BEGIN + 50 * DAY;
+    let window = START + 50 * DAY;
     for round in 0..rounds {
         if round == rounds / 4 {
             cluster.kill(1).await;
         }
         let node = [0, 2][round % 2];
-        let asked = v1::PredictRequest {
+        let predict_request = v1::PredictRequest {
             as_of_micros: vec![window],
             ..request(keys(rows), false)
         };
-        cluster.serving(node).predict(asked).await.unwrap();
+        cluster.serving(node).predict(predict_request).await.unwrap();
         let far = v1::PredictRequest {
             deployment: "far".to_owned(),
             ..request(inputs(rows), true)
@@ -176,10 +176,10 @@ async fn losing_a_node_fails_nothing_and_counts_nothing_twice(cluster: &mut Clus
             .ok()?
             .into_inner()
             .reports;
-        let of_window = reports
+        let in_window = reports
             .iter()
             .filter(|report| report.window_start_micros == window);
-        let counted = of_window.map(|report| report.rows).sum::<u64>();
+        let counted = in_window.map(|report| report.rows).sum::<u64>();
         (counted >= (rounds * rows.len()) as u64).then_some(counted)
     })
     .await;
@@ -197,10 +197,10 @@ async fn flush(
 }
 
 async fn predictions_by_key_and_by_value_agree(cluster: &Cluster) {
-    let some = &trips(1..2, 0.0)[..40];
+    let sample = &trips(1..2, 0.0)[..40];
     let by_key = v1::PredictRequest {
         return_features: true,
-        ..request(keys(some), false)
+        ..request(keys(sample), false)
     };
     let by_key = until("the rows to be replicated", async || {
         let reply = cluster
@@ -210,63 +210,63 @@ async fn predictions_by_key_and_by_value_agree(cluster: &Cluster) {
             .ok()?
             .into_inner();
         let features = reply.features.clone()?;
-        (features == inputs(some)).then_some(reply)
+        (features == inputs(sample)).then_some(reply)
     })
     .await;
     let by_value = cluster
         .serving(2)
-        .predict(request(inputs(some), true))
+        .predict(request(inputs(sample), true))
         .await
         .unwrap()
         .into_inner();
     assert_eq!(by_key.predictions, by_value.predictions);
     assert_eq!((by_key.model.as_str(), by_key.version), ("delay", 1));
-    let one = request(inputs(&some[..1]), true);
+    let one = request(inputs(&sample[..1]), true);
     cluster.serving(2).predict(one.clone()).await.unwrap();
     let again = cluster.serving(2).predict(one).await.unwrap().into_inner();
     assert_eq!((again.cached, again.predictions[0]), (1, by_value.predictions[0]));
-    let right = some
+    let correct = sample
         .iter()
         .zip(&by_value.predictions)
         .filter(|(trip, late)| trip.late == (**late > 0.5))
         .count();
-    assert!(right > 28, "{right} of 40 are correct");
+    assert!(correct > 28, "{correct} of 40 are correct");
 }
 
-async fn wrong_inputs_are_named(cluster: &Cluster) {
-    let some = &trips(1..2, 0.0)[..1];
-    let mut without = inputs(some);
-    without.columns.retain(|column| column.name != "trips__wind");
-    let refused = cluster
+async fn invalid_inputs_are_reported(cluster: &Cluster) {
+    let sample = &trips(1..2, 0.0)[..1];
+    let mut incomplete = inputs(sample);
+    incomplete.columns.retain(|column| column.name != "trips__wind");
+    let error = cluster
         .serving(0)
-        .predict(request(without, true))
+        .predict(request(incomplete, true))
         .await
         .unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
+    assert_eq!(error.code(), Code::InvalidArgument);
     assert!(
-        refused
+        error
             .message()
             .contains("column `trips__wind` (a number) is missing"),
         "{}",
-        refused.message()
+        error.message()
     );
-    let mut mixed = inputs(some);
-    mixed.columns[0] = world::column("trips__wind", some, |_| Kind::StringValue("strong".to_owned()));
-    let refused = cluster
+    let mut mixed = inputs(sample);
+    mixed.columns[0] = world::column("trips__wind", sample, |_| Kind::StringValue("strong".to_owned()));
+    let error = cluster
         .serving(0)
         .predict(request(mixed, true))
         .await
         .unwrap_err();
     assert!(
-        refused
+        error
             .message()
             .contains("`trips__wind` of row 0 must be a number"),
         "{}",
-        refused.message()
+        error.message()
     );
     let unknown = v1::PredictRequest {
         deployment: "nothing".to_owned(),
-        ..request(inputs(some), true)
+        ..request(inputs(sample), true)
     };
     assert_eq!(
         cluster.serving(0).predict(unknown).await.unwrap_err().code(),
@@ -275,11 +275,11 @@ async fn wrong_inputs_are_named(cluster: &Cluster) {
 }
 
 async fn switching_the_alias_drops_nothing(cluster: &Cluster) {
-    let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let askers: Vec<_> = (0..3)
+    let (stop, served) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let clients: Vec<_> = (0..3)
         .map(|node| {
             let mut client = cluster.serving(node);
-            let (stop, answered) = (Arc::clone(&stop), Arc::clone(&answered));
+            let (stop, served) = (Arc::clone(&stop), Arc::clone(&served));
             tokio::spawn(async move {
                 let mut versions = BTreeSet::new();
                 while !stop.load(Ordering::Relaxed) {
@@ -288,7 +288,7 @@ async fn switching_the_alias_drops_nothing(cluster: &Cluster) {
                         .await
                         .unwrap();
                     versions.insert(reply.into_inner().version);
-                    answered.fetch_add(1, Ordering::Relaxed);
+                    served.fetch_add(1, Ordering::Relaxed);
                 }
                 versions
             })
@@ -304,16 +304,16 @@ async fn switching_the_alias_drops_nothing(cluster: &Cluster) {
         force: false,
     };
     cluster.registry(1).set_alias(change).await.unwrap();
-    world::ready(cluster, "live", (3, second)).await;
+    world::wait_until_ready(cluster, "live", (3, second)).await;
     stop.store(true, Ordering::Relaxed);
-    for asker in askers {
-        assert!(asker.await.unwrap().is_superset(&[1].into()));
+    for task in clients {
+        assert!(task.await.unwrap().is_superset(&[1].into()));
     }
-    assert!(answered.load(Ordering::Relaxed) > 10);
-    let now = cluster
+    assert!(served.load(Ordering::Relaxed) > 10);
+    let latest = cluster
         .serving(0)
         .predict(request(inputs(&trips(0..1, 0.0)[..1]), true))
         .await
         .unwrap();
-    assert_eq!(now.into_inner().version, second);
+    assert_eq!(latest.into_inner().version, second);
 }

@@ -7,16 +7,16 @@ use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceC
 use covey_proto::v1;
 
 use crate::serving::cluster::Cluster;
-use crate::serving::ensembles::{average, declare, learn_other, spec};
+use crate::serving::ensembles::{average, declare, train_other, spec};
 use crate::serving::world::{keys, trips};
-use crate::serving::{learn, request};
+use crate::serving::{train_and_deploy, request};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deployment_of_several_models_is_loaded_when_all_of_them_are() {
+async fn loading_an_ensemble_waits_for_all_of_its_models() {
     // The models finish loading two seconds apart.
     let cluster = Cluster::start_with_faults(1, (0, "serving::trial=1*off->sleep(2000)")).await;
-    learn(&cluster, 1).await;
-    learn_other(&cluster).await;
+    train_and_deploy(&cluster, 1).await;
+    train_other(&cluster).await;
     let mean = v1::DeploymentSpec {
         replicas: 1,
         ..spec("mean", average(1.0))
@@ -31,11 +31,11 @@ async fn a_deployment_of_several_models_is_loaded_when_all_of_them_are() {
     let loaded = repository.repository_model_load(load).await.unwrap().into_inner();
     assert!(loaded.is_loaded);
     // This would time out if either model were still loading.
-    let mut asked = tonic::Request::new(v1::PredictRequest {
+    let mut predict_request = tonic::Request::new(v1::PredictRequest {
         deployment: "mean".to_owned(),
         ..request(keys(&trips(1..2, 0.0)[..1]), false)
     });
-    asked.set_timeout(Duration::from_secs(1));
-    let answer = cluster.serving(0).predict(asked).await.unwrap().into_inner();
-    assert_eq!(answer.answered_by.len(), 2);
+    predict_request.set_timeout(Duration::from_secs(1));
+    let reply = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
+    assert_eq!(reply.answered_by.len(), 2);
 }

@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, keys, trips};
-use crate::serving::{alerts, learnt, request};
+use crate::serving::{alerts, start_with_model, request};
 
 /// A shadow step and a canary step of one second each. The versions' predictions may differ by 0.05.
 fn stepwise() -> v1::Rollout {
@@ -30,7 +30,7 @@ fn stepwise() -> v1::Rollout {
     }
 }
 
-async fn shown(cluster: &Cluster, node: usize) -> Option<v1::RolloutStatus> {
+async fn rollout_status(cluster: &Cluster, node: usize) -> Option<v1::RolloutStatus> {
     let name = "live".to_owned();
     let mut client = cluster.serving(node);
     let listed = client.list_deployments(v1::ListDeploymentsRequest { name }).await;
@@ -38,16 +38,16 @@ async fn shown(cluster: &Cluster, node: usize) -> Option<v1::RolloutStatus> {
 }
 
 /// The sequence of versions that served each trip.
-type Answered = RefCell<BTreeMap<String, Vec<u64>>>;
+type ServedVersions = RefCell<BTreeMap<String, Vec<u64>>>;
 
 /// Requests predictions for these trips, singly and as a batch, and records the serving versions. No request may fail.
-async fn ask(cluster: &Cluster, nodes: &[usize], trips: &[Trip], answered: &Answered) {
-    for (place, trip) in trips.iter().enumerate() {
-        let node = nodes[place % nodes.len()];
+async fn send_traffic(cluster: &Cluster, nodes: &[usize], trips: &[Trip], served: &ServedVersions) {
+    for (index, trip) in trips.iter().enumerate() {
+        let node = nodes[index % nodes.len()];
         let one = request(keys(std::slice::from_ref(trip)), false);
         let reply = cluster.serving(node).predict(one).await.unwrap().into_inner();
-        let mut answered = answered.borrow_mut();
-        let versions = answered.entry(trip.id.clone()).or_default();
+        let mut served = served.borrow_mut();
+        let versions = served.entry(trip.id.clone()).or_default();
         if versions.last() != Some(&reply.version) {
             versions.push(reply.version);
         }
@@ -60,7 +60,7 @@ async fn ask(cluster: &Cluster, nodes: &[usize], trips: &[Trip], answered: &Answ
 }
 
 /// Returns the position of the control group's leader.
-async fn deciding(cluster: &Cluster) -> usize {
+async fn control_leader(cluster: &Cluster) -> usize {
     let address = format!("http://{}", cluster.address(0));
     let client = ClusterClient::connect(address).await.unwrap();
     until("the control group to have a leader", async || {
@@ -82,7 +82,7 @@ async fn deciding(cluster: &Cluster) -> usize {
 
 /// Starts three nodes with a deployment that uses `rollout`.
 async fn with_rollout(rollout: v1::Rollout) -> Cluster {
-    let cluster = learnt(3, 3).await;
+    let cluster = start_with_model(3, 3).await;
     let mut client = cluster.serving(0);
     let listed = client
         .list_deployments(v1::ListDeploymentsRequest::default())
@@ -95,27 +95,27 @@ async fn with_rollout(rollout: v1::Rollout) -> Cluster {
     let declared = v1::ApplyDeploymentRequest { spec: Some(spec) };
     cluster.serving(0).apply_deployment(declared).await.unwrap();
     until("the first version to be known", async || {
-        shown(&cluster, 0).await.filter(|status| status.stable == 1)
+        rollout_status(&cluster, 0).await.filter(|status| status.stable == 1)
     })
     .await;
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worse_version_goes_back_although_the_node_that_began_its_rollout_dies() {
+async fn a_worse_version_rolls_back_after_the_node_that_started_the_rollout_dies() {
     let mut cluster = with_rollout(stepwise()).await;
     let worse = world::train(&cluster, "worse", 0.000_01, "champion").await;
     until("the first step to begin", async || {
-        shown(&cluster, 0).await.filter(|status| status.step == 1)
+        rollout_status(&cluster, 0).await.filter(|status| status.step == 1)
     })
     .await;
-    let leader = deciding(&cluster).await;
+    let leader = control_leader(&cluster).await;
     cluster.kill(leader).await;
-    let left: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
-    let (some, answered) = (&trips(0..1, 0.0)[..30], Answered::default());
+    let survivors: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    let (sample, served) = (&trips(0..1, 0.0)[..30], ServedVersions::default());
     let status = until("the worse version to roll back", async || {
-        ask(&cluster, &left, some, &answered).await;
-        shown(&cluster, left[0])
+        send_traffic(&cluster, &survivors, sample, &served).await;
+        rollout_status(&cluster, survivors[0])
             .await
             .filter(|status| status.refused == worse)
     })
@@ -124,22 +124,22 @@ async fn a_worse_version_goes_back_although_the_node_that_began_its_rollout_dies
         status.history.last().unwrap().reason.contains("differ by"),
         "{status:?}"
     );
-    assert!(answered.borrow().values().all(|versions| *versions == [1]));
+    assert!(served.borrow().values().all(|versions| *versions == [1]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_deciding_node_dies() {
+async fn a_worse_version_rolls_back_and_a_good_one_is_promoted_despite_leader_failure() {
     let mut cluster = with_rollout(stepwise()).await;
-    let (some, answered) = (&trips(0..1, 0.0)[..30], Answered::default());
+    let (sample, served) = (&trips(0..1, 0.0)[..30], ServedVersions::default());
     // Regularization this strong makes the model nearly constant.
     let worse = world::train(&cluster, "worse", 0.000_01, "champion").await;
     let status = until("the worse version to roll back", async || {
-        ask(&cluster, &[0, 1, 2], some, &answered).await;
-        shown(&cluster, 1).await.filter(|status| status.refused == worse)
+        send_traffic(&cluster, &[0, 1, 2], sample, &served).await;
+        rollout_status(&cluster, 1).await.filter(|status| status.refused == worse)
     })
     .await;
     assert!(
-        answered.borrow().values().all(|versions| *versions == [1]),
+        served.borrow().values().all(|versions| *versions == [1]),
         "a shadow version serves no responses"
     );
     let last = status.history.last().unwrap();
@@ -148,40 +148,40 @@ async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_decidi
 
     let better = world::train(&cluster, "better", 2.0, "champion").await;
     until("the canary to begin", async || {
-        ask(&cluster, &[0, 1, 2], some, &answered).await;
-        shown(&cluster, 0).await.filter(|status| status.step == 2)
+        send_traffic(&cluster, &[0, 1, 2], sample, &served).await;
+        rollout_status(&cluster, 0).await.filter(|status| status.step == 2)
     })
     .await;
-    let leader = deciding(&cluster).await;
+    let leader = control_leader(&cluster).await;
     cluster.kill(leader).await;
-    let left: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    let survivors: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let status = until("the good version to be promoted", async || {
-        ask(&cluster, &left, some, &answered).await;
-        shown(&cluster, left[0])
+        send_traffic(&cluster, &survivors, sample, &served).await;
+        rollout_status(&cluster, survivors[0])
             .await
             .filter(|status| status.stable == better)
     })
     .await;
     assert_eq!(status.history.last().unwrap().to, "promoted");
     until("the good version to serve all traffic", async || {
-        let answered = Answered::default();
-        ask(&cluster, &left, some, &answered).await;
-        let all = answered.borrow().values().all(|versions| *versions == [better]);
+        let served = ServedVersions::default();
+        send_traffic(&cluster, &survivors, sample, &served).await;
+        let all = served.borrow().values().all(|versions| *versions == [better]);
         all.then_some(())
     })
     .await;
-    let moved = answered.borrow();
-    let wrong = moved
+    let moved = served.borrow();
+    let violation = moved
         .iter()
         .find(|(_, versions)| ![&[1][..], &[1, better], &[better]].contains(&&versions[..]));
     assert_eq!(
-        wrong, None,
+        violation, None,
         "an entity routed to the new version stays on it"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_takes_longer_than_it_may_goes_back() {
+async fn a_version_that_exceeds_the_latency_limit_rolls_back() {
     let limits = Limits {
         requests_min: 20,
         latency_micros: Some(1),
@@ -191,14 +191,14 @@ async fn a_version_that_takes_longer_than_it_may_goes_back() {
     let cluster = with_rollout(v1::Rollout { limits, ..stepwise() }).await;
     let slow = world::train(&cluster, "slow", 2.0, "champion").await;
     let status = until("the slow version to roll back", async || {
-        ask(
+        send_traffic(
             &cluster,
             &[0, 1, 2],
             &trips(0..1, 0.0)[..30],
-            &Answered::default(),
+            &ServedVersions::default(),
         )
         .await;
-        shown(&cluster, 0).await.filter(|status| status.refused == slow)
+        rollout_status(&cluster, 0).await.filter(|status| status.refused == slow)
     })
     .await;
     assert_eq!(
@@ -208,7 +208,7 @@ async fn a_version_that_takes_longer_than_it_may_goes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_labels_show_to_be_worse_goes_back() {
+async fn a_version_with_worse_auc_on_labels_rolls_back() {
     let limits = Some(Limits {
         requests_min: 20,
         auc_loss: Some(0.1),
@@ -232,21 +232,21 @@ async fn a_version_that_labels_show_to_be_worse_goes_back() {
     };
     let blind = world::train_as(&cluster, "blind", without_wind).await;
     until("the canary to wait only for labels", async || {
-        ask(
+        send_traffic(
             &cluster,
             &[0, 1, 2],
             &trips(0..1, 0.0)[..30],
-            &Answered::default(),
+            &ServedVersions::default(),
         )
         .await;
-        shown(&cluster, 0)
+        rollout_status(&cluster, 0)
             .await
             .filter(|status| status.waits_for.contains("labels"))
     })
     .await;
     alerts::serve(&cluster, &trips(4..5, 0.0), |trip| trip.late).await;
     let status = until("the blind version to roll back", async || {
-        shown(&cluster, 0).await.filter(|status| status.refused == blind)
+        rollout_status(&cluster, 0).await.filter(|status| status.refused == blind)
     })
     .await;
     let last = status.history.last().unwrap();
@@ -254,7 +254,7 @@ async fn a_version_that_labels_show_to_be_worse_goes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_fails_what_the_one_before_answers_goes_back() {
+async fn a_version_that_fails_requests_the_stable_one_serves_rolls_back() {
     let cluster = with_rollout(stepwise()).await;
     // The new version needs a column that callers do not send.
     let view = v1::ViewSelection {
@@ -294,17 +294,17 @@ async fn a_version_that_fails_what_the_one_before_answers_goes_back() {
     let imported = imported.await.unwrap();
     assert!(imported.status.success(), "{imported:?}");
 
-    let answered = Answered::default();
+    let served = ServedVersions::default();
     let status = until("the failing version to roll back", async || {
-        ask(&cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], &answered).await;
-        shown(&cluster, 0).await.filter(|status| status.refused == 2)
+        send_traffic(&cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], &served).await;
+        rollout_status(&cluster, 0).await.filter(|status| status.refused == 2)
     })
     .await;
     assert!(
         status.history.last().unwrap().reason.contains("fail"),
         "{status:?}"
     );
-    assert!(answered.borrow().values().all(|versions| *versions == [1]));
+    assert!(served.borrow().values().all(|versions| *versions == [1]));
 }
 
 /// A LightGBM model: a trip is likely to be late if there are gusts of more than 20.

@@ -9,9 +9,9 @@ use futures::future::join_all;
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::models::metric;
 use crate::serving::world::{inputs, trips};
-use crate::serving::{learn, request};
+use crate::serving::{train_and_deploy, request};
 
-async fn wanted(cluster: &Cluster) -> Option<v1::Scaled> {
+async fn scaling_status(cluster: &Cluster) -> Option<v1::Scaled> {
     let name = "live".to_owned();
     let mut client = cluster.serving(0);
     let listed = client.list_deployments(v1::ListDeploymentsRequest { name }).await;
@@ -19,10 +19,10 @@ async fn wanted(cluster: &Cluster) -> Option<v1::Scaled> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_come_with_the_load_go_after_a_calm_and_are_back_for_the_next_request() {
+async fn replicas_scale_out_under_load_to_zero_when_idle_and_up_on_demand() {
     // A slow model, so that requests queue up.
     let cluster = Cluster::start_with_faults(1, (0, "serving::model=sleep(20)")).await;
-    learn(&cluster, 1).await;
+    train_and_deploy(&cluster, 1).await;
     let mut client = cluster.serving(0);
     let listed = client
         .list_deployments(v1::ListDeploymentsRequest::default())
@@ -43,13 +43,13 @@ async fn replicas_come_with_the_load_go_after_a_calm_and_are_back_for_the_next_r
 
     // Use distinct trips, because predictions for identical inputs are cached.
     let trips = RefCell::new(trips(0..50, 0.0));
-    let ask = async |_: usize| {
+    let predict = async |_: usize| {
         let one = request(inputs(&[trips.borrow_mut().pop().unwrap()]), true);
         cluster.serving(0).predict(one).await.unwrap().into_inner()
     };
     let scaled = until("the deployment to scale out", async || {
-        join_all((0..32).map(&ask)).await;
-        wanted(&cluster).await.filter(|scaled| scaled.replicas == 4)
+        join_all((0..32).map(&predict)).await;
+        scaling_status(&cluster).await.filter(|scaled| scaled.replicas == 4)
     })
     .await;
     let last = scaled.history.last().unwrap();
@@ -59,17 +59,17 @@ async fn replicas_come_with_the_load_go_after_a_calm_and_are_back_for_the_next_r
     let has_queue = || metric(&cluster, "covey_replica_queue_depth{deployment=\"live\"}").is_some();
     assert!(has_queue());
     until("the deployment to scale to zero", async || {
-        wanted(&cluster)
+        scaling_status(&cluster)
             .await
             .filter(|scaled| scaled.replicas == 0 && !has_queue())
     })
     .await;
     assert_eq!(
-        ask(0).await.predictions.len(),
+        predict(0).await.predictions.len(),
         1,
         "the first request waits for a replica"
     );
-    let history = wanted(&cluster).await.unwrap().history;
-    let after_none = history.iter().skip_while(|change| change.replicas > 0).nth(1);
-    assert_eq!(after_none.unwrap().reason, "somebody asks");
+    let history = scaling_status(&cluster).await.unwrap().history;
+    let after_zero = history.iter().skip_while(|change| change.replicas > 0).nth(1);
+    assert_eq!(after_zero.unwrap().reason, "somebody asks");
 }

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{inputs, trips};
-use crate::serving::{learn, request};
+use crate::serving::{train_and_deploy, request};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CLIENT: &str = "00f067aa0ba902b7";
@@ -52,7 +52,7 @@ fn traced<T>(message: T) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forwarded_prediction_and_the_entry_of_a_write_are_children_of_their_requests_and_nothing_else_is_traced()
+async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_traced()
  {
     let (collector, listener) = (
         Collector::default(),
@@ -63,10 +63,10 @@ async fn a_forwarded_prediction_and_the_entry_of_a_write_are_children_of_their_r
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     let options = vec!["--otlp-endpoint", endpoint, "--trace-one-in", "0"].leak();
     let cluster = Cluster::start_with_options(2, options).await;
-    learn(&cluster, 1).await;
+    train_and_deploy(&cluster, 1).await;
     for node in 0..2 {
-        let asked = traced(request(inputs(&trips(0..1, 0.0)[..1]), true));
-        cluster.serving(node).predict(asked).await.unwrap();
+        let predict_request = traced(request(inputs(&trips(0..1, 0.0)[..1]), true));
+        cluster.serving(node).predict(predict_request).await.unwrap();
     }
     let model = covey_proto::v1::CreateModelRequest {
         name: "other".to_owned(),

@@ -8,7 +8,7 @@ use crate::serving::cluster::{Cluster, until};
 /// A day, in microseconds.
 pub(crate) const DAY: i64 = 86_400_000_000;
 /// The time at which the trips begin, in microseconds since the epoch.
-pub(crate) const BEGIN: i64 = 20_000 * DAY;
+pub(crate) const START: i64 = 20_000 * DAY;
 /// Trips per day.
 pub(crate) const TRIPS_PER_DAY: i64 = 200;
 
@@ -35,7 +35,7 @@ fn trip(number: i64, shift: f64) -> Trip {
     let noise = spread(0.754_877_666) * 6.0 - 3.0;
     Trip {
         id: format!("trip-{number}"),
-        at: BEGIN + number * (DAY / TRIPS_PER_DAY),
+        at: START + number * (DAY / TRIPS_PER_DAY),
         wind,
         origin: ["EWR", "JFK", "LGA"][usize::try_from(number % 3).unwrap()],
         late: wind + noise > 5.0 + shift,
@@ -155,8 +155,8 @@ pub(crate) async fn build(cluster: &Cluster, days: i64) {
     let view = v1::spine::ViewSpine {
         view: "trips".to_owned(),
         timestamp: "asked".to_owned(),
-        from_micros: BEGIN,
-        until_micros: BEGIN + days * DAY,
+        from_micros: START,
+        until_micros: START + days * DAY,
     };
     let spec = v1::DatasetSpec {
         name: "history".to_owned(),
@@ -248,11 +248,11 @@ pub(crate) async fn deploy_model(
     };
     let request = v1::ApplyDeploymentRequest { spec: Some(spec) };
     cluster.serving(0).apply_deployment(request).await.unwrap();
-    ready(cluster, name, (replicas as usize, version)).await;
+    wait_until_ready(cluster, name, (replicas as usize, version)).await;
 }
 
 /// Waits until this number of replicas serve this version.
-pub(crate) async fn ready(cluster: &Cluster, name: &str, (replicas, version): (usize, u64)) {
+pub(crate) async fn wait_until_ready(cluster: &Cluster, name: &str, (replicas, version): (usize, u64)) {
     until("the replicas to be ready", async || {
         let request = v1::ListDeploymentsRequest {
             name: name.to_owned(),
@@ -273,7 +273,7 @@ pub(crate) async fn ready(cluster: &Cluster, name: &str, (replicas, version): (u
 }
 
 /// Declares a daily drift monitor on the wind input of `live`. It triggers `pipeline` unless that is empty.
-#[allow(
+#[check_size(
     dead_code,
     reason = "not every test binary that includes this fixture uses it"
 )]
@@ -290,6 +290,6 @@ pub(crate) async fn watch_wind(cluster: &Cluster, pipeline: &str) {
         pipeline: pipeline.to_owned(),
         ..v1::Monitor::default()
     });
-    let watched = v1::ApplyMonitorRequest { monitor };
-    cluster.monitoring(0).apply_monitor(watched).await.unwrap();
+    let request = v1::ApplyMonitorRequest { monitor };
+    cluster.monitoring(0).apply_monitor(request).await.unwrap();
 }

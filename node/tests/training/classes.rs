@@ -4,13 +4,13 @@ use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use covey_testkit::nodes::Nodes;
 
-use crate::training::lesson::Lesson;
+use crate::training::fixture::TrainingFixture;
 
 const CLASSES: [&str; 3] = ["cancelled", "delayed", "on time"];
 
-async fn train(lesson: &Lesson, algorithm: &str, dataset: &str) -> String {
+async fn train(fixture: &TrainingFixture, algorithm: &str, dataset: &str) -> String {
     let id = algorithm.replace('_', "-");
-    let submitted = lesson.try_submit(&id, |spec| {
+    let submitted = fixture.try_submit(&id, |spec| {
         spec.algorithm = algorithm.to_owned();
         spec.dataset = dataset.to_owned();
         if algorithm == "gradient_boosting" {
@@ -20,7 +20,7 @@ async fn train(lesson: &Lesson, algorithm: &str, dataset: &str) -> String {
         }
     });
     submitted.await.unwrap();
-    lesson.finished(&id).await
+    fixture.wait_for_model(&id).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -28,35 +28,35 @@ async fn one_two_and_three_nodes_learn_the_same_classes_and_clusters() {
     let mut expected: Vec<String> = Vec::new();
     for count in 1..=3 {
         let nodes = Nodes::start(count, 4).await;
-        let lesson = Lesson::prepare(&nodes, 0).await;
-        lesson.build("outcomes", "outcome").await;
+        let fixture = TrainingFixture::prepare(&nodes, 0).await;
+        fixture.build("outcomes", "outcome").await;
         let mut found = Vec::new();
         for algorithm in ["gradient_boosting", "logistic_regression", "naive_bayes"] {
-            found.push(train(&lesson, algorithm, "outcomes").await);
+            found.push(train(&fixture, algorithm, "outcomes").await);
         }
-        found.push(train(&lesson, "k_means", "trips").await);
+        found.push(train(&fixture, "k_means", "trips").await);
         if count == 1 {
             expected = found;
             continue;
         }
         assert_eq!(found, expected, "{count} nodes");
         if count == 3 {
-            says_what_it_is_worth(&lesson).await;
+            check_report(&fixture).await;
         }
     }
 }
 
 /// Checks the version and the report of the boosted model.
-async fn says_what_it_is_worth(lesson: &Lesson) {
-    let job = lesson.job("gradient-boosting").await.expect("the job");
-    let version = lesson.version(job.version).await;
+async fn check_report(fixture: &TrainingFixture) {
+    let job = fixture.job("gradient-boosting").await.expect("the job");
+    let version = fixture.version(job.version).await;
     assert_eq!(version.spec.expect("a specification").classes, CLASSES);
     assert!(job.metrics["recall:delayed"] > 0.7, "{:?}", job.metrics);
     let report = |number| v1::GetVersionRequest {
         model: version.model.clone(),
         which: Some(Which::Number(number)),
     };
-    let boosted = lesson
+    let boosted = fixture
         .registry()
         .get_report(report(job.version))
         .await
@@ -91,8 +91,8 @@ async fn says_what_it_is_worth(lesson: &Lesson) {
     );
     assert_eq!(boosted.held_out_losses.len(), boosted.learnt_losses.len());
 
-    let clusters = lesson.job("k-means").await.expect("the job").version;
-    let clusters = lesson
+    let clusters = fixture.job("k-means").await.expect("the job").version;
+    let clusters = fixture
         .registry()
         .get_report(report(clusters))
         .await

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use covey_testkit::nodes::Nodes;
 
-use crate::training::lesson::Lesson;
+use crate::training::fixture::TrainingFixture;
 
 /// Returns a command's stdout on success, or its stderr on failure.
 fn covey(nodes: &Nodes, line: &str) -> Result<String, String> {
@@ -15,41 +15,41 @@ fn covey(nodes: &Nodes, line: &str) -> Result<String, String> {
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx"))
         .output()
         .unwrap();
-    let [printed, said] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     if output.status.success() {
-        Ok(printed)
+        Ok(stdout)
     } else {
-        Err(said)
+        Err(stderr)
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_random_search_chooses_among_the_values_that_are_typed() {
+async fn a_random_search_chooses_among_the_given_values() {
     let nodes = Nodes::start(1, 2).await;
-    let lesson = Lesson::prepare(&nodes, 0).await;
+    let fixture = TrainingFixture::prepare(&nodes, 0).await;
     let train = "train --dataset trips --algorithm gradient_boosting --model lateness --set n_estimators=5 --id tried --wait";
     let search = "--search random --trials 6 --folds 2 --try learning_rate=0.0001,0.3";
     covey(&nodes, &format!("{train} {search}")).unwrap();
-    let metrics = lesson.job("tried").await.unwrap().metrics;
+    let metrics = fixture.job("tried").await.unwrap().metrics;
     assert_eq!(metrics["chosen:learning_rate"], 0.3);
     let shown = covey(&nodes, "job show tried").unwrap();
     assert!(shown.contains("learning_rate"), "{shown}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_model_whose_inputs_the_service_does_not_yield_is_refused_with_the_difference() {
+async fn a_model_with_inputs_missing_from_the_service_is_rejected_with_the_difference() {
     let nodes = Nodes::start(1, 2).await;
-    Lesson::prepare(&nodes, 0).await;
+    TrainingFixture::prepare(&nodes, 0).await;
     let import = "model import linear --file linear_regression.onnx --service wind_only --inputs";
-    let told = covey(&nodes, &format!("{import} trips__wind,b,c,d,e,f,g,h")).unwrap_err();
+    let error = covey(&nodes, &format!("{import} trips__wind,b,c,d,e,f,g,h")).unwrap_err();
     let difference =
         "`h`, which service `wind_only` does not yield; it yields `trips__wind`, `trips__airport`";
     assert!(
-        told.contains("the model reads `b`, ") && told.contains(difference),
-        "{told}"
+        error.contains("the model reads `b`, ") && error.contains(difference),
+        "{error}"
     );
-    let told = covey(&nodes, &format!("{import} trips__wind")).unwrap_err();
-    assert!(told.contains("inputs") && told.contains('8'), "{told}");
+    let error = covey(&nodes, &format!("{import} trips__wind")).unwrap_err();
+    assert!(error.contains("inputs") && error.contains('8'), "{error}");
     let listed = covey(&nodes, "model list").unwrap();
     assert!(!listed.contains("linear"), "{listed}");
 }

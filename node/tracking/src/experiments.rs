@@ -7,7 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::tracking::{Experiment, ExperimentChange, TrackingCommand};
 use covey_state::{Command, GroupId, Key, Record, Rejection, StateReader, Timestamp};
 
@@ -34,7 +34,7 @@ pub async fn experiments(context: &Context, caller: &Caller) -> Result<Vec<Exper
         .first()
         .is_none_or(|first| first.id != Experiment::DEFAULT)
     {
-        experiments.insert(0, first(context));
+        experiments.insert(0, default_experiment(context));
     }
     Ok(experiments)
 }
@@ -56,17 +56,17 @@ async fn read(
     id: u64,
     consistency: Consistency,
 ) -> Result<Option<Experiment>, Failure> {
-    let question = move |view: &dyn StateReader| view.get(&Key::Experiment(id));
-    match group::glance(context, caller, (GroupId::CONTROL, consistency), question).await? {
+    let query = move |view: &dyn StateReader| view.get(&Key::Experiment(id));
+    match group::read_inline(context, caller, (GroupId::CONTROL, consistency), query).await? {
         Some(Record::Experiment(experiment)) => Ok(Some(experiment)),
-        _ => Ok((id == Experiment::DEFAULT).then(|| first(context))),
+        _ => Ok((id == Experiment::DEFAULT).then(|| default_experiment(context))),
     }
 }
 
 /// The default experiment in its initial state.
-fn first(context: &Context) -> Experiment {
+fn default_experiment(context: &Context) -> Experiment {
     let catalog = context.control.current();
-    Experiment::first(
+    Experiment::initial(
         catalog
             .cluster
             .as_ref()
@@ -91,11 +91,11 @@ pub async fn experiment_named(context: &Context, caller: &Caller, name: &str) ->
 
 /// The optional fields of a new experiment.
 #[derive(Debug, Default)]
-pub struct About {
+pub struct ExperimentOptions {
     /// Tags by name.
     pub tags: BTreeMap<String, String>,
     /// Where clients keep the files of its runs, if not in the cluster.
-    pub files_at: Option<String>,
+    pub artifact_location: Option<String>,
 }
 
 /// Creates an experiment. A name in use, even by a deleted experiment, is rejected with `Rejection::Exists`.
@@ -103,16 +103,16 @@ pub async fn create_experiment(
     context: &Context,
     caller: &Caller,
     name: &str,
-    About { tags, files_at }: About,
+    ExperimentOptions { tags, artifact_location: files_at }: ExperimentOptions,
 ) -> Result<Experiment, Failure> {
     let name = name.to_owned();
     let command = Command::Track(TrackingCommand::CreateExperiment { name, tags, files_at });
-    let answered = context
+    let applied = context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
-    match answered.answer {
-        Answer::Number(id) => after(context, caller, id, answered.position.index).await,
+    match applied.response {
+        CommandOutput::Number(id) => read_after(context, caller, id, applied.position.index).await,
         other => Err(Failure::internal(
             "creating an experiment",
             format!("unexpected response {other:?}"),
@@ -128,23 +128,23 @@ pub async fn change_experiment(
     change: ExperimentChange,
 ) -> Result<(), Failure> {
     let command = Command::Track(TrackingCommand::ChangeExperiment(id, change));
-    let answered = context
+    let applied = context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
-    after(context, caller, id, answered.position.index)
+    read_after(context, caller, id, applied.position.index)
         .await
         .map(drop)
 }
 
 /// Reads the experiment once this node has applied `index`, so that later reads here see the change.
-async fn after(context: &Context, caller: &Caller, id: u64, index: u64) -> Result<Experiment, Failure> {
+async fn read_after(context: &Context, caller: &Caller, id: u64, index: u64) -> Result<Experiment, Failure> {
     let found = read(context, caller, id, Consistency::AtLeast(index)).await?;
     found.ok_or_else(|| Failure::not_found(KIND, id.to_string()))
 }
 
 /// The deletion time of each experiment, if any. Omits experiments that do not exist.
-pub(super) async fn deletions(
+pub(super) async fn deletion_times(
     context: &Context,
     caller: &Caller,
     ids: &[u64],
@@ -161,7 +161,7 @@ pub(super) async fn deletions(
 }
 
 /// An experiment's deletion time, if any. A purged experiment counts as deleted since the epoch.
-pub(super) async fn deleted(
+pub(super) async fn deletion_time(
     context: &Context,
     caller: &Caller,
     id: u64,

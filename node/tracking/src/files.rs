@@ -40,22 +40,22 @@ pub async fn file(context: &Context, caller: &Caller, run: &str, path: &str) -> 
     }
 }
 
-/// The files and directories directly under a directory, by path; an empty `folder` is the root. A file has no children.
+/// The files and directories directly under a directory, by path; an empty `directory` is the root. A file has no children.
 pub async fn files(
     context: &Context,
     caller: &Caller,
     run: &str,
-    folder: &str,
+    directory: &str,
 ) -> Result<Vec<FileEntry>, Failure> {
-    let (of, folder) = (run.to_owned(), folder.to_owned());
-    let question = move |view: &dyn covey_state::StateReader| {
-        let head = view.get(&Key::Run(of.clone(), RunPart::Head))?;
+    let (run_id, directory) = (run.to_owned(), directory.to_owned());
+    let query = move |view: &dyn covey_state::StateReader| {
+        let head = view.get(&Key::Run(run_id.clone(), RunPart::Head))?;
         match head {
-            Some(_) => covey_state::tracking::files(view, &of, &folder).map(Some),
+            Some(_) => covey_state::tracking::files(view, &run_id, &directory).map(Some),
             None => Ok(None),
         }
     };
-    let found = group::ask(context, caller, context.groups.group_of_name(run), question).await?;
+    let found = group::read(context, caller, context.groups.group_of_name(run), query).await?;
     found.ok_or_else(|| Failure::not_found("run", run))
 }
 

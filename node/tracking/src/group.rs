@@ -16,80 +16,80 @@ const SCAN_RECORDS_MAX: usize = 1_000;
 
 /// How much a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Effort {
+enum QuerySize {
     /// A few records, so a thread handoff would take longer.
-    Glance,
+    Small,
     /// Possibly many records.
-    Search,
+    Large,
 }
 
 /// Runs a query with linearizable consistency.
-pub(super) async fn ask<T, Q>(
+pub(super) async fn read<T, Q>(
     context: &Context,
     caller: &Caller,
     group: GroupId,
-    question: Q,
+    query: Q,
 ) -> Result<T, Failure>
 where
     T: Send + 'static,
     Q: Fn(&dyn StateReader) -> Result<T, Fault> + Clone + Send + 'static,
 {
     let fresh = Consistency::Linearizable;
-    answer(context, caller, (group, fresh, Effort::Search), question).await
+    execute(context, caller, (group, fresh, QuerySize::Large), query).await
 }
 
 /// Runs a query that reads only a few records.
-pub(super) async fn glance<T, Q>(
+pub(super) async fn read_inline<T, Q>(
     context: &Context,
     caller: &Caller,
     (group, consistency): (GroupId, Consistency),
-    question: Q,
+    query: Q,
 ) -> Result<T, Failure>
 where
     T: Send + 'static,
     Q: Fn(&dyn StateReader) -> Result<T, Fault> + Clone + Send + 'static,
 {
-    answer(context, caller, (group, consistency, Effort::Glance), question).await
+    execute(context, caller, (group, consistency, QuerySize::Small), query).await
 }
 
-async fn answer<T, Q>(
+async fn execute<T, Q>(
     context: &Context,
     caller: &Caller,
-    (group, consistency, effort): (GroupId, Consistency, Effort),
-    question: Q,
+    (group, consistency, size): (GroupId, Consistency, QuerySize),
+    query: Q,
 ) -> Result<T, Failure>
 where
     T: Send + 'static,
     Q: Fn(&dyn StateReader) -> Result<T, Fault> + Clone + Send + 'static,
 {
     if context.groups.serves(group, consistency).await {
-        let asked = question.clone();
+        let local_query = query.clone();
         let read = async {
             let (view, _) = context.groups.view(group, consistency, caller.deadline).await?;
-            let answer = match effort {
-                Effort::Glance => asked(&view.session()),
-                Effort::Search => context.compute.run_now(move || asked(&view.session())).await,
+            let result = match size {
+                QuerySize::Small => local_query(&view.session()),
+                QuerySize::Large => context.compute.run_now(move || local_query(&view.session())).await,
             };
-            answer.map_err(Failure::from)
+            result.map_err(Failure::from)
         };
         match read.await {
-            Err(Failure::Storage(error)) => context.groups.not_here(group, &error),
-            answer => return answer,
+            Err(Failure::Storage(error)) => context.groups.on_local_read_error(group, &error),
+            result => return result,
         }
     }
-    let elsewhere = Elsewhere {
+    let remote = RemoteReader {
         context: context.clone(),
         caller: caller.clone(),
         group,
         consistency,
         runtime: Handle::current(),
     };
-    let answer = context.compute.run_now(move || question(&elsewhere)).await;
-    answer.map_err(Failure::from)
+    let result = context.compute.run_now(move || query(&remote)).await;
+    result.map_err(Failure::from)
 }
 
 /// Reads a group from other nodes. It blocks on their responses, so it must run in the compute pool.
-struct Elsewhere {
+struct RemoteReader {
     context: Context,
     caller: Caller,
     group: GroupId,
@@ -97,7 +97,7 @@ struct Elsewhere {
     runtime: Handle,
 }
 
-impl StateReader for Elsewhere {
+impl StateReader for RemoteReader {
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
         let found = self.get_many(std::slice::from_ref(key))?;
         Ok(found.into_iter().next().flatten())
@@ -105,8 +105,8 @@ impl StateReader for Elsewhere {
 
     fn get_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Fault> {
         let groups = &self.context.groups;
-        let asked = groups.get_many(&self.caller, self.group, keys.to_vec(), self.consistency);
-        Ok(self.runtime.block_on(asked)?)
+        let request = groups.get_many(&self.caller, self.group, keys.to_vec(), self.consistency);
+        Ok(self.runtime.block_on(request)?)
     }
 
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
@@ -127,8 +127,8 @@ impl StateReader for Elsewhere {
                 .flatten();
             for (key, record) in page {
                 // A page begins with the last record of the one before it.
-                let is_known = records > SCAN_RECORDS_MIN && key == start;
-                if !is_known && visit(key, record).is_break() {
+                let is_duplicate = records > SCAN_RECORDS_MIN && key == start;
+                if !is_duplicate && visit(key, record).is_break() {
                     return Ok(());
                 }
             }

@@ -7,7 +7,7 @@ mod experiments;
 mod files;
 mod group;
 mod notes;
-mod searching;
+mod query;
 pub mod sweep;
 mod token;
 pub mod work;
@@ -19,11 +19,11 @@ use covey_state::tracking::{
 use covey_state::{Command, Digest, RequestId, StateReader};
 
 pub use experiments::{
-    About, change_experiment, create_experiment, experiment, experiment_named, experiments,
+    ExperimentOptions, change_experiment, create_experiment, experiment, experiment_named, experiments,
 };
 pub use files::{file, files, put_file, remove_file};
-pub use notes::{note, notes};
-pub use searching::{PAGE_POINTS_MAX, PAGE_RUNS_MAX, history, search};
+pub use notes::{update_notes, notes};
+pub use query::{PAGE_POINTS_MAX, PAGE_RUNS_MAX, history, search};
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -52,20 +52,20 @@ pub async fn create_run(context: &Context, caller: &Caller, spec: RunSpec) -> Re
     experiments::check_active(context, caller, spec.experiment).await?;
     let (id, group) = (spec.id.clone(), context.groups.group_of_name(&spec.id));
     let create = Command::Track(TrackingCommand::CreateRun(spec));
-    let made = context.groups.ask_unique(caller, group, create).await?;
-    let (wanted, written) = (id.clone(), Consistency::AtLeast(made.position.index));
-    let question = move |view: &dyn StateReader| content(view, &wanted);
-    let found = group::glance(context, caller, (group, written), question).await?;
+    let created = context.groups.propose_unique(caller, group, create).await?;
+    let (run_id, written) = (id.clone(), Consistency::AtLeast(created.position.index));
+    let read = move |view: &dyn StateReader| content(view, &run_id);
+    let found = group::read_inline(context, caller, (group, written), read).await?;
     found.ok_or_else(|| Failure::not_found("run", id))
 }
 
 /// A run or a model with its parameters, tags, newest metrics, datasets and models. `deleted_at` is also set if its experiment is
 /// deleted.
 pub async fn run(context: &Context, caller: &Caller, id: &str) -> Result<RunContent, Failure> {
-    let (group, wanted) = (context.groups.group_of_name(id), id.to_owned());
-    let found = group::ask(context, caller, group, move |view| content(view, &wanted)).await?;
+    let (group, run_id) = (context.groups.group_of_name(id), id.to_owned());
+    let found = group::read(context, caller, group, move |view| content(view, &run_id)).await?;
     let mut found = found.ok_or_else(|| Failure::not_found("run", id))?;
-    let deleted = experiments::deleted(context, caller, found.run.experiment).await?;
+    let deleted = experiments::deletion_time(context, caller, found.run.experiment).await?;
     found.run.deleted_at = found.run.deleted_at.or(deleted);
     Ok(found)
 }
@@ -108,7 +108,7 @@ pub async fn restore_run(context: &Context, caller: &Caller, run: &str) -> Resul
 }
 
 async fn change(context: &Context, caller: &Caller, run: &str, change: RunChange) -> Result<(), Failure> {
-    ask(
+    propose(
         context,
         caller,
         run,
@@ -118,8 +118,8 @@ async fn change(context: &Context, caller: &Caller, run: &str, change: RunChange
 }
 
 /// Sends a command to the group of a run.
-async fn ask(context: &Context, caller: &Caller, run: &str, command: TrackingCommand) -> Result<(), Failure> {
+async fn propose(context: &Context, caller: &Caller, run: &str, command: TrackingCommand) -> Result<(), Failure> {
     let group = context.groups.group_of_name(run);
-    let asked = context.groups.ask_unique(caller, group, Command::Track(command));
-    asked.await.map(drop)
+    let proposal = context.groups.propose_unique(caller, group, Command::Track(command));
+    proposal.await.map(drop)
 }

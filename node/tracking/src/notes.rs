@@ -25,7 +25,7 @@ pub async fn notes(context: &Context, caller: &Caller, model: &str) -> Result<BT
 }
 
 /// Sets and removes notes on a version of a model, or on the model itself (0).
-pub async fn note(
+pub async fn update_notes(
     context: &Context,
     caller: &Caller,
     (model, version): (&str, u64),
@@ -41,7 +41,7 @@ pub async fn note(
     };
     context
         .groups
-        .ask_unique(caller, group, Command::Note(change))
+        .propose_unique(caller, group, Command::Note(change))
         .await
         .map(drop)
 }

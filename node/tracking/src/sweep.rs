@@ -7,25 +7,25 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::GroupId;
-use covey_state::tracking::{Experiment, Lifecycle, RunKind, Search, find, inhabited};
+use covey_state::tracking::{Experiment, Lifecycle, RunKind, Search, find, experiments_with_runs};
 use tokio_util::sync::CancellationToken;
 
 use super::{delete_run, experiments, group};
 
 /// How often the leader of a group looks for such runs.
-const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The number of runs deleted per search.
-const RUNS_AT_ONCE: usize = 100;
+const RUN_BATCH_SIZE: usize = 100;
 
 /// Deletes such runs until `stop` is cancelled.
-pub async fn keep_swept(context: Context, stop: CancellationToken) {
-    let mut sweep = tokio::time::interval(SWEEP_EVERY);
+pub async fn run(context: Context, stop: CancellationToken) {
+    let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.run_until_cancelled(sweep.tick()).await.is_some() {
         let groups = context.groups.data_groups();
         for group in groups.filter(|group| context.groups.leads(*group)) {
             for kind in [RunKind::Run, RunKind::Model] {
-                if let Err(error) = swept(&context, group, kind).await {
+                if let Err(error) = sweep_group(&context, group, kind).await {
                     tracing::warn!(%group, error = chain(&error), "cannot delete the runs of purged experiments yet");
                 }
             }
@@ -33,15 +33,15 @@ pub async fn keep_swept(context: Context, stop: CancellationToken) {
     }
 }
 
-async fn swept(context: &Context, group: GroupId, kind: RunKind) -> Result<(), Failure> {
+async fn sweep_group(context: &Context, group: GroupId, kind: RunKind) -> Result<(), Failure> {
     let caller = Caller::internal("runs of deleted experiments");
-    let inhabited = group::ask(context, &caller, group, move |view| inhabited(view, kind)).await?;
+    let inhabited = group::read(context, &caller, group, move |view| experiments_with_runs(view, kind)).await?;
     if inhabited.is_empty() {
         return Ok(());
     }
     // Read after the runs: an experiment exists before its first run.
-    let known = experiments::experiments(context, &caller).await?;
-    for experiment in gone(inhabited, &known) {
+    let existing = experiments::experiments(context, &caller).await?;
+    for experiment in find_purged(inhabited, &existing) {
         let scope = [(experiment, Lifecycle::Active)];
         loop {
             let caller = Caller::internal("runs of deleted experiments");
@@ -49,14 +49,14 @@ async fn swept(context: &Context, group: GroupId, kind: RunKind) -> Result<(), F
                 kind,
                 ..Search::default()
             };
-            let question =
-                move |view: &dyn covey_state::StateReader| find(view, &search, &scope, (None, RUNS_AT_ONCE));
-            let places = group::ask(context, &caller, group, question).await?;
-            if places.is_empty() {
+            let query =
+                move |view: &dyn covey_state::StateReader| find(view, &search, &scope, (None, RUN_BATCH_SIZE));
+            let hits = group::read(context, &caller, group, query).await?;
+            if hits.is_empty() {
                 break;
             }
-            for place in places {
-                delete_run(context, &caller, &place.run).await?;
+            for hit in hits {
+                delete_run(context, &caller, &hit.run).await?;
             }
         }
     }
@@ -64,9 +64,9 @@ async fn swept(context: &Context, group: GroupId, kind: RunKind) -> Result<(), F
 }
 
 /// The experiments that have runs but no longer exist, even as deleted.
-fn gone(inhabited: Vec<u64>, known: &[Experiment]) -> Vec<u64> {
-    let known: BTreeSet<u64> = known.iter().map(|experiment| experiment.id).collect();
-    inhabited.into_iter().filter(|id| !known.contains(id)).collect()
+fn find_purged(with_runs: Vec<u64>, existing: &[Experiment]) -> Vec<u64> {
+    let existing: BTreeSet<u64> = existing.iter().map(|experiment| experiment.id).collect();
+    with_runs.into_iter().filter(|id| !existing.contains(id)).collect()
 }
 
 #[cfg(test)]
@@ -76,13 +76,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_runs_of_an_experiment_that_can_be_restored_stay() {
-        let first = Experiment::first(Timestamp::from_micros(1));
+    fn runs_of_a_restorable_experiment_are_kept() {
+        let first = Experiment::initial(Timestamp::from_micros(1));
         let deleted = Experiment {
             id: 2,
             deleted_at: Some(Timestamp::from_micros(5)),
             ..first.clone()
         };
-        assert_eq!(gone(vec![0, 2, 3], &[first, deleted]), [3]);
+        assert_eq!(find_purged(vec![0, 2, 3], &[first, deleted]), [3]);
     }
 }

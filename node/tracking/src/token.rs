@@ -6,22 +6,22 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Encodes a position in a query's results.
-pub(super) fn write<P: Serialize>(question: &impl std::fmt::Debug, position: &P) -> String {
-    let token = (mark(question), position);
+pub(super) fn encode<P: Serialize>(query: &impl std::fmt::Debug, position: &P) -> String {
+    let token = (fingerprint(query), position);
     hex(&postcard::to_allocvec(&token).expect("positions are serializable with postcard"))
 }
 
 /// The position of a token; `None` if it is empty, for the first page.
-pub(super) fn read<P: DeserializeOwned>(
-    question: &impl std::fmt::Debug,
+pub(super) fn decode<P: DeserializeOwned>(
+    query: &impl std::fmt::Debug,
     token: &str,
 ) -> Result<Option<P>, Failure> {
     if token.is_empty() {
         return Ok(None);
     }
-    let known = bytes(token).and_then(|bytes| postcard::from_bytes::<(u32, P)>(&bytes).ok());
-    match known {
-        Some((of, position)) if of == mark(question) => Ok(Some(position)),
+    let decoded = decode_hex(token).and_then(|bytes| postcard::from_bytes::<(u32, P)>(&bytes).ok());
+    match decoded {
+        Some((hash, position)) if hash == fingerprint(query) => Ok(Some(position)),
         Some(_) | None => {
             let reason = "it does not belong to this search; use the same filter and order, or omit the token";
             Err(Failure::invalid("page_token", reason))
@@ -30,8 +30,8 @@ pub(super) fn read<P: DeserializeOwned>(
 }
 
 /// A hash that identifies a query.
-fn mark(question: &impl std::fmt::Debug) -> u32 {
-    let digest = Digest::of(format!("{question:?}").as_bytes());
+fn fingerprint(query: &impl std::fmt::Debug) -> u32 {
+    let digest = Digest::of(format!("{query:?}").as_bytes());
     let [first, second, third, fourth, ..] = *digest.as_bytes();
     u32::from_be_bytes([first, second, third, fourth])
 }
@@ -40,7 +40,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn bytes(text: &str) -> Option<Vec<u8>> {
+fn decode_hex(text: &str) -> Option<Vec<u8>> {
     let digits = text.as_bytes();
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     digits
@@ -54,18 +54,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_good_for_its_own_question_only() {
-        let token = write(&("auc > 1", 3), &(7_u64, "r1".to_owned()));
+    fn token_is_valid_only_for_its_own_query() {
+        let token = encode(&("auc > 1", 3), &(7_u64, "r1".to_owned()));
         assert_eq!(
-            read(&("auc > 1", 3), &token).unwrap(),
+            decode(&("auc > 1", 3), &token).unwrap(),
             Some((7_u64, "r1".to_owned()))
         );
-        assert_eq!(read::<(u64, String)>(&"any", "").unwrap(), None);
-        for (question, token) in [(4, token.as_str()), (3, "xyz"), (3, "é"), (3, "00")] {
-            let refused = read::<(u64, String)>(&("auc > 1", question), token).unwrap_err();
+        assert_eq!(decode::<(u64, String)>(&"any", "").unwrap(), None);
+        for (query, token) in [(4, token.as_str()), (3, "xyz"), (3, "é"), (3, "00")] {
+            let error = decode::<(u64, String)>(&("auc > 1", query), token).unwrap_err();
             assert!(
-                refused.to_string().starts_with("page_token is invalid"),
-                "{refused}"
+                error.to_string().starts_with("page_token is invalid"),
+                "{error}"
             );
         }
     }

@@ -3,7 +3,7 @@
 //! A group's leader reads the changes and writes them to the runs. Ids, times and steps are derived from the job, so a repeat by
 //! another leader is idempotent. The job itself is neither modified nor blocked.
 
-mod shown;
+mod tracked_run;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,32 +13,32 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::{LedGroups, same_kind};
-use covey_state::due::{Due, FINISHED_WORK_KEPT_MICROS};
-use covey_state::tracking::DELETED_KEPT_MICROS;
+use covey_state::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
+use covey_state::tracking::SOFT_DELETE_RETENTION_MICROS;
 use covey_state::{ClusterVersion, GroupId, Key, Rejection, Timestamp};
 use tokio_util::sync::CancellationToken;
 
-use super::{About, create_experiment, experiment_named};
-use shown::Shown;
+use super::{ExperimentOptions, create_experiment, experiment_named};
+use tracked_run::TrackedRun;
 
 /// The experiment for Covey's own jobs.
 pub const EXPERIMENT: &str = "Covey";
 /// How often this node looks for changes in the groups that it leads.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the runs up to date until `stop` is cancelled.
-pub async fn keep_shown(context: Context, stop: CancellationToken) {
-    let mut look = tokio::time::interval(LOOK_EVERY);
-    look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+pub async fn sync_runs(context: Context, stop: CancellationToken) {
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut led = LedGroups::new(context.groups.clone());
-    let mut ended = BTreeMap::new();
-    while stop.run_until_cancelled(look.tick()).await.is_some() {
+    let mut cursors = BTreeMap::new();
+    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         // Older nodes do not support runs.
         if context.control.current().version() < ClusterVersion::V2 {
             continue;
         }
-        for group in led.look() {
-            if let Err(error) = show(&context, group, &mut ended).await {
+        for group in led.poll_changed() {
+            if let Err(error) = sync_group(&context, group, &mut cursors).await {
                 tracing::warn!(%group, error = chain(&error), "cannot record jobs as runs; retrying");
             }
         }
@@ -46,10 +46,10 @@ pub async fn keep_shown(context: Context, stop: CancellationToken) {
 }
 
 /// Records a group's open jobs and pipeline runs, and those that have ended since the last poll.
-async fn show(
+async fn sync_group(
     context: &Context,
     group: GroupId,
-    ended: &mut BTreeMap<GroupId, Timestamp>,
+    cursors: &mut BTreeMap<GroupId, Timestamp>,
 ) -> Result<(), Failure> {
     let caller = Caller::internal("runs of jobs");
     // Runs of jobs that ended earlier may have been purged, and must not be recreated.
@@ -57,43 +57,43 @@ async fn show(
         context
             .clock
             .now()
-            .plus_micros(FINISHED_WORK_KEPT_MICROS - DELETED_KEPT_MICROS)
+            .plus_micros(FINISHED_WORK_RETENTION_MICROS - SOFT_DELETE_RETENTION_MICROS)
     };
-    let since = ended.get(&group).copied().unwrap_or_else(first);
-    let mut wanted = open(context, &caller, group).await?;
-    let (gone, last) = ended_since(context, &caller, group, since).await?;
-    wanted.extend(gone);
-    if wanted.is_empty() {
+    let since = cursors.get(&group).copied().unwrap_or_else(first);
+    let mut keys = open_keys(context, &caller, group).await?;
+    let (finished, last) = ended_since(context, &caller, group, since).await?;
+    keys.extend(finished);
+    if keys.is_empty() {
         return Ok(());
     }
     let records = context
         .groups
-        .get_many(&caller, group, wanted, Consistency::Local)
+        .get_many(&caller, group, keys, Consistency::Local)
         .await?;
     let mut experiment = None;
     for record in records.into_iter().flatten() {
-        let Some(shown) = Shown::of(&record) else { continue };
-        let known = shown.run(context, &caller).await?;
-        if shown.is_settled(known.as_ref()) {
+        let Some(tracked) = TrackedRun::from_record(&record) else { continue };
+        let existing = tracked.fetch_run(context, &caller).await?;
+        if tracked.is_synced(existing.as_ref()) {
             continue;
         }
         let id = match experiment {
             Some(id) => id,
-            None => *experiment.insert(own_experiment(context, &caller).await?),
+            None => *experiment.insert(ensure_experiment(context, &caller).await?),
         };
-        let logged = known.map_or(0, |run| run.counts.points);
-        match shown.write(context, id, logged).await {
+        let logged = existing.map_or(0, |run| run.counts.points);
+        match tracked.write(context, id, logged).await {
             // Continue with the other jobs.
             Err(Failure::Rejected(reason)) => tracing::warn!(%group, %reason, "cannot record a job as a run"),
-            done => done?,
+            result => result?,
         }
     }
-    ended.insert(group, last);
+    cursors.insert(group, last);
     Ok(())
 }
 
 /// The keys of the jobs and pipeline runs that are still open.
-async fn open(context: &Context, caller: &Caller, group: GroupId) -> Result<Vec<Key>, Failure> {
+async fn open_keys(context: &Context, caller: &Caller, group: GroupId) -> Result<Vec<Key>, Failure> {
     let mut found = Vec::new();
     for from in [Key::OpenJob(String::new()), Key::OpenRun(String::new(), 0)] {
         let keys = context
@@ -118,16 +118,16 @@ async fn ended_since(
     since: Timestamp,
 ) -> Result<(Vec<Key>, Timestamp), Failure> {
     let (mut found, mut last) = (Vec::new(), since);
-    let from = Key::Due(since, Due::Answers(Timestamp::MIN));
+    let from = Key::Due(since, Expiry::Answers(Timestamp::MIN));
     let mut pages = context
         .groups
         .pages(caller, group, (from, same_kind), Consistency::Local);
     while let Some(page) = pages.next().await? {
         for (key, _) in page {
-            let Key::Due(at, what) = key else { continue };
-            let ended = match what {
-                Due::Job(id) => Key::Job(id),
-                Due::PipelineRun(name, number) => Key::PipelineRun(name, number),
+            let Key::Due(at, due) = key else { continue };
+            let ended = match due {
+                Expiry::Job(id) => Key::Job(id),
+                Expiry::PipelineRun(name, number) => Key::PipelineRun(name, number),
                 _ => continue,
             };
             found.push(ended);
@@ -138,8 +138,8 @@ async fn ended_since(
 }
 
 /// The id of the experiment for Covey's own jobs.
-async fn own_experiment(context: &Context, caller: &Caller) -> Result<u64, Failure> {
-    match create_experiment(context, caller, EXPERIMENT, About::default()).await {
+async fn ensure_experiment(context: &Context, caller: &Caller) -> Result<u64, Failure> {
+    match create_experiment(context, caller, EXPERIMENT, ExperimentOptions::default()).await {
         Ok(experiment) => Ok(experiment.id),
         Err(Failure::Rejected(Rejection::Exists { .. })) => {
             Ok(experiment_named(context, caller, EXPERIMENT).await?.id)

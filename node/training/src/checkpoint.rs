@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// The first byte of a checkpoint with named fields, which are encoded as CBOR. Checkpoints of cluster version 1 are encoded with
 /// postcard and begin with the number of the algorithm.
-const NAMED: u8 = 0xff;
+const NAMED_TAG: u8 = 0xff;
 /// The description of the operation, for error messages.
 const WRITING: &str = "writing a checkpoint";
 
@@ -20,35 +20,35 @@ pub(super) fn write(trainer: &Trainer, version: ClusterVersion) -> Result<Vec<u8
     if version < ClusterVersion::V2 {
         return postcard::to_stdvec(trainer).map_err(|error| Failure::internal(WRITING, error));
     }
-    let mut written = vec![NAMED];
+    let mut encoded = vec![NAMED_TAG];
     let named = minicbor_serde::to_vec(trainer).map_err(|error| Failure::internal(WRITING, error))?;
-    written.extend(named);
-    match trainer.growing() {
+    encoded.extend(named);
+    match trainer.tree_training() {
         Some(growing) => {
             for finished in &growing.rounds {
-                written.extend(round(finished)?);
+                encoded.extend(encode_round(finished)?);
             }
         }
         None if trainer.curve().is_empty() => {}
         None => {
             let curve = postcard::to_stdvec(trainer.curve());
-            written.extend(curve.map_err(|error| Failure::internal(WRITING, error))?);
+            encoded.extend(curve.map_err(|error| Failure::internal(WRITING, error))?);
         }
     }
-    Ok(written)
+    Ok(encoded)
 }
 
 /// Encodes one more round, to be added to a checkpoint.
-pub(super) fn round(round: &Round) -> Result<Vec<u8>, Failure> {
+pub(super) fn encode_round(round: &Round) -> Result<Vec<u8>, Failure> {
     postcard::to_stdvec(round).map_err(|error| Failure::internal(WRITING, error))
 }
 
 /// The first byte of a checkpoint with a hyperparameter search: an empty search, followed by entries.
-const SEARCHED: u8 = 0xfe;
+const SEARCH_TAG: u8 = 0xfe;
 
 /// An entry after the search header.
 #[derive(Serialize, Deserialize)]
-enum Part {
+enum SearchEntry {
     /// The result of its next attempt.
     Outcome(Outcome),
     /// The search is over, and the state of a trainer follows.
@@ -57,59 +57,59 @@ enum Part {
 
 /// A decoded checkpoint.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct DecodedCheckpoint {
     /// The search, if there is one.
     pub(super) search: Option<Search>,
     /// The length of the search section, once the search is finished.
-    pub(super) searched: usize,
+    pub(super) search_bytes: usize,
     /// The trainer, if it has started.
     pub(super) trainer: Option<Trainer>,
 }
 
 /// Encodes a new search.
-pub(super) fn search(search: &Search) -> Result<Vec<u8>, Failure> {
-    let mut written = vec![SEARCHED];
-    written.extend(postcard::to_stdvec(search).map_err(|error| Failure::internal(WRITING, error))?);
-    Ok(written)
+pub(super) fn encode_search(search: &Search) -> Result<Vec<u8>, Failure> {
+    let mut encoded = vec![SEARCH_TAG];
+    encoded.extend(postcard::to_stdvec(search).map_err(|error| Failure::internal(WRITING, error))?);
+    Ok(encoded)
 }
 
 /// Encodes the result of its next attempt, to be added to a checkpoint.
-pub(super) fn outcome(outcome: Outcome) -> Result<Vec<u8>, Failure> {
-    part(&Part::Outcome(outcome))
+pub(super) fn encode_outcome(outcome: Outcome) -> Result<Vec<u8>, Failure> {
+    encode_entry(&SearchEntry::Outcome(outcome))
 }
 
 /// Encodes the end of a search, to be added to a checkpoint before the state of a trainer.
-pub(super) fn search_over() -> Result<Vec<u8>, Failure> {
-    part(&Part::Trainer)
+pub(super) fn encode_search_end() -> Result<Vec<u8>, Failure> {
+    encode_entry(&SearchEntry::Trainer)
 }
 
-fn part(part: &Part) -> Result<Vec<u8>, Failure> {
-    postcard::to_stdvec(part).map_err(|error| Failure::internal(WRITING, error))
+fn encode_entry(entry: &SearchEntry) -> Result<Vec<u8>, Failure> {
+    postcard::to_stdvec(entry).map_err(|error| Failure::internal(WRITING, error))
 }
 
 /// Decodes a checkpoint.
-pub(super) fn read(bytes: &[u8]) -> Result<Kept, Failure> {
+pub(super) fn read(bytes: &[u8]) -> Result<DecodedCheckpoint, Failure> {
     let failed = |error| Failure::internal("reading the search of a job", error);
-    let Some((&SEARCHED, rest)) = bytes.split_first() else {
+    let Some((&SEARCH_TAG, rest)) = bytes.split_first() else {
         let trainer = (!bytes.is_empty()).then(|| read_trainer(bytes)).transpose()?;
-        return Ok(Kept {
+        return Ok(DecodedCheckpoint {
             trainer,
-            ..Kept::default()
+            ..DecodedCheckpoint::default()
         });
     };
     let (mut search, mut rest) = postcard::take_from_bytes::<Search>(rest).map_err(failed)?;
     let mut trainer = None;
     while !rest.is_empty() && trainer.is_none() {
-        let (part, after) = postcard::take_from_bytes(rest).map_err(failed)?;
+        let (entry, after) = postcard::take_from_bytes(rest).map_err(failed)?;
         rest = after;
-        match part {
-            Part::Outcome(outcome) => search.record(outcome),
-            Part::Trainer => trainer = Some(read_trainer(rest)?),
+        match entry {
+            SearchEntry::Outcome(outcome) => search.record(outcome),
+            SearchEntry::Trainer => trainer = Some(read_trainer(rest)?),
         }
     }
-    Ok(Kept {
+    Ok(DecodedCheckpoint {
         search: Some(search),
-        searched: if trainer.is_some() {
+        search_bytes: if trainer.is_some() {
             bytes.len() - rest.len()
         } else {
             0
@@ -121,14 +121,14 @@ pub(super) fn read(bytes: &[u8]) -> Result<Kept, Failure> {
 /// Decodes the state of a trainer.
 fn read_trainer(bytes: &[u8]) -> Result<Trainer, Failure> {
     const ACTION: &str = "reading the job's checkpoint";
-    let Some((&NAMED, named)) = bytes.split_first() else {
+    let Some((&NAMED_TAG, named)) = bytes.split_first() else {
         return postcard::from_bytes(bytes).map_err(|error| Failure::internal(ACTION, error));
     };
     let mut decoder = minicbor_serde::Deserializer::new(named);
     let trainer = Trainer::deserialize(&mut decoder);
     let mut trainer = trainer.map_err(|error| Failure::internal(ACTION, error))?;
     let mut rest = &named[decoder.decoder().position()..];
-    if trainer.growing().is_none() && !rest.is_empty() {
+    if trainer.tree_training().is_none() && !rest.is_empty() {
         let curve = postcard::from_bytes(rest).map_err(|error| Failure::internal(ACTION, error))?;
         trainer.set_curve(curve);
         return Ok(trainer);
@@ -168,13 +168,13 @@ mod tests {
         ]);
         let rows = rows.unwrap();
         let spec = TrainingSpec {
-            algorithm: Algorithm::named("gradient_boosting", &BTreeMap::new(), 1).unwrap(),
+            algorithm: Algorithm::from_name("gradient_boosting", &BTreeMap::new(), 1).unwrap(),
             features: vec![FeatureSpec::numeric("x")],
             label: Some("late".to_owned()),
             weight: None,
         };
         let mut trainer = Trainer::new(spec, 1).unwrap();
-        while trainer.growing().is_none() {
+        while trainer.tree_training().is_none() {
             let task = trainer.next_task().unwrap();
             trainer.advance(vec![task.execute(&rows).unwrap()]).unwrap();
         }
@@ -182,30 +182,30 @@ mod tests {
     }
 
     #[test]
-    fn rounds_that_were_added_one_by_one_are_read_with_the_trainer() {
+    fn appended_rounds_are_read_with_the_trainer() {
         let (mut trainer, rows) = growing();
-        let mut written = write(&trainer, ClusterVersion::V2).unwrap();
-        assert_eq!(read(&written).unwrap().trainer.unwrap(), trainer);
-        let plan = trainer.growing().unwrap().plan.clone();
+        let mut encoded = write(&trainer, ClusterVersion::V2).unwrap();
+        assert_eq!(read(&encoded).unwrap().trainer.unwrap(), trainer);
+        let plan = trainer.tree_training().unwrap().plan.clone();
         let mut shard = shard(trainer.spec(), &plan, std::slice::from_ref(&rows), &[0]).unwrap();
-        let mut coordinator = trainer.growing().unwrap().coordinator().unwrap();
+        let mut coordinator = trainer.tree_training().unwrap().coordinator().unwrap();
         while coordinator.rounds().len() < 3 {
-            let answer = shard.answer(&coordinator.order().unwrap()).unwrap();
+            let sums = shard.execute(&coordinator.next_command().unwrap()).unwrap();
             let before = coordinator.rounds().len();
-            coordinator.advance(answer).unwrap();
+            coordinator.advance(sums).unwrap();
             for finished in &coordinator.rounds()[before..] {
-                written.extend(round(finished).unwrap());
+                encoded.extend(encode_round(finished).unwrap());
             }
         }
         trainer.add_rounds(coordinator.rounds().to_vec());
-        assert_eq!(read(&written).unwrap().trainer.unwrap(), trainer);
-        assert_eq!(write(&trainer, ClusterVersion::V2).unwrap(), written);
-        written.pop();
-        assert!(read(&written).is_err(), "a truncated round is an error");
-        trainer.grown(&coordinator).unwrap();
+        assert_eq!(read(&encoded).unwrap().trainer.unwrap(), trainer);
+        assert_eq!(write(&trainer, ClusterVersion::V2).unwrap(), encoded);
+        encoded.pop();
+        assert!(read(&encoded).is_err(), "a truncated round is an error");
+        trainer.finish_trees(&coordinator).unwrap();
         assert_eq!(trainer.curve().learnt.len(), 3);
-        let written = write(&trainer, ClusterVersion::V2).unwrap();
-        assert_eq!(read(&written).unwrap().trainer.unwrap(), trainer);
+        let encoded = write(&trainer, ClusterVersion::V2).unwrap();
+        assert_eq!(read(&encoded).unwrap().trainer.unwrap(), trainer);
     }
 
     #[test]
@@ -218,21 +218,21 @@ mod tests {
             metric: None,
             ranges: [("eta".to_owned(), Range::between(0.1, 0.2, false))].into(),
         };
-        let mut tried = Search::new(plan);
-        let mut written = search(&tried).unwrap();
+        let mut expected = Search::new(plan);
+        let mut encoded = encode_search(&expected).unwrap();
         for loss in [0.5, 0.4, 0.3] {
             let found = Outcome::new([("log_loss".to_owned(), loss)].into(), &[0.6, loss]);
-            tried.record(found.clone());
-            written.extend(outcome(found).unwrap());
+            expected.record(found.clone());
+            encoded.extend(encode_outcome(found).unwrap());
         }
-        let kept = read(&written).unwrap();
-        assert_eq!((kept.search, kept.searched), (Some(tried.clone()), 0));
-        assert!(kept.trainer.is_none());
-        written.extend(search_over().unwrap());
-        let (searched, (trainer, _)) = (written.len(), growing());
-        written.extend(write(&trainer, ClusterVersion::V2).unwrap());
-        let kept = read(&written).unwrap();
-        assert_eq!((kept.search, kept.searched), (Some(tried), searched));
-        assert_eq!(kept.trainer, Some(trainer));
+        let decoded = read(&encoded).unwrap();
+        assert_eq!((decoded.search, decoded.search_bytes), (Some(expected.clone()), 0));
+        assert!(decoded.trainer.is_none());
+        encoded.extend(encode_search_end().unwrap());
+        let (search_bytes, (trainer, _)) = (encoded.len(), growing());
+        encoded.extend(write(&trainer, ClusterVersion::V2).unwrap());
+        let decoded = read(&encoded).unwrap();
+        assert_eq!((decoded.search, decoded.search_bytes), (Some(expected), search_bytes));
+        assert_eq!(decoded.trainer, Some(trainer));
     }
 }

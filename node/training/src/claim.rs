@@ -9,12 +9,12 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::job::Job;
 use covey_state::{Command, GroupId, Key, Record, Rejection};
 
 /// How often a running job checks whether it should stop.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The name of the coordinator in the log.
 const COORDINATOR: &str = "job coordinator";
 
@@ -50,16 +50,16 @@ pub struct Claim {
 
 impl Claim {
     /// Claims the job with the next epoch.
-    pub async fn make(context: &Context, id: &str) -> Result<Self, Failure> {
+    pub async fn acquire(context: &Context, id: &str) -> Result<Self, Failure> {
         let caller = Caller::internal(COORDINATOR);
         let group = context.groups.group_of_name(id);
         let claim = Command::ClaimJob {
             id: id.to_owned(),
             node: context.groups.node(),
         };
-        let answered = context.groups.ask_unique(&caller, group, claim).await?;
+        let applied = context.groups.propose_unique(&caller, group, claim).await?;
         let mut job = super::job(context, &caller, id).await?;
-        if let Answer::Number(epoch) = answered.answer {
+        if let CommandOutput::Number(epoch) = applied.response {
             job.epoch = epoch;
         }
         let context = context.clone();
@@ -83,37 +83,37 @@ impl Claim {
     }
 
     /// Commits the next step, which only adds to the checkpoint.
-    pub async fn extend(&mut self, more: Vec<u8>, loss: f64) -> Result<(), Failure> {
+    pub async fn extend(&mut self, suffix: Vec<u8>, loss: f64) -> Result<(), Failure> {
         let step = self.job.step + 1;
         let advance = Command::AdvanceJob {
             id: self.job.id.clone(),
             epoch: self.job.epoch,
             step,
-            checkpoint: more.clone(),
+            checkpoint: suffix.clone(),
             loss,
             kept: self.job.checkpoint.len() as u64,
         };
-        self.ask(advance).await?;
-        self.job.checkpoint.extend(more);
+        self.propose(advance).await?;
+        self.job.checkpoint.extend(suffix);
         self.job.step = step;
         Ok(())
     }
 
     /// Sends a command about the job to its group.
-    pub async fn ask(&self, command: Command) -> Result<(), Failure> {
+    pub async fn propose(&self, command: Command) -> Result<(), Failure> {
         let caller = Caller::internal(COORDINATOR);
         let groups = &self.context.groups;
         let group = groups.group_of_name(&self.job.id);
-        groups.ask_unique(&caller, group, command).await.map(|_| ())
+        groups.propose_unique(&caller, group, command).await.map(|_| ())
     }
 
     /// Returns when this node should stop working on the job: it was cancelled, another node leads its group, or this node stops.
-    pub async fn taken_away(&self) {
+    pub async fn revoked(&self) {
         let (context, id) = (&self.context, &self.job.id);
         let (groups, group) = (&context.groups, context.groups.group_of_name(id));
-        let mut looks = tokio::time::interval(LOOK_EVERY);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
-            looks.tick().await;
+            ticks.tick().await;
             // If the group temporarily has no leader, the work continues.
             let led_elsewhere = groups.leader(group).is_some_and(|leader| leader != groups.node());
             if context.jobs.is_stopped() || led_elsewhere {
@@ -128,13 +128,13 @@ impl Claim {
     }
 
     /// Marks the job as failed if the error is permanent; after a temporary one, the next coordinator continues.
-    pub async fn give_up(&self, error: &Failure) {
+    pub async fn handle_error(&self, error: &Failure) {
         let id = &self.job.id;
         match error {
             Failure::Rejected(Rejection::Conflict { .. } | Rejection::WrongState { .. }) => {
                 tracing::info!(job = id, %error, "another coordinator has the job");
             }
-            error if error.may_pass() => {
+            error if error.is_transient() => {
                 tracing::warn!(job = id, %error, "job interrupted; it will be resumed");
             }
             error => {
@@ -144,7 +144,7 @@ impl Claim {
                     epoch: self.job.epoch,
                     reason,
                 };
-                if let Err(second) = self.ask(fail).await {
+                if let Err(second) = self.propose(fail).await {
                     tracing::warn!(job = id, %error, %second, "failed job could not be marked as failed");
                 }
             }

@@ -19,7 +19,7 @@ pub(super) fn features(
     dataset: &DatasetManifest,
     exclude: &[String],
 ) -> Result<Vec<FeatureSpec>, Failure> {
-    let plan = ServicePlan::declared(catalog, &dataset.spec.service)?;
+    let plan = ServicePlan::from_catalog(catalog, &dataset.spec.service)?;
     if let Some(unknown) = exclude.iter().find(|name| !plan.names.contains(name)) {
         let reason = format!(
             "`{unknown}` is not a feature of service `{}`",
@@ -27,15 +27,15 @@ pub(super) fn features(
         );
         return Err(Failure::invalid("exclude", reason));
     }
-    let known = plan.names.into_iter().zip(plan.data_types);
-    let kept: Vec<FeatureSpec> = known
+    let available = plan.names.into_iter().zip(plan.data_types);
+    let selected: Vec<FeatureSpec> = available
         .filter(|(name, _)| dataset.columns.contains(name) && !exclude.contains(name))
         .map(|(name, data_type)| spec(name, data_type))
         .collect::<Result<_, _>>()?;
-    if kept.is_empty() {
+    if selected.is_empty() {
         return Err(Failure::invalid("exclude", "no feature is left to train on"));
     }
-    Ok(kept)
+    Ok(selected)
 }
 
 fn spec(name: String, data_type: DataType) -> Result<FeatureSpec, Failure> {
@@ -70,16 +70,16 @@ pub(super) async fn classes(
     if context.control.current().version() < ClusterVersion::V2 {
         return Ok(Vec::new());
     }
-    let file = context.artifacts.stored(&dataset.artifact).await?;
-    let is_truth = move || {
+    let file = context.artifacts.open_verified(&dataset.artifact).await?;
+    let is_boolean = move || {
         let file = ParquetRecordBatchReaderBuilder::try_new(file)?;
         let column = file.schema().field_with_name(&label);
         Ok(column.is_ok_and(|column| *column.data_type() == ArrowType::Boolean))
     };
-    let is_truth = context.compute.run(is_truth).await;
-    let is_truth = is_truth
+    let is_boolean = context.compute.run(is_boolean).await;
+    let is_boolean = is_boolean
         .map_err(|error: parquet::errors::ParquetError| Failure::internal("reading a dataset", error))?;
-    Ok(match is_truth {
+    Ok(match is_boolean {
         true => ["false", "true"].map(str::to_owned).to_vec(),
         false => Vec::new(),
     })

@@ -12,60 +12,60 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 
-use super::checkpoint::Kept;
+use super::checkpoint::DecodedCheckpoint;
 use super::claim::Claim;
-use super::finish::Findings;
-use super::order::Order;
-use super::{checkpoint, columns, dating, fan_out, finish, growth, progress, reporting, searching, settings};
+use super::finish::TrainingMetadata;
+use super::order::WorkerTask;
+use super::{checkpoint, columns, time_split, fan_out, finish, growth, progress, reporting, tuning, settings};
 
 /// The actor type.
 pub(super) struct Coordinator;
 
 /// The arguments of the actor.
-pub(super) struct Start {
+pub(super) struct CoordinatorArgs {
     pub(super) context: Context,
     pub(super) job: String,
 }
 
 /// The message that advances the job.
-pub(super) struct GoOn;
+pub(super) struct AdvanceJob;
 
 /// A claimed job with its dataset and the state of its trainer.
-pub(super) struct Claimed {
+pub(super) struct ClaimedJob {
     claim: Claim,
     dataset: DatasetManifest,
     /// The hyperparameter search, finished or in progress.
     search: Option<Search>,
     /// The length of the checkpoint's search section, once the search is finished.
-    searched: usize,
+    search_bytes: usize,
     trainer: Trainer,
 }
 
 impl Actor for Coordinator {
-    type Msg = GoOn;
-    type State = Option<Claimed>;
-    type Arguments = Start;
+    type Msg = AdvanceJob;
+    type State = Option<ClaimedJob>;
+    type Arguments = CoordinatorArgs;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<GoOn>,
-        start: Start,
+        myself: ActorRef<AdvanceJob>,
+        args: CoordinatorArgs,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let claimed = match Claimed::claim(start).await {
+        let claimed = match ClaimedJob::claim(args).await {
             Ok(claimed) => Some(claimed),
             Err(error) => {
                 tracing::warn!(%error, "cannot claim the job");
                 None
             }
         };
-        cast!(myself, GoOn)?;
+        cast!(myself, AdvanceJob)?;
         Ok(claimed)
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<GoOn>,
-        _go_on: GoOn,
+        myself: ActorRef<AdvanceJob>,
+        _message: AdvanceJob,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let Some(claimed) = state else {
@@ -73,10 +73,10 @@ impl Actor for Coordinator {
             return Ok(());
         };
         match claimed.step().await {
-            Ok(true) => cast!(myself, GoOn)?,
+            Ok(true) => cast!(myself, AdvanceJob)?,
             Ok(false) => myself.stop(None),
             Err(error) => {
-                claimed.claim.give_up(&error).await;
+                claimed.claim.handle_error(&error).await;
                 myself.stop(None);
             }
         }
@@ -84,25 +84,25 @@ impl Actor for Coordinator {
     }
 }
 
-impl Claimed {
+impl ClaimedJob {
     /// Claims the job with the next epoch, and continues after its last committed step.
-    async fn claim(Start { context, job: id }: Start) -> Result<Self, Failure> {
-        let claim = Claim::make(&context, &id).await?;
+    async fn claim(CoordinatorArgs { context, job: id }: CoordinatorArgs) -> Result<Self, Failure> {
+        let claim = Claim::acquire(&context, &id).await?;
         let caller = Caller::internal("training coordinator");
         match Self::prepare(&context, &caller, &claim.job).await {
-            Ok((dataset, search, searched, trainer)) => {
+            Ok((dataset, search, search_bytes, trainer)) => {
                 let (epoch, step) = (claim.job.epoch, claim.job.step);
                 tracing::info!(job = id, epoch, step, "coordinating training");
                 Ok(Self {
                     claim,
                     dataset,
                     search,
-                    searched,
+                    search_bytes,
                     trainer,
                 })
             }
             Err(error) => {
-                claim.give_up(&error).await;
+                claim.handle_error(&error).await;
                 Err(error)
             }
         }
@@ -115,20 +115,20 @@ impl Claimed {
     ) -> Result<(DatasetManifest, Option<Search>, usize, Trainer), Failure> {
         let version = Some(job.spec.dataset_version);
         let dataset = covey_features::dataset::manifest(context, caller, &job.spec.dataset, version).await?;
-        let Kept {
+        let DecodedCheckpoint {
             search,
-            searched,
+            search_bytes,
             trainer,
         } = checkpoint::read(&job.checkpoint)?;
         let trainer = match trainer {
             Some(trainer) => trainer,
-            None => dating::trainer(context, &dataset, Self::trainer(context, job, &dataset)?).await?,
+            None => time_split::with_time_split(context, &dataset, Self::new_trainer(context, job, &dataset)?).await?,
         };
-        Ok((dataset, search, searched, trainer))
+        Ok((dataset, search, search_bytes, trainer))
     }
 
     /// A new trainer.
-    fn trainer(context: &Context, job: &Job, dataset: &DatasetManifest) -> Result<Trainer, Failure> {
+    fn new_trainer(context: &Context, job: &Job, dataset: &DatasetManifest) -> Result<Trainer, Failure> {
         let algorithm = settings::algorithm(&job.spec, context.control.current().version())?;
         let partitions = if algorithm.is_distributed() {
             dataset.partitions.len()
@@ -136,9 +136,9 @@ impl Claimed {
             1
         };
         let features = columns::features(&context.control.current(), dataset, &job.spec.exclude)
-            .map_err(|failure| context.control.judge(failure))?;
-        let clusters = matches!(algorithm.output(), covey_ml::algorithm::Output::Cluster);
-        let label = if clusters {
+            .map_err(|failure| context.control.adjust_not_found(failure))?;
+        let is_clustering = matches!(algorithm.output(), covey_ml::algorithm::Output::Cluster);
+        let label = if is_clustering {
             None
         } else {
             dataset.spec.label.clone()
@@ -154,51 +154,51 @@ impl Claimed {
 
     /// Runs the next trial, or adopts the best one. Returns false if this node should stop working on the job.
     async fn search(&mut self) -> Result<bool, Failure> {
-        let Some(asked) = self.claim.job.spec.search.clone() else {
+        let Some(search_spec) = self.claim.job.spec.search.clone() else {
             return Ok(true);
         };
         let watched = self.claim.clone();
         let Some(search) = &mut self.search else {
             let spec = &self.claim.job.spec;
-            let begun = searching::begin(&self.claim.context, (spec, &asked), &self.dataset).await?;
-            self.claim.advance(checkpoint::search(&begun)?, 0.0).await?;
-            self.search = Some(begun);
+            let started = tuning::begin(&self.claim.context, (spec, &search_spec), &self.dataset).await?;
+            self.claim.advance(checkpoint::encode_search(&started)?, 0.0).await?;
+            self.search = Some(started);
             return Ok(true);
         };
         if let Some(next) = search.next() {
             let spec = self.trainer.spec();
             let outcome = tokio::select! {
-                outcome = searching::attempt(&watched, &self.dataset, (&*search, next), spec) => outcome?,
-                () = watched.taken_away() => {
+                outcome = tuning::attempt(&watched, &self.dataset, (&*search, next), spec) => outcome?,
+                () = watched.revoked() => {
                     tracing::info!(job = watched.job.id, "search stopped on this node");
                     return Ok(false);
                 }
             };
             let loss = outcome.curve.last().copied().unwrap_or_default();
             self.claim
-                .extend(checkpoint::outcome(outcome.clone())?, loss)
+                .extend(checkpoint::encode_outcome(outcome.clone())?, loss)
                 .await?;
             search.record(outcome);
             return Ok(true);
         }
         let spec = &self.claim.job.spec;
-        let best = searching::best(spec, search, &self.trainer)?;
-        self.trainer = dating::trainer(&self.claim.context, &self.dataset, best).await?;
+        let best = tuning::best(spec, search, &self.trainer)?;
+        self.trainer = time_split::with_time_split(&self.claim.context, &self.dataset, best).await?;
         let version = self.claim.context.control.current().version();
-        let over = checkpoint::search_over()?;
-        self.searched = self.claim.job.checkpoint.len() + over.len();
+        let end_marker = checkpoint::encode_search_end()?;
+        self.search_bytes = self.claim.job.checkpoint.len() + end_marker.len();
         let trainer = checkpoint::write(&self.trainer, version)?;
-        self.claim.extend([over, trainer].concat(), 0.0).await?;
+        self.claim.extend([end_marker, trainer].concat(), 0.0).await?;
         Ok(true)
     }
 
     /// Advances the job by one step: sends a task to the workers, adds up their partial sums, and commits the result. Returns
     /// false if the job is done.
     async fn step(&mut self) -> Result<bool, Failure> {
-        if self.claim.job.spec.search.is_some() && self.searched == 0 {
+        if self.claim.job.spec.search.is_some() && self.search_bytes == 0 {
             return self.search().await;
         }
-        if self.trainer.growing().is_some() {
+        if self.trainer.tree_training().is_some() {
             return self.grow().await;
         }
         let Some(task) = self.trainer.next_task() else {
@@ -206,17 +206,17 @@ impl Claimed {
             return Ok(false);
         };
         let whole = !self.trainer.spec().algorithm.is_distributed();
-        let order = Order {
+        let order = WorkerTask {
             dataset: self.dataset.clone(),
             whole,
             task,
         };
         let Claim { context, job } = &self.claim;
-        let progress = progress::of_task(&order.task, self.dataset.rows);
-        let _doing = progress.map(|progress| context.jobs.begin(&job.id, progress));
+        let progress = progress::for_task(&order.task, self.dataset.rows);
+        let _progress = progress.map(|progress| context.jobs.begin(&job.id, progress));
         let partials = tokio::select! {
             partials = fan_out::gather(context, &job.id, job.epoch, &order) => partials?,
-            () = self.claim.taken_away() => {
+            () = self.claim.revoked() => {
                 tracing::info!(job = job.id, "training stopped on this node");
                 return Ok(false);
             }
@@ -234,7 +234,7 @@ impl Claimed {
             .map_err(|failure| Failure::invalid("label", failure.to_string()))?;
         let checkpoint = checkpoint::write(&trainer, version)?;
         let loss = progress.objective.unwrap_or(0.0);
-        self.claim.advance_after(self.searched, checkpoint, loss).await?;
+        self.claim.advance_after(self.search_bytes, checkpoint, loss).await?;
         self.trainer = trainer;
         Ok(true)
     }
@@ -244,14 +244,14 @@ impl Claimed {
         let watched = self.claim.clone();
         let trainer = tokio::select! {
             trainer = growth::grow(&mut self.claim, &self.dataset, self.trainer.clone()) => trainer?,
-            () = watched.taken_away() => {
+            () = watched.revoked() => {
                 tracing::info!(job = watched.job.id, "training stopped on this node");
                 return Ok(false);
             }
         };
         let version = self.claim.context.control.current().version();
         self.claim
-            .advance_after(self.searched, checkpoint::write(&trainer, version)?, 0.0)
+            .advance_after(self.search_bytes, checkpoint::write(&trainer, version)?, 0.0)
             .await?;
         self.trainer = trainer;
         Ok(true)
@@ -268,15 +268,15 @@ impl Claimed {
         let model = (&self.trainer, trained);
         let report = tokio::select! {
             report = reporting::report(&self.claim, &self.dataset, model, (search, &classes)) => report?,
-            () = self.claim.taken_away() => return Ok(()),
+            () = self.claim.revoked() => return Ok(()),
         };
-        let findings = Findings {
+        let metadata = TrainingMetadata {
             search,
             report,
             classes,
         };
-        let made_from = (job, &self.dataset);
-        let (version, metrics) = finish::register(context, &caller, made_from, (trained, findings)).await?;
+        let lineage = (job, &self.dataset);
+        let (version, metrics) = finish::register(context, &caller, lineage, (trained, metadata)).await?;
         let finish = Command::FinishJob {
             id: job.id.clone(),
             epoch: job.epoch,
@@ -284,7 +284,7 @@ impl Claimed {
             metrics,
             output: Vec::new(),
         };
-        self.claim.ask(finish).await?;
+        self.claim.propose(finish).await?;
         tracing::info!(
             job = job.id,
             model = version.model,

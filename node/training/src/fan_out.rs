@@ -15,24 +15,24 @@ use covey_state::NodeId;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::order::Order;
+use super::order::WorkerTask;
 use super::worker;
 
 /// The number of rounds after which a task fails.
 pub(super) const ROUNDS_MAX: usize = 8;
 /// A worker that has not responded within this time is skipped in the next rounds.
-const ANSWER_WITHIN: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The longest deadline that a peer accepts. Used for library-based training, whose duration is unknown.
-const WHOLE_WITHIN: Duration = Duration::from_secs(6 * 3600);
+const LIBRARY_FIT_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// The pause after a round without any response.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns the partial result of every partition, in the order of the partitions.
 pub(super) async fn gather(
     context: &Context,
     job: &str,
     epoch: u64,
-    order: &Order,
+    order: &WorkerTask,
 ) -> Result<Vec<Partial>, Failure> {
     let task = postcard::to_stdvec(order).map_err(|error| Failure::internal("encoding a task", error))?;
     let request = node_v1::TrainRequest {
@@ -41,33 +41,33 @@ pub(super) async fn gather(
         task: task.into(),
         partitions: Vec::new(),
     };
-    let mut answers: Vec<Option<Partial>> = vec![None; order.partitions()];
-    let mut passed_over: Vec<NodeId> = Vec::new();
+    let mut results: Vec<Option<Partial>> = vec![None; order.partitions()];
+    let mut excluded: Vec<NodeId> = Vec::new();
     let mut too_large = None;
     for _ in 0..ROUNDS_MAX {
-        let missing: Vec<usize> = (0..answers.len())
-            .filter(|index| answers[*index].is_none())
+        let missing: Vec<usize> = (0..results.len())
+            .filter(|index| results[*index].is_none())
             .collect();
         if missing.is_empty() {
             break;
         }
-        let shares = share_out(&workers(context, &passed_over), &missing);
+        let assignments = assign_partitions(&workers(context, &excluded), &missing);
         let mut progressed = false;
-        let asked = shares
+        let requests = assignments
             .into_iter()
-            .map(|(node, share)| ask(context, node, share, answer_within(order), request.clone()));
-        for (node, share, answer) in join_all(asked).await {
-            match answer {
+            .map(|(node, assigned)| run_on_node(context, node, assigned, response_timeout(order), request.clone()));
+        for (node, assigned, result) in join_all(requests).await {
+            match result {
                 Ok(partials) => {
                     progressed = true;
-                    for (partition, partial) in share.into_iter().zip(partials) {
-                        answers[partition] = Some(partial);
+                    for (partition, partial) in assigned.into_iter().zip(partials) {
+                        results[partition] = Some(partial);
                     }
                 }
                 Err(Failure::Invalid { field, reason }) => return Err(Failure::Invalid { field, reason }),
                 Err(error) => {
                     tracing::warn!(%node, job, %error, "excluding a failed training worker");
-                    passed_over.push(node);
+                    excluded.push(node);
                     if matches!(error, Failure::TooLarge { .. } | Failure::Peer { .. }) {
                         too_large = Some(error);
                     }
@@ -76,10 +76,10 @@ pub(super) async fn gather(
         }
         if !progressed {
             // sleep: no node responded; gives the nodes time to recover before the next round.
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
-    let complete: Option<Vec<Partial>> = answers.into_iter().collect();
+    let complete: Option<Vec<Partial>> = results.into_iter().collect();
     // If no node has enough memory for the task now, none will have it later.
     complete.ok_or_else(|| {
         too_large.unwrap_or_else(|| Failure::unavailable(format!("a training worker for job `{job}`")))
@@ -88,93 +88,93 @@ pub(super) async fn gather(
 
 /// The nodes for the next round: all active ones except the skipped ones; if none is left, all active ones again. This node comes
 /// first, so that the trainings of many jobs are distributed like their coordinators.
-pub(super) fn workers(context: &Context, passed_over: &[NodeId]) -> Vec<NodeId> {
+pub(super) fn workers(context: &Context, excluded: &[NodeId]) -> Vec<NodeId> {
     let catalog = context.control.current();
     let mut active: Vec<NodeId> = catalog
         .nodes
         .values()
-        .filter(|node| node.takes_data())
+        .filter(|node| node.accepts_data())
         .map(|node| node.id)
         .collect();
     active.sort_by_key(|node| *node != context.groups.node());
-    let fresh: Vec<NodeId> = active
+    let eligible: Vec<NodeId> = active
         .iter()
         .copied()
-        .filter(|node| !passed_over.contains(node))
+        .filter(|node| !excluded.contains(node))
         .collect();
-    match (fresh.is_empty(), active.is_empty()) {
-        (false, _) => fresh,
+    match (eligible.is_empty(), active.is_empty()) {
+        (false, _) => eligible,
         (true, false) => active,
         (true, true) => vec![context.groups.node()],
     }
 }
 
 /// Assigns the partitions to the nodes round-robin. The assignment does not affect the model; this one balances the load.
-pub(super) fn share_out(nodes: &[NodeId], partitions: &[usize]) -> BTreeMap<NodeId, Vec<usize>> {
-    let mut shares: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+pub(super) fn assign_partitions(nodes: &[NodeId], partitions: &[usize]) -> BTreeMap<NodeId, Vec<usize>> {
+    let mut assignments: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     for (partition, node) in partitions.iter().zip(nodes.iter().cycle()) {
-        shares.entry(*node).or_default().push(*partition);
+        assignments.entry(*node).or_default().push(*partition);
     }
-    shares
+    assignments
 }
 
 /// The timeout for one response. Library-based training has none: its duration is unknown, and another node would take as long. A
 /// broken connection reveals a lost node.
-fn answer_within(order: &Order) -> Option<Duration> {
-    (!order.whole).then_some(ANSWER_WITHIN)
+fn response_timeout(order: &WorkerTask) -> Option<Duration> {
+    (!order.whole).then_some(RESPONSE_TIMEOUT)
 }
 
-type Answer = (NodeId, Vec<usize>, Result<Vec<Partial>, Failure>);
+type WorkerResult = (NodeId, Vec<usize>, Result<Vec<Partial>, Failure>);
 
-async fn ask(
+async fn run_on_node(
     context: &Context,
     node: NodeId,
-    share: Vec<usize>,
-    within: Option<Duration>,
+    assigned: Vec<usize>,
+    limit: Option<Duration>,
     mut request: node_v1::TrainRequest,
-) -> Answer {
-    request.partitions = share
+) -> WorkerResult {
+    request.partitions = assigned
         .iter()
         .map(|partition| u32::try_from(*partition).unwrap_or(u32::MAX))
         .collect();
-    let answer = async {
-        let sent = send(context, node, (request, within.unwrap_or(WHOLE_WITHIN)));
-        let reply = match within {
+    let result = async {
+        let sent = send(context, node, (request, limit.unwrap_or(LIBRARY_FIT_TIMEOUT)));
+        let reply = match limit {
             None => sent.await?,
-            Some(within) => timeout(within, sent)
+            Some(limit) => timeout(limit, sent)
                 .await
                 .map_err(|_| Failure::DeadlineExceeded {
                     what: format!("training on {node}"),
                 })??,
         };
-        if reply.partials.len() != share.len() {
+        if reply.partials.len() != assigned.len() {
             return Err(Failure::unavailable(format!("a complete response from {node}")));
         }
         reply.partials.into_iter().map(decode).collect()
     };
-    let answer = answer.await;
-    (node, share, answer)
+    let result = result.await;
+    (node, assigned, result)
 }
 
 async fn send(
     context: &Context,
     node: NodeId,
-    (request, within): (node_v1::TrainRequest, Duration),
+    (request, limit): (node_v1::TrainRequest, Duration),
 ) -> Result<node_v1::TrainReply, Failure> {
     if node == context.groups.node() {
         return worker::train(context, request).await;
     }
     let mut request = tonic::Request::new(request);
     // Without a timeout, the other node would apply the default one for requests.
-    request.set_timeout(within);
+    request.set_timeout(limit);
     let reply = context.peers.node_peer(node)?.train(request).await;
     reply
         .map(tonic::Response::into_inner)
-        .map_err(|status| refused(node, status))
+        .map_err(|status| worker_error(node, status))
 }
 
 /// An error in the data would be the same on every node; after any other error another node may succeed.
-pub(super) fn refused(node: NodeId, status: tonic::Status) -> Failure {
+pub(super) fn worker_error(node: NodeId, status: tonic::Status) -> Failure {
     match status.code() {
         // The memory limit of that node is a permanent failure there; a full queue is not.
         _ if is_limit(&status) => Failure::from_peer(node, status),
@@ -196,12 +196,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_dealt_out_evenly_and_each_once() {
+    fn partitions_are_assigned_evenly_and_once() {
         let nodes = [NodeId::new(1), NodeId::new(2), NodeId::new(4)];
-        let shares = share_out(&nodes, &[0, 1, 2, 3, 5, 8, 9]);
-        let mut dealt: Vec<usize> = shares.values().flatten().copied().collect();
-        dealt.sort_unstable();
-        assert_eq!(dealt, [0, 1, 2, 3, 5, 8, 9]);
-        assert!(shares.values().all(|share| (2..=3).contains(&share.len())));
+        let assignments = assign_partitions(&nodes, &[0, 1, 2, 3, 5, 8, 9]);
+        let mut all: Vec<usize> = assignments.values().flatten().copied().collect();
+        all.sort_unstable();
+        assert_eq!(all, [0, 1, 2, 3, 5, 8, 9]);
+        assert!(assignments.values().all(|assigned| (2..=3).contains(&assigned.len())));
     }
 }

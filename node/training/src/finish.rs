@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use covey_ml::search::Search;
-use covey_ml::training::Trained;
+use covey_ml::training::TrainedModel;
 use covey_proto::metadata::{CHOSEN, VALUES_KEPT};
 use covey_registry::registry::report::{self, ModelReport};
 use covey_registry::registry::{self, AliasChange};
@@ -27,7 +27,7 @@ pub(crate) const PROFILE_FILE: &str = "profile.json";
 const TRIALS_FILE: &str = "trials.json";
 
 /// Metadata about a trained model.
-pub(super) struct Findings<'a> {
+pub(super) struct TrainingMetadata<'a> {
     /// The hyperparameter search, if any.
     pub(super) search: Option<&'a Search>,
     /// The evaluation report.
@@ -41,7 +41,7 @@ pub(super) async fn register(
     context: &Context,
     caller: &Caller,
     (job, dataset): (&Job, &DatasetManifest),
-    (trained, findings): (&Trained, Findings<'_>),
+    (trained, metadata): (&TrainedModel, TrainingMetadata<'_>),
 ) -> Result<(ModelVersion, BTreeMap<String, f64>), Failure> {
     let failed = |error: covey_ml::Error| Failure::internal("writing the model", error);
     let model = Bytes::from(trained.artifact.to_bytes().map_err(failed)?);
@@ -54,12 +54,12 @@ pub(super) async fn register(
         .await?;
     let mut artifacts = vec![model, profile.clone()];
     let mut metrics = metrics(trained);
-    if let Some(report) = &findings.report {
+    if let Some(report) = &metadata.report {
         let report = serde_json::to_vec(report);
         let report = report.map_err(|error| Failure::internal("writing the report", error))?;
         artifacts.push(context.artifacts.store(report::FILE, Bytes::from(report)).await?);
     }
-    if let Some(search) = findings.search {
+    if let Some(search) = metadata.search {
         let trials = serde_json::to_vec(search);
         let trials = trials.map_err(|error| Failure::internal("writing the trials", error))?;
         artifacts.push(context.artifacts.store(TRIALS_FILE, Bytes::from(trials)).await?);
@@ -78,7 +78,7 @@ pub(super) async fn register(
         metrics: metrics.clone(),
         profile: Some(profile.digest),
         artifacts,
-        classes: findings.classes,
+        classes: metadata.classes,
     };
     let version =
         registry::create_version(context, caller, request_id(job, 0), (&job.spec.model, spec)).await?;
@@ -92,16 +92,16 @@ pub(super) async fn register(
             expected: None,
             reason,
         };
-        registry::set_alias_as(context, caller, request_id(job, 1), change).await?;
+        registry::set_alias_with_id(context, caller, request_id(job, 1), change).await?;
     }
     Ok((version, metrics))
 }
 
 /// The training metrics, plus the number of retained values for each feature whose distinct values were truncated.
-fn metrics(trained: &Trained) -> BTreeMap<String, f64> {
+fn metrics(trained: &TrainedModel) -> BTreeMap<String, f64> {
     let mut metrics = trained.artifact.metrics.clone();
-    for (feature, kept) in trained.artifact.cut_features() {
-        #[allow(clippy::cast_precision_loss, reason = "a model has few columns")]
+    for (feature, kept) in trained.artifact.truncated_features() {
+        #[check_size(clippy::cast_precision_loss, reason = "a model has few columns")]
         metrics.insert(format!("{VALUES_KEPT}{feature}"), kept as f64);
     }
     metrics

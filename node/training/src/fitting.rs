@@ -12,7 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 
-use covey_ml::local::{Fitting, Grown, LocalFit};
+use covey_ml::local::{LocalFitInput, FitProgress, LocalFit};
 use covey_registry::external::own_binary;
 use covey_runtime::context::ComputePool;
 use covey_runtime::error::Failure;
@@ -22,30 +22,30 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{ChildStdout, Command};
 
 /// The subcommand of the process.
-const VERB: &str = "fit";
+const SUBCOMMAND: &str = "fit";
 /// The description of the operation, for error messages.
 const ACTION: &str = "fitting a model";
 
 /// A message from the process.
 #[derive(Debug, Serialize, Deserialize)]
-enum Said {
-    Grown(Grown),
+enum FitMessage {
+    Grown(FitProgress),
     Fitted(LocalFit),
     /// The error message of a [`covey_ml::Error`].
     Refused(String),
 }
 
-/// Trains a model in a separate process. `tell` receives the progress.
+/// Trains a model in a separate process. `on_progress` receives the progress.
 pub(super) async fn run(
     compute: &ComputePool,
-    fitting: Fitting,
-    tell: impl Fn(Grown),
+    fitting: LocalFitInput,
+    on_progress: impl Fn(FitProgress),
 ) -> Result<LocalFit, Failure> {
     let failed = |error: io::Error| Failure::internal(ACTION, error);
-    let order = compute.run(move || postcard::to_stdvec(&fitting)).await;
-    let order = order.map_err(|error| Failure::internal(ACTION, error))?;
+    let task = compute.run(move || postcard::to_stdvec(&fitting)).await;
+    let task = task.map_err(|error| Failure::internal(ACTION, error))?;
     let mut process = Command::new(own_binary().map_err(failed)?)
-        .arg(VERB)
+        .arg(SUBCOMMAND)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
@@ -55,33 +55,33 @@ pub(super) async fn run(
     let mut input = process.stdin.take().expect("its input is a pipe");
     let mut output = process.stdout.take().expect("its output is a pipe");
     // If the process has ended early, its exit status is more informative than this error.
-    let _ = send(&mut input, &order).await;
-    drop(order);
+    let _ = send(&mut input, &task).await;
+    drop(task);
     loop {
-        match next(&mut output).await {
-            Ok(Said::Grown(grown)) => tell(grown),
-            Ok(Said::Fitted(fit)) => return Ok(fit),
-            Ok(Said::Refused(reason)) => return Err(Failure::invalid("task", reason)),
-            Err(_) => return Err(ended(process.wait().await.map_err(failed)?)),
+        match receive(&mut output).await {
+            Ok(FitMessage::Grown(grown)) => on_progress(grown),
+            Ok(FitMessage::Fitted(fit)) => return Ok(fit),
+            Ok(FitMessage::Refused(reason)) => return Err(Failure::invalid("task", reason)),
+            Err(_) => return Err(exit_error(process.wait().await.map_err(failed)?)),
         }
     }
 }
 
-async fn send(input: &mut (impl AsyncWriteExt + Unpin), order: &[u8]) -> io::Result<()> {
-    input.write_u64(order.len() as u64).await?;
-    input.write_all(order).await?;
+async fn send(input: &mut (impl AsyncWriteExt + Unpin), task: &[u8]) -> io::Result<()> {
+    input.write_u64(task.len() as u64).await?;
+    input.write_all(task).await?;
     input.flush().await
 }
 
-async fn next(output: &mut ChildStdout) -> io::Result<Said> {
+async fn receive(output: &mut ChildStdout) -> io::Result<FitMessage> {
     let length = usize::try_from(output.read_u64().await?).map_err(io::Error::other)?;
-    let mut said = vec![0; length];
-    output.read_exact(&mut said).await?;
-    decode(&said)
+    let mut message = vec![0; length];
+    output.read_exact(&mut message).await?;
+    decode(&message)
 }
 
 /// The error for a process that exited without a result.
-fn ended(status: ExitStatus) -> Failure {
+fn exit_error(status: ExitStatus) -> Failure {
     match status.signal() {
         // Only the operating system kills this process alone.
         Some(libc::SIGKILL) => {
@@ -104,39 +104,39 @@ pub fn serve() -> io::Result<()> {
     let mut input = io::stdin();
     let mut length = [0; 8];
     input.read_exact(&mut length)?;
-    let mut order = vec![0; usize::try_from(u64::from_be_bytes(length)).map_err(io::Error::other)?];
-    input.read_exact(&mut order)?;
+    let mut task = vec![0; usize::try_from(u64::from_be_bytes(length)).map_err(io::Error::other)?];
+    input.read_exact(&mut task)?;
     let (done, ended) = mpsc::channel();
-    let node_is_gone = done.clone();
+    let input_closed = done.clone();
     std::thread::spawn(move || {
         // The node sends nothing more, so the copy ends only when the input is closed.
-        let _ = node_is_gone.send(io::copy(&mut input, &mut io::sink()).map(drop));
+        let _ = input_closed.send(io::copy(&mut input, &mut io::sink()).map(drop));
     });
     std::thread::spawn(move || {
-        let answered = catch_unwind(AssertUnwindSafe(|| answer(order)));
+        let result = catch_unwind(AssertUnwindSafe(|| run_task(task)));
         // An error means that the receiver has already returned.
-        let _ = done.send(answered.unwrap_or_else(|_| Err(io::Error::other("the library panicked"))));
+        let _ = done.send(result.unwrap_or_else(|_| Err(io::Error::other("the library panicked"))));
     });
     ended.recv().map_err(io::Error::other)?
 }
 
-fn answer(order: Vec<u8>) -> io::Result<()> {
-    let fitting: Fitting = decode(&order)?;
-    drop(order);
-    fail::fail_point!(&format!("training::{}", fitting.algorithm.known().name));
+fn run_task(task: Vec<u8>) -> io::Result<()> {
+    let fitting: LocalFitInput = decode(&task)?;
+    drop(task);
+    fail::fail_point!(&format!("training::{}", fitting.algorithm.info().name));
     // Errors are ignored: if the node is gone, this process ends as well.
-    let fit = fitting.run(&mut |grown| drop(say(&Said::Grown(grown))));
-    say(&match fit {
-        Ok(fit) => Said::Fitted(fit),
-        Err(error) => Said::Refused(error.to_string()),
+    let fit = fitting.run(&mut |grown| drop(write_message(&FitMessage::Grown(grown))));
+    write_message(&match fit {
+        Ok(fit) => FitMessage::Fitted(fit),
+        Err(error) => FitMessage::Refused(error.to_string()),
     })
 }
 
-fn say(said: &Said) -> io::Result<()> {
-    let said = postcard::to_stdvec(said).map_err(io::Error::other)?;
+fn write_message(message: &FitMessage) -> io::Result<()> {
+    let message = postcard::to_stdvec(message).map_err(io::Error::other)?;
     let mut output = io::stdout().lock();
-    output.write_all(&(said.len() as u64).to_be_bytes())?;
-    output.write_all(&said)?;
+    output.write_all(&(message.len() as u64).to_be_bytes())?;
+    output.write_all(&message)?;
     output.flush()
 }
 

@@ -5,11 +5,11 @@
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
-use covey_ml::boosting::binned::Keep;
-use covey_ml::boosting::message::{Answer, Order as TreeOrder};
+use covey_ml::boosting::binned::BinStorage;
+use covey_ml::boosting::message::{WorkerResponse, WorkerCommand as TreeOrder};
 use covey_ml::boosting::plan::RowBytes;
 use covey_ml::boosting::shard::Shard;
-use covey_ml::training::growing::{Place, take_in};
+use covey_ml::training::growing::{PartitionSpan, load_shard};
 use covey_ml::training::task::Task;
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::context::Context;
@@ -20,9 +20,9 @@ use futures::stream::{BoxStream, StreamExt, try_unfold};
 use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
 
-use super::order::Order;
-use super::spilled;
-use super::worker::{unfit, with_room};
+use super::order::WorkerTask;
+use super::spill;
+use super::worker::{training_error, rows_with_memory};
 
 /// The purpose of the reserved memory, for error messages.
 const GROWING: Purpose = Purpose {
@@ -30,18 +30,18 @@ const GROWING: Purpose = Purpose {
     hint: "train on fewer rows or features",
 };
 
-type Reply = oneshot::Sender<covey_ml::Result<Answer>>;
-type Orders = Arc<Vec<TreeOrder>>;
+type Reply = oneshot::Sender<covey_ml::Result<WorkerResponse>>;
+type TreeCommands = Arc<Vec<TreeOrder>>;
 
 /// Rows on which trees grow.
 pub(super) struct Grower {
-    threads: Vec<mpsc::Sender<(Orders, Reply)>>,
+    threads: Vec<mpsc::Sender<(TreeCommands, Reply)>>,
     _memory: Lease,
 }
 
 impl Grower {
     /// Loads the rows of some partitions.
-    pub(super) async fn open(context: &Context, order: &Order, partitions: &[u32]) -> Result<Self, Failure> {
+    pub(super) async fn open(context: &Context, order: &WorkerTask, partitions: &[u32]) -> Result<Self, Failure> {
         let Task::Grow { spec, plan } = &order.task else {
             return Err(Failure::invalid("task", "it is not a tree-growing task"));
         };
@@ -49,33 +49,33 @@ impl Grower {
             .iter()
             .filter_map(|partition| order.dataset.partitions.get(*partition as usize));
         let (rows, RowBytes { bins, others }) = (rows.sum::<u64>(), plan.row_bytes());
-        let room = |bytes: u64| (GROWING, rows.saturating_mul(bytes));
-        let mut held = with_room(context, order, room(bins + others)).await;
-        let is_tight = matches!(held, Err(Failure::TooLarge { .. } | Failure::Busy { .. }));
-        if is_tight {
-            held = with_room(context, order, room(others)).await;
+        let reservation = |bytes: u64| (GROWING, rows.saturating_mul(bytes));
+        let mut dataset = rows_with_memory(context, order, reservation(bins + others)).await;
+        let must_spill = matches!(dataset, Err(Failure::TooLarge { .. } | Failure::Busy { .. }));
+        if must_spill {
+            dataset = rows_with_memory(context, order, reservation(others)).await;
         }
-        let (held, memory) = held?;
+        let (dataset, memory) = dataset?;
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (0..count.min(partitions.len())).map(|thread| {
-            let own = partitions.iter().skip(thread).step_by(count);
-            let places = own
-                .map(|number| held.place(*number))
+            let assigned = partitions.iter().skip(thread).step_by(count);
+            let ranges = assigned
+                .map(|number| dataset.locate(*number))
                 .collect::<Result<Vec<_>, _>>()?;
-            let keep = if is_tight {
-                spilled::keep(context, rows.saturating_mul(bins))?
+            let storage = if must_spill {
+                spill::create(context, rows.saturating_mul(bins))?
             } else {
-                Keep::InMemory
+                BinStorage::InMemory
             };
-            let (spec, plan, held) = (spec.clone(), plan.clone(), Arc::clone(&held));
-            let (orders, asked) = mpsc::channel();
+            let (spec, plan, dataset) = (spec.clone(), plan.clone(), Arc::clone(&dataset));
+            let (commands, requests) = mpsc::channel();
             // The source rows are released as soon as the shard is built.
             let shard = move || {
-                let read = |place: &Place| held.partition(place).map_err(unread);
-                take_in(&spec, &plan, (&places, keep), read)
+                let read = |range: &PartitionSpan| dataset.partition(range).map_err(store_error);
+                load_shard(&spec, &plan, (&ranges, storage), read)
             };
-            context.background.keep("trees", move || serve(shard(), &asked))?;
-            Ok(orders)
+            context.background.spawn_worker("trees", move || serve(shard(), &requests))?;
+            Ok(commands)
         });
         Ok(Self {
             threads: threads.collect::<Result<_, Failure>>()?,
@@ -84,63 +84,63 @@ impl Grower {
     }
 
     /// Runs the commands and returns the result of the last one.
-    pub(super) async fn answer(&self, orders: Orders) -> Result<Answer, Failure> {
-        let asked = self.threads.iter().map(|thread| {
-            let (reply, answer) = oneshot::channel();
+    pub(super) async fn execute(&self, commands: TreeCommands) -> Result<WorkerResponse, Failure> {
+        let requests = self.threads.iter().map(|thread| {
+            let (reply, result) = oneshot::channel();
             // If the thread has exited, the receiver reports it.
-            let _ = thread.send((Arc::clone(&orders), reply));
+            let _ = thread.send((Arc::clone(&commands), reply));
             async move {
-                let answer = answer.await;
-                answer
+                let result = result.await;
+                result
                     .map_err(|_| Failure::internal("growing trees", "a thread has exited"))?
-                    .map_err(unfit)
+                    .map_err(training_error)
             }
         });
-        let answers = try_join_all(asked).await?;
-        sum(answers)?.ok_or_else(|| Failure::invalid("partitions", "there are none"))
+        let results = try_join_all(requests).await?;
+        sum(results)?.ok_or_else(|| Failure::invalid("partitions", "there are none"))
     }
 }
 
-fn unread(failure: Failure) -> covey_ml::Error {
+fn store_error(failure: Failure) -> covey_ml::Error {
     covey_ml::Error::Store {
         reason: failure.to_string(),
     }
 }
 
 /// Sums results for the same command, in any grouping.
-pub(super) fn sum(answers: impl IntoIterator<Item = Answer>) -> Result<Option<Answer>, Failure> {
-    let mut answers = answers.into_iter();
-    let Some(mut sum) = answers.next() else {
+pub(super) fn sum(results: impl IntoIterator<Item = WorkerResponse>) -> Result<Option<WorkerResponse>, Failure> {
+    let mut results = results.into_iter();
+    let Some(mut sum) = results.next() else {
         return Ok(None);
     };
-    for answer in answers {
-        sum.add(&answer).map_err(unfit)?;
+    for result in results {
+        sum.add(&result).map_err(training_error)?;
     }
     Ok(Some(sum))
 }
 
 /// Serves commands until all senders are dropped.
-fn serve(mut shard: covey_ml::Result<Shard>, asked: &mpsc::Receiver<(Orders, Reply)>) {
-    while let Ok((orders, reply)) = asked.recv() {
-        let answer = match &mut shard {
-            Ok(shard) => last_answer(shard, &orders),
+fn serve(mut shard: covey_ml::Result<Shard>, requests: &mpsc::Receiver<(TreeCommands, Reply)>) {
+    while let Ok((commands, reply)) = requests.recv() {
+        let result = match &mut shard {
+            Ok(shard) => execute_all(shard, &commands),
             Err(error) => Err(error.clone()),
         };
         // An error means that the caller is no longer waiting.
-        let _ = reply.send(answer);
+        let _ = reply.send(result);
     }
 }
 
-fn last_answer(shard: &mut Shard, orders: &[TreeOrder]) -> covey_ml::Result<Answer> {
-    let (last, before) = orders.split_last().ok_or(covey_ml::Error::TooFew {
+fn execute_all(shard: &mut Shard, commands: &[TreeOrder]) -> covey_ml::Result<WorkerResponse> {
+    let (last, before) = commands.split_last().ok_or(covey_ml::Error::TooFew {
         what: "orders",
         actual: 0,
         needed: 1,
     })?;
     for order in before {
-        shard.answer(order)?;
+        shard.execute(order)?;
     }
-    shard.answer(last)
+    shard.execute(last)
 }
 
 /// Serves `NodePeer.Grow` for a coordinator on another node.
@@ -168,15 +168,15 @@ async fn reply(
 ) -> Result<Bytes, Failure> {
     let undecodable = |error| Failure::invalid("orders", format!("cannot be decoded: {error}"));
     if let Some(begin) = request.begin {
-        let order: Order = postcard::from_bytes(&begin.task).map_err(undecodable)?;
+        let order: WorkerTask = postcard::from_bytes(&begin.task).map_err(undecodable)?;
         *grower = Some(Grower::open(context, &order, &begin.partitions).await?);
     }
     let grower = grower
         .as_ref()
         .ok_or_else(|| Failure::invalid("begin", "the first request must list the partitions"))?;
-    let orders = request.orders.iter().map(|order| postcard::from_bytes(order));
-    let orders = orders.collect::<Result<Vec<_>, _>>().map_err(undecodable)?;
-    let answer = grower.answer(Arc::new(orders)).await?;
-    let bytes = postcard::to_stdvec(&answer).map_err(|error| Failure::internal("encoding sums", error))?;
+    let commands = request.orders.iter().map(|order| postcard::from_bytes(order));
+    let commands = commands.collect::<Result<Vec<_>, _>>().map_err(undecodable)?;
+    let result = grower.execute(Arc::new(commands)).await?;
+    let bytes = postcard::to_stdvec(&result).map_err(|error| Failure::internal("encoding sums", error))?;
     Ok(Bytes::from(bytes))
 }

@@ -11,15 +11,15 @@ use covey_state::dataset::DatasetManifest;
 use tokio::sync::mpsc;
 
 use super::claim::Claim;
-use super::crew::Crew;
-use super::order::Order;
+use super::worker_pool::TreeWorkerPool;
+use super::order::WorkerTask;
 use super::{checkpoint, progress};
 
 /// The maximum number of uncommitted rounds. If the log is slower than training, several rounds share one entry.
-const UNSAVED_MAX: usize = 16;
+const UNCOMMITTED_ROUNDS_MAX: usize = 16;
 /// The number of leaves that workers split at once, on one node and on several, to reduce the number of messages.
-const AHEAD_ALONE: usize = 2;
-const AHEAD: usize = 6;
+const LOOKAHEAD_LOCAL: usize = 2;
+const LOOKAHEAD_MAX: usize = 6;
 /// The maximum size of one feature's sums, and of all histograms in one message.
 const FEATURE_BYTES: usize = 256 * 20;
 const MESSAGE_BYTES: usize = 48 << 20;
@@ -33,33 +33,33 @@ pub(super) async fn grow(
     let Some(task) = trainer.next_task() else {
         return Ok(trainer);
     };
-    let Some(growing) = trainer.growing() else {
+    let Some(growing) = trainer.tree_training() else {
         return Ok(trainer);
     };
-    let coordinator = growing.coordinator().map_err(unfit)?;
+    let coordinator = growing.coordinator().map_err(data_error)?;
     let rounds_max = growing.plan.settings.rounds;
-    let ahead = ahead(growing.plan.features.len());
-    let order = Order {
+    let lookahead = lookahead_for(growing.plan.features.len());
+    let order = WorkerTask {
         dataset: dataset.clone(),
         whole: false,
         task,
     };
     let context = claim.context.clone();
     let (job, epoch) = (claim.job.id.clone(), claim.job.epoch);
-    let doing = context.jobs.begin(&job, progress::of_trees(dataset.rows));
-    let tell = |rounds: usize| doing.tell("trees", (u32::try_from(rounds).unwrap_or(u32::MAX), rounds_max));
-    let crew = Crew::new(&context, (&job, epoch), &order)?;
-    let (finished, unsaved) = mpsc::channel(UNSAVED_MAX);
+    let guard = context.jobs.begin(&job, progress::for_trees(dataset.rows));
+    let on_progress = |rounds: usize| guard.set_stage("trees", (u32::try_from(rounds).unwrap_or(u32::MAX), rounds_max));
+    let pool = TreeWorkerPool::new(&context, (&job, epoch), &order)?;
+    let (finished, uncommitted) = mpsc::channel(UNCOMMITTED_ROUNDS_MAX);
     let (coordinator, ()) = tokio::try_join!(
-        grow_rounds((&context, ahead), crew, coordinator, (finished, tell)),
-        save(claim, unsaved)
+        grow_rounds((&context, lookahead), pool, coordinator, (finished, on_progress)),
+        save(claim, uncommitted)
     )?;
-    trainer.grown(&coordinator).map_err(unfit)?;
+    trainer.finish_trees(&coordinator).map_err(data_error)?;
     Ok(trainer)
 }
 
 /// Grows all trees for a search trial without committing them. Also returns the loss of each round.
-pub(super) async fn grow_apart(
+pub(super) async fn grow_for_trial(
     claim: &Claim,
     dataset: &DatasetManifest,
     mut trainer: Trainer,
@@ -67,76 +67,76 @@ pub(super) async fn grow_apart(
     let Some(task) = trainer.next_task() else {
         return Ok((trainer, Vec::new()));
     };
-    let Some(growing) = trainer.growing() else {
+    let Some(growing) = trainer.tree_training() else {
         return Ok((trainer, Vec::new()));
     };
-    let coordinator = growing.coordinator().map_err(unfit)?;
-    let ahead = ahead(growing.plan.features.len());
-    let order = Order {
+    let coordinator = growing.coordinator().map_err(data_error)?;
+    let lookahead = lookahead_for(growing.plan.features.len());
+    let order = WorkerTask {
         dataset: dataset.clone(),
         whole: false,
         task,
     };
-    let crew = Crew::new(&claim.context, (&claim.job.id, claim.job.epoch), &order)?;
+    let pool = TreeWorkerPool::new(&claim.context, (&claim.job.id, claim.job.epoch), &order)?;
     // The finished rounds are discarded.
     let (finished, _) = mpsc::channel(1);
     let coordinator = grow_rounds(
-        (&claim.context, ahead),
-        crew,
+        (&claim.context, lookahead),
+        pool,
         coordinator,
         (finished, |_: usize| ()),
     )
     .await?;
-    trainer.grown(&coordinator).map_err(unfit)?;
+    trainer.finish_trees(&coordinator).map_err(data_error)?;
     let losses = coordinator.rounds().iter().filter_map(|round| round.loss);
     Ok((trainer, losses.collect()))
 }
 
 /// The number of leaves that workers split at once, for this many features.
-fn ahead(features: usize) -> usize {
-    (MESSAGE_BYTES / FEATURE_BYTES / features).clamp(1, AHEAD)
+fn lookahead_for(features: usize) -> usize {
+    (MESSAGE_BYTES / FEATURE_BYTES / features).clamp(1, LOOKAHEAD_MAX)
 }
 
 async fn grow_rounds(
-    (context, ahead): (&Context, usize),
-    mut crew: Crew<'_>,
+    (context, lookahead): (&Context, usize),
+    mut pool: TreeWorkerPool<'_>,
     mut coordinator: Coordinator,
-    (finished, tell): (mpsc::Sender<Round>, impl Fn(usize)),
+    (finished, on_progress): (mpsc::Sender<Round>, impl Fn(usize)),
 ) -> Result<Coordinator, Failure> {
     let mut rounds = coordinator.rounds().len();
-    tell(rounds);
-    while coordinator.order().is_some() {
-        let answer = crew.ask(&coordinator).await?;
-        coordinator.divide_ahead(if crew.is_alone() { AHEAD_ALONE } else { ahead });
-        let advance = move || coordinator.advance(answer).map(|()| coordinator);
-        coordinator = context.compute.run(advance).await.map_err(unfit)?;
+    on_progress(rounds);
+    while coordinator.next_command().is_some() {
+        let sums = pool.execute(&coordinator).await?;
+        coordinator.set_lookahead(if pool.is_local_only() { LOOKAHEAD_LOCAL } else { lookahead });
+        let advance = move || coordinator.advance(sums).map(|()| coordinator);
+        coordinator = context.compute.run(advance).await.map_err(data_error)?;
         if let Some(round) = coordinator.rounds().get(rounds) {
             fail::fail_point!("training::round");
             rounds += 1;
-            tell(rounds);
+            on_progress(rounds);
             // If the receiver is gone, it has failed and reports the error.
             let _ = finished.send(round.clone()).await;
-            crew.welcome();
+            pool.rebalance();
         }
     }
     Ok(coordinator)
 }
 
 /// Commits the finished rounds.
-async fn save(claim: &mut Claim, mut unsaved: mpsc::Receiver<Round>) -> Result<(), Failure> {
-    while let Some(round) = unsaved.recv().await {
+async fn save(claim: &mut Claim, mut uncommitted: mpsc::Receiver<Round>) -> Result<(), Failure> {
+    while let Some(round) = uncommitted.recv().await {
         let loss_of = |round: &Round| round.loss.unwrap_or(round.learnt_loss);
         let mut loss = loss_of(&round);
-        let mut more = checkpoint::round(&round)?;
-        while let Ok(round) = unsaved.try_recv() {
+        let mut encoded = checkpoint::encode_round(&round)?;
+        while let Ok(round) = uncommitted.try_recv() {
             loss = loss_of(&round);
-            more.extend(checkpoint::round(&round)?);
+            encoded.extend(checkpoint::encode_round(&round)?);
         }
-        claim.extend(more, loss).await?;
+        claim.extend(encoded, loss).await?;
     }
     Ok(())
 }
 
-fn unfit(error: covey_ml::Error) -> Failure {
+fn data_error(error: covey_ml::Error) -> Failure {
     Failure::invalid("training data", error.to_string())
 }

@@ -11,23 +11,23 @@ mod checkpoint;
 mod claim;
 mod columns;
 mod coordinator;
-mod crew;
-mod dating;
+mod worker_pool;
+mod time_split;
 mod evaluate;
 mod fan_out;
 mod finish;
 mod fitting;
 mod grower;
 mod growth;
-mod held;
+mod dataset_rows;
 mod order;
 pub mod pipelines;
 pub mod programs;
 mod progress;
 mod reporting;
-mod searching;
+mod tuning;
 mod settings;
-mod spilled;
+mod spill;
 mod supervisor;
 mod worker;
 
@@ -43,7 +43,7 @@ pub use claim::{Claim, unfinished};
 pub use evaluate::{column, evaluate, time_column};
 pub use fitting::serve as serve_fit;
 pub use grower::grow;
-pub use progress::{of as progress, tell as tell_progress};
+pub use progress::{collect as progress, local_progress as tell_progress};
 pub use supervisor::spawn;
 pub use worker::train;
 
@@ -54,8 +54,8 @@ const JOB_PART: u32 = 1;
 
 /// Validates and submits a job. Submitting the same job again returns the existing one; another job with the same id is rejected.
 pub async fn submit(context: &Context, caller: &Caller, id: &str, mut spec: JobSpec) -> Result<Job, Failure> {
-    if let Ok(known) = job(context, caller, id).await {
-        return same_job(known, &spec);
+    if let Ok(existing) = job(context, caller, id).await {
+        return same_job(existing, &spec);
     }
     let algorithm = settings::algorithm(&spec, context.control.current().version())?;
     let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
@@ -63,47 +63,47 @@ pub async fn submit(context: &Context, caller: &Caller, id: &str, mut spec: JobS
     spec.dataset_version = dataset.version;
     settings::check_columns(&algorithm, &dataset)?;
     if let Some(search) = &spec.search {
-        searching::check(&spec, search, &dataset)?;
+        tuning::check(&spec, search, &dataset)?;
     }
     let features = columns::features(&context.control.current(), &dataset, &spec.exclude)
-        .map_err(|failure| context.control.judge(failure))?;
+        .map_err(|failure| context.control.adjust_not_found(failure))?;
     algorithm
-        .check_wishes(&features)
+        .check_constraints(&features)
         .map_err(|error| Failure::invalid("parameters.monotone_constraints", error.to_string()))?;
-    settings::check_room(context, &algorithm, (features.len(), &dataset))?;
-    registry::create_model_as(
+    settings::check_memory(context, &algorithm, (features.len(), &dataset))?;
+    registry::create_model_with_id(
         context,
         caller,
         caller.request_part(MODEL_PART),
         (&spec.model, ""),
     )
     .await?;
-    let asked = spec.clone();
+    let requested = spec.clone();
     let command = Command::SubmitJob {
         id: id.to_owned(),
         spec,
     };
     let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
-    match groups.ask(caller, groups.group_of_name(id), part, command).await {
+    match groups.propose(caller, groups.group_of_name(id), part, command).await {
         // Another request has created a job with this id in the meantime, possibly the same one.
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
         Err(failure) => return Err(failure),
     }
-    same_job(job(context, caller, id).await?, &asked)
+    same_job(job(context, caller, id).await?, &requested)
 }
 
 /// The existing job, if it equals the requested one. A request for the newest training set matches whichever version was used.
-fn same_job(known: Job, asked: &JobSpec) -> Result<Job, Failure> {
-    let mut of_known = known.spec.clone();
-    if asked.dataset_version == 0 {
-        of_known.dataset_version = 0;
+fn same_job(existing: Job, requested: &JobSpec) -> Result<Job, Failure> {
+    let mut existing_spec = existing.spec.clone();
+    if requested.dataset_version == 0 {
+        existing_spec.dataset_version = 0;
     }
-    if of_known == *asked {
-        return Ok(known);
+    if existing_spec == *requested {
+        return Ok(existing);
     }
     Err(Failure::Rejected(Rejection::Exists {
         kind: "another job".to_owned(),
-        name: known.id,
+        name: existing.id,
     }))
 }
 
@@ -137,7 +137,7 @@ pub async fn cancel(context: &Context, caller: &Caller, id: &str) -> Result<Job,
     let command = Command::CancelJob { id: id.to_owned() };
     context
         .groups
-        .ask_unique(caller, context.groups.group_of_name(id), command)
+        .propose_unique(caller, context.groups.group_of_name(id), command)
         .await?;
     job(context, caller, id).await
 }
@@ -176,8 +176,8 @@ mod tests {
     }
 
     #[test]
-    fn the_same_job_again_is_welcome_and_another_one_under_its_id_is_not() {
-        let known = || Job {
+    fn resubmission_is_idempotent_and_id_reuse_is_rejected() {
+        let existing = || Job {
             id: "nightly".to_owned(),
             spec: spec(3, "k_means"),
             state: JobState::Pending,
@@ -193,14 +193,14 @@ mod tests {
             output: Vec::new(),
             erased_at: None,
         };
-        assert!(same_job(known(), &spec(3, "k_means")).is_ok());
+        assert!(same_job(existing(), &spec(3, "k_means")).is_ok());
         assert!(
-            same_job(known(), &spec(0, "k_means")).is_ok(),
+            same_job(existing(), &spec(0, "k_means")).is_ok(),
             "the newest was version 3"
         );
         for other in [spec(2, "k_means"), spec(3, "naive_bayes")] {
-            let refused = same_job(known(), &other).unwrap_err().to_string();
-            assert_eq!(refused, "another job `nightly` exists already");
+            let error = same_job(existing(), &other).unwrap_err().to_string();
+            assert_eq!(error, "another job `nightly` exists already");
         }
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A task and its dataset.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Order {
+pub(super) struct WorkerTask {
     /// The dataset, which workers fetch by its hash and cache.
     pub(super) dataset: DatasetManifest,
     /// Whether the whole dataset is a single partition, for algorithms that cannot be distributed.
@@ -15,7 +15,7 @@ pub(super) struct Order {
     pub(super) task: Task,
 }
 
-impl Order {
+impl WorkerTask {
     /// The number of partitions to compute.
     pub(super) fn partitions(&self) -> usize {
         if self.whole {

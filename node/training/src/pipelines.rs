@@ -3,18 +3,18 @@
 //!
 //! Invariant: every stage is idempotent, so that after a change of leader the new leader continues the run with the same result.
 
-mod calendar;
+mod schedule;
 mod driver;
 mod gate;
 mod ranges;
 mod run;
-mod seen;
+mod leakage;
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::declared::wait_until_known;
+use covey_runtime::declared::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
 use covey_runtime::supervisor;
@@ -26,38 +26,38 @@ use covey_state::{Command, GroupId, Key, Record, Timestamp};
 /// Starts the pipeline driver of this node.
 pub async fn spawn(context: &Context) -> Result<(), Failure> {
     let node = context.groups.node();
-    let driver = supervisor::start(format!("{node}-pipelines"), || driver::Driver, context.clone());
-    supervisor::keep(node, "pipelines", vec![driver]).await
+    let driver = supervisor::actor_factory(format!("{node}-pipelines"), || driver::Driver, context.clone());
+    supervisor::supervise(node, "pipelines", vec![driver]).await
 }
 
 /// Creates or changes a pipeline.
 pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -> Result<Pipeline, Failure> {
     if let Some(schedule) = &mut pipeline.schedule {
-        calendar::check(schedule)?;
+        schedule::check(schedule)?;
         let catalog = context.control.current();
-        let known = catalog.pipelines.get(&pipeline.name);
-        let known = known.and_then(|known| known.schedule.as_ref());
-        let is_same = |known: &&Schedule| {
-            let Schedule { cron, time_zone, .. } = known;
+        let existing = catalog.pipelines.get(&pipeline.name);
+        let existing = existing.and_then(|existing| existing.schedule.as_ref());
+        let is_same = |existing: &&Schedule| {
+            let Schedule { cron, time_zone, .. } = existing;
             (cron, time_zone) == (&schedule.cron, &schedule.time_zone)
         };
-        let since = known.filter(is_same).map(|known| known.since);
+        let since = existing.filter(is_same).map(|existing| existing.since);
         schedule.since = since.unwrap_or_else(|| context.clock.now());
     }
     let command = Command::PutPipeline(pipeline.clone());
     context
         .groups
-        .ask_unique(caller, GroupId::CONTROL, command)
+        .propose_unique(caller, GroupId::CONTROL, command)
         .await?;
     let applied = |catalog: &ControlState| catalog.pipelines.get(&pipeline.name) == Some(&pipeline);
-    wait_until_known(context, caller, applied).await?;
+    wait_for_propagation(context, caller, applied).await?;
     Ok(pipeline)
 }
 
 /// Removes a pipeline. Its runs are retained.
 pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     let command = Command::Remove(Removable::Pipeline, name);
-    let removed = context.groups.ask_unique(caller, GroupId::CONTROL, command);
+    let removed = context.groups.propose_unique(caller, GroupId::CONTROL, command);
     removed.await.map(drop)
 }
 
@@ -96,8 +96,8 @@ async fn start_scheduled(
         newest => newest.map_or(0, |run| run.number),
     };
     // Successive leaders derive the same request id, so only one run starts.
-    let what = format!("pipeline {name} as of {}us after run {number}", due.micros());
-    let caller = deterministic_caller(&what, "schedule");
+    let operation = format!("pipeline {name} as of {}us after run {number}", due.micros());
+    let caller = deterministic_caller(&operation, "schedule");
     let trigger = format!("schedule {} {}", schedule.cron, schedule.time_zone);
     match start(context, &caller, name, due, trigger).await {
         Ok(_) => Ok(true),
@@ -112,12 +112,12 @@ async fn start_scheduled(
 /// The runs of a pipeline, newest first; those of all pipelines if the name is empty.
 pub async fn runs(context: &Context, caller: &Caller, name: &str) -> Result<Vec<PipelineRun>, Failure> {
     let from = Key::PipelineRun(name.to_owned(), 0);
-    let found = context.groups.list(caller, from).await?;
+    let records = context.groups.list(caller, from).await?;
     let run = |(_, record)| match record {
         Record::PipelineRun(run) => Some(*run),
         _ => None,
     };
-    let mut runs: Vec<PipelineRun> = found.into_iter().filter_map(run).collect();
+    let mut runs: Vec<PipelineRun> = records.into_iter().filter_map(run).collect();
     runs.sort_by(|left, right| {
         right
             .started_at

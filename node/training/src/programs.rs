@@ -20,7 +20,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{Action, Object, ObjectKind, Principal, Rules, Verdict};
 use covey_state::job::{Job, JobSpec};
-use covey_state::program::{Network, Program, is_free};
+use covey_state::custom_job::{Network, Program, is_claimable};
 use covey_state::{Command, Key, Record, Rejection};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -29,73 +29,73 @@ use crate::Claim;
 pub use token::{name as token_name, revoke_all as revoke_tokens};
 
 /// How often an idle node polls for jobs.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The caller name for the node's own requests in the log.
 const RUNNER: &str = "job runner";
 
-/// Submits a custom job for `who`. Submitting the same job again returns the existing one.
+/// Submits a custom job for `principal`. Submitting the same job again returns the existing one.
 pub async fn submit(
     context: &Context,
-    (caller, who): (&Caller, &Principal),
+    (caller, principal): (&Caller, &Principal),
     id: &str,
     mut spec: JobSpec,
 ) -> Result<Job, Failure> {
     let Some(program) = spec.run.as_deref_mut() else {
         return Err(Failure::invalid("spec.run", "it is missing"));
     };
-    let names_role = !program.role.is_empty();
-    admit(context, who, &Object::named(ObjectKind::Job, id), program)?;
-    enter(context, caller, (id, spec), names_role).await
+    let has_explicit_role = !program.role.is_empty();
+    admit(context, principal, &Object::named(ObjectKind::Job, id), program)?;
+    submit_admitted(context, caller, (id, spec), has_explicit_role).await
 }
 
-/// Checks that this node would run `program` for `who`, as this job or any job, and assigns its role.
-pub fn admit(context: &Context, who: &Principal, job: &Object, program: &mut Program) -> Result<(), Failure> {
+/// Checks that this node would run `custom_job` for `principal`, as this job or any job, and assigns its role.
+pub fn admit(context: &Context, principal: &Principal, job: &Object, program: &mut Program) -> Result<(), Failure> {
     check_node(context, program)?;
-    program.role = role(&context.control.current().access.rules, who, job, &program.role)?;
+    program.role = resolve_role(&context.control.current().access.rules, principal, job, &program.role)?;
     Ok(())
 }
 
 /// Submits an admitted job. An existing job may have a different role, unless the submitter specified one.
-pub(crate) async fn enter(
+pub(crate) async fn submit_admitted(
     context: &Context,
     caller: &Caller,
     (id, mut spec): (&str, JobSpec),
-    names_role: bool,
+    has_explicit_role: bool,
 ) -> Result<Job, Failure> {
     let command = Command::SubmitJob {
         id: id.to_owned(),
         spec: spec.clone(),
     };
     let groups = &context.groups;
-    match groups.ask_unique(caller, groups.group_of_name(id), command).await {
+    match groups.propose_unique(caller, groups.group_of_name(id), command).await {
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
         Err(failure) => return Err(failure),
     }
-    let known = crate::job(context, caller, id).await?;
-    if let (Some(asked), Some(there), false) = (&mut spec.run, &known.spec.run, names_role) {
-        asked.role.clone_from(&there.role);
+    let existing = crate::job(context, caller, id).await?;
+    if let (Some(requested), Some(stored), false) = (&mut spec.run, &existing.spec.run, has_explicit_role) {
+        requested.role.clone_from(&stored.role);
     }
-    if known.spec != spec {
-        let (kind, name) = ("another job".to_owned(), known.id);
+    if existing.spec != spec {
+        let (kind, name) = ("another job".to_owned(), existing.id);
         return Err(Rejection::Exists { kind, name }.into());
     }
-    Ok(known)
+    Ok(existing)
 }
 
-/// The role of a job's token: the requested one, or else the one that lets `who` run the job.
-fn role(rules: &Rules, who: &Principal, job: &Object, asked: &str) -> Result<String, Failure> {
-    let name = &who.name;
-    let Verdict::Allowed { role, .. } = rules.decide(who, Action::Run, job) else {
+/// The role of a job's token: the requested one, or else the one that lets `principal` run the job.
+fn resolve_role(rules: &Rules, principal: &Principal, job: &Object, requested: &str) -> Result<String, Failure> {
+    let name = &principal.name;
+    let Verdict::Allowed { role, .. } = rules.decide(principal, Action::Run, job) else {
         let reason = format!("`{name}` may not run {job}");
         return Err(Failure::Denied { reason });
     };
-    if asked.is_empty() {
+    if requested.is_empty() {
         return Ok(role);
     }
-    let has_it = rules.roles_of(who).iter().any(|(role, _)| *role == asked);
-    let makes_tokens = rules.decide(who, Action::Alter, &Object::all(ObjectKind::Access));
-    if has_it || makes_tokens.is_allowed() {
-        return Ok(asked.to_owned());
+    let has_role = rules.roles_of(principal).iter().any(|(role, _)| *role == requested);
+    let can_create_tokens = rules.decide(principal, Action::Alter, &Object::all(ObjectKind::Access));
+    if has_role || can_create_tokens.is_allowed() {
+        return Ok(requested.to_owned());
     }
     let reason =
         format!("`{name}` does not have the role that `run.role` names, and so cannot give it to a job");
@@ -105,7 +105,7 @@ fn role(rules: &Rules, who: &Principal, job: &Object, asked: &str) -> Result<Str
 /// Rejects a custom job that this node cannot run.
 fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
     let (config, is_image) = (&context.config, program.image.is_some());
-    let is_guarded =
+    let is_secured =
         context.control.current().access.settings.authentication && !config.without_authentication;
     // Without TLS, the peer port trusts any caller. A node that allows job commands already exposes it.
     let reaches_peers =
@@ -120,7 +120,7 @@ fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
             "not allowed to run job images",
             "use a node that was started with --allow-job-images",
         )
-    } else if !is_guarded {
+    } else if !is_secured {
         (
             "running without authentication",
             "custom jobs run only while authentication is on",
@@ -147,24 +147,24 @@ fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
 }
 
 /// Claims and runs jobs one at a time, until the future is dropped.
-pub async fn keep_running(context: Context) {
+pub async fn run_jobs(context: Context) {
     if !context.config.allow_job_commands && !context.config.allow_job_images {
         return;
     }
-    let mut looks = interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !context.jobs.is_stopped() {
-        match take(&context).await {
-            Ok(Some(claim)) => attempt::make(claim).await,
+        match claim_next(&context).await {
+            Ok(Some(claim)) => attempt::execute(claim).await,
             Ok(None) => {}
             Err(error) => tracing::debug!(error = chain(&error), "cannot claim a job; retrying"),
         }
-        looks.tick().await;
+        ticks.tick().await;
     }
 }
 
 /// Claims the oldest unclaimed job that this node can run, if any.
-async fn take(context: &Context) -> Result<Option<Claim>, Failure> {
+async fn claim_next(context: &Context) -> Result<Option<Claim>, Failure> {
     let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
     let mut open = Vec::new();
     for group in groups.data_groups() {
@@ -191,8 +191,8 @@ async fn take(context: &Context) -> Result<Option<Claim>, Failure> {
             .run
             .as_deref()
             .is_some_and(|program| check_node(context, program).is_ok());
-        if runs_here && is_free(&job, context.clock.now()) {
-            match Claim::make(context, &job.id).await {
+        if runs_here && is_claimable(&job, context.clock.now()) {
+            match Claim::acquire(context, &job.id).await {
                 // Another node was faster.
                 Err(Failure::Rejected(_)) => {}
                 claimed => return claimed.map(Some),

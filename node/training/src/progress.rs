@@ -14,15 +14,15 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 /// The timeout for a node's response.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The progress of a running job, if any node reports it.
-pub async fn of(context: &Context, job: &Job) -> Option<v1::JobProgress> {
+pub async fn collect(context: &Context, job: &Job) -> Option<v1::JobProgress> {
     if job.state != JobState::Running {
         return None;
     }
-    if let Some(here) = tell(context, &job.id) {
-        return Some(here);
+    if let Some(local) = local_progress(context, &job.id) {
+        return Some(local);
     }
     let catalog = context.control.current();
     let others = catalog
@@ -32,27 +32,27 @@ pub async fn of(context: &Context, job: &Job) -> Option<v1::JobProgress> {
     let others = others
         .map(|node| node.id)
         .filter(|node| *node != context.groups.node());
-    let asked = others.map(|node| ask(context, node, &job.id));
-    join_all(asked).await.into_iter().flatten().next()
+    let requests = others.map(|node| fetch(context, node, &job.id));
+    join_all(requests).await.into_iter().flatten().next()
 }
 
 /// The progress of a job on this node, for `NodePeer.TellProgress`.
-pub fn tell(context: &Context, job: &str) -> Option<v1::JobProgress> {
+pub fn local_progress(context: &Context, job: &str) -> Option<v1::JobProgress> {
     let mut progress = context.jobs.progress(job)?;
     progress.node = context.groups.node().to_string();
     Some(progress)
 }
 
-async fn ask(context: &Context, node: NodeId, job: &str) -> Option<v1::JobProgress> {
+async fn fetch(context: &Context, node: NodeId, job: &str) -> Option<v1::JobProgress> {
     let mut peer = context.peers.node_peer(node).ok()?;
     let request = node_v1::TellProgressRequest { job: job.to_owned() };
     // A node that is unreachable, or of release 0.1, reports nothing.
-    let answer = timeout(ANSWER_WITHIN, peer.tell_progress(request)).await.ok()?;
-    answer.ok()?.into_inner().progress
+    let response = timeout(REQUEST_TIMEOUT, peer.tell_progress(request)).await.ok()?;
+    response.ok()?.into_inner().progress
 }
 
 /// The initial progress of tree training.
-pub(super) fn of_trees(rows: u64) -> v1::JobProgress {
+pub(super) fn for_trees(rows: u64) -> v1::JobProgress {
     v1::JobProgress {
         stage: "trees".to_owned(),
         rows,
@@ -61,11 +61,11 @@ pub(super) fn of_trees(rows: u64) -> v1::JobProgress {
 }
 
 /// The progress of a distributed task. Library-based training is reported by the node that runs it.
-pub(super) fn of_task(task: &Task, rows: u64) -> Option<v1::JobProgress> {
+pub(super) fn for_task(task: &Task, rows: u64) -> Option<v1::JobProgress> {
     let (stage, done, total) = match task {
         Task::Preprocess { .. } => ("reading", 0, 0),
         Task::Gram { .. } => ("fitting", 0, 0),
-        Task::Gradient { spec, round, .. } => match spec.algorithm.plain() {
+        Task::Gradient { spec, round, .. } => match spec.algorithm.base() {
             Algorithm::LogisticRegression { iterations_max, .. } => ("iterations", *round, *iterations_max),
             _ => ("iterations", *round, 0),
         },

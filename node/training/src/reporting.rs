@@ -7,7 +7,7 @@ use covey_ml::report::sums::ReportSums;
 use covey_ml::search::Search;
 use covey_ml::training::task::{Partial, Task};
 use covey_ml::training::trainer::Trainer;
-use covey_ml::training::{Trained, TrainingSpec};
+use covey_ml::training::{TrainedModel, TrainingSpec};
 use covey_registry::registry::report::{ModelReport, TrainedOn};
 use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
@@ -16,20 +16,20 @@ use covey_state::job::Job;
 
 use super::claim::Claim;
 use super::fan_out;
-use super::order::Order;
+use super::order::WorkerTask;
 
 /// The report; `None` in a cluster with release 0.1 nodes, which do not support it. `names` are the class names, if any.
 pub(super) async fn report(
     claim: &Claim,
     dataset: &DatasetManifest,
-    (trainer, trained): (&Trainer, &Trained),
+    (trainer, trained): (&Trainer, &TrainedModel),
     (search, names): (Option<&Search>, &[String]),
 ) -> Result<Option<ModelReport>, Failure> {
     let Claim { context, job } = claim;
     if context.control.current().version() < ClusterVersion::V2 {
         return Ok(None);
     }
-    let order = Order {
+    let order = WorkerTask {
         dataset: dataset.clone(),
         whole: !trainer.spec().algorithm.is_distributed(),
         task: Task::Report {
@@ -39,7 +39,7 @@ pub(super) async fn report(
         },
     };
     let partials = fan_out::gather(context, &job.id, job.epoch, &order).await?;
-    let sums = merged(partials)?;
+    let sums = merge_sums(partials)?;
     let model = (&trained.artifact, &trained.profile);
     Ok(Some(ModelReport {
         trained_on: trained_on((job, dataset), trainer.spec(), search),
@@ -48,20 +48,20 @@ pub(super) async fn report(
 }
 
 /// The sums of all partitions, added up in their order.
-fn merged(partials: Vec<Partial>) -> Result<ReportSums, Failure> {
+fn merge_sums(partials: Vec<Partial>) -> Result<ReportSums, Failure> {
     let failed = |error: covey_ml::Error| Failure::internal("reporting on a model", error);
-    let mut all: Option<ReportSums> = None;
+    let mut total: Option<ReportSums> = None;
     for partial in partials {
         let Partial::Report(next) = partial else {
             let source = format!("a worker returned `{}`", partial.name());
             return Err(Failure::internal("reporting on a model", source));
         };
-        match &mut all {
-            None => all = Some(*next),
-            Some(all) => all.merge(&next).map_err(failed)?,
+        match &mut total {
+            None => total = Some(*next),
+            Some(total) => total.merge(&next).map_err(failed)?,
         }
     }
-    all.ok_or_else(|| Failure::internal("reporting on a model", "there are no partitions"))
+    total.ok_or_else(|| Failure::internal("reporting on a model", "there are no partitions"))
 }
 
 fn trained_on(
@@ -73,12 +73,12 @@ fn trained_on(
     let mut parameters = job.spec.parameters.clone();
     parameters.extend(best.iter().flat_map(|trial| trial.parameters.clone()));
     // The chosen trial's folds in its last rung, which trained on the most rows.
-    let judged = best.and_then(|trial| trial.rungs.last());
+    let folds = best.and_then(|trial| trial.rungs.last());
     let mut search_metrics: BTreeMap<String, f64> = BTreeMap::new();
-    for outcome in judged.into_iter().flatten() {
+    for outcome in folds.into_iter().flatten() {
         for (name, value) in &outcome.metrics {
-            #[allow(clippy::cast_precision_loss, reason = "there are at most 20 folds")]
-            let share = value / judged.map_or(1, Vec::len) as f64;
+            #[check_size(clippy::cast_precision_loss, reason = "there are at most 20 folds")]
+            let share = value / folds.map_or(1, Vec::len) as f64;
             *search_metrics.entry(name.clone()).or_default() += share;
         }
     }

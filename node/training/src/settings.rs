@@ -14,9 +14,9 @@ use super::{fan_out, worker};
 /// The algorithm with the job's name and parameters, as a cluster at `version` trains it. An error names the invalid field of the job.
 pub(super) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algorithm, Failure> {
     let algorithm = if version < ClusterVersion::V2 && spec.text_parameters.is_empty() {
-        Algorithm::named_before(&spec.algorithm, &spec.parameters, spec.seed)
+        Algorithm::from_name_legacy(&spec.algorithm, &spec.parameters, spec.seed)
     } else {
-        Algorithm::worded(
+        Algorithm::from_parameters(
             &spec.algorithm,
             &spec.parameters,
             &spec.text_parameters,
@@ -27,7 +27,7 @@ pub(super) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algor
         let field = match &error {
             Error::UnknownAlgorithm { .. } => "algorithm".to_owned(),
             Error::UnknownParameter { name, .. } => format!("parameters.{name}"),
-            Error::NotWhole { name, .. } => format!("parameters.{name}"),
+            Error::NotInteger { name, .. } => format!("parameters.{name}"),
             _ => "parameters".to_owned(),
         };
         Failure::invalid(field, error.to_string())
@@ -38,7 +38,7 @@ pub(super) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algor
 
 /// Rejects a dataset that lacks a column which the algorithm reads besides the features.
 pub(super) fn check_columns(algorithm: &Algorithm, dataset: &DatasetManifest) -> Result<(), Failure> {
-    match algorithm.plain() {
+    match algorithm.base() {
         Algorithm::GrownTrees {
             queries: Some(column),
             ..
@@ -53,20 +53,20 @@ pub(super) fn check_columns(algorithm: &Algorithm, dataset: &DatasetManifest) ->
 
 /// Rejects a dataset that is too large for tree training even with its rows and bins on disk. Assumes that every node has as much
 /// memory as this one.
-pub(super) fn check_room(
+pub(super) fn check_memory(
     context: &Context,
     algorithm: &Algorithm,
     (features, dataset): (usize, &DatasetManifest),
 ) -> Result<(), Failure> {
-    let Algorithm::GrownTrees { settings, .. } = algorithm.plain() else {
+    let Algorithm::GrownTrees { settings, .. } = algorithm.base() else {
         return Ok(());
     };
     let nodes = fan_out::workers(context, &[]).len().max(1) as u64;
-    let needed = RowBytes::of(settings, features)
+    let needed = RowBytes::new(settings, features)
         .others
         .saturating_mul(dataset.rows)
         / nodes;
-    let limit = worker::memory(context).share();
+    let limit = worker::memory(context).caller_limit();
     if needed <= limit {
         return Ok(());
     }

@@ -13,42 +13,42 @@ use covey_state::Record;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 
 use super::claim::unfinished;
-use super::coordinator::{Coordinator, GoOn, Start};
+use super::coordinator::{Coordinator, AdvanceJob, CoordinatorArgs};
 use super::worker::{self, Worker};
 
 /// How often the groups are checked for unfinished trainings.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The actor type.
 struct Supervisor;
 
 /// The message that triggers a check for unfinished trainings.
-struct Look;
+struct PollJobs;
 
 /// The state of the actor.
 struct State {
     context: Context,
     groups: LedGroups,
-    coordinators: BTreeMap<String, ActorRef<GoOn>>,
+    coordinators: BTreeMap<String, ActorRef<AdvanceJob>>,
 }
 
 /// Starts the worker and the supervisor of this node, and restarts them after failures.
 pub async fn spawn(context: &Context) -> Result<(), Failure> {
     let node = context.groups.node();
-    let starts = vec![
-        supervisor::start(worker::name(context), || Worker, context.clone()),
-        supervisor::start(format!("{node}-training"), || Supervisor, context.clone()),
+    let factories = vec![
+        supervisor::actor_factory(worker::name(context), || Worker, context.clone()),
+        supervisor::actor_factory(format!("{node}-training"), || Supervisor, context.clone()),
     ];
-    supervisor::keep(node, "training", starts).await
+    supervisor::supervise(node, "training", factories).await
 }
 
 impl Actor for Supervisor {
-    type Msg = Look;
+    type Msg = PollJobs;
     type State = State;
     type Arguments = Context;
 
-    async fn pre_start(&self, myself: ActorRef<Look>, context: Context) -> Result<State, ActorProcessingErr> {
-        cast!(myself, Look)?;
+    async fn pre_start(&self, myself: ActorRef<PollJobs>, context: Context) -> Result<State, ActorProcessingErr> {
+        cast!(myself, PollJobs)?;
         Ok(State {
             groups: LedGroups::new(context.groups.clone()),
             context,
@@ -58,26 +58,26 @@ impl Actor for Supervisor {
 
     async fn handle(
         &self,
-        myself: ActorRef<Look>,
-        _look: Look,
+        myself: ActorRef<PollJobs>,
+        _message: PollJobs,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         fail::fail_point!("training::look");
         if state.context.jobs.is_stopped() {
             return Ok(());
         }
-        for group in state.groups.look() {
+        for group in state.groups.poll_changed() {
             for job in unfinished(&state.context, group, |open| matches!(open, Record::Marker)).await {
                 state.coordinate(&myself, job).await;
             }
         }
-        myself.send_after(LOOK_EVERY, || Look);
+        myself.send_after(POLL_INTERVAL, || PollJobs);
         Ok(())
     }
 
     async fn handle_supervisor_evt(
         &self,
-        _myself: ActorRef<Look>,
+        _myself: ActorRef<PollJobs>,
         event: SupervisionEvent,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
@@ -97,15 +97,15 @@ impl Actor for Supervisor {
 }
 
 impl State {
-    async fn coordinate(&mut self, myself: &ActorRef<Look>, job: String) {
+    async fn coordinate(&mut self, myself: &ActorRef<PollJobs>, job: String) {
         if self.coordinators.contains_key(&job) {
             return;
         }
-        let start = Start {
+        let args = CoordinatorArgs {
             context: self.context.clone(),
             job: job.clone(),
         };
-        match Actor::spawn_linked(None, Coordinator, start, myself.get_cell()).await {
+        match Actor::spawn_linked(None, Coordinator, args, myself.get_cell()).await {
             Ok((coordinator, _)) => {
                 self.coordinators.insert(job, coordinator);
             }

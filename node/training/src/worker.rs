@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use covey_features::frames::DatasetFile;
-use covey_ml::local::Grown;
-use covey_ml::training::answer::Kept as KeptRows;
-use covey_ml::training::task::{Partial, Ready, Task};
+use covey_ml::local::FitProgress;
+use covey_ml::training::execute::PartitionCache as KeptRows;
+use covey_ml::training::task::{Partial, PreparedTask, Task};
 use covey_proto::node::v1 as node_v1;
-use covey_runtime::artifacts::Stored;
+use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{Budget, Holder, Lease, Purpose};
+use covey_runtime::memory::{Budget, LeaseOwner, Lease, Purpose};
 use covey_state::Digest;
 use covey_state::dataset::DatasetManifest;
 use futures::future::try_join_all;
@@ -23,11 +23,11 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};
 
 use super::fitting;
-use super::held::Held;
-use super::order::Order;
+use super::dataset_rows::TrainingRows;
+use super::order::WorkerTask;
 
 /// The maximum number of cached datasets.
-const DATASETS_KEPT_MAX: usize = 3;
+const CACHED_DATASETS_MAX: usize = 3;
 
 /// The name under which memory for decoded datasets is reserved.
 pub(super) const NAME: &str = "training worker";
@@ -41,44 +41,44 @@ pub(super) const DECODING: Purpose = Purpose {
 pub(crate) struct Worker;
 
 /// A request to the worker for the frames of a training set.
-pub(crate) struct Work {
+pub(crate) struct RowsRequest {
     dataset: DatasetManifest,
     /// Whether all partitions should be combined into one frame.
     whole: bool,
     /// Additional memory that the caller needs, and its purpose.
-    room: (Purpose, u64),
+    extra_memory: (Purpose, u64),
     /// The span of the request, for its log lines.
     span: Span,
-    reply: RpcReplyPort<Result<(Arc<Held>, Lease), Failure>>,
+    reply: RpcReplyPort<Result<(Arc<TrainingRows>, Lease), Failure>>,
 }
 
 /// A dataset in the cache.
-struct Cached {
+struct CachedDataset {
     content: Digest,
     /// The request id under which all memory of this dataset is reserved, so that the limit for a request applies to the sum.
     request: u128,
-    file: Stored,
+    file: LocalArtifact,
     /// The memory that its decoded rows need.
-    weight: u64,
-    partitions: Option<Arc<Held>>,
+    decoded_bytes: u64,
+    partitions: Option<Arc<TrainingRows>>,
     /// All partitions in one frame.
-    whole: Option<Arc<Held>>,
+    whole: Option<Arc<TrainingRows>>,
 }
 
 /// The state of the worker.
-pub(crate) struct Kept {
+pub(crate) struct WorkerState {
     context: Context,
     /// The cached datasets; the most recently used one is the last.
-    datasets: Vec<Cached>,
+    datasets: Vec<CachedDataset>,
 }
 
 impl Actor for Worker {
-    type Msg = Work;
-    type State = Kept;
+    type Msg = RowsRequest;
+    type State = WorkerState;
     type Arguments = Context;
 
-    async fn pre_start(&self, _myself: ActorRef<Work>, context: Context) -> Result<Kept, ActorProcessingErr> {
-        Ok(Kept {
+    async fn pre_start(&self, _myself: ActorRef<RowsRequest>, context: Context) -> Result<WorkerState, ActorProcessingErr> {
+        Ok(WorkerState {
             context,
             datasets: Vec::new(),
         })
@@ -86,60 +86,60 @@ impl Actor for Worker {
 
     async fn handle(
         &self,
-        _myself: ActorRef<Work>,
-        work: Work,
-        kept: &mut Kept,
+        _myself: ActorRef<RowsRequest>,
+        work: RowsRequest,
+        state: &mut WorkerState,
     ) -> Result<(), ActorProcessingErr> {
         fail::fail_point!("training::work");
         if work.reply.is_closed() {
             return Ok(());
         }
-        let frames = kept.frames(&work.dataset, work.whole, work.room);
-        let answer = frames.instrument(work.span).await;
+        let frames = state.frames(&work.dataset, work.whole, work.extra_memory);
+        let result = frames.instrument(work.span).await;
         // An error means that the caller no longer waits.
-        let _ = work.reply.send(answer);
+        let _ = work.reply.send(result);
         Ok(())
     }
 }
 
-impl Kept {
+impl WorkerState {
     async fn frames(
         &mut self,
         dataset: &DatasetManifest,
         whole: bool,
         (purpose, bytes): (Purpose, u64),
-    ) -> Result<(Arc<Held>, Lease), Failure> {
-        let known = |cached: &Cached| cached.content == dataset.content;
-        let mut cached = match self.datasets.iter().position(known) {
+    ) -> Result<(Arc<TrainingRows>, Lease), Failure> {
+        let is_match = |cached: &CachedDataset| cached.content == dataset.content;
+        let mut cached = match self.datasets.iter().position(is_match) {
             Some(position) => self.datasets.remove(position),
             None => self.open(dataset).await?,
         };
-        let (jobs, holder) = (memory(&self.context), Holder::unnamed(NAME));
-        let take = || jobs.take(holder, purpose, bytes);
+        let (jobs, owner) = (memory(&self.context), LeaseOwner::unique(NAME));
+        let reserve = || jobs.reserve(owner, purpose, bytes);
         let mut rows = self.rows(&mut cached, dataset, whole).await?;
-        let mut room = self.make_room(take);
-        if room.is_err() && !whole && rows.is_decoded() {
+        let mut extra_memory = self.reserve_evicting(reserve);
+        if extra_memory.is_err() && !whole && rows.is_decoded() {
             // The rows can be reread from disk; the derived data needs the memory.
             cached.partitions = None;
             drop(rows);
             rows = self.on_disk(&mut cached, dataset)?;
-            room = self.make_room(take);
+            extra_memory = self.reserve_evicting(reserve);
         }
         self.datasets.push(cached);
-        let surplus = self.datasets.len().saturating_sub(DATASETS_KEPT_MAX);
-        self.datasets.drain(..surplus);
-        Ok((rows, room?))
+        let excess = self.datasets.len().saturating_sub(CACHED_DATASETS_MAX);
+        self.datasets.drain(..excess);
+        Ok((rows, extra_memory?))
     }
 
     /// Fetches a dataset's file to this node.
-    async fn open(&self, dataset: &DatasetManifest) -> Result<Cached, Failure> {
-        let file = self.context.artifacts.stored(&dataset.artifact).await?;
+    async fn open(&self, dataset: &DatasetManifest) -> Result<CachedDataset, Failure> {
+        let file = self.context.artifacts.open_verified(&dataset.artifact).await?;
         let opened = file.clone();
-        let weight = move || DatasetFile::open(opened).map(|file| file.weight());
-        Ok(Cached {
+        let decoded_bytes = move || DatasetFile::open(opened).map(|file| file.memory_bytes());
+        Ok(CachedDataset {
             content: dataset.content,
-            request: Holder::unnamed(NAME).request,
-            weight: self.context.compute.run(weight).await?,
+            request: LeaseOwner::unique(NAME).request,
+            decoded_bytes: self.context.compute.run(decoded_bytes).await?,
             file,
             partitions: None,
             whole: None,
@@ -149,51 +149,51 @@ impl Kept {
     /// A dataset's rows: decoded if they fit in memory, otherwise on disk.
     async fn rows(
         &mut self,
-        cached: &mut Cached,
+        cached: &mut CachedDataset,
         dataset: &DatasetManifest,
         whole: bool,
-    ) -> Result<Arc<Held>, Failure> {
-        let (known, sizes) = if whole {
+    ) -> Result<Arc<TrainingRows>, Failure> {
+        let (existing, sizes) = if whole {
             (&cached.whole, vec![dataset.rows])
         } else {
             (&cached.partitions, dataset.partitions.clone())
         };
-        if let Some(known) = known.as_ref().filter(|known| known.is_decoded()) {
-            return Ok(Arc::clone(known));
+        if let Some(existing) = existing.as_ref().filter(|existing| existing.is_decoded()) {
+            return Ok(Arc::clone(existing));
         }
         let rows = match self.decode(cached, sizes).await {
             Err(Failure::TooLarge { .. } | Failure::Busy { .. }) if !whole => {
                 return match &cached.partitions {
-                    Some(known) => Ok(Arc::clone(known)),
+                    Some(existing) => Ok(Arc::clone(existing)),
                     None => self.on_disk(cached, dataset),
                 };
             }
             decoded => Arc::new(decoded?),
         };
-        let place = if whole {
+        let slot = if whole {
             &mut cached.whole
         } else {
             &mut cached.partitions
         };
-        Ok(Arc::clone(place.insert(rows)))
+        Ok(Arc::clone(slot.insert(rows)))
     }
 
-    async fn decode(&mut self, cached: &Cached, sizes: Vec<u64>) -> Result<Held, Failure> {
+    async fn decode(&mut self, cached: &CachedDataset, sizes: Vec<u64>) -> Result<TrainingRows, Failure> {
         let jobs = memory(&self.context);
-        let holder = Holder {
+        let owner = LeaseOwner {
             caller: NAME,
             request: cached.request,
         };
-        let memory = self.make_room(|| jobs.take(holder, DECODING, cached.weight))?;
+        let memory = self.reserve_evicting(|| jobs.reserve(owner, DECODING, cached.decoded_bytes))?;
         let file = cached.file.clone();
         let frames = move || DatasetFile::open(file)?.partitions(&sizes);
-        Ok(Held::decoded(self.context.compute.run(frames).await?, memory))
+        Ok(TrainingRows::decoded(self.context.compute.run(frames).await?, memory))
     }
 
-    fn on_disk(&mut self, cached: &mut Cached, dataset: &DatasetManifest) -> Result<Arc<Held>, Failure> {
+    fn on_disk(&mut self, cached: &mut CachedDataset, dataset: &DatasetManifest) -> Result<Arc<TrainingRows>, Failure> {
         let jobs = self.context.memory.jobs.clone();
-        let open = || Held::on_disk(&jobs, cached.file.clone(), (dataset, cached.weight));
-        let rows = self.make_room(open)?;
+        let open = || TrainingRows::on_disk(&jobs, cached.file.clone(), (dataset, cached.decoded_bytes));
+        let rows = self.reserve_evicting(open)?;
         tracing::info!(
             dataset = dataset.spec.name,
             rows = dataset.rows,
@@ -203,11 +203,11 @@ impl Kept {
     }
 
     /// Reserves memory. If there is not enough, removes datasets from the cache, the least recently used one first.
-    fn make_room<T>(&mut self, take: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    fn reserve_evicting<T>(&mut self, reserve: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
         loop {
-            match take() {
+            match reserve() {
                 Err(Failure::Busy { .. }) if !self.datasets.is_empty() => drop(self.datasets.remove(0)),
-                answer => return answer,
+                result => return result,
             }
         }
     }
@@ -233,7 +233,7 @@ pub async fn train(
     context: &Context,
     request: node_v1::TrainRequest,
 ) -> Result<node_v1::TrainReply, Failure> {
-    let order: Order = postcard::from_bytes(&request.task)
+    let order: WorkerTask = postcard::from_bytes(&request.task)
         .map_err(|error| Failure::invalid("task", format!("cannot be decoded: {error}")))?;
     if matches!(order.task, Task::Local { .. }) {
         let partial = context
@@ -245,14 +245,14 @@ pub async fn train(
         });
     }
     let frames = frames(context, &order).await?;
-    let kept = frames.kept(context, &order.task);
-    let task = context.compute.run(move || order.task.ready()).await;
-    let task = Arc::new(task.map_err(unfit)?);
+    let cache = frames.round_cache(context, &order.task);
+    let task = context.compute.run(move || order.task.prepare()).await;
+    let task = Arc::new(task.map_err(training_error)?);
     let partials = request.partitions.into_iter().map(|partition| {
-        let (frames, task, kept) = (Arc::clone(&frames), Arc::clone(&task), Arc::clone(&kept));
+        let (frames, task, cache) = (Arc::clone(&frames), Arc::clone(&task), Arc::clone(&cache));
         context
             .compute
-            .run(move || partial(&task, (&frames, &kept), partition))
+            .run(move || compute_partial(&task, (&frames, &cache), partition))
     });
     // The results are in the order of the partitions.
     let partials = try_join_all(partials).await?;
@@ -260,23 +260,23 @@ pub async fn train(
 }
 
 /// The rows for a task.
-async fn frames(context: &Context, order: &Order) -> Result<Arc<Held>, Failure> {
-    let (frames, _) = with_room(context, order, (DECODING, 0)).await?;
+async fn frames(context: &Context, order: &WorkerTask) -> Result<Arc<TrainingRows>, Failure> {
+    let (frames, _) = rows_with_memory(context, order, (DECODING, 0)).await?;
     Ok(frames)
 }
 
 /// The rows for a task, with additional memory for derived data.
-pub(super) async fn with_room(
+pub(super) async fn rows_with_memory(
     context: &Context,
-    order: &Order,
-    room: (Purpose, u64),
-) -> Result<(Arc<Held>, Lease), Failure> {
-    let worker: ActorRef<Work> = ActorRef::where_is(name(context))
+    order: &WorkerTask,
+    extra_memory: (Purpose, u64),
+) -> Result<(Arc<TrainingRows>, Lease), Failure> {
+    let worker: ActorRef<RowsRequest> = ActorRef::where_is(name(context))
         .ok_or_else(|| Failure::unavailable(format!("the training worker of {}", context.groups.node())))?;
-    call!(worker, |reply| Work {
+    call!(worker, |reply| RowsRequest {
         dataset: order.dataset.clone(),
         whole: order.whole,
-        room,
+        extra_memory,
         span: Span::current(),
         reply
     })
@@ -284,46 +284,46 @@ pub(super) async fn with_room(
 }
 
 /// Trains a model on the whole training set with a library, when no other job does so on this node.
-async fn fit(context: &Context, job: &str, order: Order) -> Result<Bytes, Failure> {
-    let doing = context.jobs.turn(job, order.dataset.rows).await;
+async fn fit(context: &Context, job: &str, order: WorkerTask) -> Result<Bytes, Failure> {
+    let guard = context.jobs.wait_for_slot(job, order.dataset.rows).await;
     let frames = frames(context, &order).await?;
     // The memory of the rows is released as soon as they have been encoded.
     let encode = move || match frames.frames().first() {
-        Some(whole) => order.task.fitting(whole),
+        Some(whole) => order.task.local_fit_input(whole),
         None => Ok(None),
     };
-    let fitting = context.compute.run(encode).await.map_err(unfit)?;
+    let fitting = context.compute.run(encode).await.map_err(training_error)?;
     let fitting = fitting.ok_or_else(|| Failure::invalid("task", "there is nothing to fit"))?;
-    let stage = fitting.algorithm.known().progress;
-    doing.tell(stage, (0, 0));
-    let tell = |grown: Grown| doing.tell(stage, (grown.done, grown.total));
-    let fitted = fitting::run(&context.compute, fitting, tell).await?;
-    encoded(&Partial::Local(fitted))
+    let stage = fitting.algorithm.info().progress;
+    guard.set_stage(stage, (0, 0));
+    let on_progress = |grown: FitProgress| guard.set_stage(stage, (grown.done, grown.total));
+    let fitted = fitting::run(&context.compute, fitting, on_progress).await?;
+    encode_partial(&Partial::Local(fitted))
 }
 
-fn partial(
-    task: &Ready,
-    (rows, kept): (&Held, &[Mutex<KeptRows>]),
+fn compute_partial(
+    task: &PreparedTask,
+    (rows, cache): (&TrainingRows, &[Mutex<KeptRows>]),
     partition: u32,
 ) -> Result<Bytes, Failure> {
-    let place = rows.place(partition)?;
-    let mut kept = kept[place.number].lock().unwrap_or_else(PoisonError::into_inner);
-    let rows = rows.partition(&place)?;
-    encoded(
+    let range = rows.locate(partition)?;
+    let mut cache = cache[range.number].lock().unwrap_or_else(PoisonError::into_inner);
+    let rows = rows.partition(&range)?;
+    encode_partial(
         &task
-            .answer_in((rows.borrow(), &place), &mut kept)
-            .map_err(unfit)?,
+            .execute_in((rows.borrow(), &range), &mut cache)
+            .map_err(training_error)?,
     )
 }
 
-fn encoded(partial: &Partial) -> Result<Bytes, Failure> {
+fn encode_partial(partial: &Partial) -> Result<Bytes, Failure> {
     let bytes =
         postcard::to_stdvec(partial).map_err(|error| Failure::internal("encoding a partial sum", error))?;
     Ok(Bytes::from(bytes))
 }
 
 /// Converts a training error. Only a disk error may not recur on another node.
-pub(super) fn unfit(error: covey_ml::Error) -> Failure {
+pub(super) fn training_error(error: covey_ml::Error) -> Failure {
     match error {
         covey_ml::Error::Store { .. } => Failure::Unavailable {
             what: "the disk of a training worker".to_owned(),

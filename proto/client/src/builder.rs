@@ -14,9 +14,9 @@ use crate::transport::{Settings, Transport};
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout for connecting and for keep-alive pings.
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval of keep-alive pings while a request is in flight.
-const PING_EVERY: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why the client could not connect.
 #[derive(Debug, thiserror::Error)]
@@ -122,17 +122,17 @@ impl Builder {
             .map(|endpoint| self.dial_lazily(endpoint))
             .collect();
         let mut failed = None;
-        for (place, endpoint) in endpoints.iter().enumerate() {
+        for (index, endpoint) in endpoints.iter().enumerate() {
             match self.dial(endpoint).await {
                 Ok(channel) => {
-                    nodes[place] = channel;
-                    return Ok(self.client(nodes, place));
+                    nodes[index] = channel;
+                    return Ok(self.client(nodes, index));
                 }
-                Err(source) => failed = Some((place, source)),
+                Err(source) => failed = Some((index, source)),
             }
         }
-        let (place, source) = failed.expect("a builder has at least one endpoint");
-        let endpoint = self.endpoints[place].clone();
+        let (index, source) = failed.expect("a builder has at least one endpoint");
+        let endpoint = self.endpoints[index].clone();
         Err(ConnectError::Unreachable { endpoint, source })
     }
 
@@ -189,9 +189,9 @@ impl Builder {
                 source,
             })?;
             Ok(parsed
-                .connect_timeout(self.timeout.min(CONNECT_WITHIN))
-                .http2_keep_alive_interval(PING_EVERY)
-                .keep_alive_timeout(CONNECT_WITHIN)
+                .connect_timeout(self.timeout.min(CONNECT_TIMEOUT))
+                .http2_keep_alive_interval(PING_INTERVAL)
+                .keep_alive_timeout(CONNECT_TIMEOUT)
                 .tcp_nodelay(true))
         };
         self.endpoints.iter().map(parse).collect()

@@ -33,7 +33,7 @@
 
 mod builder;
 mod client;
-mod refusal;
+mod status;
 mod table;
 mod timeout;
 mod transport;
@@ -42,7 +42,7 @@ pub use builder::{Builder, ConnectError};
 pub use client::Client;
 pub use covey_proto::v1;
 pub use covey_tls::{Files, Identity};
-pub use refusal::{code_of, hangs_up};
+pub use status::{code_of, hangs_up};
 pub use table::{TableBuilder, number};
 pub use timeout::with_long_timeout;
 pub use transport::Transport;

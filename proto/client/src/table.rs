@@ -1,6 +1,6 @@
 //! Builds the tables that requests carry.
 
-use covey_proto::convert::as_given;
+use covey_proto::convert::value_unchecked;
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;
 
@@ -75,5 +75,5 @@ impl TableBuilder {
 
 /// A value as a number; `None` for null, strings and timestamps.
 pub fn number(value: &v1::Value) -> Option<f64> {
-    as_given(value.clone()).as_number()
+    value_unchecked(value.clone()).as_number()
 }

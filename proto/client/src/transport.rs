@@ -20,7 +20,7 @@ use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use crate::refusal::explained;
+use crate::status::explained;
 
 /// The header with the timeout, in gRPC's notation: digits and a unit.
 const TIMEOUT: &str = "grpc-timeout";
@@ -30,9 +30,9 @@ const STATUS: &str = "grpc-status";
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
 /// The timeout of calls that stream their request or their response and set no deadline of their own.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
-/// The delay after every node has failed once. It doubles with each further round, up to `PAUSE_MAX`.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The delay after every node has failed once. It doubles with each further round, up to `BACKOFF_MAX`.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Defaults for requests that do not set these values themselves.
 #[derive(Debug)]
@@ -106,17 +106,17 @@ impl Shared {
         let mut attempts = 0;
         loop {
             let node = self.preferred.load(Ordering::Relaxed);
-            let answer = ask(&self.nodes[node], again(&head, body.clone(), deadline)).await;
-            let Some(advice) = advice(&answer) else {
-                return answer;
+            let result = ask(&self.nodes[node], again(&head, body.clone(), deadline)).await;
+            let Some(retry) = advice(&result) else {
+                return result;
             };
             attempts += 1;
-            let pause = self.pause(node, attempts, advice);
-            if deadline.is_some_and(|deadline| Instant::now() + pause >= deadline) {
-                return answer;
+            let delay = self.pause(node, attempts, retry);
+            if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
+                return result;
             }
             // sleep: the node requested this delay, or every node has just failed.
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }
 
@@ -141,9 +141,9 @@ impl Shared {
     }
 
     /// Returns the delay before the next attempt. Unless the node is merely busy, the next attempt goes to the next node.
-    fn pause(&self, node: usize, attempts: u32, advice: Advice) -> Duration {
-        if let Advice::Wait(pause) = advice {
-            return pause;
+    fn pause(&self, node: usize, attempts: u32, retry: Advice) -> Duration {
+        if let Advice::Wait(delay) = retry {
+            return delay;
         }
         let next = (node + 1) % self.nodes.len();
         // Leaves `preferred` alone if another request has changed it meanwhile.
@@ -154,8 +154,8 @@ impl Shared {
         let Some(rounds) = rounds.checked_sub(1) else {
             return Duration::ZERO;
         };
-        let pause = PAUSE.saturating_mul(1 << rounds.min(16)).min(PAUSE_MAX);
-        pause.mul_f64(rand::random::<f64>().mul_add(0.5, 0.5))
+        let delay = BACKOFF_MIN.saturating_mul(1 << rounds.min(16)).min(BACKOFF_MAX);
+        delay.mul_f64(rand::random::<f64>().mul_add(0.5, 0.5))
     }
 }
 
@@ -169,13 +169,13 @@ enum Advice {
 }
 
 /// How to retry after this result, or `None` if it is final.
-fn advice(answer: &Result<Response<Body>, StdError>) -> Option<Advice> {
-    let Ok(response) = answer else {
+fn advice(result: &Result<Response<Body>, StdError>) -> Option<Advice> {
+    let Ok(response) = result else {
         return Some(Advice::GoOn);
     };
     let code = response.headers().get(STATUS)?;
     let pushback = response.headers().get(PUSHBACK);
-    let pushback = pushback.and_then(|pause| pause.to_str().ok()?.parse().ok());
+    let pushback = pushback.and_then(|delay| delay.to_str().ok()?.parse().ok());
     match (Code::from_bytes(code.as_bytes()), pushback) {
         (Code::Unavailable | Code::ResourceExhausted, Some(millis)) => {
             Some(Advice::Wait(Duration::from_millis(millis)))
@@ -187,11 +187,11 @@ fn advice(answer: &Result<Response<Body>, StdError>) -> Option<Advice> {
 
 async fn ask(node: &Channel, request: Request<Body>) -> Result<Response<Body>, StdError> {
     let mut node = node.clone();
-    let answered = async {
+    let response = async {
         poll_fn(|context| node.poll_ready(context)).await?;
         node.call(request).await
     };
-    answered.await.map_err(|error| explained(error.into()))
+    response.await.map_err(|error| explained(error.into()))
 }
 
 /// A copy of the request for the next attempt, with the remaining time as its timeout.
@@ -202,8 +202,8 @@ fn again(
 ) -> Request<Body> {
     let mut request = Request::from_parts(head.clone(), Body::new(Full::new(body)));
     if let Some(deadline) = deadline {
-        let left = deadline.saturating_duration_since(Instant::now());
-        request.headers_mut().insert(TIMEOUT, timeout_header(left));
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        request.headers_mut().insert(TIMEOUT, timeout_header(remaining));
     }
     request
 }

@@ -25,36 +25,36 @@ impl From<prost::DecodeError> for Malformed {
 /// The API's message descriptors and each call's input type.
 pub(super) struct Messages {
     messages: BTreeMap<String, DescriptorProto>,
-    taken: BTreeMap<String, String>,
+    input_types: BTreeMap<String, String>,
 }
 
 impl Messages {
     /// Loads the embedded descriptor set.
-    pub(super) fn described() -> Self {
+    pub(super) fn load() -> Self {
         let set = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).expect("the build script encodes a valid descriptor set");
-        let (mut messages, mut taken) = (BTreeMap::new(), BTreeMap::new());
+        let (mut messages, mut input_types) = (BTreeMap::new(), BTreeMap::new());
         for file in set.file {
             let package = file.package().to_owned();
             for service in &file.service {
                 for method in &service.method {
                     let name = format!("{package}.{}/{}", service.name(), method.name());
-                    taken.insert(name, method.input_type().to_owned());
+                    input_types.insert(name, method.input_type().to_owned());
                 }
             }
             collect(&format!(".{package}"), file.message_type, &mut messages);
         }
-        Self { messages, taken }
+        Self { messages, input_types }
     }
 
     /// The names of the calls.
     #[cfg(test)]
     pub(super) fn calls(&self) -> impl Iterator<Item = &String> {
-        self.taken.keys()
+        self.input_types.keys()
     }
 
     /// The field numbers along a path in a call's input message. `None` if the path does not lead to a string or message.
     pub(super) fn numbers(&self, call: &str, path: &str) -> Option<Vec<u32>> {
-        let mut message = self.taken.get(call)?;
+        let mut message = self.input_types.get(call)?;
         let mut numbers = Vec::new();
         let mut parts = path.split('.').peekable();
         while let Some(part) = parts.next() {
@@ -85,29 +85,29 @@ pub(super) fn collect(
 }
 
 /// Every value at the path, in wire order. The decoder keeps the last value of a singular field and merges duplicate messages.
-pub(super) fn at<'m>(message: &'m [u8], path: &[u32]) -> Result<Vec<&'m [u8]>, Malformed> {
-    let mut found = vec![message];
+pub(super) fn values_at<'m>(message: &'m [u8], path: &[u32]) -> Result<Vec<&'m [u8]>, Malformed> {
+    let mut values = vec![message];
     for number in path {
         let mut inner = Vec::new();
-        for message in found {
+        for message in values {
             gather(message, *number, &mut inner)?;
         }
-        found = inner;
+        values = inner;
     }
-    Ok(found)
+    Ok(values)
 }
 
-fn gather<'m>(mut message: &'m [u8], wanted: u32, found: &mut Vec<&'m [u8]>) -> Result<(), Malformed> {
+fn gather<'m>(mut message: &'m [u8], field_number: u32, values: &mut Vec<&'m [u8]>) -> Result<(), Malformed> {
     while !message.is_empty() {
         let (number, wire_type) = decode_key(&mut message)?;
-        if number != wanted || wire_type != WireType::LengthDelimited {
+        if number != field_number || wire_type != WireType::LengthDelimited {
             skip_field(wire_type, number, &mut message, DecodeContext::default())?;
             continue;
         }
         let length = usize::try_from(decode_varint(&mut message)?).unwrap_or(usize::MAX);
         let too_short = || Malformed(format!("field {number} extends past the end of the message"));
         let (content, rest) = message.split_at_checked(length).ok_or_else(too_short)?;
-        found.push(content);
+        values.push(content);
         message = rest;
     }
     Ok(())

@@ -11,17 +11,17 @@ use covey_state::access::ObjectKind::{
     Service, View,
 };
 
-use super::{Needs, Right};
+use super::{AccessRequirement, RequiredPermission};
 
 /// A call and its access requirement.
 pub(super) struct Row {
     pub(super) call: &'static str,
-    pub(super) needs: Needs,
+    pub(super) requirement: AccessRequirement,
 }
 
 /// Permission on the object named in this field, or on all objects if it is empty.
-const fn to(action: Action, kind: ObjectKind, name: &'static str) -> Right {
-    Right {
+const fn to(action: Action, kind: ObjectKind, name: &'static str) -> RequiredPermission {
+    RequiredPermission {
         action,
         kind,
         name,
@@ -30,13 +30,13 @@ const fn to(action: Action, kind: ObjectKind, name: &'static str) -> Right {
 }
 
 /// Permission on all objects of a kind, or on the only one.
-const fn all(action: Action, kind: ObjectKind) -> Right {
+const fn all(action: Action, kind: ObjectKind) -> RequiredPermission {
     to(action, kind, "")
 }
 
 /// Permission on each object named in this field, if any.
-const fn each(action: Action, kind: ObjectKind, name: &'static str) -> Right {
-    Right {
+const fn each(action: Action, kind: ObjectKind, name: &'static str) -> RequiredPermission {
+    RequiredPermission {
         action,
         kind,
         name,
@@ -44,31 +44,31 @@ const fn each(action: Action, kind: ObjectKind, name: &'static str) -> Right {
     }
 }
 
-impl Right {
+impl RequiredPermission {
     /// Requires the permission only if this field is set.
     const fn when(self, when: &'static str) -> Self {
         Self { when, ..self }
     }
 }
 
-const fn row(call: &'static str, rights: &'static [Right]) -> Row {
+const fn row(call: &'static str, permissions: &'static [RequiredPermission]) -> Row {
     Row {
         call,
-        needs: Needs::Rights(rights),
+        requirement: AccessRequirement::Permissions(permissions),
     }
 }
 
-const fn open(call: &'static str) -> Row {
+const fn public(call: &'static str) -> Row {
     Row {
         call,
-        needs: Needs::Nothing,
+        requirement: AccessRequirement::Public,
     }
 }
 
-const fn known(call: &'static str) -> Row {
+const fn authenticated(call: &'static str) -> Row {
     Row {
         call,
-        needs: Needs::Identity,
+        requirement: AccessRequirement::Authenticated,
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) fn rows() -> impl Iterator<Item = &'static Row> {
 }
 
 /// Permissions for copying a group, which exposes all data, including token verifiers.
-const COPYING: &[Right] = &[
+const COPY_GROUP: &[RequiredPermission] = &[
     all(Alter, Cluster),
     all(Read, View),
     all(Read, Artifact),
@@ -117,8 +117,8 @@ const ROWS: &[Row] = &[
     ]),
     row("covey.v1.Cluster/Examine", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/GetEvidence", &[all(Alter, Cluster)]),
-    row("covey.v1.Cluster/BackupGroup", COPYING),
-    row("covey.v1.Cluster/ReadLog", COPYING),
+    row("covey.v1.Cluster/BackupGroup", COPY_GROUP),
+    row("covey.v1.Cluster/ReadLog", COPY_GROUP),
     row("covey.v1.Cluster/SetFence", &[all(Alter, Cluster)]),
 
     // Its errors can reveal any definition.
@@ -136,7 +136,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Admin/GetNode", &[all(Describe, Cluster)]),
     row("covey.v1.Admin/TakeSnapshot", &[all(Alter, Cluster)]),
 
-    known("covey.v1.Access/WhoAmI"),
+    authenticated("covey.v1.Access/WhoAmI"),
     // Any caller may check its own permissions.
     row("covey.v1.Access/CanI", &[all(Describe, Access).when("as")]),
     row("covey.v1.Access/ApplyRole", &[all(Alter, Access)]),
@@ -290,9 +290,9 @@ const ROWS: &[Row] = &[
     row("covey.v1.Monitoring/StartPipeline", &[to(Write, Pipeline, "name")]),
     row("covey.v1.Monitoring/ListPipelineRuns", &[to(Describe, Pipeline, "pipeline")]),
 
-    open("inference.GRPCInferenceService/ServerLive"),
-    open("inference.GRPCInferenceService/ServerReady"),
-    open("inference.GRPCInferenceService/ServerMetadata"),
+    public("inference.GRPCInferenceService/ServerLive"),
+    public("inference.GRPCInferenceService/ServerReady"),
+    public("inference.GRPCInferenceService/ServerMetadata"),
     row("inference.GRPCInferenceService/ModelReady", &[to(Describe, Deployment, "name")]),
     row("inference.GRPCInferenceService/ModelMetadata", &[to(Describe, Deployment, "name")]),
     row("inference.GRPCInferenceService/ModelInfer", &[to(Predict, Deployment, "model_name")]),
@@ -303,29 +303,29 @@ const ROWS: &[Row] = &[
     // The clients name the model in different fields, so these need permission on all models.
     row("inference.GRPCInferenceService/RepositoryModelLoad", &[all(Alter, Deployment), all(Read, Model)]),
     row("inference.GRPCInferenceService/RepositoryModelUnload", &[all(Alter, Deployment)]),
-    known("inference.GRPCInferenceService/SystemSharedMemoryStatus"),
-    known("inference.GRPCInferenceService/SystemSharedMemoryRegister"),
-    known("inference.GRPCInferenceService/SystemSharedMemoryUnregister"),
-    known("inference.GRPCInferenceService/CudaSharedMemoryStatus"),
-    known("inference.GRPCInferenceService/CudaSharedMemoryRegister"),
-    known("inference.GRPCInferenceService/CudaSharedMemoryUnregister"),
-    known("inference.GRPCInferenceService/TraceSetting"),
-    known("inference.GRPCInferenceService/LogSettings"),
+    authenticated("inference.GRPCInferenceService/SystemSharedMemoryStatus"),
+    authenticated("inference.GRPCInferenceService/SystemSharedMemoryRegister"),
+    authenticated("inference.GRPCInferenceService/SystemSharedMemoryUnregister"),
+    authenticated("inference.GRPCInferenceService/CudaSharedMemoryStatus"),
+    authenticated("inference.GRPCInferenceService/CudaSharedMemoryRegister"),
+    authenticated("inference.GRPCInferenceService/CudaSharedMemoryUnregister"),
+    authenticated("inference.GRPCInferenceService/TraceSetting"),
+    authenticated("inference.GRPCInferenceService/LogSettings"),
 
-    open("grpc.health.v1.Health/Check"),
-    open("grpc.health.v1.Health/List"),
-    open("grpc.health.v1.Health/Watch"),
-    open("grpc.reflection.v1.ServerReflection/ServerReflectionInfo"),
-    open("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"),
+    public("grpc.health.v1.Health/Check"),
+    public("grpc.health.v1.Health/List"),
+    public("grpc.health.v1.Health/Watch"),
+    public("grpc.reflection.v1.ServerReflection/ServerReflectionInfo"),
+    public("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"),
 
     // Node pages. The web UI contains no cluster data; it makes the calls above with the viewer's permissions.
-    open("page"),
+    public("page"),
     row("metrics", &[all(Describe, Cluster)]),
 
     // The same over HTTP: the names are parameters of the routes.
-    open("v2"),
-    open("v2/health/live"),
-    open("v2/health/ready"),
+    public("v2"),
+    public("v2/health/live"),
+    public("v2/health/ready"),
     row("v2/models", &[all(Describe, Deployment)]),
     row("v2/models/stats", &[all(Describe, Deployment)]),
     row("v2/models/{model}", &[to(Describe, Deployment, "model")]),
@@ -337,21 +337,21 @@ const ROWS: &[Row] = &[
     row("v2/repository/index", &[all(Describe, Deployment)]),
     row("v2/repository/models/{model}/load", &[to(Alter, Deployment, "model"), to(Read, Model, "model")]),
     row("v2/repository/models/{model}/unload", &[to(Alter, Deployment, "model")]),
-    known("v2/trace/setting"),
-    known("v2/logging"),
-    known("v2/systemsharedmemory/status"),
-    known("v2/systemsharedmemory/unregister"),
-    known("v2/systemsharedmemory/region/{region}/status"),
-    known("v2/systemsharedmemory/region/{region}/register"),
-    known("v2/systemsharedmemory/region/{region}/unregister"),
-    known("v2/cudasharedmemory/status"),
-    known("v2/cudasharedmemory/unregister"),
-    known("v2/cudasharedmemory/region/{region}/status"),
-    known("v2/cudasharedmemory/region/{region}/register"),
-    known("v2/cudasharedmemory/region/{region}/unregister"),
+    authenticated("v2/trace/setting"),
+    authenticated("v2/logging"),
+    authenticated("v2/systemsharedmemory/status"),
+    authenticated("v2/systemsharedmemory/unregister"),
+    authenticated("v2/systemsharedmemory/region/{region}/status"),
+    authenticated("v2/systemsharedmemory/region/{region}/register"),
+    authenticated("v2/systemsharedmemory/region/{region}/unregister"),
+    authenticated("v2/cudasharedmemory/status"),
+    authenticated("v2/cudasharedmemory/unregister"),
+    authenticated("v2/cudasharedmemory/region/{region}/status"),
+    authenticated("v2/cudasharedmemory/region/{region}/register"),
+    authenticated("v2/cudasharedmemory/region/{region}/unregister"),
     row("v1/models", &[all(Describe, Deployment)]),
     // Checks readiness or predicts, depending on the method suffix after the name.
     row("v1/models/{call}", &[to(Predict, Deployment, "call")]),
-    known("v1/{*path}"),
-    known("v2/{*path}"),
+    authenticated("v1/{*path}"),
+    authenticated("v2/{*path}"),
 ];

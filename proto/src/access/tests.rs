@@ -8,18 +8,18 @@ use prost::Message as _;
 use super::*;
 use crate::{SERVICES, v1};
 
-fn needed(name: &str, message: &impl prost::Message) -> Vec<String> {
+fn required_permissions(name: &str, message: &impl prost::Message) -> Vec<String> {
     let call = call(name).expect("the tests name known calls");
-    let rights = call
-        .rights(&message.encode_to_vec())
+    let permissions = call
+        .permissions(&message.encode_to_vec())
         .expect("it was just encoded");
     let text = |(action, object): (Action, Object)| format!("{action} {object}");
-    rights.into_iter().map(text).collect()
+    permissions.into_iter().map(text).collect()
 }
 
 #[test]
-fn every_call_of_every_public_service_has_one_row_and_no_row_is_for_another() {
-    let messages = Messages::described();
+fn public_rpcs_and_table_rows_match_one_to_one() {
+    let messages = Messages::load();
     let service = |call: &str| call.split('/').next().unwrap_or_default().to_owned();
     let is_public = |call: &&String| SERVICES.contains(&service(call).as_str());
     let calls: BTreeSet<&str> = messages.calls().filter(is_public).map(String::as_str).collect();
@@ -27,10 +27,10 @@ fn every_call_of_every_public_service_has_one_row_and_no_row_is_for_another() {
     let rows: Vec<&str> = rows().map(|row| row.call).collect();
     let distinct: BTreeSet<&str> = rows.iter().copied().collect();
     assert_eq!(rows.len(), distinct.len(), "a call has two rows");
-    let without: Vec<_> = calls.difference(&distinct).collect();
+    let missing: Vec<_> = calls.difference(&distinct).collect();
     assert!(
-        without.is_empty(),
-        "add the permissions for these calls to `table.rs`: {without:?}"
+        missing.is_empty(),
+        "add the permissions for these calls to `table.rs`: {missing:?}"
     );
     let unknown: Vec<_> = distinct
         .iter()
@@ -40,34 +40,34 @@ fn every_call_of_every_public_service_has_one_row_and_no_row_is_for_another() {
 }
 
 #[test]
-fn every_path_leads_to_a_field_of_its_message_or_a_parameter_of_its_route() {
-    let messages = Messages::described();
+fn every_path_resolves_to_a_message_field_or_route_parameter() {
+    let messages = Messages::load();
     for row in rows() {
-        let Needs::Rights(rights) = row.needs else {
+        let AccessRequirement::Permissions(permissions) = row.requirement else {
             continue;
         };
-        assert!(!rights.is_empty(), "{} has an empty permission list", row.call);
-        for path in rights.iter().flat_map(|right| [right.name, right.when]) {
+        assert!(!permissions.is_empty(), "{} has an empty permission list", row.call);
+        for path in permissions.iter().flat_map(|permission| [permission.name, permission.when]) {
             let is_route = !row.call.split('/').next().unwrap_or_default().contains('.');
-            let leads = match is_route {
+            let resolves = match is_route {
                 true => row.call.contains(&format!("{{{path}}}")),
                 false => messages.numbers(row.call, path).is_some(),
             };
-            assert!(path.is_empty() || leads, "{}: `{path}` does not resolve", row.call);
+            assert!(path.is_empty() || resolves, "{}: `{path}` does not resolve", row.call);
         }
     }
 }
 
 #[test]
-fn a_request_needs_the_right_to_what_it_names_and_to_all_if_it_names_nothing() {
+fn request_requires_permission_on_named_object_or_on_all_if_unnamed() {
     let predict = |deployment: &str| v1::PredictRequest {
         deployment: deployment.to_owned(),
         raw: true,
         ..v1::PredictRequest::default()
     };
     let name = "covey.v1.Serving/Predict";
-    assert_eq!(needed(name, &predict("fraud")), ["predict deployment/fraud"]);
-    assert_eq!(needed(name, &predict("")), ["predict deployment/*"]);
+    assert_eq!(required_permissions(name, &predict("fraud")), ["predict deployment/fraud"]);
+    assert_eq!(required_permissions(name, &predict("")), ["predict deployment/*"]);
 
     let mut job = v1::SubmitJobRequest {
         id: "j1".to_owned(),
@@ -79,14 +79,14 @@ fn a_request_needs_the_right_to_what_it_names_and_to_all_if_it_names_nothing() {
     };
     let name = "covey.v1.Training/SubmitJob";
     let without_alias = ["write job/j1", "read dataset/set", "write model/fraud"];
-    assert_eq!(needed(name, &job), without_alias);
+    assert_eq!(required_permissions(name, &job), without_alias);
     job.spec.as_mut().unwrap().alias = "champion".to_owned();
     let with_alias: Vec<&str> = without_alias.into_iter().chain(["alter model/fraud"]).collect();
-    assert_eq!(needed(name, &job), with_alias);
+    assert_eq!(required_permissions(name, &job), with_alias);
 }
 
 #[test]
-fn a_catalog_needs_the_right_to_each_of_its_objects() {
+fn catalog_requires_permission_on_each_object() {
     let entity = |name: &str, namespace: &str| v1::Entity {
         name: name.to_owned(),
         namespace: namespace.to_owned(),
@@ -101,17 +101,17 @@ fn a_catalog_needs_the_right_to_each_of_its_objects() {
         views: vec![view],
         services: Vec::new(),
     };
-    let wanted = [
+    let expected = [
         "write namespace/eu",
         "alter entity/card",
         "alter entity/shop",
         "alter view/payments",
     ];
-    assert_eq!(needed("covey.v1.Features/ApplyCatalog", &catalog), wanted);
+    assert_eq!(required_permissions("covey.v1.Features/ApplyCatalog", &catalog), expected);
 }
 
 #[test]
-fn a_field_that_is_there_twice_needs_the_right_to_both_of_its_values() {
+fn duplicate_field_requires_permission_on_both_values() {
     let request = |name: &str| v1::ListDeploymentsRequest {
         name: name.to_owned(),
     };
@@ -126,39 +126,39 @@ fn a_field_that_is_there_twice_needs_the_right_to_both_of_its_values() {
     assert_eq!(decoded.name, "");
     let call = call("covey.v1.Serving/ListDeployments").unwrap();
     let objects: Vec<String> = call
-        .rights(&twice)
+        .permissions(&twice)
         .unwrap()
         .into_iter()
         .map(|(_, object)| object.to_string())
         .collect();
     assert_eq!(objects, ["deployment/*", "deployment/mine", "deployment/theirs"]);
-    assert!(call.rights(&twice[..3]).is_err(), "the message is truncated mid-field");
+    assert!(call.permissions(&twice[..3]).is_err(), "the message is truncated mid-field");
 }
 
 #[test]
 fn a_route_takes_the_name_from_its_parameter() {
-    let rights = |route: &str, value: &'static str| {
+    let permissions = |route: &str, value: &'static str| {
         let call = call(route).expect("the tests name known routes");
-        let rights = call.rights_of_route(|_| Some(value));
-        rights
+        let permissions = call.route_permissions(|_| Some(value));
+        permissions
             .iter()
             .map(|(action, object)| format!("{action} {object}"))
             .collect::<Vec<_>>()
     };
     let versioned = "v2/models/{model}/versions/{version}/infer";
-    assert_eq!(rights(versioned, "fraud"), ["predict deployment/fraud"]);
+    assert_eq!(permissions(versioned, "fraud"), ["predict deployment/fraud"]);
     assert_eq!(
-        rights("v1/models/{call}", "fraud:predict"),
+        permissions("v1/models/{call}", "fraud:predict"),
         ["predict deployment/fraud"]
     );
     assert!(call("covey.v1.Features/MadeUp").is_none());
 }
 
 #[test]
-fn a_route_may_need_another_right_for_one_method_than_for_the_rest() {
-    let needed = |name: &str| call(name).map(|call| format!("{:?}", call.rights_of_route(|_| None)));
+fn route_permissions_can_differ_by_method() {
+    let needed = |name: &str| call(name).map(|call| format!("{:?}", call.route_permissions(|_| None)));
     let route = "api/2.0/mlflow-artifacts/artifacts/{*path}";
-    let [get, put, other] = ["GET ", "PUT ", ""].map(|verb| needed(&format!("{verb}{route}")).unwrap());
+    let [get, put, other] = ["GET ", "PUT ", ""].map(|method| needed(&format!("{method}{route}")).unwrap());
     assert!(get.contains("Read") && put.contains("Write") && other.contains("Alter"));
     assert!(
         needed(&format!("DELETE {route}")).is_none(),
@@ -167,25 +167,25 @@ fn a_route_may_need_another_right_for_one_method_than_for_the_rest() {
 }
 
 #[test]
-fn the_built_in_roles_open_the_calls_that_they_are_for() {
+fn built_in_roles_allow_the_intended_calls() {
     let rules = Rules::new([], []);
-    let opens = |role: &str, name: &str| {
-        let who = Principal {
+    let allows = |role: &str, name: &str| {
+        let principal = Principal {
             name: "t".to_owned(),
             method: Method::Token,
             groups: BTreeSet::new(),
             role: Some(role.to_owned()),
         };
-        match call(name).expect("the tests name known calls").needs {
-            Needs::Nothing | Needs::Identity => true,
-            Needs::Rights(rights) => rights.iter().all(|right| {
+        match call(name).expect("the tests name known calls").requirement {
+            AccessRequirement::Public | AccessRequirement::Authenticated => true,
+            AccessRequirement::Permissions(permissions) => permissions.iter().all(|permission| {
                 rules
-                    .decide(&who, right.action, &Object::all(right.kind))
+                    .decide(&principal, permission.action, &Object::all(permission.kind))
                     .is_allowed()
             }),
         }
     };
-    assert!(rows().all(|row| opens("admin", row.call)));
+    assert!(rows().all(|row| allows("admin", row.call)));
     for (name, roles) in [
         ("covey.v1.Serving/Predict", "admin engineer scientist service"),
         (
@@ -207,7 +207,7 @@ fn the_built_in_roles_open_the_calls_that_they_are_for() {
         ),
     ] {
         let names = built_in().iter().map(|role| role.name.as_str());
-        let opened: Vec<&str> = names.filter(|role| opens(role, name)).collect();
-        assert_eq!(opened.join(" "), roles, "{name}");
+        let allowed: Vec<&str> = names.filter(|role| allows(role, name)).collect();
+        assert_eq!(allowed.join(" "), roles, "{name}");
     }
 }

@@ -7,28 +7,28 @@ use covey_state::access::{
     AccessSettings, ApiToken, Grant, Limits, Principal, Role, RoleBinding, Rules, TokenSpec, Verdict,
     built_in,
 };
-use covey_state::audit::{AUDIT_KEPT_MICROS, AuditBook, AuditRecord, Checked, Outcome};
+use covey_state::audit::{AUDIT_RETENTION_MICROS, AuditBook, AuditRecord, AuditIntegrity, Outcome};
 use covey_state::{Digest, GroupId, Timestamp};
 
-use super::{InvalidField, digest, each, required};
+use super::{InvalidField, digest, try_convert_all, required};
 use crate::v1;
 
 /// Parses the action, object or subject in `field`.
-pub fn parsed<T: FromStr<Err = String>>(text: &str, field: &str) -> Result<T, InvalidField> {
+pub fn parse_field<T: FromStr<Err = String>>(text: &str, field: &str) -> Result<T, InvalidField> {
     text.parse().map_err(|reason| InvalidField::new(field, reason))
 }
 
 /// Parses a repeated string field into a set.
-fn parsed_set<T: FromStr<Err = String> + Ord>(
-    texts: &[String],
+fn parse_set<T: FromStr<Err = String> + Ord>(
+    strings: &[String],
     field: &str,
 ) -> Result<BTreeSet<T>, InvalidField> {
-    let texts = texts.iter().enumerate();
-    let parse = |(position, text): (usize, &String)| parsed(text, &format!("{field}[{position}]"));
-    texts.map(parse).collect()
+    let strings = strings.iter().enumerate();
+    let parse = |(position, text): (usize, &String)| parse_field(text, &format!("{field}[{position}]"));
+    strings.map(parse).collect()
 }
 
-fn texts<T: ToString>(set: BTreeSet<T>) -> Vec<String> {
+fn to_strings<T: ToString>(set: BTreeSet<T>) -> Vec<String> {
     set.iter().map(T::to_string).collect()
 }
 
@@ -37,8 +37,8 @@ impl TryFrom<v1::Grant> for Grant {
 
     fn try_from(grant: v1::Grant) -> Result<Self, InvalidField> {
         Ok(Self {
-            actions: parsed_set(&grant.actions, "actions")?,
-            kinds: parsed_set(&grant.kinds, "kinds")?,
+            actions: parse_set(&grant.actions, "actions")?,
+            kinds: parse_set(&grant.kinds, "kinds")?,
             names: grant.names,
         })
     }
@@ -47,8 +47,8 @@ impl TryFrom<v1::Grant> for Grant {
 impl From<Grant> for v1::Grant {
     fn from(grant: Grant) -> Self {
         Self {
-            actions: texts(grant.actions),
-            kinds: texts(grant.kinds),
+            actions: to_strings(grant.actions),
+            kinds: to_strings(grant.kinds),
             names: grant.names,
         }
     }
@@ -62,7 +62,7 @@ impl TryFrom<v1::Role> for Role {
         Ok(Self {
             name: role.name,
             description: role.description,
-            grants: each(role.grants, "grants")?,
+            grants: try_convert_all(role.grants, "grants")?,
             limits: role.limits.unwrap_or_default().into(),
         })
     }
@@ -74,7 +74,7 @@ impl From<Role> for v1::Role {
             built_in: built_in().iter().any(|known| known.name == role.name),
             name: role.name,
             description: role.description,
-            grants: super::all(role.grants),
+            grants: super::convert_all(role.grants),
             limits: Some(role.limits)
                 .filter(|limits| !limits.is_none())
                 .map(Into::into),
@@ -84,7 +84,7 @@ impl From<Role> for v1::Role {
 
 impl From<v1::Limits> for Limits {
     fn from(limits: v1::Limits) -> Self {
-        let some = |most: u64| (most > 0).then_some(most);
+        let some = |limit: u64| (limit > 0).then_some(limit);
         Self {
             requests_per_second: some(limits.requests_per_second),
             bytes_per_second: some(limits.bytes_per_second),
@@ -112,7 +112,7 @@ impl TryFrom<v1::RoleBinding> for RoleBinding {
         Ok(Self {
             name: binding.name,
             role: binding.role,
-            subjects: parsed_set(&binding.subjects, "subjects")?,
+            subjects: parse_set(&binding.subjects, "subjects")?,
         })
     }
 }
@@ -122,7 +122,7 @@ impl From<RoleBinding> for v1::RoleBinding {
         Self {
             name: binding.name,
             role: binding.role,
-            subjects: texts(binding.subjects),
+            subjects: to_strings(binding.subjects),
         }
     }
 }
@@ -133,7 +133,7 @@ impl TryFrom<v1::ApplyRoleRequest> for Role {
     fn try_from(request: v1::ApplyRoleRequest) -> Result<Self, InvalidField> {
         let role = required(request.role, "role")?;
         role.try_into()
-            .map_err(|fault: InvalidField| fault.within("role"))
+            .map_err(|error: InvalidField| error.within("role"))
     }
 }
 
@@ -144,7 +144,7 @@ impl TryFrom<v1::ApplyRoleBindingRequest> for RoleBinding {
         let binding = required(request.binding, "binding")?;
         binding
             .try_into()
-            .map_err(|fault: InvalidField| fault.within("binding"))
+            .map_err(|error: InvalidField| error.within("binding"))
     }
 }
 
@@ -184,7 +184,7 @@ impl From<v1::AccessSettings> for AccessSettings {
         Self {
             authentication: settings.authentication,
             audit_kept_micros: match settings.audit_kept_micros {
-                0 => AUDIT_KEPT_MICROS,
+                0 => AUDIT_RETENTION_MICROS,
                 micros => micros,
             },
         }
@@ -251,10 +251,10 @@ pub fn audit_record(group: GroupId, record: AuditRecord, sealed: Option<(u64, Di
 }
 
 /// Converts the result of verifying a group's audit trail. `book` holds the trail's bounds.
-pub fn trail(group: GroupId, book: &AuditBook, checked: &Checked) -> v1::verify_audit_reply::Trail {
+pub fn trail(group: GroupId, book: &AuditBook, checked: &AuditIntegrity) -> v1::verify_audit_reply::Trail {
     let (broken, reason) = match checked {
-        Checked::Whole => (0, ""),
-        Checked::Broken { number, reason } => (*number, *reason),
+        AuditIntegrity::Intact => (0, ""),
+        AuditIntegrity::Broken { number, reason } => (*number, *reason),
     };
     v1::verify_audit_reply::Trail {
         group: group.get(),
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_and_bindings_survive_the_way_to_the_wire_and_back() {
+    fn roles_and_bindings_round_trip() {
         for role in built_in() {
             let wire = v1::Role::from(role.clone());
             assert!(wire.built_in);
@@ -285,12 +285,12 @@ mod tests {
             role: "scientist".to_owned(),
             subjects: subjects.map(str::to_owned).to_vec(),
         };
-        let known = RoleBinding::try_from(binding.clone()).unwrap();
-        assert_eq!(v1::RoleBinding::from(known), binding);
+        let converted = RoleBinding::try_from(binding.clone()).unwrap();
+        assert_eq!(v1::RoleBinding::from(converted), binding);
     }
 
     #[test]
-    fn somebody_without_a_role_of_its_own_is_shown_with_those_that_bindings_give() {
+    fn identity_lists_roles_granted_by_bindings() {
         let binding = RoleBinding {
             name: "data-team".to_owned(),
             role: "scientist".to_owned(),
@@ -302,30 +302,30 @@ mod tests {
             groups: BTreeSet::new(),
             role: None,
         };
-        let given = v1::GivenRole {
+        let granted = v1::GivenRole {
             role: "scientist".to_owned(),
             binding: "data-team".to_owned(),
         };
-        assert_eq!(identity(ada, &Rules::new([], [binding])).roles, [given]);
+        assert_eq!(identity(ada, &Rules::new([], [binding])).roles, [granted]);
     }
 
     #[test]
-    fn an_unknown_action_is_named_by_its_path_and_answered_with_the_known_ones() {
+    fn unknown_action_error_has_the_path_and_lists_valid_actions() {
         let mut role = v1::Role::from(built_in()[1].clone());
         role.grants[1].actions.push("destroy".to_owned());
         let request = v1::ApplyRoleRequest { role: Some(role) };
-        let fault = Role::try_from(request).unwrap_err();
-        assert_eq!(fault.field, "role.grants[1].actions[1]");
+        let error = Role::try_from(request).unwrap_err();
+        assert_eq!(error.field, "role.grants[1].actions[1]");
         assert!(
-            fault.reason.contains("`destroy`") && fault.reason.contains("predict"),
-            "{fault}"
+            error.reason.contains("`destroy`") && error.reason.contains("predict"),
+            "{error}"
         );
-        assert_eq!(parsed::<Action>("alter", "action"), Ok(Action::Alter));
-        assert!(parsed::<ObjectKind>("", "kind").is_err());
+        assert_eq!(parse_field::<Action>("alter", "action"), Ok(Action::Alter));
+        assert!(parse_field::<ObjectKind>("", "kind").is_err());
     }
 
     #[test]
-    fn a_token_is_shown_with_its_end_and_without_its_secret() {
+    fn token_reports_expiry_and_omits_its_secret() {
         let secret = Digest::of(b"secret");
         let request = v1::CreateTokenRequest {
             name: "ci".to_owned(),
@@ -336,16 +336,16 @@ mod tests {
         };
         let spec = TokenSpec::try_from(request.clone()).unwrap();
         assert_eq!(spec.secret, secret);
-        let known = ApiToken {
+        let stored = ApiToken {
             spec,
             created_at: Timestamp::from_micros(1),
             created_by: "ada".to_owned(),
             revoked_at: None,
             used_at: None,
         };
-        let state = |micros| token(known.clone(), Timestamp::from_micros(micros)).state;
+        let state = |micros| token(stored.clone(), Timestamp::from_micros(micros)).state;
         assert_eq!((state(99).as_str(), state(100).as_str()), ("good", "expired"));
-        assert!(!format!("{:?}", token(known.clone(), Timestamp::MIN)).contains(&secret.to_string()));
+        assert!(!format!("{:?}", token(stored.clone(), Timestamp::MIN)).contains(&secret.to_string()));
         let short = v1::CreateTokenRequest {
             secret_sha256: "abc".to_owned(),
             ..request

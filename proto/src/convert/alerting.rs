@@ -1,6 +1,6 @@
 //! Alert rules and their alerts.
 
-use covey_state::alerting::{AlertBook, AlertRule, Urgency, Watch};
+use covey_state::alerting::{AlertRuleState, AlertRule, Urgency, AlertSignal};
 
 use super::InvalidField;
 use crate::v1;
@@ -10,9 +10,9 @@ impl TryFrom<v1::AlertRule> for AlertRule {
     type Error = InvalidField;
 
     fn try_from(rule: v1::AlertRule) -> Result<Self, InvalidField> {
-        let watch = Watch::ALL.into_iter().find(|watch| watch.name() == rule.watch);
+        let watch = AlertSignal::ALL.into_iter().find(|watch| watch.name() == rule.watch);
         let watch = watch.ok_or_else(|| {
-            let names = Watch::ALL.map(Watch::name).join(", ");
+            let names = AlertSignal::ALL.map(AlertSignal::name).join(", ");
             InvalidField::new("watch", format!("`{}` is not one of {names}", rule.watch))
         })?;
         let urgency = match rule.severity() {
@@ -57,8 +57,8 @@ impl From<AlertRule> for v1::AlertRule {
     }
 }
 
-impl From<AlertBook> for Listed {
-    fn from(book: AlertBook) -> Self {
+impl From<AlertRuleState> for Listed {
+    fn from(book: AlertRuleState) -> Self {
         let raised = book.raised.iter().map(|(subject, raised)| Raised {
             id: book.id_of(subject, raised),
             subject: subject.clone(),
@@ -79,8 +79,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_survives_the_wire_and_an_unknown_watch_is_named() {
-        for watch in Watch::ALL {
+    fn rule_round_trips_and_unknown_watch_is_rejected() {
+        for watch in AlertSignal::ALL {
             let rule = AlertRule {
                 name: "r".to_owned(),
                 watch,
@@ -97,10 +97,10 @@ mod tests {
             watch: "weather".to_owned(),
             ..v1::AlertRule::default()
         };
-        let refused = AlertRule::try_from(unknown).unwrap_err();
+        let error = AlertRule::try_from(unknown).unwrap_err();
         assert!(
-            refused.to_string().contains("`weather` is not one of drift"),
-            "{refused}"
+            error.to_string().contains("`weather` is not one of drift"),
+            "{error}"
         );
     }
 }

@@ -142,14 +142,14 @@ impl From<Placement> for v1::Placement {
 }
 
 impl From<Move> for v1::rebalance_reply::Move {
-    fn from(each: Move) -> Self {
+    fn from(planned: Move) -> Self {
         let name = |node: Option<NodeId>| node.map(|node| node.to_string()).unwrap_or_default();
         Self {
-            group: each.group.get(),
-            what: each.what.to_owned(),
-            from: name(each.from),
-            to: name(each.to),
-            why: each.why.to_string(),
+            group: planned.group.get(),
+            what: planned.role.to_owned(),
+            from: name(planned.from),
+            to: name(planned.to),
+            why: planned.reason.to_string(),
         }
     }
 }
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_state_survives_the_way_to_the_wire_and_back() {
+    fn every_state_round_trips() {
         for state in [
             NodeState::Active,
             NodeState::Draining,
@@ -200,18 +200,18 @@ mod tests {
     }
 
     #[test]
-    fn every_policy_survives_the_way_to_the_wire_and_back_and_half_of_one_is_refused() {
+    fn every_policy_round_trips_and_partial_policies_are_rejected() {
         let home = || "eu".to_owned();
-        for known in [
+        for expected in [
             Policy::Anywhere,
             Policy::SurviveZone { home: home() },
             Policy::SurviveRegion { home: home() },
         ] {
             let wire = (
-                known.home().unwrap_or_default().to_owned(),
-                survival(&known).into(),
+                expected.home().unwrap_or_default().to_owned(),
+                survival(&expected).into(),
             );
-            assert_eq!(policy(wire.0, wire.1), Ok(known));
+            assert_eq!(policy(wire.0, wire.1), Ok(expected));
         }
         assert!(policy(home(), 0).is_err());
         assert!(policy(String::new(), 1).is_err());

@@ -23,7 +23,7 @@ impl TryFrom<v1::Spine> for Spine {
                 let artifact = required(from.artifact, "file.artifact")?;
                 let artifact = artifact
                     .try_into()
-                    .map_err(|fault: InvalidField| fault.within("file.artifact"))?;
+                    .map_err(|error: InvalidField| error.within("file.artifact"))?;
                 Ok(Self::File {
                     artifact,
                     timestamp: from.timestamp,
@@ -80,7 +80,7 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
             service: spec.service,
             spine: spine
                 .try_into()
-                .map_err(|fault: InvalidField| fault.within("spine"))?,
+                .map_err(|error: InvalidField| error.within("spine"))?,
             label: non_empty(spec.label),
         })
     }
@@ -107,7 +107,7 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
         Ok(Self {
             spec: spec
                 .try_into()
-                .map_err(|fault: InvalidField| fault.within("spec"))?,
+                .map_err(|error: InvalidField| error.within("spec"))?,
             version: manifest.version,
             log_indexes: positions
                 .map(|position| (GroupId::new(position.group), position.index))
@@ -115,7 +115,7 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
             view_versions: manifest.view_versions,
             artifact: artifact
                 .try_into()
-                .map_err(|fault: InvalidField| fault.within("artifact"))?,
+                .map_err(|error: InvalidField| error.within("artifact"))?,
             rows: manifest.rows,
             columns: manifest.columns,
             partitions: manifest.partitions,
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn manifests_of_every_spine_survive_the_way_to_the_wire_and_back() {
+    fn manifests_round_trip_for_every_spine() {
         let (from, until) = (Timestamp::from_micros(1), Timestamp::from_micros(2));
         let view = Spine::View {
             view: "flights".to_owned(),
@@ -227,8 +227,8 @@ mod tests {
     }
 
     #[test]
-    fn a_specification_without_spine_is_refused() {
-        let fault = DatasetSpec::try_from(v1::DatasetSpec::default()).unwrap_err();
-        assert_eq!(fault.field, "spine");
+    fn spec_without_spine_is_rejected() {
+        let error = DatasetSpec::try_from(v1::DatasetSpec::default()).unwrap_err();
+        assert_eq!(error.field, "spine");
     }
 }

@@ -12,7 +12,7 @@ pub struct Margin<'a> {
     /// The base value: the expected margin when no input is known.
     pub expected: f64,
     /// Each input's contribution, by descending magnitude.
-    pub added: Vec<(&'a str, f64)>,
+    pub contributions: Vec<(&'a str, f64)>,
 }
 
 impl Explanations {
@@ -33,12 +33,12 @@ impl Explanations {
             return None;
         }
         let inputs = self.inputs.iter().map(String::as_str);
-        let mut added: Vec<(&str, f64)> = inputs.zip(values.iter().copied()).collect();
-        added.sort_by(|(_, one), (_, other)| other.abs().total_cmp(&one.abs()));
+        let mut contributions: Vec<(&str, f64)> = inputs.zip(values.iter().copied()).collect();
+        contributions.sort_by(|(_, left), (_, right)| right.abs().total_cmp(&left.abs()));
         Some(Margin {
             name,
             expected: *expected,
-            added,
+            contributions,
         })
     }
 }
@@ -46,16 +46,16 @@ impl Explanations {
 impl Margin<'_> {
     /// The base value plus all contributions.
     pub fn sum(&self) -> f64 {
-        self.expected + self.added.iter().map(|(_, value)| value).sum::<f64>()
+        self.expected + self.contributions.iter().map(|(_, value)| value).sum::<f64>()
     }
 
     /// Converts to a JSON object, preserving the order of contributions.
     pub fn to_json(&self) -> Json {
-        let added = self.added.iter();
-        let added: Map<String, Json> = added
+        let contributions = self.contributions.iter();
+        let contributions: Map<String, Json> = contributions
             .map(|(name, value)| ((*name).to_owned(), json!(value)))
             .collect();
-        json!({ "name": self.name, "margin": self.sum(), "expected": self.expected, "added": added })
+        json!({ "name": self.name, "margin": self.sum(), "expected": self.expected, "added": contributions })
     }
 }
 
@@ -64,14 +64,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_greatest_amounts_come_first_and_a_refused_row_has_no_margins() {
+    fn contributions_are_sorted_by_magnitude_and_rejected_rows_have_no_margins() {
         let explanations = Explanations {
             inputs: ["wind", "origin"].map(str::to_owned).to_vec(),
             margins: ["early", "late"].map(str::to_owned).to_vec(),
             values: [[0.25, -0.5, 1.0, 0.0, 2.0, 0.0], [f64::NAN; 6]].concat(),
         };
         let rows: Vec<Vec<Margin<'_>>> = explanations.rows().collect();
-        assert_eq!(rows[0][0].added, [("origin", -0.5), ("wind", 0.25)]);
+        assert_eq!(rows[0][0].contributions, [("origin", -0.5), ("wind", 0.25)]);
         assert_eq!(
             rows[0][1].to_json().to_string(),
             r#"{"name":"late","margin":2.0,"expected":0.0,"added":{"origin":2.0,"wind":0.0}}"#

@@ -44,7 +44,7 @@ const CASTS: [(&[&str], Function); 3] = [
     (&["string", "text", "varchar"], Function::ToText),
 ];
 
-type Read = Result<Expression, String>;
+type ParseResult = Result<Expression, String>;
 
 impl TryFrom<v1::Transformation> for Transformation {
     type Error = InvalidField;
@@ -76,7 +76,7 @@ impl From<Transformation> for v1::Transformation {
 ///
 /// # Errors
 /// Describes the syntax error and its location.
-pub fn parse(text: &str) -> Read {
+pub fn parse(text: &str) -> ParseResult {
     if text.len() > TEXT_BYTES_MAX {
         return Err(format!(
             "it has {} bytes, the limit is {TEXT_BYTES_MAX}",
@@ -87,9 +87,9 @@ pub fn parse(text: &str) -> Read {
     let mut tokens = tokens.map_err(|error| error.to_string())?;
     // The parser has no recursion limit for nested array types.
     if tokens.iter().any(|token| token.token == Token::LBracket) {
-        return Err(unknown(&Token::LBracket));
+        return Err(unsupported(&Token::LBracket));
     }
-    tokens.iter_mut().for_each(make_plain);
+    tokens.iter_mut().for_each(normalize_identifier);
     let parser = Parser::new(&GenericDialect).with_recursion_limit(DEPTH_MAX);
     let mut parser = parser.with_tokens_with_locations(tokens);
     let parsed = parser.parse_expr().map_err(|error| match error {
@@ -98,15 +98,15 @@ pub fn parse(text: &str) -> Read {
     })?;
     match parser.peek_token() {
         end if end.token == Token::EOF => convert(&parsed, 0),
-        more => Err(format!(
+        trailing => Err(format!(
             "expected end of expression, found `{}`{}",
-            more.token, more.span.start
+            trailing.token, trailing.span.start
         )),
     }
 }
 
 /// Turns every unreserved word into an identifier. Unquoted identifiers are case-insensitive.
-fn make_plain(token: &mut TokenWithSpan) {
+fn normalize_identifier(token: &mut TokenWithSpan) {
     if let Token::Word(word) = &mut token.token
         && word.quote_style.is_none()
         && !KEYWORDS.contains(&word.keyword)
@@ -120,8 +120,8 @@ fn too_deep() -> String {
     format!("operations are nested more than {DEPTH_MAX} levels deep")
 }
 
-fn unknown(what: &dyn std::fmt::Display) -> String {
-    let quoted: String = what.to_string().chars().take(QUOTED_MAX).collect();
+fn unsupported(syntax: &dyn std::fmt::Display) -> String {
+    let quoted: String = syntax.to_string().chars().take(QUOTED_MAX).collect();
     format!("`{quoted}` is not supported in transformations")
 }
 
@@ -132,16 +132,16 @@ fn negated(is_negated: bool, expression: Expression) -> Expression {
     }
 }
 
-fn call<'a>(function: Function, arguments: impl IntoIterator<Item = &'a Expr>, depth: usize) -> Read {
+fn call<'a>(function: Function, arguments: impl IntoIterator<Item = &'a Expr>, depth: usize) -> ParseResult {
     let arguments = arguments.into_iter().map(|argument| convert(argument, depth + 1));
     Ok(Expression::Call(function, arguments.collect::<Result<_, _>>()?))
 }
 
-fn convert(parsed: &Expr, depth: usize) -> Read {
+fn convert(parsed: &Expr, depth: usize) -> ParseResult {
     if depth > DEPTH_MAX {
         return Err(too_deep());
     }
-    let of = |function, arguments: &[&Expr]| call(function, arguments.iter().copied(), depth);
+    let apply = |function, arguments: &[&Expr]| call(function, arguments.iter().copied(), depth);
     match parsed {
         Expr::Identifier(name) => Ok(Expression::Feature(name.value.clone())),
         Expr::CompoundIdentifier(parts) => {
@@ -153,19 +153,19 @@ fn convert(parsed: &Expr, depth: usize) -> Read {
         Expr::UnaryOp {
             op: Unary::Minus,
             expr,
-        } => of(Function::Negate, &[expr]),
-        Expr::UnaryOp { op: Unary::Not, expr } => of(Function::Not, &[expr]),
+        } => apply(Function::Negate, &[expr]),
+        Expr::UnaryOp { op: Unary::Not, expr } => apply(Function::Not, &[expr]),
         Expr::BinaryOp { left, op, right } => binary(op, left, right, depth),
-        Expr::IsNull(inner) => of(Function::IsNull, &[inner]),
-        Expr::IsNotNull(inner) => Ok(negated(true, of(Function::IsNull, &[inner])?)),
-        Expr::IsDistinctFrom(one, other) => of(Function::IsDistinct, &[one, other]),
-        Expr::IsNotDistinctFrom(one, other) => Ok(negated(true, of(Function::IsDistinct, &[one, other])?)),
+        Expr::IsNull(inner) => apply(Function::IsNull, &[inner]),
+        Expr::IsNotNull(inner) => Ok(negated(true, apply(Function::IsNull, &[inner])?)),
+        Expr::IsDistinctFrom(one, other) => apply(Function::IsDistinct, &[one, other]),
+        Expr::IsNotDistinctFrom(one, other) => Ok(negated(true, apply(Function::IsDistinct, &[one, other])?)),
         Expr::Between {
             expr,
             negated: not,
             low,
             high,
-        } => Ok(negated(*not, of(Function::Between, &[expr, low, high])?)),
+        } => Ok(negated(*not, apply(Function::Between, &[expr, low, high])?)),
         Expr::In {
             expr,
             target: ast::InTarget::List(list),
@@ -191,17 +191,17 @@ fn convert(parsed: &Expr, depth: usize) -> Read {
                 depth,
             )
         }
-        Expr::Cast { expr, data_type, .. } => of(cast_to(&data_type.to_string())?, &[expr]),
-        Expr::Extract { field, expr, .. } => of(called(&field.to_string())?, &[expr]),
-        Expr::Function(function) => by_name(function, depth),
-        other => Err(unknown(other)),
+        Expr::Cast { expr, data_type, .. } => apply(cast_to(&data_type.to_string())?, &[expr]),
+        Expr::Extract { field, expr, .. } => apply(resolve_function(&field.to_string())?, &[expr]),
+        Expr::Function(function) => convert_function_call(function, depth),
+        other => Err(unsupported(other)),
     }
 }
 
 fn constant(value: &ast::Value) -> Result<Value, String> {
     match value {
         ast::Value::Null => Ok(Value::Null),
-        ast::Value::Boolean(truth) => Ok(Value::Bool(*truth)),
+        ast::Value::Boolean(boolean) => Ok(Value::Bool(*boolean)),
         ast::Value::SingleQuotedString(text) => Ok(Value::String(text.clone())),
         ast::Value::Number(digits, false) => {
             let float = digits.parse().ok().filter(|number: &f64| number.is_finite());
@@ -212,11 +212,11 @@ fn constant(value: &ast::Value) -> Result<Value, String> {
                 .or(float.map(Value::Float64));
             number.ok_or_else(|| format!("`{digits}` is not a finite number"))
         }
-        other => Err(unknown(other)),
+        other => Err(unsupported(other)),
     }
 }
 
-fn binary(operator: &Binary, left: &Expr, right: &Expr, depth: usize) -> Read {
+fn binary(operator: &Binary, left: &Expr, right: &Expr, depth: usize) -> ParseResult {
     let (function, arguments) = match operator {
         Binary::Plus => (Function::Add, [left, right]),
         Binary::Minus => (Function::Subtract, [left, right]),
@@ -231,7 +231,7 @@ fn binary(operator: &Binary, left: &Expr, right: &Expr, depth: usize) -> Read {
         Binary::LtEq => (Function::AtMost, [left, right]),
         Binary::Gt => (Function::Less, [right, left]),
         Binary::GtEq => (Function::AtMost, [right, left]),
-        other => return Err(unknown(other)),
+        other => return Err(unsupported(other)),
     };
     Ok(negated(
         *operator == Binary::NotEq,
@@ -239,14 +239,14 @@ fn binary(operator: &Binary, left: &Expr, right: &Expr, depth: usize) -> Read {
     ))
 }
 
-fn by_name(function: &ast::Function, depth: usize) -> Read {
+fn convert_function_call(function: &ast::Function, depth: usize) -> ParseResult {
     let list = match (&function.parameters, &function.args) {
         (ast::FunctionArguments::None, ast::FunctionArguments::List(list))
             if list.duplicate_treatment.is_none() =>
         {
             list
         }
-        (_, _) => return Err(unknown(&function.name)),
+        (_, _) => return Err(unsupported(&function.name)),
     };
     let arguments = list.args.iter().map(|argument| match argument {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) => Ok(argument),
@@ -254,21 +254,21 @@ fn by_name(function: &ast::Function, depth: usize) -> Read {
     });
     match function.name.to_string().as_str() {
         "now" if list.args.is_empty() => Ok(Expression::Now),
-        name => call(called(name)?, arguments.collect::<Result<Vec<_>, _>>()?, depth),
+        name => call(resolve_function(name)?, arguments.collect::<Result<Vec<_>, _>>()?, depth),
     }
 }
 
-fn called(name: &str) -> Result<Function, String> {
-    let own = || {
+fn resolve_function(name: &str) -> Result<Function, String> {
+    let built_in = || {
         Function::CALLED
             .iter()
             .map(|function| (function.word(), *function))
     };
-    let found = own()
+    let found = built_in()
         .chain(ALIASES)
         .find(|(word, _)| word.eq_ignore_ascii_case(name));
     found.map(|(_, function)| function).ok_or_else(|| {
-        let known: Vec<&str> = own().map(|(word, _)| word).collect();
+        let known: Vec<&str> = built_in().map(|(word, _)| word).collect();
         format!("unknown function `{name}`; supported functions: now, {}", known.join(", "))
     })
 }

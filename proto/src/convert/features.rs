@@ -3,7 +3,7 @@
 mod aggregate;
 
 use covey_state::DataType;
-use covey_state::answer::RefusedRow;
+use covey_state::output::RefusedRow;
 use covey_state::catalog::{
     Annotations, Column, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, RequestFeature,
     Rule, ViewSelection,
@@ -11,7 +11,7 @@ use covey_state::catalog::{
 use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::value::list::Element;
 
-use super::{InvalidField, all, data_type, each, required};
+use super::{InvalidField, convert_all, data_type, try_convert_all, required};
 use crate::v1;
 
 impl TryFrom<v1::JoinKey> for JoinKey {
@@ -38,7 +38,7 @@ impl TryFrom<v1::Entity> for Entity {
     type Error = InvalidField;
 
     fn try_from(entity: v1::Entity) -> Result<Self, InvalidField> {
-        let join_keys = each(entity.join_keys, "join_keys")?;
+        let join_keys = try_convert_all(entity.join_keys, "join_keys")?;
         Ok(Self {
             name: entity.name,
             description: entity.description,
@@ -60,7 +60,7 @@ impl From<Entity> for v1::Entity {
         Self {
             name: entity.name,
             description: entity.description,
-            join_keys: all(entity.join_keys),
+            join_keys: convert_all(entity.join_keys),
             namespace: entity.namespace,
             owner: entity.annotations.owner,
             tags: entity.annotations.tags,
@@ -75,7 +75,7 @@ impl TryFrom<v1::Rule> for Rule {
         match required(rule.kind, "kind")? {
             v1::rule::Kind::Min(bound) => finite(bound, "min").map(Self::Min),
             v1::rule::Kind::Max(bound) => finite(bound, "max").map(Self::Max),
-            v1::rule::Kind::OneOf(list) => each(list.values, "one_of").map(Self::OneOf),
+            v1::rule::Kind::OneOf(list) => try_convert_all(list.values, "one_of").map(Self::OneOf),
         }
     }
 }
@@ -93,7 +93,7 @@ impl From<Rule> for v1::Rule {
         let kind = match rule {
             Rule::Min(bound) => v1::rule::Kind::Min(bound),
             Rule::Max(bound) => v1::rule::Kind::Max(bound),
-            Rule::OneOf(values) => v1::rule::Kind::OneOf(v1::ValueList { values: all(values) }),
+            Rule::OneOf(values) => v1::rule::Kind::OneOf(v1::ValueList { values: convert_all(values) }),
         };
         Self { kind: Some(kind) }
     }
@@ -104,8 +104,8 @@ fn column_type(column: &v1::Column) -> Result<DataType, InvalidField> {
     match v1::DataType::try_from(column.data_type) {
         Ok(v1::DataType::Vector) => {
             let dimension = u16::try_from(column.dimension);
-            let wrong = |_| InvalidField::new("dimension", format!("`{}` is too large", column.dimension));
-            dimension.map(DataType::Vector).map_err(wrong)
+            let too_large = |_| InvalidField::new("dimension", format!("`{}` is too large", column.dimension));
+            dimension.map(DataType::Vector).map_err(too_large)
         }
         Ok(v1::DataType::List) => {
             let element = Element::new(data_type(column.element, "element")?);
@@ -122,7 +122,7 @@ impl TryFrom<v1::Column> for Column {
 
     fn try_from(column: v1::Column) -> Result<Self, InvalidField> {
         let data_type = column_type(&column)?;
-        let rules = each(column.rules, "rules")?;
+        let rules = try_convert_all(column.rules, "rules")?;
         Ok(Self {
             name: column.name,
             data_type,
@@ -144,7 +144,7 @@ impl From<Column> for v1::Column {
             name: column.name,
             data_type: v1::DataType::from(column.data_type).into(),
             nullable: column.nullable,
-            rules: all(column.rules),
+            rules: convert_all(column.rules),
             pii: column.pii,
             element: element.into(),
             dimension,
@@ -157,8 +157,8 @@ impl TryFrom<v1::FeatureView> for FeatureView {
 
     fn try_from(view: v1::FeatureView) -> Result<Self, InvalidField> {
         Ok(Self {
-            columns: each(view.columns, "columns")?,
-            aggregates: each(view.aggregates, "aggregates")?,
+            columns: try_convert_all(view.columns, "columns")?,
+            aggregates: try_convert_all(view.aggregates, "aggregates")?,
             name: view.name,
             description: view.description,
             entity: view.entity,
@@ -180,10 +180,10 @@ impl From<FeatureView> for v1::FeatureView {
             name: view.name,
             description: view.description,
             entity: view.entity,
-            columns: all(view.columns),
+            columns: convert_all(view.columns),
             ttl_micros: view.ttl_micros.unwrap_or(0),
             future_tolerance_micros: view.future_tolerance_micros,
-            aggregates: all(view.aggregates),
+            aggregates: convert_all(view.aggregates),
             retention_micros: view.retention_micros.unwrap_or(0),
             event_key: view.event_key,
             owner: view.annotations.owner,
@@ -254,13 +254,13 @@ impl TryFrom<v1::FeatureService> for FeatureService {
 
     fn try_from(service: v1::FeatureService) -> Result<Self, InvalidField> {
         let views = service.views.into_iter().map(ViewSelection::from).collect();
-        let request = each(service.request, "request")?;
+        let request = try_convert_all(service.request, "request")?;
         Ok(Self {
             name: service.name,
             description: service.description,
             views,
             request,
-            transformations: each(service.transformations, "transformations")?,
+            transformations: try_convert_all(service.transformations, "transformations")?,
             annotations: Annotations {
                 owner: service.owner,
                 tags: service.tags,
@@ -274,9 +274,9 @@ impl From<FeatureService> for v1::FeatureService {
         Self {
             name: service.name,
             description: service.description,
-            views: all(service.views),
-            request: all(service.request),
-            transformations: all(service.transformations),
+            views: convert_all(service.views),
+            request: convert_all(service.request),
+            transformations: convert_all(service.transformations),
             owner: service.annotations.owner,
             tags: service.annotations.tags,
         }
@@ -284,10 +284,10 @@ impl From<FeatureService> for v1::FeatureService {
 }
 
 impl From<RefusedRow> for v1::RefusedRow {
-    fn from(refused: RefusedRow) -> Self {
+    fn from(rejected: RefusedRow) -> Self {
         Self {
-            row: u64::from(refused.ordinal),
-            reason: refused.reason,
+            row: u64::from(rejected.ordinal),
+            reason: rejected.reason,
         }
     }
 }

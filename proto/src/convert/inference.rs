@@ -2,8 +2,8 @@
 //!
 //! The same types serve gRPC ([`crate::inference`]) and HTTP ([`json`]).
 
-pub mod answer;
-pub mod asking;
+pub mod response;
+pub mod client;
 pub mod datatype;
 mod elements;
 pub mod error;

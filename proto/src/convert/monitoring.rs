@@ -4,7 +4,7 @@ use covey_state::Timestamp;
 use covey_state::monitor::{Alert, DriftReport, FeatureScore, Monitor};
 use covey_state::registry::VersionId;
 
-use super::{all, non_empty};
+use super::{convert_all, non_empty};
 use crate::v1;
 
 impl From<v1::Monitor> for Monitor {
@@ -79,7 +79,7 @@ impl From<(VersionId, Timestamp, DriftReport)> for v1::DriftReport {
             window_start_micros: window.micros(),
             rows: report.rows,
             preliminary: report.is_preliminary(),
-            scores: all(report.scores),
+            scores: convert_all(report.scores),
             drifted: report.drifted,
             scored_at_micros: report.scored_at.micros(),
         }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scores_survive_the_way_to_the_wire_and_back() {
+    fn scores_round_trip() {
         for ks in [None, Some(0.3)] {
             let score = FeatureScore {
                 feature: "temp".to_owned(),
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn monitors_survive_the_way_to_the_wire_and_back() {
+    fn monitors_round_trip() {
         for pipeline in [None, Some("retrain".to_owned())] {
             let monitor = Monitor {
                 name: "m".to_owned(),

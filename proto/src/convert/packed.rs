@@ -27,9 +27,9 @@ pub fn feature(name: String, data_type: DataType, values: Vec<Value>) -> v1::Pac
 }
 
 fn list(element: Element, data_type: DataType, mut values: Vec<Value>) -> Option<v1::Value> {
-    let nothing = Value::from_bits(data_type, 0).or_else(|| Value::from_bytes(data_type.number(), &[]))?;
+    let placeholder = Value::from_bits(data_type, 0).or_else(|| Value::from_bytes(data_type.tag(), &[]))?;
     for value in values.iter_mut().filter(|value| value.is_null()) {
-        value.clone_from(&nothing);
+        value.clone_from(&placeholder);
     }
     List::new(element, &values).map(|list| Value::List(list).into())
 }
@@ -41,8 +41,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_type_of_single_values_becomes_one_list_with_something_for_each_row() {
-        for data_type in DataType::SINGLE {
+    fn every_scalar_type_packs_into_one_element_per_row() {
+        for data_type in DataType::SCALARS {
             let values = vec![Value::Null; 3];
             let packed = feature("f".to_owned(), data_type, values);
             let list: Value = packed.list.unwrap().try_into().unwrap();

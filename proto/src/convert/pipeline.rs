@@ -2,7 +2,7 @@
 
 use covey_state::Timestamp;
 use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
-use covey_state::program::Program;
+use covey_state::custom_job::Program;
 use covey_state::schedule::Schedule;
 
 use super::InvalidField;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn pipelines_survive_the_way_to_the_wire_and_back() {
+    fn pipelines_round_trip() {
         for lookback in [None, Some(60)] {
             let pipeline = pipeline(lookback);
             assert_eq!(

@@ -1,6 +1,6 @@
 //! Custom job programs.
 
-use covey_state::program::{Network, Program, Resources};
+use covey_state::custom_job::{Network, Program, Resources};
 
 use super::{InvalidField, non_empty};
 use crate::v1;
@@ -17,16 +17,16 @@ impl TryFrom<v1::Program> for Program {
                 return Err(InvalidField::new("run.network", reason));
             }
         };
-        let usual = Resources::USUAL;
+        let defaults = Resources::DEFAULT;
         Ok(Self {
             command: program.command,
             image: non_empty(program.image),
             environment: program.environment,
             files: program.files,
             resources: Resources {
-                memory_bytes: program.memory_bytes.unwrap_or(usual.memory_bytes),
-                processors: program.processors.unwrap_or(usual.processors),
-                time_micros: program.time_micros.unwrap_or(usual.time_micros),
+                memory_bytes: program.memory_bytes.unwrap_or(defaults.memory_bytes),
+                cpus: program.processors.unwrap_or(defaults.cpus),
+                time_micros: program.time_micros.unwrap_or(defaults.time_micros),
             },
             network,
             role: program.role,
@@ -46,7 +46,7 @@ impl From<Program> for v1::Program {
             environment: program.environment,
             files: program.files,
             memory_bytes: Some(program.resources.memory_bytes),
-            processors: Some(program.resources.processors),
+            processors: Some(program.resources.cpus),
             time_micros: Some(program.resources.time_micros),
             network: network.to_owned(),
             role: program.role,

@@ -5,7 +5,7 @@ use covey_state::registry::{
     AliasMove, Artifact, FeatureKind, Lineage, Model, ModelVersion, SignatureField, VersionSpec,
 };
 
-use super::{InvalidField, all, digest, each, non_empty, required};
+use super::{InvalidField, convert_all, digest, try_convert_all, non_empty, required};
 use crate::v1;
 
 impl TryFrom<v1::Artifact> for Artifact {
@@ -38,11 +38,11 @@ impl From<Artifact> for v1::Artifact {
 impl From<Model> for v1::Model {
     fn from(model: Model) -> Self {
         let protected = model.protected.into_iter().map(|(alias, protection)| {
-            let waiting = protection.approval.map(|approval| v1::model::Approval {
+            let pending = protection.approval.map(|approval| v1::model::Approval {
                 by: approval.by,
                 version: approval.version.unwrap_or(0),
             });
-            (alias, waiting.unwrap_or_default())
+            (alias, pending.unwrap_or_default())
         });
         Self {
             protected: protected.collect(),
@@ -118,9 +118,9 @@ impl TryFrom<v1::VersionSpec> for VersionSpec {
     fn try_from(spec: v1::VersionSpec) -> Result<Self, InvalidField> {
         let profile = non_empty(spec.profile_sha256);
         Ok(Self {
-            artifacts: each(spec.artifacts, "artifacts")?,
+            artifacts: try_convert_all(spec.artifacts, "artifacts")?,
             algorithm: spec.algorithm,
-            signature: each(spec.signature, "signature")?,
+            signature: try_convert_all(spec.signature, "signature")?,
             service: non_empty(spec.service),
             lineage: spec.lineage.unwrap_or_default().into(),
             metrics: spec.metrics,
@@ -133,9 +133,9 @@ impl TryFrom<v1::VersionSpec> for VersionSpec {
 impl From<VersionSpec> for v1::VersionSpec {
     fn from(spec: VersionSpec) -> Self {
         Self {
-            artifacts: all(spec.artifacts),
+            artifacts: convert_all(spec.artifacts),
             algorithm: spec.algorithm,
-            signature: all(spec.signature),
+            signature: convert_all(spec.signature),
             service: spec.service.unwrap_or_default(),
             lineage: Some(spec.lineage.into()),
             metrics: spec.metrics,
@@ -155,7 +155,7 @@ impl TryFrom<v1::ModelVersion> for ModelVersion {
             number: version.number,
             spec: spec
                 .try_into()
-                .map_err(|fault: InvalidField| fault.within("spec"))?,
+                .map_err(|error: InvalidField| error.within("spec"))?,
             created_at: Timestamp::from_micros(version.created_at_micros),
             created_by: version.created_by,
         })
@@ -176,13 +176,13 @@ impl From<ModelVersion> for v1::ModelVersion {
 }
 
 impl From<AliasMove> for v1::AliasMove {
-    fn from(moved: AliasMove) -> Self {
+    fn from(change: AliasMove) -> Self {
         Self {
-            version: moved.version.unwrap_or(0),
-            previous: moved.previous.unwrap_or(0),
-            at_micros: moved.at.micros(),
-            by: moved.by,
-            reason: moved.reason,
+            version: change.version.unwrap_or(0),
+            previous: change.previous.unwrap_or(0),
+            at_micros: change.at.micros(),
+            by: change.by,
+            reason: change.reason,
         }
     }
 }
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_survive_the_way_to_the_wire_and_back() {
+    fn versions_round_trip() {
         let version = version();
         assert_eq!(
             ModelVersion::try_from(v1::ModelVersion::from(version.clone())),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_that_is_none_is_named_by_its_path() {
+    fn invalid_digest_is_reported_with_its_path() {
         let mut wire = v1::ModelVersion::from(version());
         wire.spec.as_mut().unwrap().artifacts[0].chunks[1] = "abc".to_owned();
         assert_eq!(

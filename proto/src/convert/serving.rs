@@ -7,7 +7,7 @@ mod scaling;
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::ensemble::Ensemble;
 use covey_state::rollout::Rollout;
-use covey_state::scaling::{Scaled, Scaling};
+use covey_state::scaling::{AutoscalingState, Scaling};
 
 use super::{InvalidField, required};
 use crate::v1;
@@ -37,9 +37,9 @@ impl TryFrom<v1::DeploymentSpec> for Deployment {
             queue_limit: or_default(spec.queue_limit, QUEUE_LIMIT_DEFAULT),
             log_predictions: spec.log_predictions,
             log_retention_micros: spec.log_retention_micros,
-            ensemble: ensemble.map_err(|fault| fault.within("ensemble"))?,
-            rollout: rollout.map_err(|fault| fault.within("rollout"))?,
-            scaling: scaling.map_err(|fault| fault.within("scaling"))?,
+            ensemble: ensemble.map_err(|error| error.within("ensemble"))?,
+            rollout: rollout.map_err(|error| error.within("rollout"))?,
+            scaling: scaling.map_err(|error| error.within("scaling"))?,
         })
     }
 }
@@ -68,7 +68,7 @@ impl From<Deployment> for v1::DeploymentSpec {
 /// The spec and its revision; the caller adds the state of the replicas, which only their nodes know.
 impl From<DeploymentRecord> for v1::Deployment {
     fn from(record: DeploymentRecord) -> Self {
-        let scaled = record.spec.scaling.map(|_| Scaled {
+        let scaled = record.spec.scaling.map(|_| AutoscalingState {
             replicas: record.replicas(),
             ..record.scaled.clone().unwrap_or_default()
         });
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deployments_survive_the_way_to_the_wire_and_back() {
+    fn deployments_round_trip() {
         for target in [Target::Alias("champion".to_owned()), Target::Version(3)] {
             let (name, model) = ("flights".to_owned(), "delay".to_owned());
             let deployment = Deployment {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_left_out_get_their_defaults_and_a_target_must_be_there() {
+    fn omitted_numbers_get_defaults_and_target_is_required() {
         let target = Some(v1::deployment_spec::Target::Version(1));
         let deployment = Deployment::try_from(v1::DeploymentSpec {
             target,

@@ -1,7 +1,7 @@
 //! Sources and their ingestion progress.
 
 use covey_state::Timestamp;
-use covey_state::source::{Source, SourceBook};
+use covey_state::source::{Source, SourceRecord};
 
 use crate::v1;
 use crate::v1::list_sources_reply::Listed;
@@ -32,8 +32,8 @@ impl From<Source> for v1::Source {
     }
 }
 
-impl From<SourceBook> for Listed {
-    fn from(book: SourceBook) -> Self {
+impl From<SourceRecord> for Listed {
+    fn from(book: SourceRecord) -> Self {
         Self {
             source: Some(book.source.into()),
             rows: book.rows,

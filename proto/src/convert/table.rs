@@ -17,9 +17,9 @@ pub fn from_wire(table: v1::Table) -> Result<(Vec<String>, Vec<Vec<Value>>), Inv
 }
 
 /// Like [`from_wire`], but keeps non-finite numbers, for callers that validate each value themselves.
-pub fn as_given(table: v1::Table) -> (Vec<String>, Vec<Vec<Value>>) {
+pub fn from_wire_unchecked(table: v1::Table) -> (Vec<String>, Vec<Vec<Value>>) {
     let column = |column: v1::TableColumn| {
-        let values = column.values.into_iter().map(super::as_given).collect();
+        let values = column.values.into_iter().map(super::value_unchecked).collect();
         (column.name, values)
     };
     table.columns.into_iter().map(column).unzip()
@@ -39,7 +39,7 @@ pub fn to_wire(names: Vec<String>, columns: Vec<Vec<Value>>) -> v1::Table {
 
 fn values(values: Vec<v1::Value>, name: &str) -> Result<Vec<Value>, InvalidField> {
     let value = |(row, value)| {
-        Value::try_from(value).map_err(|fault: InvalidField| fault.within(&format!("{name}[{row}]")))
+        Value::try_from(value).map_err(|error: InvalidField| error.within(&format!("{name}[{row}]")))
     };
     values.into_iter().enumerate().map(value).collect()
 }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_survive_the_way_to_the_wire_and_back() {
+    fn tables_round_trip() {
         let names = vec!["origin".to_owned(), "wind".to_owned()];
         let columns = vec![
             vec![Value::String("JFK".to_owned()), Value::Null],
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_none_is_named_by_its_column_and_row() {
+    fn invalid_value_is_reported_with_column_and_row() {
         let not_finite = v1::Value {
             kind: Some(v1::value::Kind::Float64Value(f64::NAN)),
         };

@@ -3,7 +3,7 @@
 use covey_state::Timestamp;
 use covey_state::tracking::{DatasetInput, Experiment, FileEntry, MetricValue, Point, RunContent, RunStatus};
 
-use super::{InvalidField, all};
+use super::{InvalidField, convert_all};
 use crate::v1;
 
 impl From<Experiment> for v1::Experiment {
@@ -100,10 +100,10 @@ impl From<RunContent> for v1::Run {
             deleted_at_micros: run.deleted_at.map(Timestamp::micros),
             params: content.params,
             tags: content.tags,
-            metrics: all(content.metrics),
-            datasets: all(content.datasets),
-            models_read: content.read,
-            models_written: content.written.into_iter().map(|(model, _)| model).collect(),
+            metrics: convert_all(content.metrics),
+            datasets: convert_all(content.datasets),
+            models_read: content.input_models,
+            models_written: content.output_models.into_iter().map(|(model, _)| model).collect(),
         }
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_status_survives_the_way_to_the_wire_and_back() {
+    fn every_status_round_trips() {
         for status in RunStatus::ALL {
             assert_eq!(run_status(v1::RunStatus::from(status).into()), Ok(Some(status)));
         }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn points_survive_it_with_nan_and_infinities() {
+    fn points_round_trip_with_nan_and_infinities() {
         for value in [0.5, f64::NAN, f64::NEG_INFINITY] {
             let point = Point {
                 metric: "loss".to_owned(),

@@ -2,7 +2,7 @@
 
 use covey_state::Timestamp;
 use covey_state::job::{BatchPrediction, Job, JobSpec, JobState, RowTime, SearchMethod, SearchSpec};
-use covey_state::program::Program;
+use covey_state::custom_job::Program;
 use covey_state::registry::Artifact;
 
 use super::{InvalidField, non_empty};
@@ -62,11 +62,11 @@ impl TryFrom<v1::Search> for SearchSpec {
                 return Err(InvalidField::new("search.method", reason));
             }
         };
-        let or = |given: u32, usual: u32| if given == 0 { usual } else { given };
+        let or_default = |value: u32, fallback: u32| if value == 0 { fallback } else { value };
         Ok(Self {
             method,
-            trials: or(search.trials, TRIALS),
-            folds: or(search.folds, FOLDS),
+            trials: or_default(search.trials, TRIALS),
+            folds: or_default(search.folds, FOLDS),
             metric: non_empty(search.metric),
             ranges: search.ranges,
             group_column: non_empty(search.group_column),
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn specifications_survive_the_way_to_the_wire_and_back() {
+    fn specs_round_trip() {
         for alias in [None, Some("champion".to_owned())] {
             let spec = JobSpec {
                 dataset: "flights".to_owned(),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_predictions_survive_the_way_to_the_wire_and_back() {
+    fn batch_predictions_round_trip() {
         let digest = Digest::of(b"rows");
         let part = Artifact {
             name: "rows.parquet".to_owned(),

@@ -26,7 +26,7 @@ impl TryFrom<v1::Value> for Value {
             Some(Kind::Float32Value(number)) => Self::Float32(number),
             Some(Kind::BytesValue(bytes)) => Self::Bytes(bytes.value.as_ref().into()),
             Some(Kind::DateDays(days)) => Self::Date(days),
-            Some(long) => return list::from_wire(long),
+            Some(compound) => return list::from_wire(compound),
         })
     }
 }
@@ -39,7 +39,7 @@ fn not_finite(number: impl std::fmt::Display) -> InvalidField {
 }
 
 /// Converts a value without rejecting non-finite numbers. A list or vector that contains one becomes NaN.
-pub fn as_given(value: v1::Value) -> Value {
+pub fn value_unchecked(value: v1::Value) -> Value {
     match value.kind {
         None => Value::Null,
         Some(Kind::Float64Value(number)) => Value::Float64(number),
@@ -81,9 +81,9 @@ pub fn data_type(number: i32, field: &str) -> Result<DataType, InvalidField> {
             field,
             "only view columns can be vectors or lists",
         )),
-        Ok(single) => {
-            let known = DataType::SINGLE.into_iter();
-            let mut known = known.filter(|data_type| v1::DataType::from(*data_type) == single);
+        Ok(scalar) => {
+            let known = DataType::SCALARS.into_iter();
+            let mut known = known.filter(|data_type| v1::DataType::from(*data_type) == scalar);
             Ok(known.next().expect("all remaining types are scalar"))
         }
         Err(_) => Err(InvalidField::new(
@@ -143,12 +143,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_on_the_wire_takes_no_more_memory_than_a_text() {
+    fn wire_value_is_no_larger_than_a_string() {
         assert_eq!(size_of::<v1::Value>(), size_of::<String>());
     }
 
     #[test]
-    fn every_value_survives_the_way_to_the_wire_and_back() {
+    fn every_value_round_trips() {
         let values = [
             Value::Null,
             Value::Bool(true),
@@ -167,15 +167,15 @@ mod tests {
             List::new(element, &[value.clone(), value.clone()]).map(Value::List)
         });
         let lists: Vec<Value> = lists.collect();
-        assert_eq!(lists.len(), DataType::SINGLE.len());
+        assert_eq!(lists.len(), DataType::SCALARS.len());
         for value in values.into_iter().chain(lists) {
-            let back = Value::try_from(v1::Value::from(value.clone())).unwrap();
-            assert!(back.same_bits(&value), "{value} came back as {back}");
+            let decoded = Value::try_from(v1::Value::from(value.clone())).unwrap();
+            assert!(decoded.same_bits(&value), "{value} came back as {decoded}");
         }
     }
 
     #[test]
-    fn numbers_that_are_not_finite_are_refused() {
+    fn non_finite_numbers_are_rejected() {
         for number in [f64::NAN, f64::INFINITY] {
             assert!(
                 Value::try_from(v1::Value {
@@ -187,9 +187,9 @@ mod tests {
     }
 
     #[test]
-    fn every_type_survives_the_way_to_the_wire_and_back() {
-        for each in DataType::SINGLE {
-            assert_eq!(data_type(v1::DataType::from(each).into(), "data_type"), Ok(each));
+    fn every_type_round_trips() {
+        for scalar in DataType::SCALARS {
+            assert_eq!(data_type(v1::DataType::from(scalar).into(), "data_type"), Ok(scalar));
         }
         assert_eq!(
             data_type(99, "columns[1].data_type").unwrap_err().field,

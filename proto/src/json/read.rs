@@ -6,10 +6,10 @@ use prost::encoding::{WireType, encode_key};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 
-use super::paid_bytes::{PaidBytes, beside};
-use super::scalar::{Given, content, quoted, wanted};
-use super::wire::Content;
-use super::{Error, Pay, Refusal};
+use super::budgeted_buffer::{BudgetedBuffer, scratch_bytes};
+use super::scalar::{JsonScalar, encode_scalar, truncate, describe_expected};
+use super::wire::WireValue;
+use super::{Error, ReserveFn, ReserveError};
 use crate::convert::InvalidField;
 
 /// Maximum encoded size of a field key.
@@ -20,38 +20,38 @@ const VALUE: u32 = 2;
 
 /// Returns the encoded message. The JSON library limits nesting to 127 levels.
 pub(super) fn message<'p>(
-    shape: &MessageDescriptor,
+    descriptor: &MessageDescriptor,
     json: &[u8],
-    pay: &'p mut Pay<'p>,
+    reserve: &'p mut ReserveFn<'p>,
 ) -> Result<Vec<u8>, Error> {
-    let mut message = PaidBytes::new(pay);
-    message.pay(beside(json)).map_err(Error::Refused)?;
-    let mut to = Target {
+    let mut message = BudgetedBuffer::new(reserve);
+    message.reserve_scratch(scratch_bytes(json)).map_err(Error::OutOfMemory)?;
+    let mut encoder = MessageEncoder {
         message,
         path: Vec::new(),
-        refused: None,
+        reserve_error: None,
     };
     let mut text = serde_json::Deserializer::from_slice(json);
-    let object = Object { shape, to: &mut to };
+    let object = Object { descriptor, encoder: &mut encoder };
     let read = object.deserialize(&mut text).and_then(|()| text.end());
     match read {
-        Ok(()) => Ok(to.message.into_bytes()),
-        Err(error) => Err(to.fault(&error)),
+        Ok(()) => Ok(encoder.message.into_bytes()),
+        Err(error) => Err(encoder.into_error(&error)),
     }
 }
 
 /// The output buffer and error context.
-struct Target<'p> {
-    message: PaidBytes<'p>,
+struct MessageEncoder<'p> {
+    message: BudgetedBuffer<'p>,
     /// Path to the invalid field, innermost segment first.
     path: Vec<String>,
-    refused: Option<Refusal>,
+    reserve_error: Option<ReserveError>,
 }
 
-impl Target<'_> {
-    fn fault(mut self, error: &serde_json::Error) -> Error {
-        if let Some(refused) = self.refused {
-            return Error::Refused(refused);
+impl MessageEncoder<'_> {
+    fn into_error(mut self, error: &serde_json::Error) -> Error {
+        if let Some(reserve_error) = self.reserve_error {
+            return Error::OutOfMemory(reserve_error);
         }
         self.path.reverse();
         let path = self.path.concat();
@@ -60,25 +60,25 @@ impl Target<'_> {
             field => field,
         };
         let text = error.to_string();
-        let place = format!(" at line {} column {}", error.line(), error.column());
+        let location = format!(" at line {} column {}", error.line(), error.column());
         // The field path is more useful than line and column, except for syntax errors.
-        let without = text.strip_suffix(place.as_str()).filter(|_| error.is_data());
-        InvalidField::new(field, without.unwrap_or(&text)).into()
+        let stripped = text.strip_suffix(location.as_str()).filter(|_| error.is_data());
+        InvalidField::new(field, stripped.unwrap_or(&text)).into()
     }
 
-    fn key(&mut self, number: u32, wire_type: WireType) -> Result<(), NoRoom> {
-        let room = self.message.with_room(KEY_BYTES);
-        let written = room.map(|message| encode_key(number, wire_type, message));
-        self.paid(written)
+    fn key(&mut self, number: u32, wire_type: WireType) -> Result<(), ReservationFailed> {
+        let buffer = self.message.ensure_capacity(KEY_BYTES);
+        let written = buffer.map(|message| encode_key(number, wire_type, message));
+        self.check_reserved(written)
     }
 
-    fn put(&mut self, content: &Content<'_>) -> Result<(), NoRoom> {
+    fn put(&mut self, content: &WireValue<'_>) -> Result<(), ReservationFailed> {
         let written = content.put(&mut self.message);
-        self.paid(written)
+        self.check_reserved(written)
     }
 
     /// Writes a length-delimited field whose content comes from `write`.
-    fn enclosed<E: serde::de::Error>(
+    fn length_delimited<E: serde::de::Error>(
         &mut self,
         number: u32,
         write: impl FnOnce(&mut Self) -> Result<(), E>,
@@ -86,15 +86,15 @@ impl Target<'_> {
         self.key(number, WireType::LengthDelimited).map_err(E::custom)?;
         let start = self.message.len();
         write(self)?;
-        let enclosed = self.message.enclose(start);
-        self.paid(enclosed).map_err(E::custom)
+        let enclosed = self.message.prefix_length(start);
+        self.check_reserved(enclosed).map_err(E::custom)
     }
 
     /// Saves a reservation error, because deserializer errors carry only a string.
-    fn paid(&mut self, written: Result<(), Refusal>) -> Result<(), NoRoom> {
-        written.map_err(|refused| {
-            self.refused = Some(refused);
-            NoRoom
+    fn check_reserved(&mut self, written: Result<(), ReserveError>) -> Result<(), ReservationFailed> {
+        written.map_err(|reserve_error| {
+            self.reserve_error = Some(reserve_error);
+            ReservationFailed
         })
     }
 }
@@ -102,12 +102,12 @@ impl Target<'_> {
 /// A memory reservation failed.
 #[derive(Debug, thiserror::Error)]
 #[error("out of memory")]
-struct NoRoom;
+struct ReservationFailed;
 
 /// A message.
 struct Object<'r, 'p> {
-    shape: &'r MessageDescriptor,
-    to: &'r mut Target<'p>,
+    descriptor: &'r MessageDescriptor,
+    encoder: &'r mut MessageEncoder<'p>,
 }
 
 impl<'de> DeserializeSeed<'de> for Object<'_, '_> {
@@ -122,25 +122,25 @@ impl<'de> Visitor<'de> for Object<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&wanted(&Kind::Message(self.shape.clone())))
+        f.write_str(&describe_expected(&Kind::Message(self.descriptor.clone())))
     }
 
     fn visit_map<M: MapAccess<'de>>(self, mut object: M) -> Result<(), M::Error> {
-        let mut given: Vec<FieldDescriptor> = Vec::new();
-        while let Some(field) = object.next_key_seed(Name(self.shape))? {
+        let mut seen: Vec<FieldDescriptor> = Vec::new();
+        while let Some(field) = object.next_key_seed(Name(self.descriptor))? {
             let content = Field {
                 field: &field,
-                to: &mut *self.to,
+                encoder: &mut *self.encoder,
             };
-            let is_there = object.next_value_seed(content);
-            if !is_there.inspect_err(|_| self.to.path.push(format!(".{}", field.name())))? {
+            let is_present = object.next_value_seed(content);
+            if !is_present.inspect_err(|_| self.encoder.path.push(format!(".{}", field.name())))? {
                 continue;
             }
-            let choice = field.containing_oneof();
-            let excludes = |other: &&FieldDescriptor| {
-                **other == field || choice.is_some() && other.containing_oneof() == choice
+            let oneof = field.containing_oneof();
+            let conflicts = |other: &&FieldDescriptor| {
+                **other == field || oneof.is_some() && other.containing_oneof() == oneof
             };
-            if let Some(other) = given.iter().find(excludes) {
+            if let Some(other) = seen.iter().find(conflicts) {
                 let reason = match *other == field {
                     true => format!("duplicate field `{}`", field.name()),
                     false => format!(
@@ -151,7 +151,7 @@ impl<'de> Visitor<'de> for Object<'_, '_> {
                 };
                 return Err(M::Error::custom(reason));
             }
-            given.push(field);
+            seen.push(field);
         }
         Ok(())
     }
@@ -189,7 +189,7 @@ impl Visitor<'_> for Name<'_> {
             };
             E::custom(format!(
                 "`{}` is not a field of {}; {known}",
-                quoted(name),
+                truncate(name),
                 self.0.name()
             ))
         })
@@ -199,7 +199,7 @@ impl Visitor<'_> for Name<'_> {
 /// Deserializes a field's value. Returns false if it is null.
 struct Field<'r, 'p> {
     field: &'r FieldDescriptor,
-    to: &'r mut Target<'p>,
+    encoder: &'r mut MessageEncoder<'p>,
 }
 
 impl<'de> DeserializeSeed<'de> for Field<'_, '_> {
@@ -214,7 +214,7 @@ impl<'de> Visitor<'de> for Field<'_, '_> {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&wanted(&self.field.kind()))
+        f.write_str(&describe_expected(&self.field.kind()))
     }
 
     fn visit_none<E>(self) -> Result<bool, E> {
@@ -226,15 +226,15 @@ impl<'de> Visitor<'de> for Field<'_, '_> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, json: D) -> Result<bool, D::Error> {
-        let Self { field, to } = self;
+        let Self { field, encoder } = self;
         let kind = &field.kind();
         if field.is_map() {
-            json.deserialize_map(Entries { field, to })?;
+            json.deserialize_map(Entries { field, encoder })?;
         } else if field.is_list() {
-            json.deserialize_seq(Items { field, kind, to })?;
+            json.deserialize_seq(Items { field, kind, encoder })?;
         } else {
             let number = Some(field.number());
-            Item { number, kind, to }.deserialize(json)?;
+            Item { number, kind, encoder }.deserialize(json)?;
         }
         Ok(true)
     }
@@ -244,22 +244,22 @@ impl<'de> Visitor<'de> for Field<'_, '_> {
 struct Items<'r, 'p> {
     field: &'r FieldDescriptor,
     kind: &'r Kind,
-    to: &'r mut Target<'p>,
+    encoder: &'r mut MessageEncoder<'p>,
 }
 
 impl<'de> Visitor<'de> for Items<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a list, each item {}", wanted(self.kind))
+        write!(f, "a list, each item {}", describe_expected(self.kind))
     }
 
     fn visit_seq<S: SeqAccess<'de>>(self, items: S) -> Result<(), S::Error> {
-        let Self { field, kind, to } = self;
+        let Self { field, kind, encoder } = self;
         let number = field.number();
         match field.is_packed() {
-            true => to.enclosed(number, |to| write_items((None, kind), to, items)),
-            false => write_items((Some(number), kind), to, items),
+            true => encoder.length_delimited(number, |encoder| write_items((None, kind), encoder, items)),
+            false => write_items((Some(number), kind), encoder, items),
         }
     }
 }
@@ -267,17 +267,17 @@ impl<'de> Visitor<'de> for Items<'_, '_> {
 /// Writes all items, each with the field number unless they are packed.
 fn write_items<'de, S: SeqAccess<'de>>(
     (number, kind): (Option<u32>, &Kind),
-    to: &mut Target<'_>,
+    encoder: &mut MessageEncoder<'_>,
     mut items: S,
 ) -> Result<(), S::Error> {
     for position in 0_usize.. {
-        let to_item = &mut *to;
+        let reborrowed = &mut *encoder;
         let item = items.next_element_seed(Item {
             number,
             kind,
-            to: to_item,
+            encoder: reborrowed,
         });
-        let item = item.inspect_err(|_| to.path.push(format!("[{position}]")))?;
+        let item = item.inspect_err(|_| encoder.path.push(format!("[{position}]")))?;
         if item.is_none() {
             break;
         }
@@ -288,7 +288,7 @@ fn write_items<'de, S: SeqAccess<'de>>(
 /// The entries of a map with string keys.
 struct Entries<'r, 'p> {
     field: &'r FieldDescriptor,
-    to: &'r mut Target<'p>,
+    encoder: &'r mut MessageEncoder<'p>,
 }
 
 impl<'de> Visitor<'de> for Entries<'_, '_> {
@@ -305,19 +305,19 @@ impl<'de> Visitor<'de> for Entries<'_, '_> {
             .map(|entry| entry.map_entry_value_field().kind());
         let kind = &value.ok_or_else(|| M::Error::custom("the field is not a map"))?;
         while let Some(name) = entries.next_key::<String>()? {
-            let write = |to: &mut Target<'_>| {
-                let key = Content::Bytes(name.as_bytes().into());
-                let written = to.key(KEY, WireType::LengthDelimited).and_then(|()| to.put(&key));
+            let write = |encoder: &mut MessageEncoder<'_>| {
+                let key = WireValue::Bytes(name.as_bytes().into());
+                let written = encoder.key(KEY, WireType::LengthDelimited).and_then(|()| encoder.put(&key));
                 written.map_err(M::Error::custom)?;
                 let number = Some(VALUE);
                 let value = entries.next_value_seed(Item {
                     number,
                     kind,
-                    to: &mut *to,
+                    encoder: &mut *encoder,
                 });
-                value.inspect_err(|_| to.path.push(format!("[{:?}]", quoted(&name))))
+                value.inspect_err(|_| encoder.path.push(format!("[{:?}]", truncate(&name))))
             };
-            self.to.enclosed(self.field.number(), write)?;
+            self.encoder.length_delimited(self.field.number(), write)?;
         }
         Ok(())
     }
@@ -327,7 +327,7 @@ impl<'de> Visitor<'de> for Entries<'_, '_> {
 struct Item<'r, 'p> {
     number: Option<u32>,
     kind: &'r Kind,
-    to: &'r mut Target<'p>,
+    encoder: &'r mut MessageEncoder<'p>,
 }
 
 impl<'de> DeserializeSeed<'de> for Item<'_, '_> {
@@ -335,24 +335,24 @@ impl<'de> DeserializeSeed<'de> for Item<'_, '_> {
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
         match (self.kind, self.number) {
-            (Kind::Message(shape), Some(number)) => self
-                .to
-                .enclosed(number, |to| Object { shape, to }.deserialize(json)),
+            (Kind::Message(descriptor), Some(number)) => self
+                .encoder
+                .length_delimited(number, |encoder| Object { descriptor, encoder }.deserialize(json)),
             _ => json.deserialize_any(self),
         }
     }
 }
 
 impl Item<'_, '_> {
-    fn put<E: serde::de::Error>(self, given: Given<'_>) -> Result<(), E> {
-        let Some(content) = content(self.kind, given) else {
-            return Err(E::custom(format!("{given} is not {}", wanted(self.kind))));
+    fn put<E: serde::de::Error>(self, scalar: JsonScalar<'_>) -> Result<(), E> {
+        let Some(content) = encode_scalar(self.kind, scalar) else {
+            return Err(E::custom(format!("{scalar} is not {}", describe_expected(self.kind))));
         };
-        let (kind, to) = (self.kind, self.to);
+        let (kind, encoder) = (self.kind, self.encoder);
         let key = self
             .number
-            .map_or(Ok(()), |number| to.key(number, kind.wire_type()));
-        key.and_then(|()| to.put(&content)).map_err(E::custom)
+            .map_or(Ok(()), |number| encoder.key(number, kind.wire_type()));
+        key.and_then(|()| encoder.put(&content)).map_err(E::custom)
     }
 }
 
@@ -360,26 +360,26 @@ impl Visitor<'_> for Item<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&wanted(self.kind))
+        f.write_str(&describe_expected(self.kind))
     }
 
     fn visit_bool<E: serde::de::Error>(self, flag: bool) -> Result<(), E> {
-        self.put(Given::Bool(flag))
+        self.put(JsonScalar::Bool(flag))
     }
 
     fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<(), E> {
-        self.put(Given::Whole(number.into()))
+        self.put(JsonScalar::Integer(number.into()))
     }
 
     fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<(), E> {
-        self.put(Given::Whole(number.into()))
+        self.put(JsonScalar::Integer(number.into()))
     }
 
     fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<(), E> {
-        self.put(Given::Number(number))
+        self.put(JsonScalar::Float(number))
     }
 
     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<(), E> {
-        self.put(Given::Text(text))
+        self.put(JsonScalar::Str(text))
     }
 }

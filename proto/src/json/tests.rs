@@ -5,16 +5,16 @@ use prost::Message;
 use super::*;
 use crate::{inference, v1};
 
-fn shape(name: &str) -> MessageDescriptor {
+fn find_descriptor(name: &str) -> MessageDescriptor {
     SCHEMA.get_message_by_name(name).unwrap()
 }
 
-fn free(_: u64) -> Result<(), Refusal> {
+fn unlimited(_: u64) -> Result<(), ReserveError> {
     Ok(())
 }
 
 fn read<M: Message + Default>(name: &str, json: &str) -> M {
-    let message = to_message(&shape(name), json.as_bytes(), free);
+    let message = to_message(&find_descriptor(name), json.as_bytes(), unlimited);
     M::decode(
         message
             .unwrap_or_else(|error| panic!("{json}: {error}"))
@@ -23,21 +23,21 @@ fn read<M: Message + Default>(name: &str, json: &str) -> M {
     .unwrap()
 }
 
-fn of_message(
-    shape: &MessageDescriptor,
+fn to_json(
+    descriptor: &MessageDescriptor,
     message: &[u8],
-    mut pay: impl FnMut(u64) -> Result<(), Refusal>,
+    mut reserve: impl FnMut(u64) -> Result<(), ReserveError>,
 ) -> Result<Vec<u8>, Error> {
-    write::json(shape, message, &mut pay)
+    write::json(descriptor, message, &mut reserve)
 }
 
-fn written(name: &str, message: &impl Message) -> String {
-    let json = of_message(&shape(name), &message.encode_to_vec(), free).unwrap();
+fn to_json_string(name: &str, message: &impl Message) -> String {
+    let json = to_json(&find_descriptor(name), &message.encode_to_vec(), unlimited).unwrap();
     String::from_utf8(json).unwrap()
 }
 
-fn refused(name: &str, json: &str) -> String {
-    to_message(&shape(name), json.as_bytes(), free)
+fn error_message(name: &str, json: &str) -> String {
+    to_message(&find_descriptor(name), json.as_bytes(), unlimited)
         .unwrap_err()
         .to_string()
 }
@@ -70,8 +70,8 @@ fn push() -> v1::PushRequest {
 }
 
 #[test]
-fn a_message_is_written_by_the_rules_of_protobuf_and_read_again() {
-    let json = written("covey.v1.PushRequest", &push());
+fn message_round_trips_through_the_protobuf_json_mapping() {
+    let json = to_json_string("covey.v1.PushRequest", &push());
     let expected = concat!(
         r#"{"view":"card_payments","rows":{"columns":[{"name":"x","values":["#,
         r#"{"stringValue":"a \"b\"\n\u0001é"},{"float64Value":-0.1},{"int64Value":"-9223372036854775808"},"#,
@@ -82,19 +82,19 @@ fn a_message_is_written_by_the_rules_of_protobuf_and_read_again() {
 }
 
 #[test]
-fn maps_enums_and_numbers_that_are_not_finite_survive() {
-    let card = v1::VersionSpec {
+fn maps_enums_and_non_finite_numbers_round_trip() {
+    let spec = v1::VersionSpec {
         metrics: [("auc".to_owned(), 0.0), ("loss".to_owned(), f64::INFINITY)].into(),
         ..v1::VersionSpec::default()
     };
-    let json = written("covey.v1.VersionSpec", &card);
+    let json = to_json_string("covey.v1.VersionSpec", &spec);
     assert_eq!(json, r#"{"metrics":{"auc":0.0,"loss":"Infinity"}}"#);
-    assert_eq!(read::<v1::VersionSpec>("covey.v1.VersionSpec", &json), card);
+    assert_eq!(read::<v1::VersionSpec>("covey.v1.VersionSpec", &json), spec);
 
     let statuses = v1::FeatureStatuses {
         statuses: vec![v1::FeatureStatus::Present.into(), 99],
     };
-    let json = written("covey.v1.FeatureStatuses", &statuses);
+    let json = to_json_string("covey.v1.FeatureStatuses", &statuses);
     assert_eq!(json, r#"{"statuses":["FEATURE_STATUS_PRESENT",99]}"#);
     assert_eq!(
         read::<v1::FeatureStatuses>("covey.v1.FeatureStatuses", &json),
@@ -105,7 +105,7 @@ fn maps_enums_and_numbers_that_are_not_finite_survive() {
         predictions: vec![f64::NAN, 1e300],
         ..v1::PredictReply::default()
     };
-    let json = written("covey.v1.PredictReply", &reply);
+    let json = to_json_string("covey.v1.PredictReply", &reply);
     assert_eq!(json, r#"{"predictions":["NaN",1e+300]}"#);
 
     let tensor = inference::InferTensorContents {
@@ -113,7 +113,7 @@ fn maps_enums_and_numbers_that_are_not_finite_survive() {
         int_contents: vec![-1],
         ..inference::InferTensorContents::default()
     };
-    let json = written("inference.InferTensorContents", &tensor);
+    let json = to_json_string("inference.InferTensorContents", &tensor);
     assert_eq!(json, r#"{"intContents":[-1],"fp32Contents":[0.1,"-Infinity"]}"#);
     assert_eq!(
         read::<inference::InferTensorContents>("inference.InferTensorContents", &json),
@@ -122,19 +122,19 @@ fn maps_enums_and_numbers_that_are_not_finite_survive() {
 }
 
 #[test]
-fn people_may_write_names_and_numbers_in_the_other_way_too() {
+fn alternative_name_and_number_spellings_are_accepted() {
     let json = r#"{"as_of_micros": ["1767225600000000", 5, 1e3], "priority": "2", "version": 7.0, "ids": null, "raw": true}"#;
     let request: v1::PredictRequest = read("covey.v1.PredictRequest", json);
     assert_eq!(request.as_of_micros, [1_767_225_600_000_000, 5, 1_000]);
     assert_eq!((request.priority, request.version, request.raw), (2, 7, true));
     let unpadded: v1::PushRequest = read("covey.v1.PushRequest", r#"{"requestId": "AP_-AA"}"#);
     assert_eq!(unpadded.request_id, [0, 255, 254, 0].as_slice());
-    let nothing: v1::PredictRequest = read("covey.v1.PredictRequest", " \n");
-    assert_eq!(nothing, v1::PredictRequest::default());
+    let empty: v1::PredictRequest = read("covey.v1.PredictRequest", " \n");
+    assert_eq!(empty, v1::PredictRequest::default());
 }
 
 #[test]
-fn a_refusal_names_the_field_and_what_is_wrong_with_it() {
+fn error_names_the_field_and_the_problem() {
     let cases = [
         (
             r#"{"deploymnt": "x"}"#,
@@ -183,22 +183,22 @@ fn a_refusal_names_the_field_and_what_is_wrong_with_it() {
         ),
     ];
     for (json, expected) in cases {
-        let error = refused("covey.v1.PredictRequest", json);
+        let error = error_message("covey.v1.PredictRequest", json);
         assert!(error.starts_with(expected), "{json}: {error}");
     }
     let both = r#"{"spec": {"alias": "champion", "version": 1}}"#;
-    let error = refused("covey.v1.ApplyDeploymentRequest", both);
+    let error = error_message("covey.v1.ApplyDeploymentRequest", both);
     assert_eq!(
         error,
         "spec is invalid: only one of `alias` and `version` may be set"
     );
     let kind = r#"{"entities": [{"joinKeys": [{"dataType": "INT"}]}]}"#;
-    let error = refused("covey.v1.ApplyCatalogRequest", kind);
+    let error = error_message("covey.v1.ApplyCatalogRequest", kind);
     assert!(
         error.starts_with("entities[0].join_keys[0].data_type is invalid: \"INT\" is not one of DATA_TYPE_"),
         "{error}"
     );
-    let metric = refused("covey.v1.VersionSpec", r#"{"metrics": {"auc": "high"}}"#);
+    let metric = error_message("covey.v1.VersionSpec", r#"{"metrics": {"auc": "high"}}"#);
     assert!(
         metric.starts_with("metrics[\"auc\"] is invalid: \"high\" is not a number"),
         "{metric}"
@@ -206,75 +206,75 @@ fn a_refusal_names_the_field_and_what_is_wrong_with_it() {
 }
 
 #[test]
-fn nothing_is_kept_that_nobody_has_paid_for() {
-    let sent = format!(r#"{{"copies": [{}1]}}"#, "1,".repeat(100_000));
-    let mut paid = 0;
-    let message = to_message(&shape("covey.v1.PushRequest"), sent.as_bytes(), |bytes| {
-        paid += bytes;
+fn every_allocation_is_reserved_first() {
+    let body = format!(r#"{{"copies": [{}1]}}"#, "1,".repeat(100_000));
+    let mut reserved = 0;
+    let message = to_message(&find_descriptor("covey.v1.PushRequest"), body.as_bytes(), |bytes| {
+        reserved += bytes;
         Ok(())
     });
     let message = message.unwrap();
     assert!(
-        (message.len() as u64..3 * message.len() as u64).contains(&paid),
-        "{paid}"
+        (message.len() as u64..3 * message.len() as u64).contains(&reserved),
+        "{reserved}"
     );
-    let mut left = 1_000;
-    let mut pay = |bytes| match bytes <= left {
+    let mut remaining = 1_000;
+    let mut reserve = |bytes| match bytes <= remaining {
         true => {
-            left -= bytes;
+            remaining -= bytes;
             Ok(())
         }
         false => Err("no more".into()),
     };
-    let refused = to_message(&shape("covey.v1.PushRequest"), sent.as_bytes(), &mut pay);
-    assert!(matches!(refused, Err(Error::Refused(reason)) if reason.to_string() == "no more"));
-    let refused = of_message(&shape("covey.v1.PushRequest"), &message, &mut pay);
-    assert!(matches!(refused, Err(Error::Refused(reason)) if reason.to_string() == "no more"));
+    let result = to_message(&find_descriptor("covey.v1.PushRequest"), body.as_bytes(), &mut reserve);
+    assert!(matches!(result, Err(Error::OutOfMemory(reason)) if reason.to_string() == "no more"));
+    let result = to_json(&find_descriptor("covey.v1.PushRequest"), &message, &mut reserve);
+    assert!(matches!(result, Err(Error::OutOfMemory(reason)) if reason.to_string() == "no more"));
 }
 
 #[test]
-fn a_long_text_is_paid_for_as_often_as_it_is_in_memory() {
+fn long_string_reserves_memory_for_each_copy() {
     let text = r"\n".repeat(100_000);
     for field in ["view", "requestId"] {
-        let sent = format!(r#"{{"{field}": "{text}"}}"#);
-        let mut paid = 0;
+        let body = format!(r#"{{"{field}": "{text}"}}"#);
+        let mut reserved = 0;
         // Invalid base64 has already been unescaped when it is rejected.
-        let _ = to_message(&shape("covey.v1.PushRequest"), sent.as_bytes(), |bytes| {
-            paid += bytes;
+        let _ = to_message(&find_descriptor("covey.v1.PushRequest"), body.as_bytes(), |bytes| {
+            reserved += bytes;
             Ok(())
         });
-        assert!(paid >= 2 * text.len() as u64, "{field}: {paid}");
+        assert!(reserved >= 2 * text.len() as u64, "{field}: {reserved}");
     }
 }
 
 #[test]
-fn lists_in_lists_are_refused_before_the_stack_ends() {
+fn deep_nesting_is_rejected_without_stack_overflow() {
     for bracket in ["[", r#"{"rows":"#] {
-        refused("covey.v1.PredictRequest", &bracket.repeat(1_000_000));
+        error_message("covey.v1.PredictRequest", &bracket.repeat(1_000_000));
     }
 }
 
 #[test]
-fn bytes_that_are_no_message_are_an_error_and_never_half_an_answer() {
-    let shape = shape("covey.v1.PushRequest");
-    let whole = push().encode_to_vec();
-    for end in 1..whole.len() {
+fn malformed_message_is_an_error_and_never_a_partial_response() {
+    let shape = find_descriptor("covey.v1.PushRequest");
+    let encoded = push().encode_to_vec();
+    for end in 1..encoded.len() {
         // Truncating at a field boundary gives a valid, shorter message.
-        if let Ok(json) = of_message(&shape, &whole[..end], free) {
-            let message = to_message(&shape, &json, free).unwrap();
+        if let Ok(json) = to_json(&shape, &encoded[..end], unlimited) {
+            let message = to_message(&shape, &json, unlimited).unwrap();
             assert_eq!(message.len(), end);
         }
     }
-    let twice = [whole.clone(), whole].concat();
-    let error = of_message(&shape, &twice, free).unwrap_err().to_string();
+    let twice = [encoded.clone(), encoded].concat();
+    let error = to_json(&shape, &twice, unlimited).unwrap_err().to_string();
     assert!(error.contains("in two places"), "{error}");
 }
 
 #[test]
-fn only_calls_of_clients_are_found() {
-    let predict = Method::named("covey.v1.Serving/Predict").unwrap();
-    assert!(predict.is_single() && !Method::named("covey.v1.Features/PushStream").unwrap().is_single());
-    let request = predict.request(br#"{"deployment": "fraud"}"#, free).unwrap();
+fn only_public_methods_are_found() {
+    let predict = Method::from_name("covey.v1.Serving/Predict").unwrap();
+    assert!(predict.is_unary() && !Method::from_name("covey.v1.Features/PushStream").unwrap().is_unary());
+    let request = predict.request_from_json(br#"{"deployment": "fraud"}"#, unlimited).unwrap();
     assert_eq!(
         v1::PredictRequest::decode(request.as_slice()).unwrap().deployment,
         "fraud"
@@ -283,14 +283,14 @@ fn only_calls_of_clients_are_found() {
         version: 3,
         ..v1::PredictReply::default()
     };
-    let answer = predict.answer(&reply.encode_to_vec(), free).unwrap();
-    assert_eq!(answer, br#"{"version":"3"}"#);
+    let response = predict.response_to_json(&reply.encode_to_vec(), unlimited).unwrap();
+    assert_eq!(response, br#"{"version":"3"}"#);
     for name in [
         "covey.v1.Serving/Made",
         "covey.node.v1.NodePeer/Predict",
         "covey.v1.Serving",
         "",
     ] {
-        assert!(Method::named(name).is_none(), "{name}");
+        assert!(Method::from_name(name).is_none(), "{name}");
     }
 }

@@ -3,66 +3,66 @@
 use prost::encoding::{WireType, decode_key};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::paid_bytes::PaidBytes;
-use super::wire::Content;
-use super::{Error, Pay, scalar};
+use super::budgeted_buffer::BudgetedBuffer;
+use super::wire::WireValue;
+use super::{Error, ReserveFn, scalar};
 
 pub(super) fn json<'p>(
-    shape: &MessageDescriptor,
+    descriptor: &MessageDescriptor,
     message: &[u8],
-    pay: &'p mut Pay<'p>,
+    reserve: &'p mut ReserveFn<'p>,
 ) -> Result<Vec<u8>, Error> {
-    let mut json = PaidBytes::new(pay);
-    object(shape, message, &mut json)?;
+    let mut json = BudgetedBuffer::new(reserve);
+    write_object(descriptor, message, &mut json)?;
     Ok(json.into_bytes())
 }
 
 /// Consumes the next known field.
-fn next<'m>(
-    shape: &MessageDescriptor,
+fn next_field<'m>(
+    descriptor: &MessageDescriptor,
     message: &mut &'m [u8],
-) -> Result<Option<(FieldDescriptor, Content<'m>)>, Error> {
+) -> Result<Option<(FieldDescriptor, WireValue<'m>)>, Error> {
     while !message.is_empty() {
         let (number, wire_type) = decode_key(message)?;
-        let content = Content::take(wire_type, message)?;
+        let content = WireValue::take(wire_type, message)?;
         // Skip unknown fields, which come from a newer release.
-        if let Some(field) = shape.get_field(number) {
+        if let Some(field) = descriptor.get_field(number) {
             return Ok(Some((field, content)));
         }
     }
     Ok(None)
 }
 
-fn object(shape: &MessageDescriptor, mut message: &[u8], json: &mut PaidBytes<'_>) -> Result<(), Error> {
-    text(json, "{")?;
+fn write_object(descriptor: &MessageDescriptor, mut message: &[u8], json: &mut BudgetedBuffer<'_>) -> Result<(), Error> {
+    write_raw(json, "{")?;
     let mut seen = Vec::new();
     let mut last: Option<FieldDescriptor> = None;
-    while let Some((field, content)) = next(shape, &mut message)? {
+    while let Some((field, content)) = next_field(descriptor, &mut message)? {
         let is_same = last.as_ref().is_some_and(|last| last.number() == field.number());
         if is_same && field.cardinality() == Cardinality::Repeated {
-            text(json, ",")?;
+            write_raw(json, ",")?;
         } else {
             if let Some(last) = &last {
-                text(json, brackets(last).1)?;
-                text(json, ",")?;
+                write_raw(json, brackets(last).1)?;
+                write_raw(json, ",")?;
             }
             if seen.contains(&field.number()) {
                 let name = field.full_name();
-                return Err(Error::Unreadable(format!("`{name}` appears in two places")));
+                return Err(Error::Malformed(format!("`{name}` appears in two places")));
             }
             seen.push(field.number());
-            text(json, "\"")?;
-            text(json, field.json_name())?;
-            text(json, "\":")?;
-            text(json, brackets(&field).0)?;
+            write_raw(json, "\"")?;
+            write_raw(json, field.json_name())?;
+            write_raw(json, "\":")?;
+            write_raw(json, brackets(&field).0)?;
         }
-        element(&field, content, json)?;
+        write_element(&field, content, json)?;
         last = Some(field);
     }
     if let Some(last) = &last {
-        text(json, brackets(last).1)?;
+        write_raw(json, brackets(last).1)?;
     }
-    text(json, "}")
+    write_raw(json, "}")
 }
 
 /// The JSON delimiters around a field's value.
@@ -77,46 +77,46 @@ fn brackets(field: &FieldDescriptor) -> (&'static str, &'static str) {
 }
 
 /// Writes one value, map entry or packed run of values.
-fn element(field: &FieldDescriptor, content: Content<'_>, json: &mut PaidBytes<'_>) -> Result<(), Error> {
+fn write_element(field: &FieldDescriptor, content: WireValue<'_>, json: &mut BudgetedBuffer<'_>) -> Result<(), Error> {
     let kind = field.kind();
     match (&kind, &content) {
-        (Kind::Message(shape), Content::Bytes(message)) if field.is_map() => entry(shape, message, json),
-        (_, Content::Bytes(packed)) if kind.wire_type() != WireType::LengthDelimited => {
+        (Kind::Message(descriptor), WireValue::Bytes(message)) if field.is_map() => write_entry(descriptor, message, json),
+        (_, WireValue::Bytes(packed)) if kind.wire_type() != WireType::LengthDelimited => {
             let mut packed: &[u8] = packed;
             let mut separator = "";
             while !packed.is_empty() {
-                text(json, separator)?;
+                write_raw(json, separator)?;
                 separator = ",";
-                let number = Content::take(kind.wire_type(), &mut packed)?;
-                value(&kind, &number, json)?;
+                let number = WireValue::take(kind.wire_type(), &mut packed)?;
+                write_value(&kind, &number, json)?;
             }
             Ok(())
         }
-        _ => value(&kind, &content, json),
+        _ => write_value(&kind, &content, json),
     }
 }
 
 /// Writes a map entry with a string key.
-fn entry(shape: &MessageDescriptor, mut message: &[u8], json: &mut PaidBytes<'_>) -> Result<(), Error> {
-    let fields = [shape.map_entry_key_field(), shape.map_entry_value_field()];
+fn write_entry(descriptor: &MessageDescriptor, mut message: &[u8], json: &mut BudgetedBuffer<'_>) -> Result<(), Error> {
+    let fields = [descriptor.map_entry_key_field(), descriptor.map_entry_value_field()];
     let mut contents = fields
         .each_ref()
-        .map(|field| Content::default_of(field.kind().wire_type()));
-    while let Some((field, content)) = next(shape, &mut message)? {
+        .map(|field| WireValue::default_of(field.kind().wire_type()));
+    while let Some((field, content)) = next_field(descriptor, &mut message)? {
         contents[usize::from(field == fields[1])] = content;
     }
-    value(&fields[0].kind(), &contents[0], json)?;
-    text(json, ":")?;
-    value(&fields[1].kind(), &contents[1], json)
+    write_value(&fields[0].kind(), &contents[0], json)?;
+    write_raw(json, ":")?;
+    write_value(&fields[1].kind(), &contents[1], json)
 }
 
-fn value(kind: &Kind, content: &Content<'_>, json: &mut PaidBytes<'_>) -> Result<(), Error> {
+fn write_value(kind: &Kind, content: &WireValue<'_>, json: &mut BudgetedBuffer<'_>) -> Result<(), Error> {
     match (kind, content) {
-        (Kind::Message(shape), Content::Bytes(message)) => object(shape, message, json),
+        (Kind::Message(descriptor), WireValue::Bytes(message)) => write_object(descriptor, message, json),
         _ => scalar::write(kind, content, json),
     }
 }
 
-fn text(json: &mut PaidBytes<'_>, text: &str) -> Result<(), Error> {
-    json.extend(text.as_bytes()).map_err(Error::Refused)
+fn write_raw(json: &mut BudgetedBuffer<'_>, text: &str) -> Result<(), Error> {
+    json.extend(text.as_bytes()).map_err(Error::OutOfMemory)
 }

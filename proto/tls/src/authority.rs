@@ -17,18 +17,18 @@ use crate::pem_file::{self, PRIVATE, PUBLIC};
 use crate::subject::{Holder, Subject, check_name, uri};
 
 /// How far certificates are backdated to tolerate clock skew.
-const BACKDATED: Duration = Duration::from_secs(3_600);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
 
 /// A certificate and its key, in PEM.
 #[derive(Clone)]
-pub struct Signed {
+pub struct IssuedCertificate {
     /// The certificate.
     pub certificate: String,
     /// The key; only its owner may read it.
     pub key: String,
 }
 
-impl Signed {
+impl IssuedCertificate {
     /// Writes the key and then the certificate, so that a certificate never exists without its key.
     ///
     /// # Errors
@@ -40,26 +40,26 @@ impl Signed {
 }
 
 /// A CA certificate and its signing key.
-pub struct Authority {
+pub struct CertificateAuthority {
     cluster: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a cluster CA.
     ///
     /// # Errors
     /// When the cluster's name is not valid in a certificate.
-    pub fn create(cluster: &str, life: Duration) -> Result<Signed, Error> {
+    pub fn create(cluster: &str, validity: Duration) -> Result<IssuedCertificate, Error> {
         check_name(cluster)?;
-        let mut wanted = params(&format!("Covey cluster {cluster}"), life);
-        wanted.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        wanted.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
+        let mut template = params(&format!("Covey cluster {cluster}"), validity);
+        template.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        template.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         // The CA has its own SAN, from which signers learn the cluster name.
-        wanted.subject_alt_names = vec![san_uri(&uri(cluster, "user", "authority"))?];
+        template.subject_alt_names = vec![san_uri(&uri(cluster, "user", "authority"))?];
         let key = KeyPair::generate()?;
-        Ok(Signed {
-            certificate: wanted.self_signed(&key)?.pem(),
+        Ok(IssuedCertificate {
+            certificate: template.self_signed(&key)?.pem(),
             key: key.serialize_pem(),
         })
     }
@@ -73,7 +73,7 @@ impl Authority {
             .map_err(|_| Error::Foreign("it is not in PEM format".to_owned()))?;
         let issuer = Issuer::from_ca_cert_pem(certificate, KeyPair::from_pem(key)?)?;
         Ok(Self {
-            cluster: Subject::of(&der)?.cluster,
+            cluster: Subject::from_certificate(&der)?.cluster,
             issuer,
         })
     }
@@ -82,47 +82,47 @@ impl Authority {
     ///
     /// # Errors
     /// When a name or an address is not valid in a certificate.
-    pub fn sign(&self, holder: &Holder, hosts: &[String], life: Duration) -> Result<Signed, Error> {
+    pub fn sign(&self, holder: &Holder, hosts: &[String], validity: Duration) -> Result<IssuedCertificate, Error> {
         let (kind, name, groups) = match holder {
             Holder::Node(name) => ("node", name, &[][..]),
             Holder::User { name, groups } => ("user", name, &groups[..]),
         };
         check_name(name)?;
-        let mut wanted = params(name, life);
-        wanted.subject_alt_names = vec![san_uri(&uri(&self.cluster, kind, name))?];
+        let mut template = params(name, validity);
+        template.subject_alt_names = vec![san_uri(&uri(&self.cluster, kind, name))?];
         for group in groups {
             check_name(group)?;
-            wanted
+            template
                 .subject_alt_names
                 .push(san_uri(&uri(&self.cluster, "group", group))?);
         }
         for host in hosts {
-            wanted.subject_alt_names.push(san_host(host)?);
+            template.subject_alt_names.push(san_host(host)?);
         }
-        wanted.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        template.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         // Nodes are both clients and servers. A user certificate cannot impersonate a server.
-        wanted.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        template.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if kind == "node" {
-            wanted
+            template
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        wanted.use_authority_key_identifier_extension = true;
+        template.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
-        Ok(Signed {
-            certificate: wanted.signed_by(&key, &self.issuer)?.pem(),
+        Ok(IssuedCertificate {
+            certificate: template.signed_by(&key, &self.issuer)?.pem(),
             key: key.serialize_pem(),
         })
     }
 }
 
-fn params(name: &str, life: Duration) -> CertificateParams {
+fn params(name: &str, validity: Duration) -> CertificateParams {
     let now = OffsetDateTime::now_utc();
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    params.not_before = now - BACKDATED;
-    params.not_after = now + life;
+    params.not_before = now - CLOCK_SKEW_MAX;
+    params.not_after = now + validity;
     params
 }
 

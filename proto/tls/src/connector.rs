@@ -45,7 +45,7 @@ impl Connector {
 
     /// Adds a check of the server certificate's subject. If it fails, the connection is closed before any data is sent.
     #[must_use]
-    pub fn checking(self, check: impl Fn(&Subject) -> Result<(), BoxError> + Send + Sync + 'static) -> Self {
+    pub fn with_subject_check(self, check: impl Fn(&Subject) -> Result<(), BoxError> + Send + Sync + 'static) -> Self {
         Self {
             check: Some(Arc::new(check)),
             ..self
@@ -72,8 +72,8 @@ impl Service<Uri> for Connector {
             let stream = connecting.await?.into_inner();
             let stream = TlsConnector::from(config).connect(name, stream).await?;
             if let Some(check) = check {
-                let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                check(&Subject::of(shown.ok_or("the server presented no certificate")?)?)?;
+                let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                check(&Subject::from_certificate(presented.ok_or("the server presented no certificate")?)?)?;
             }
             Ok(TokioIo::new(stream))
         })
@@ -82,11 +82,11 @@ impl Service<Uri> for Connector {
 
 /// The host name that the server certificate must match.
 fn server_name(address: &Uri) -> Result<ServerName<'static>, BoxError> {
-    named(address.host().unwrap_or_default())
+    parse_host(address.host().unwrap_or_default())
 }
 
 /// Parses a host name or IP address. IPv6 addresses may be bracketed.
-pub(crate) fn named(host: &str) -> Result<ServerName<'static>, BoxError> {
+pub(crate) fn parse_host(host: &str) -> Result<ServerName<'static>, BoxError> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Ok(ServerName::try_from(host.to_owned())?)
 }
@@ -102,16 +102,16 @@ mod tests {
     use tokio_stream::StreamExt as _;
 
     use super::*;
-    use crate::{Authority, Callers, Files, Holder, accept};
+    use crate::{CertificateAuthority, Callers, Files, Holder, accept};
 
     /// A node of a new cluster, with its files in this directory.
-    fn node(folder: &Path) -> Identity {
-        let life = Duration::from_secs(3_600);
-        let ca = Authority::create("ours", life).unwrap();
-        let authority = Authority::open(&ca.certificate, &ca.key).unwrap();
+    fn node(directory: &Path) -> Identity {
+        let validity = Duration::from_secs(3_600);
+        let ca = CertificateAuthority::create("ours", validity).unwrap();
+        let authority = CertificateAuthority::open(&ca.certificate, &ca.key).unwrap();
         let holder = Holder::Node("covey-2".to_owned());
-        let own = authority.sign(&holder, &["127.0.0.1".to_owned()], life).unwrap();
-        let [ca_path, certificate, key] = ["ca", "crt", "key"].map(|name| folder.join(name));
+        let own = authority.sign(&holder, &["127.0.0.1".to_owned()], validity).unwrap();
+        let [ca_path, certificate, key] = ["ca", "crt", "key"].map(|name| directory.join(name));
         fs::write(&ca_path, ca.certificate).unwrap();
         fs::write(&certificate, own.certificate).unwrap();
         fs::write(&key, own.key).unwrap();
@@ -123,37 +123,37 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_is_not_the_one_that_is_meant_is_told_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let identity = node(folder.path());
+    async fn server_with_unexpected_subject_is_rejected() {
+        let directory = tempfile::tempdir().unwrap();
+        let identity = node(directory.path());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address: Uri = format!("http://{}", listener.local_addr().unwrap())
             .parse()
             .unwrap();
         let mut accepted = accept(listener, identity.clone(), Callers::Nodes);
-        let meant = |name: &'static str| {
+        let expecting = |name: &'static str| {
             let connector = Connector::new(HttpConnector::new(), identity.clone());
-            connector.checking(move |shown| match shown.node() == Some(name) {
+            connector.with_subject_check(move |presented| match presented.node() == Some(name) {
                 true => Ok(()),
-                false => Err(format!("this is {shown}").into()),
+                false => Err(format!("this is {presented}").into()),
             })
         };
-        meant("covey-2").call(address.clone()).await.unwrap();
-        let there = accepted.next().await.unwrap().unwrap();
-        assert_eq!(there.arrived.subject.unwrap().node(), Some("covey-2"));
-        let refused = meant("covey-3").call(address).await.unwrap_err();
-        assert_eq!(refused.to_string(), "this is node covey-2 of cluster ours");
+        expecting("covey-2").call(address.clone()).await.unwrap();
+        let connection = accepted.next().await.unwrap().unwrap();
+        assert_eq!(connection.info.subject.unwrap().node(), Some("covey-2"));
+        let error = expecting("covey-3").call(address).await.unwrap_err();
+        assert_eq!(error.to_string(), "this is node covey-2 of cluster ours");
     }
 
     #[test]
-    fn a_server_is_known_by_its_name_or_address() {
+    fn server_name_is_a_host_name_or_ip_address() {
         for (address, name) in [
             ("http://covey-1:7401", "covey-1"),
             ("http://10.0.0.1:7401", "10.0.0.1"),
             ("http://[::1]:7401", "::1"),
         ] {
-            let found = server_name(&address.parse().unwrap()).unwrap();
-            assert_eq!(found.to_str(), name);
+            let actual = server_name(&address.parse().unwrap()).unwrap();
+            assert_eq!(actual.to_str(), name);
         }
         assert!(server_name(&"/no-host".parse().unwrap()).is_err());
     }

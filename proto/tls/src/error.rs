@@ -16,7 +16,7 @@ pub enum Error {
     },
     /// A file cannot be written.
     #[error("`{}` cannot be written", path.display())]
-    Unwritten {
+    Write {
         /// The file.
         path: PathBuf,
         /// The I/O error.
@@ -28,7 +28,7 @@ pub enum Error {
     Invitation,
     /// A certificate bundle cannot be sealed, or does not match the join token.
     #[error("the sealed certificate does not belong to this token")]
-    Parcel,
+    SealedBundle,
     /// A file holds no certificate or key.
     #[error("`{}` has no {what} in PEM format", path.display())]
     Pem {
@@ -48,10 +48,10 @@ pub enum Error {
     Address(String),
     /// Certificate generation failed.
     #[error("cannot generate the certificate")]
-    Made(#[from] rcgen::Error),
+    Generate(#[from] rcgen::Error),
     /// The certificate is not signed by the trusted CA.
     #[error("`{}` is not signed by the CA in `{}`", certificate.display(), ca.display())]
-    Unsigned {
+    Untrusted {
         /// The certificate file.
         certificate: PathBuf,
         /// The CA file.
@@ -67,7 +67,7 @@ pub enum Error {
     },
     /// The certificate, key and CA do not match.
     #[error("certificate, key and CA do not match")]
-    Unfit(#[source] Box<dyn std::error::Error + Send + Sync>),
+    Mismatch(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl Error {
@@ -76,7 +76,7 @@ impl Error {
         Self::Http { address, reason }
     }
 
-    pub(crate) fn unfit(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self::Unfit(source.into())
+    pub(crate) fn mismatch(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Mismatch(source.into())
     }
 }

@@ -20,7 +20,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 use crate::error::Error;
 use crate::identity::provider;
-use crate::outside;
+use crate::external;
 
 pub use webhook::Webhook;
 
@@ -101,7 +101,7 @@ fn parse_url(url: &str, schemes: &[&str]) -> Result<Uri, Error> {
 ///
 /// `builder` supplies the proxy settings; a default builder reads them from the environment.
 fn build_client(mut builder: ClientBuilder, url: &Url, ca: Option<&Path>) -> Result<Client, BoxError> {
-    let mut tls = match outside::client(ca) {
+    let mut tls = match external::client(ca) {
         // Plain HTTP must work on hosts without a trust store.
         Err(_) if url.scheme() == "http" => ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?

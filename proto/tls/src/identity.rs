@@ -16,12 +16,12 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
-use crate::connector::named;
+use crate::connector::parse_host;
 use crate::error::Error;
 use crate::subject::Subject;
 
 /// Minimum interval between checks for changed files.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// ALPN protocols.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
@@ -36,7 +36,7 @@ pub struct Files {
 
 /// The minimum TLS version for clients. Connections between nodes always use 1.3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Oldest {
+pub enum MinTlsVersion {
     /// TLS 1.2, for legacy clients.
     Tls12,
     /// TLS 1.3.
@@ -44,7 +44,7 @@ pub enum Oldest {
 }
 
 /// The TLS configurations built from the files.
-pub(crate) struct Loaded {
+pub(crate) struct TlsConfigs {
     pub(crate) subject: Option<Subject>,
     certificate: Option<CertificateDer<'static>>,
     pub(crate) client: Arc<ClientConfig>,
@@ -53,19 +53,19 @@ pub(crate) struct Loaded {
 }
 
 /// Each file's modification time and length.
-type Marks = Vec<Option<(SystemTime, u64)>>;
+type FileVersions = Vec<Option<(SystemTime, u64)>>;
 
 struct State {
-    loaded: Arc<Loaded>,
-    marks: Marks,
-    looked_at: Instant,
+    loaded: Arc<TlsConfigs>,
+    versions: FileVersions,
+    checked_at: Instant,
 }
 
 /// A certificate and its trusted CAs. Clones share it.
 #[derive(Clone)]
 pub struct Identity {
     files: Files,
-    oldest: Oldest,
+    min_version: MinTlsVersion,
     state: Arc<Mutex<State>>,
 }
 
@@ -90,23 +90,23 @@ impl Identity {
     /// # Errors
     /// When one cannot be read, or they do not match.
     pub fn open(files: Files) -> Result<Self, Error> {
-        Self::open_for(files, Oldest::Tls13)
+        Self::open_for(files, MinTlsVersion::Tls13)
     }
 
     /// Like [`Identity::open`], with a minimum TLS version for clients.
     ///
     /// # Errors
     /// As [`Identity::open`].
-    pub fn open_for(files: Files, oldest: Oldest) -> Result<Self, Error> {
-        let marks = files.marks();
+    pub fn open_for(files: Files, min_version: MinTlsVersion) -> Result<Self, Error> {
+        let versions = files.versions();
         let state = State {
-            loaded: Arc::new(Loaded::read(&files, oldest)?),
-            marks,
-            looked_at: Instant::now(),
+            loaded: Arc::new(TlsConfigs::read(&files, min_version)?),
+            versions,
+            checked_at: Instant::now(),
         };
         Ok(Self {
             files,
-            oldest,
+            min_version,
             state: Arc::new(Mutex::new(state)),
         })
     }
@@ -121,13 +121,13 @@ impl Identity {
         let loaded = self.current();
         let certificate = loaded.certificate.as_ref();
         let certificate = certificate.and_then(|certificate| ParsedCertificate::try_from(certificate).ok());
-        let both = certificate.zip(named(host).ok());
+        let both = certificate.zip(parse_host(host).ok());
         both.is_some_and(|(certificate, host)| verify_server_name(&certificate, &host).is_ok())
     }
 
     /// The minimum TLS version for clients.
-    pub fn oldest(&self) -> Oldest {
-        self.oldest
+    pub fn oldest(&self) -> MinTlsVersion {
+        self.min_version
     }
 
     /// The source files.
@@ -136,16 +136,16 @@ impl Identity {
     }
 
     /// The current configuration, or the last valid one if the files do not match.
-    pub(crate) fn current(&self) -> Arc<Loaded> {
+    pub(crate) fn current(&self) -> Arc<TlsConfigs> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.looked_at.elapsed() >= LOOK_EVERY {
-            state.looked_at = Instant::now();
-            let marks = self.files.marks();
-            if marks != state.marks {
-                match Loaded::read(&self.files, self.oldest) {
+        if state.checked_at.elapsed() >= RELOAD_INTERVAL {
+            state.checked_at = Instant::now();
+            let versions = self.files.versions();
+            if versions != state.versions {
+                match TlsConfigs::read(&self.files, self.min_version) {
                     Ok(loaded) => {
                         tracing::info!(files = ?self.files, "new certificates are in use");
-                        (state.loaded, state.marks) = (Arc::new(loaded), marks);
+                        (state.loaded, state.versions) = (Arc::new(loaded), versions);
                     }
                     // The files may be partly updated. The next check picks up the rest.
                     Err(error) => {
@@ -160,26 +160,26 @@ impl Identity {
 }
 
 impl Files {
-    fn marks(&self) -> Marks {
+    fn versions(&self) -> FileVersions {
         let own = self.own.iter().flat_map(|(certificate, key)| [certificate, key]);
-        let mark = |path: &PathBuf| {
-            let about = fs::metadata(path).ok()?;
-            Some((about.modified().ok()?, about.len()))
+        let version = |path: &PathBuf| {
+            let metadata = fs::metadata(path).ok()?;
+            Some((metadata.modified().ok()?, metadata.len()))
         };
-        own.chain([&self.ca]).map(mark).collect()
+        own.chain([&self.ca]).map(version).collect()
     }
 }
 
-impl Loaded {
-    fn read(files: &Files, oldest: Oldest) -> Result<Self, Error> {
-        let (mut roots, authorities) = (RootCertStore::empty(), certificates(&files.ca)?);
-        for authority in &authorities {
-            roots.add(authority.clone()).map_err(Error::unfit)?;
+impl TlsConfigs {
+    fn read(files: &Files, min_version: MinTlsVersion) -> Result<Self, Error> {
+        let (mut roots, cas) = (RootCertStore::empty(), certificates(&files.ca)?);
+        for ca in &cas {
+            roots.add(ca.clone()).map_err(Error::mismatch)?;
         }
         let roots = Arc::new(roots);
         let client = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(Error::unfit)?
+            .map_err(Error::mismatch)?
             .with_root_certificates(Arc::clone(&roots));
         let Some((certificate, key)) = &files.own else {
             return Ok(Self {
@@ -190,10 +190,10 @@ impl Loaded {
             });
         };
         let (chain, key) = (certificates(certificate)?, private_key(key)?);
-        let subject = Subject::of(&chain[0])?;
+        let subject = Subject::from_certificate(&chain[0])?;
         // `covey cert` also loads the CA's own files.
-        if !authorities.contains(&chain[0]) && !is_signed(&roots, &chain)? {
-            return Err(Error::Unsigned {
+        if !cas.contains(&chain[0]) && !is_signed(&roots, &chain)? {
+            return Err(Error::Untrusted {
                 certificate: certificate.clone(),
                 ca: files.ca.clone(),
             });
@@ -203,8 +203,8 @@ impl Loaded {
         Ok(Self {
             subject: Some(subject),
             certificate: chain.first().cloned(),
-            client: client_config(own.map_err(Error::unfit)?),
-            servers: Some((server(Some(oldest))?, server(None)?)),
+            client: client_config(own.map_err(Error::mismatch)?),
+            servers: Some((server(Some(min_version))?, server(None)?)),
         })
     }
 }
@@ -212,7 +212,7 @@ impl Loaded {
 /// Whether one of these CAs signed the certificate. Expiry is ignored, since a running node reloads a renewed one.
 fn is_signed(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'static>]) -> Result<bool, Error> {
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider());
-    let verifier = verifier.build().map_err(Error::unfit)?;
+    let verifier = verifier.build().map_err(Error::mismatch)?;
     let checked = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
     Ok(match checked {
         Ok(_) => true,
@@ -228,7 +228,7 @@ fn is_signed(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'static>]) -> R
 }
 
 /// The crypto provider for all connections.
-#[allow(
+#[check_size(
     deprecated,
     reason = "`ring` has no post-quantum key exchange; the provider that does needs extra build tools (ADR 0024)"
 )]
@@ -247,7 +247,7 @@ fn server_config(
     roots: &Arc<RootCertStore>,
     chain: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'static>,
-    clients: Option<Oldest>,
+    clients: Option<MinTlsVersion>,
 ) -> Result<Arc<ServerConfig>, Error> {
     let provider = provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(&provider));
@@ -256,15 +256,15 @@ fn server_config(
         Some(_) => verifier.allow_unauthenticated().build(),
     };
     let versions: &[&SupportedProtocolVersion] = match clients {
-        Some(Oldest::Tls12) => &[&TLS13, &TLS12],
-        Some(Oldest::Tls13) | None => &[&TLS13],
+        Some(MinTlsVersion::Tls12) => &[&TLS13, &TLS12],
+        Some(MinTlsVersion::Tls13) | None => &[&TLS13],
     };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
-        .map_err(Error::unfit)?
-        .with_client_cert_verifier(verifier.map_err(Error::unfit)?)
+        .map_err(Error::mismatch)?
+        .with_client_cert_verifier(verifier.map_err(Error::mismatch)?)
         .with_single_cert(chain.to_vec(), key.clone_key())
-        .map_err(Error::unfit)?;
+        .map_err(Error::mismatch)?;
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(Arc::new(config))
 }
@@ -272,10 +272,10 @@ fn server_config(
 /// Reads one or more certificates from a PEM file.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let text = read(path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    found
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    parsed
         .ok()
-        .filter(|found| !found.is_empty())
+        .filter(|parsed| !parsed.is_empty())
         .ok_or_else(|| Error::Pem {
             path: path.to_owned(),
             what: "certificate",

@@ -13,17 +13,17 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{Random, SystemRandom, generate};
 
-use crate::authority::Signed;
+use crate::authority::IssuedCertificate;
 use crate::error::Error;
 use crate::identity::certificates;
 use crate::pem_file::{self, PUBLIC};
 
 /// The token prefix.
-const START: &str = "covey_join_";
+const PREFIX: &str = "covey_join_";
 /// Separates the parts of a token.
-const BETWEEN: &str = ".";
+const PART_SEPARATOR: &str = ".";
 /// Separates the certificate and key in a bundle. It never occurs in PEM.
-const APART: char = '\0';
+const BUNDLE_SEPARATOR: char = '\0';
 /// Each key seals only one bundle, so a fixed nonce is safe.
 const NONCE: [u8; NONCE_LEN] = [0; NONCE_LEN];
 /// Input bytes per PEM line.
@@ -35,7 +35,7 @@ pub struct Invitation {
     secret: [u8; 32],
     key: [u8; 32],
     /// The cluster's trusted CA certificates, in DER.
-    authorities: Vec<Vec<u8>>,
+    cas: Vec<Vec<u8>>,
 }
 
 impl Invitation {
@@ -43,37 +43,37 @@ impl Invitation {
     ///
     /// # Errors
     /// When the file has no certificate.
-    pub fn make(ca: &Path, signed: &Signed) -> Result<(Self, Vec<u8>), Error> {
+    pub fn create(ca: &Path, signed: &IssuedCertificate) -> Result<(Self, Vec<u8>), Error> {
         let random = || {
             generate(&SystemRandom::new())
                 .map(Random::expose)
-                .map_err(|_| Error::Parcel)
+                .map_err(|_| Error::SealedBundle)
         };
         let invitation = Self {
             secret: random()?,
             key: random()?,
-            authorities: certificates(ca)?.iter().map(|der| der.to_vec()).collect(),
+            cas: certificates(ca)?.iter().map(|der| der.to_vec()).collect(),
         };
-        let mut parcel = format!("{}{APART}{}", signed.certificate, signed.key).into_bytes();
+        let mut bundle = format!("{}{BUNDLE_SEPARATOR}{}", signed.certificate, signed.key).into_bytes();
         let nonce = Nonce::assume_unique_for_key(NONCE);
         let sealed = invitation
             .cipher()
-            .seal_in_place_append_tag(nonce, Aad::empty(), &mut parcel);
-        sealed.map_err(|_| Error::Parcel)?;
-        Ok((invitation, parcel))
+            .seal_in_place_append_tag(nonce, Aad::empty(), &mut bundle);
+        sealed.map_err(|_| Error::SealedBundle)?;
+        Ok((invitation, bundle))
     }
 
     /// Whether a token has the join token prefix.
-    pub fn is_one(token: &str) -> bool {
-        token.starts_with(START)
+    pub fn has_prefix(token: &str) -> bool {
+        token.starts_with(PREFIX)
     }
 
     /// The token string to start the node with.
     pub fn reveal(&self) -> String {
         let parts = [&self.secret[..], &self.key[..]].into_iter();
-        let parts = parts.chain(self.authorities.iter().map(Vec::as_slice));
+        let parts = parts.chain(self.cas.iter().map(Vec::as_slice));
         let parts: Vec<String> = parts.map(|part| URL_SAFE_NO_PAD.encode(part)).collect();
-        format!("{START}{}", parts.join(BETWEEN))
+        format!("{PREFIX}{}", parts.join(PART_SEPARATOR))
     }
 
     /// The secret of the API token that fetches the bundle.
@@ -85,9 +85,9 @@ impl Invitation {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn write_authorities(&self, ca: &Path) -> Result<(), Error> {
+    pub fn write_ca_bundle(&self, ca: &Path) -> Result<(), Error> {
         let mut text = String::new();
-        for der in &self.authorities {
+        for der in &self.cas {
             text.push_str("-----BEGIN CERTIFICATE-----\n");
             for line in der.chunks(PEM_LINE_BYTES) {
                 STANDARD.encode_string(line, &mut text);
@@ -102,14 +102,14 @@ impl Invitation {
     ///
     /// # Errors
     /// When it was sealed for another token or has been modified.
-    pub fn open(&self, mut parcel: Vec<u8>) -> Result<Signed, Error> {
+    pub fn open(&self, mut bundle: Vec<u8>) -> Result<IssuedCertificate, Error> {
         let nonce = Nonce::assume_unique_for_key(NONCE);
-        let opened = self.cipher().open_in_place(nonce, Aad::empty(), &mut parcel);
+        let opened = self.cipher().open_in_place(nonce, Aad::empty(), &mut bundle);
         let text = opened.ok().and_then(|bytes| str::from_utf8(bytes).ok());
         let (certificate, key) = text
-            .and_then(|text| text.split_once(APART))
-            .ok_or(Error::Parcel)?;
-        Ok(Signed {
+            .and_then(|text| text.split_once(BUNDLE_SEPARATOR))
+            .ok_or(Error::SealedBundle)?;
+        Ok(IssuedCertificate {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
         })
@@ -133,16 +133,16 @@ impl FromStr for Invitation {
     /// Parses the output of [`Self::reveal`]. The error never includes the token.
     fn from_str(text: &str) -> Result<Self, Error> {
         let read = || {
-            let parts = text.strip_prefix(START)?.split(BETWEEN);
+            let parts = text.strip_prefix(PREFIX)?.split(PART_SEPARATOR);
             let mut parts = parts.map(|part| URL_SAFE_NO_PAD.decode(part).ok());
             let secret = parts.next()??.try_into().ok()?;
             let key = parts.next()??.try_into().ok()?;
-            let authorities: Vec<Vec<u8>> = parts.collect::<Option<_>>()?;
-            let is_whole = |der: &Vec<u8>| x509_parser::parse_x509_certificate(der).is_ok();
-            (!authorities.is_empty() && authorities.iter().all(is_whole)).then_some(Self {
+            let cas: Vec<Vec<u8>> = parts.collect::<Option<_>>()?;
+            let is_valid = |der: &Vec<u8>| x509_parser::parse_x509_certificate(der).is_ok();
+            (!cas.is_empty() && cas.iter().all(is_valid)).then_some(Self {
                 secret,
                 key,
-                authorities,
+                cas,
             })
         };
         read().ok_or(Error::Invitation)
@@ -154,28 +154,28 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{Authority, Files, Holder, Identity};
+    use crate::{CertificateAuthority, Files, Holder, Identity};
 
     /// A join token and bundle for node `n2`.
-    fn invite(folder: &Path) -> (Invitation, Vec<u8>) {
-        let life = Duration::from_secs(60);
-        let ca = Authority::create("test", life).unwrap();
-        ca.write(&folder.join("ca.crt"), &folder.join("ca.key")).unwrap();
-        let authority = Authority::open(&ca.certificate, &ca.key).unwrap();
-        let signed = authority.sign(&Holder::Node("n2".to_owned()), &["10.0.0.2".to_owned()], life);
-        Invitation::make(&folder.join("ca.crt"), &signed.unwrap()).unwrap()
+    fn invite(directory: &Path) -> (Invitation, Vec<u8>) {
+        let validity = Duration::from_secs(60);
+        let ca = CertificateAuthority::create("test", validity).unwrap();
+        ca.write(&directory.join("ca.crt"), &directory.join("ca.key")).unwrap();
+        let authority = CertificateAuthority::open(&ca.certificate, &ca.key).unwrap();
+        let signed = authority.sign(&Holder::Node("n2".to_owned()), &["10.0.0.2".to_owned()], validity);
+        Invitation::create(&directory.join("ca.crt"), &signed.unwrap()).unwrap()
     }
 
     #[test]
-    fn the_text_and_the_parcel_together_make_the_files_of_a_node() {
-        let folder = tempfile::tempdir().unwrap();
-        let (made, parcel) = invite(folder.path());
-        assert!(!String::from_utf8_lossy(&parcel).contains("PRIVATE KEY"));
-        let invitation: Invitation = made.reveal().parse().unwrap();
-        let [ca, certificate, key] = ["ca", "crt", "key"].map(|name| folder.path().join("node").join(name));
-        invitation.write_authorities(&ca).unwrap();
+    fn token_and_bundle_yield_node_identity() {
+        let directory = tempfile::tempdir().unwrap();
+        let (created, bundle) = invite(directory.path());
+        assert!(!String::from_utf8_lossy(&bundle).contains("PRIVATE KEY"));
+        let invitation: Invitation = created.reveal().parse().unwrap();
+        let [ca, certificate, key] = ["ca", "crt", "key"].map(|name| directory.path().join("node").join(name));
+        invitation.write_ca_bundle(&ca).unwrap();
         invitation
-            .open(parcel)
+            .open(bundle)
             .unwrap()
             .write(&certificate, &key)
             .unwrap();
@@ -186,18 +186,18 @@ mod tests {
     }
 
     #[test]
-    fn a_parcel_is_opened_by_no_other_invitation_and_not_after_a_change() {
-        let folder = tempfile::tempdir().unwrap();
-        let ((ours, mut parcel), (other, _)) = (invite(folder.path()), invite(folder.path()));
-        assert!(matches!(other.open(parcel.clone()), Err(Error::Parcel)));
-        parcel[7] ^= 1;
-        assert!(matches!(ours.open(parcel), Err(Error::Parcel)));
+    fn bundle_rejects_wrong_token_and_tampering() {
+        let directory = tempfile::tempdir().unwrap();
+        let ((ours, mut bundle), (other, _)) = (invite(directory.path()), invite(directory.path()));
+        assert!(matches!(other.open(bundle.clone()), Err(Error::SealedBundle)));
+        bundle[7] ^= 1;
+        assert!(matches!(ours.open(bundle), Err(Error::SealedBundle)));
     }
 
     #[test]
-    fn a_text_that_was_cut_anywhere_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let text = invite(folder.path()).0.reveal();
+    fn truncated_token_is_rejected() {
+        let directory = tempfile::tempdir().unwrap();
+        let text = invite(directory.path()).0.reveal();
         for length in 0..text.len() {
             assert!(text[..length].parse::<Invitation>().is_err(), "{length}");
         }

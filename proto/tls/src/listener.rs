@@ -19,22 +19,22 @@ use crate::subject::Subject;
 /// Maximum concurrent handshakes. Further connections wait in the listen backlog.
 const HANDSHAKES_MAX: usize = 256;
 /// Timeout for one handshake.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, usually caused by the open file limit.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A connection after its handshake.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedConnection {
     /// The encrypted stream.
     pub stream: TlsStream<TcpStream>,
     /// The remote address and identity.
-    pub arrived: Arrived,
+    pub info: TlsConnectInfo,
 }
 
 /// A connection's remote address and identity, attached to each of its requests.
 #[derive(Debug, Clone)]
-pub struct Arrived {
+pub struct TlsConnectInfo {
     /// The remote address.
     pub from: SocketAddr,
     /// The subject of the client certificate, if one was presented.
@@ -55,16 +55,16 @@ pub fn accept(
     listener: TcpListener,
     identity: Identity,
     callers: Callers,
-) -> ReceiverStream<io::Result<Accepted>> {
+) -> ReceiverStream<io::Result<AcceptedConnection>> {
     let (sender, accepted) = mpsc::channel(HANDSHAKES_MAX);
     tokio::spawn(async move {
-        let room = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         loop {
             let next = async {
-                let place = Arc::clone(&room).acquire_owned().await;
-                (place.expect("the semaphore is never closed"), listener.accept().await)
+                let permit = Arc::clone(&handshakes).acquire_owned().await;
+                (permit.expect("the semaphore is never closed"), listener.accept().await)
             };
-            let (place, connection) = tokio::select! {
+            let (permit, connection) = tokio::select! {
                 next = next => next,
                 () = sender.closed() => return,
             };
@@ -72,7 +72,7 @@ pub fn accept(
                 Ok((stream, from)) => {
                     let (identity, sender) = (identity.clone(), sender.clone());
                     tokio::spawn(async move {
-                        if let Some(accepted) = handshake(stream, from, (&identity, callers), place).await {
+                        if let Some(accepted) = handshake(stream, from, (&identity, callers), permit).await {
                             // An error means that the port is closed.
                             let _ = sender.send(Ok(accepted)).await;
                         }
@@ -81,7 +81,7 @@ pub fn accept(
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
                     // sleep: there is no notification when resources become available.
-                    sleep(PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -94,22 +94,22 @@ async fn handshake(
     stream: TcpStream,
     from: SocketAddr,
     (identity, callers): (&Identity, Callers),
-    _place: OwnedSemaphorePermit,
-) -> Option<Accepted> {
+    _permit: OwnedSemaphorePermit,
+) -> Option<AcceptedConnection> {
     // Do not delay small responses. A closed connection fails in the handshake.
     let _ = stream.set_nodelay(true);
     let loaded = identity.current();
-    let (open, closed) = loaded.servers.as_ref()?;
+    let (optional_auth, required_auth) = loaded.servers.as_ref()?;
     let config = match callers {
-        Callers::All => open,
-        Callers::Nodes => closed,
+        Callers::All => optional_auth,
+        Callers::Nodes => required_auth,
     };
-    let shaken = timeout(
-        HANDSHAKE_WITHIN,
+    let result = timeout(
+        HANDSHAKE_TIMEOUT,
         TlsAcceptor::from(Arc::clone(config)).accept(stream),
     )
     .await;
-    let stream = match shaken {
+    let stream = match result {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             tracing::debug!(%from, %error, "rejected a connection");
@@ -117,8 +117,8 @@ async fn handshake(
         }
         Err(_) => return None,
     };
-    let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let subject = match shown.map(Subject::of).transpose() {
+    let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let subject = match presented.map(Subject::from_certificate).transpose() {
         Ok(subject) => subject,
         Err(error) => {
             tracing::warn!(%from, %error, "rejected a certificate");
@@ -131,8 +131,8 @@ async fn handshake(
         return None;
     }
     let subject = subject.map(Arc::new);
-    Some(Accepted {
+    Some(AcceptedConnection {
         stream,
-        arrived: Arrived { from, subject },
+        info: TlsConnectInfo { from, subject },
     })
 }

@@ -16,16 +16,16 @@ pub(crate) const PRIVATE: u32 = 0o600;
 
 /// Writes a file with these permissions, creating its directory if needed.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
-    replace(path, text, mode).map_err(|source| Error::Unwritten {
+    replace(path, text, mode).map_err(|source| Error::Write {
         path: path.to_owned(),
         source,
     })
 }
 
 fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
-    fs::create_dir_all(folder)?;
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+    let directory = directory.unwrap_or(Path::new("."));
+    fs::create_dir_all(directory)?;
     let new = path.with_extension("new");
     if let Err(error) = fs::remove_file(&new)
         && error.kind() != ErrorKind::NotFound
@@ -40,5 +40,5 @@ fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&new, path)?;
-    File::open(folder)?.sync_all()
+    File::open(directory)?.sync_all()
 }

@@ -36,7 +36,7 @@ pub struct Subject {
     /// Its owner.
     pub holder: Holder,
     /// Expiry, in seconds since the Unix epoch.
-    pub ends_at: i64,
+    pub expires_at: i64,
 }
 
 impl fmt::Display for Subject {
@@ -61,7 +61,7 @@ impl Subject {
     ///
     /// # Errors
     /// When it does not name exactly one holder.
-    pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
+    pub fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
         let foreign = |reason: &str| Error::Foreign(reason.to_owned());
         let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| foreign("it is malformed"))?;
         let names = parsed.subject_alternative_name().ok().flatten();
@@ -88,7 +88,7 @@ impl Subject {
                 true => Holder::Node(name),
                 false => Holder::User { name, groups },
             },
-            ends_at: parsed.validity().not_after.timestamp(),
+            expires_at: parsed.validity().not_after.timestamp(),
         })
     }
 }
@@ -100,8 +100,8 @@ pub(crate) fn uri(cluster: &str, kind: &str, name: &str) -> String {
 
 /// Rejects names that would be ambiguous in a SAN URI.
 pub(crate) fn check_name(name: &str) -> Result<(), Error> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || "._@-".contains(c);
-    match !name.is_empty() && name.len() <= NAME_MAX && name.chars().all(fits) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._@-".contains(c);
+    match !name.is_empty() && name.len() <= NAME_MAX && name.chars().all(is_allowed) {
         true => Ok(()),
         false => Err(Error::Name(name.escape_debug().to_string())),
     }

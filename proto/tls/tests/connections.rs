@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_tls::{
-    Accepted, Authority, Callers, Connector, Files, Holder, Identity, Oldest, Signed, Subject, accept,
+    AcceptedConnection, CertificateAuthority, Callers, Connector, Files, Holder, Identity, MinTlsVersion, IssuedCertificate, Subject, accept,
 };
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -22,29 +22,29 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tower_service::Service as _;
 
-const LIFE: Duration = Duration::from_secs(3_600);
+const VALIDITY: Duration = Duration::from_secs(3_600);
 
 /// A cluster CA and the certificates it has signed.
 struct Cluster {
-    folder: TempDir,
-    authority: Authority,
+    directory: TempDir,
+    authority: CertificateAuthority,
 }
 
 impl Cluster {
     fn new(name: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let signed = Authority::create(name, LIFE).unwrap();
-        fs::write(folder.path().join("ca.crt"), &signed.certificate).unwrap();
-        let authority = Authority::open(&signed.certificate, &signed.key).unwrap();
-        Self { folder, authority }
+        let directory = tempfile::tempdir().unwrap();
+        let signed = CertificateAuthority::create(name, VALIDITY).unwrap();
+        fs::write(directory.path().join("ca.crt"), &signed.certificate).unwrap();
+        let authority = CertificateAuthority::open(&signed.certificate, &signed.key).unwrap();
+        Self { directory, authority }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn sign(&self, holder: &Holder) -> (PathBuf, PathBuf) {
-        let signed = self.authority.sign(holder, &["127.0.0.1".to_owned()], LIFE);
+        let signed = self.authority.sign(holder, &["127.0.0.1".to_owned()], VALIDITY);
         let files = (self.path("own.crt"), self.path("own.key"));
         write(&files, &signed.unwrap());
         files
@@ -56,7 +56,7 @@ impl Cluster {
     }
 }
 
-fn write((certificate, key): &(PathBuf, PathBuf), signed: &Signed) {
+fn write((certificate, key): &(PathBuf, PathBuf), signed: &IssuedCertificate) {
     fs::write(certificate, &signed.certificate).unwrap();
     fs::write(key, &signed.key).unwrap();
 }
@@ -77,14 +77,14 @@ fn user(name: &str) -> Holder {
     }
 }
 
-async fn listen(identity: Identity, callers: Callers) -> (Uri, ReceiverStream<std::io::Result<Accepted>>) {
+async fn listen(identity: Identity, callers: Callers) -> (Uri, ReceiverStream<std::io::Result<AcceptedConnection>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     (address.parse().unwrap(), accept(listener, identity, callers))
 }
 
 /// Whether the handshake succeeds from the client's point of view.
-async fn dials(identity: Identity, address: &Uri) -> bool {
+async fn connects(identity: Identity, address: &Uri) -> bool {
     Connector::new(HttpConnector::new(), identity)
         .call(address.clone())
         .await
@@ -92,36 +92,36 @@ async fn dials(identity: Identity, address: &Uri) -> bool {
 }
 
 #[tokio::test]
-async fn nodes_know_each_other_and_a_port_for_nodes_takes_nobody_else() {
+async fn peer_port_accepts_only_cluster_nodes() {
     let ours = Cluster::new("ours");
     let (address, mut accepted) = listen(ours.identity(&node("n-1")), Callers::Nodes).await;
     let own = Cluster::new("theirs");
     assert!(
-        !dials(own.identity(&node("n-2")), &address).await,
+        !connects(own.identity(&node("n-2")), &address).await,
         "it does not trust the server"
     );
     // In TLS 1.3, the client finishes before the server validates its certificate.
-    dials(ours.identity(&user("ada")), &address).await;
-    dials(open(&ours.path("ca.crt"), None), &address).await;
-    assert!(dials(ours.identity(&node("n-2")), &address).await);
+    connects(ours.identity(&user("ada")), &address).await;
+    connects(open(&ours.path("ca.crt"), None), &address).await;
+    assert!(connects(ours.identity(&node("n-2")), &address).await);
     let first = accepted.next().await.unwrap().unwrap();
-    assert_eq!(first.arrived.subject.unwrap().holder, node("n-2"));
+    assert_eq!(first.info.subject.unwrap().holder, node("n-2"));
 }
 
 #[tokio::test]
-async fn a_port_for_all_knows_users_by_their_certificates() {
+async fn client_port_identifies_users_by_certificate() {
     let ours = Cluster::new("ours");
     let (address, mut accepted) = listen(ours.identity(&node("n-1")), Callers::All).await;
-    assert!(dials(ours.identity(&user("ada")), &address).await);
-    let subject = accepted.next().await.unwrap().unwrap().arrived.subject.unwrap();
+    assert!(connects(ours.identity(&user("ada")), &address).await);
+    let subject = accepted.next().await.unwrap().unwrap().info.subject.unwrap();
     let Subject { cluster, holder, .. } = (*subject).clone();
     assert_eq!((cluster.as_str(), holder), ("ours", user("ada")));
-    assert!(dials(open(&ours.path("ca.crt"), None), &address).await);
-    assert!(accepted.next().await.unwrap().unwrap().arrived.subject.is_none());
+    assert!(connects(open(&ours.path("ca.crt"), None), &address).await);
+    assert!(accepted.next().await.unwrap().unwrap().info.subject.is_none());
 }
 
 /// Whether a client limited to TLS 1.2 can connect.
-#[allow(
+#[check_size(
     deprecated,
     reason = "a legacy client does not support current algorithms either"
 )]
@@ -141,36 +141,36 @@ async fn old_client_connects(ca: &Path, address: &Uri) -> bool {
 }
 
 #[tokio::test]
-async fn old_clients_are_taken_only_where_somebody_asks_for_that_and_never_among_nodes() {
+async fn tls12_is_opt_in_and_never_allowed_between_nodes() {
     let ours = Cluster::new("ours");
     let (ca, own) = (ours.path("ca.crt"), Some(ours.sign(&node("n-1"))));
-    for (oldest, callers, is_taken) in [
-        (Oldest::Tls13, Callers::All, false),
-        (Oldest::Tls12, Callers::All, true),
-        (Oldest::Tls12, Callers::Nodes, false),
+    for (min_version, callers, is_accepted) in [
+        (MinTlsVersion::Tls13, Callers::All, false),
+        (MinTlsVersion::Tls12, Callers::All, true),
+        (MinTlsVersion::Tls12, Callers::Nodes, false),
     ] {
         let files = Files {
             ca: ca.clone(),
             own: own.clone(),
         };
-        let (address, _accepted) = listen(Identity::open_for(files, oldest).unwrap(), callers).await;
+        let (address, _accepted) = listen(Identity::open_for(files, min_version).unwrap(), callers).await;
         assert_eq!(
             old_client_connects(&ca, &address).await,
-            is_taken,
-            "{oldest:?} {callers:?}"
+            is_accepted,
+            "{min_version:?} {callers:?}"
         );
     }
 }
 
 #[tokio::test]
-async fn a_user_cannot_pass_for_a_node_that_answers() {
+async fn user_certificate_cannot_impersonate_a_server() {
     let ours = Cluster::new("ours");
     let (address, _accepted) = listen(ours.identity(&user("eve")), Callers::All).await;
-    assert!(!dials(open(&ours.path("ca.crt"), None), &address).await);
+    assert!(!connects(open(&ours.path("ca.crt"), None), &address).await);
 }
 
 #[tokio::test]
-async fn changed_files_are_used_once_they_fit_together() {
+async fn changed_files_are_reloaded_once_they_match() {
     let ours = Cluster::new("ours");
     let identity = ours.identity(&node("n-1"));
     let name = || identity.subject().unwrap().holder;
@@ -187,26 +187,26 @@ async fn changed_files_are_used_once_they_fit_together() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_authority_is_not_used_and_one_that_has_ended_is() {
+async fn untrusted_certificate_fails_to_load_but_expired_one_loads() {
     let (ours, theirs) = (Cluster::new("ours"), Cluster::new("ours"));
     let own = Some(theirs.sign(&node("n-1")));
     let ca = ours.path("ca.crt");
-    let refused = Identity::open(Files { ca, own }).unwrap_err().to_string();
+    let error = Identity::open(Files { ca, own }).unwrap_err().to_string();
     assert!(
-        refused.contains("own.crt") && refused.contains("ca.crt"),
-        "{refused}"
+        error.contains("own.crt") && error.contains("ca.crt"),
+        "{error}"
     );
 
     let files = (ours.path("own.crt"), ours.path("own.key"));
-    let ended = ours.authority.sign(&node("n-1"), &[], Duration::ZERO);
-    write(&files, &ended.unwrap());
+    let expired = ours.authority.sign(&node("n-1"), &[], Duration::ZERO);
+    write(&files, &expired.unwrap());
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     loop {
         let identity = open(&ours.path("ca.crt"), Some(files.clone()));
         let subject = identity.subject().unwrap();
         assert_eq!(subject.holder, node("n-1"));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        if now.as_secs() > subject.ends_at.unsigned_abs() {
+        if now.as_secs() > subject.expires_at.unsigned_abs() {
             return;
         }
         ticks.tick().await;
@@ -214,13 +214,13 @@ async fn a_certificate_of_another_authority_is_not_used_and_one_that_has_ended_i
 }
 
 #[test]
-fn a_certificate_says_at_which_hosts_it_is_good() {
+fn certificate_is_valid_only_for_its_hosts() {
     let ours = Cluster::new("ours");
     let hosts = ["10.0.0.1", "::1", "covey-1.example.org"].map(str::to_owned);
     let files = (ours.path("own.crt"), ours.path("own.key"));
-    write(&files, &ours.authority.sign(&node("n-1"), &hosts, LIFE).unwrap());
+    write(&files, &ours.authority.sign(&node("n-1"), &hosts, VALIDITY).unwrap());
     let identity = open(&ours.path("ca.crt"), Some(files));
-    for (host, is_named) in [
+    for (host, is_valid) in [
         ("10.0.0.1", true),
         ("[::1]", true),
         ("covey-1.example.org", true),
@@ -228,21 +228,21 @@ fn a_certificate_says_at_which_hosts_it_is_good() {
         ("covey-1", false),
         ("", false),
     ] {
-        assert_eq!(identity.names(host), is_named, "{host}");
+        assert_eq!(identity.names(host), is_valid, "{host}");
     }
     assert!(!open(&ours.path("ca.crt"), None).names("10.0.0.1"));
 }
 
 #[test]
-fn what_could_be_read_as_another_name_is_refused() {
+fn ambiguous_names_are_rejected() {
     let ours = Cluster::new("ours");
     for name in ["", "a/b", "a b", "ü", &"n".repeat(64)] {
-        assert!(ours.authority.sign(&node(name), &[], LIFE).is_err(), "{name}");
+        assert!(ours.authority.sign(&node(name), &[], VALIDITY).is_err(), "{name}");
     }
     assert!(
         ours.authority
-            .sign(&node("n"), &["a host".to_owned()], LIFE)
+            .sign(&node("n"), &["a host".to_owned()], VALIDITY)
             .is_err()
     );
-    assert!(Authority::create("a/b", LIFE).is_err());
+    assert!(CertificateAuthority::create("a/b", VALIDITY).is_err());
 }

@@ -4,29 +4,29 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use covey_tls::{Authority, Callers, Files, Holder, HttpsResource, Identity, accept};
+use covey_tls::{CertificateAuthority, Callers, Files, Holder, HttpsResource, Identity, accept};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_stream::StreamExt as _;
 
-const LIFE: Duration = Duration::from_secs(3_600);
+const VALIDITY: Duration = Duration::from_secs(3_600);
 const BYTES_MAX: usize = 1_000;
 
 /// A server that returns a fixed response and keeps the connection open.
 struct Server {
-    folder: TempDir,
+    directory: TempDir,
     port: u16,
 }
 
 impl Server {
-    async fn that_answers(answer: String) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let ca = Authority::create("provider", LIFE).unwrap();
-        let authority = Authority::open(&ca.certificate, &ca.key).unwrap();
+    async fn with_response(response: String) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let ca = CertificateAuthority::create("provider", VALIDITY).unwrap();
+        let authority = CertificateAuthority::open(&ca.certificate, &ca.key).unwrap();
         let holder = Holder::Node("provider".to_owned());
-        let own = authority.sign(&holder, &["127.0.0.1".to_owned()], LIFE).unwrap();
-        let [ca_path, certificate, key] = ["ca.crt", "crt", "key"].map(|name| folder.path().join(name));
+        let own = authority.sign(&holder, &["127.0.0.1".to_owned()], VALIDITY).unwrap();
+        let [ca_path, certificate, key] = ["ca.crt", "crt", "key"].map(|name| directory.path().join(name));
         fs::write(&ca_path, ca.certificate).unwrap();
         fs::write(&certificate, own.certificate).unwrap();
         fs::write(&key, own.key).unwrap();
@@ -43,16 +43,16 @@ impl Server {
                     request.push(connection.stream.read_u8().await.unwrap());
                 }
                 assert!(request.starts_with(b"GET /keys?v=1 HTTP/1.1\r\n"));
-                connection.stream.write_all(answer.as_bytes()).await.unwrap();
+                connection.stream.write_all(response.as_bytes()).await.unwrap();
                 connection.stream.flush().await.unwrap();
                 open.push(connection);
             }
         });
-        Self { folder, port }
+        Self { directory, port }
     }
 
     fn ca(&self) -> PathBuf {
-        self.folder.path().join("ca.crt")
+        self.directory.path().join("ca.crt")
     }
 
     async fn read(&self, ca: PathBuf) -> Result<Vec<u8>, String> {
@@ -63,7 +63,7 @@ impl Server {
     }
 }
 
-fn answer(status: &str, body: &str) -> String {
+fn http_response(status: &str, body: &str) -> String {
     format!(
         "HTTP/1.1 {status}\r\nLocation: http://127.0.0.1/\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
@@ -71,18 +71,18 @@ fn answer(status: &str, body: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_document_comes_whole_or_with_the_reason_why_not() {
-    let server = Server::that_answers(answer("200 OK", "{}")).await;
+async fn fetch_returns_complete_document_or_error() {
+    let server = Server::with_response(http_response("200 OK", "{}")).await;
     assert_eq!(server.read(server.ca()).await.unwrap(), b"{}");
-    let other = Server::that_answers(String::new()).await;
-    let refused = server.read(other.ca()).await.unwrap_err();
-    assert!(refused.contains("certificate"), "{refused}");
+    let other = Server::with_response(String::new()).await;
+    let error = server.read(other.ca()).await.unwrap_err();
+    assert!(error.contains("certificate"), "{error}");
 
-    for (answer, told) in [
-        (answer("302 Found", ""), "redirections are not followed"),
-        (answer("404 Not Found", ""), "404"),
+    for (response, expected) in [
+        (http_response("302 Found", ""), "redirections are not followed"),
+        (http_response("404 Not Found", ""), "404"),
         (
-            answer("200 OK", &"x".repeat(BYTES_MAX + 1)),
+            http_response("200 OK", &"x".repeat(BYTES_MAX + 1)),
             "length limit exceeded",
         ),
         (
@@ -91,14 +91,14 @@ async fn a_document_comes_whole_or_with_the_reason_why_not() {
         ),
         ("nonsense\r\n\r\n".to_owned(), "invalid HTTP"),
     ] {
-        let server = Server::that_answers(answer).await;
-        let refused = server.read(server.ca()).await.unwrap_err();
-        assert!(refused.contains(told), "{refused}");
+        let server = Server::with_response(response).await;
+        let error = server.read(server.ca()).await.unwrap_err();
+        assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
-fn only_https_addresses_of_a_host_are_taken() {
+fn only_https_urls_with_a_host_are_accepted() {
     for address in [
         "http://id.example.org/keys",
         "file:///etc/passwd",
@@ -107,10 +107,10 @@ fn only_https_addresses_of_a_host_are_taken() {
         "/keys",
         "",
     ] {
-        let refused = HttpsResource::new(address, None).unwrap_err().to_string();
-        assert!(refused.contains(address), "{refused}");
+        let error = HttpsResource::new(address, None).unwrap_err().to_string();
+        assert!(error.contains(address), "{error}");
     }
-    let refused = HttpsResource::new("https://ada:secret@id.example.org/keys", None).unwrap_err();
-    assert!(!refused.to_string().contains("secret"), "{refused}");
+    let error = HttpsResource::new("https://ada:secret@id.example.org/keys", None).unwrap_err();
+    assert!(!error.to_string().contains("secret"), "{error}");
     assert!(HttpsResource::new("https://id.example.org/keys", None).is_ok());
 }

@@ -19,10 +19,10 @@ pub fn built_in() -> &'static [Role] {
 }
 
 /// Whether a job token may hold a permission. It gets the scientist's, except on jobs, so it cannot extend its own access.
-pub(super) fn is_for_jobs(action: Action, object: &Object) -> bool {
+pub(super) fn is_allowed_for_jobs(action: Action, object: &Object) -> bool {
     let scientist = built_in().iter().filter(|role| role.name == SCIENTIST);
     let mut grants = scientist.flat_map(|role| &role.grants);
-    object.kind != ObjectKind::Job && grants.any(|grant| grant.gives(action, object))
+    object.kind != ObjectKind::Job && grants.any(|grant| grant.permits(action, object))
 }
 
 fn roles() -> Vec<Role> {

@@ -4,7 +4,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use super::{Role, RoleBinding, TokenSpec};
-use crate::audit::AUDIT_KEPT_MICROS;
+use crate::audit::AUDIT_RETENTION_MICROS;
 use crate::id::Timestamp;
 
 /// Cluster-wide access settings.
@@ -23,7 +23,7 @@ impl Default for AccessSettings {
     fn default() -> Self {
         Self {
             authentication: false,
-            audit_kept_micros: AUDIT_KEPT_MICROS,
+            audit_kept_micros: AUDIT_RETENTION_MICROS,
         }
     }
 }

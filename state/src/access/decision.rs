@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::built_in::is_for_jobs;
+use super::built_in::is_allowed_for_jobs;
 use super::{Action, Limits, Object, Role, RoleBinding, Subject, built_in};
 use crate::key::Key;
 use crate::record::Record;
@@ -81,7 +81,7 @@ pub struct Principal {
 pub struct Rules {
     roles: BTreeMap<String, Role>,
     /// Role and binding, for each subject.
-    bound: BTreeMap<Subject, BTreeSet<(String, String)>>,
+    bindings_by_subject: BTreeMap<Subject, BTreeSet<(String, String)>>,
     /// Whether any role has limits.
     has_limits: bool,
 }
@@ -99,9 +99,9 @@ pub enum Verdict {
     /// No role of the principal allows it.
     Denied {
         /// The roles that the principal has.
-        has: BTreeSet<String>,
+        assigned_roles: BTreeSet<String>,
         /// The roles that would allow it.
-        needs: BTreeSet<String>,
+        sufficient_roles: BTreeSet<String>,
     },
     /// Job tokens never have this permission, regardless of role.
     NotForJobs,
@@ -129,12 +129,12 @@ impl fmt::Display for Verdict {
                 write!(f, "role `{role}` allows it, through binding `{binding}`")
             }
             Self::NotForJobs => f.write_str("a job token never allows it"),
-            Self::Denied { has, needs } => {
-                match has.is_empty() {
+            Self::Denied { assigned_roles, sufficient_roles } => {
+                match assigned_roles.is_empty() {
                     true => f.write_str("no role is bound to it")?,
-                    false => write!(f, "its roles do not allow it: {}", list(has))?,
+                    false => write!(f, "its roles do not allow it: {}", list(assigned_roles))?,
                 }
-                write!(f, "; these would: {}", list(needs))
+                write!(f, "; these would: {}", list(sufficient_roles))
             }
         }
     }
@@ -158,11 +158,11 @@ impl Rules {
         let mut rules = Self {
             has_limits: roles.values().any(|role| !role.limits.is_none()),
             roles,
-            bound: BTreeMap::new(),
+            bindings_by_subject: BTreeMap::new(),
         };
         for binding in bindings {
             for subject in binding.subjects {
-                let roles = rules.bound.entry(subject).or_default();
+                let roles = rules.bindings_by_subject.entry(subject).or_default();
                 roles.insert((binding.role.clone(), binding.name.clone()));
             }
         }
@@ -184,51 +184,51 @@ impl Rules {
     }
 
     /// Authorizes an action. It is denied unless a role allows it.
-    pub fn decide(&self, who: &Principal, action: Action, object: &Object) -> Verdict {
-        if who.method == Method::Job && !is_for_jobs(action, object) {
+    pub fn decide(&self, principal: &Principal, action: Action, object: &Object) -> Verdict {
+        if principal.method == Method::Job && !is_allowed_for_jobs(action, object) {
             return Verdict::NotForJobs;
         }
-        let allows = |role: &Role| role.grants.iter().any(|grant| grant.gives(action, object));
-        let has = self.roles_of(who);
-        let given = has
+        let allows = |role: &Role| role.grants.iter().any(|grant| grant.permits(action, object));
+        let assigned_roles = self.roles_of(principal);
+        let granted = assigned_roles
             .iter()
             .find(|(role, _)| self.roles.get(*role).is_some_and(allows));
-        if let Some((role, binding)) = given {
+        if let Some((role, binding)) = granted {
             return Verdict::Allowed {
                 role: (*role).to_owned(),
                 binding: binding.map(str::to_owned),
             };
         }
-        let needs = self.roles.values().filter(|role| allows(role));
+        let sufficient_roles = self.roles.values().filter(|role| allows(role));
         Verdict::Denied {
-            has: has.iter().map(|(role, _)| (*role).to_owned()).collect(),
-            needs: needs.map(|role| role.name.clone()).collect(),
+            assigned_roles: assigned_roles.iter().map(|(role, _)| (*role).to_owned()).collect(),
+            sufficient_roles: sufficient_roles.map(|role| role.name.clone()).collect(),
         }
     }
 
     /// A principal's limits: the most permissive among its roles.
-    pub fn limits(&self, who: &Principal) -> Limits {
+    pub fn limits(&self, principal: &Principal) -> Limits {
         if !self.has_limits {
             return Limits::default();
         }
-        let roles = self.roles_of(who).into_iter();
+        let roles = self.roles_of(principal).into_iter();
         let limits = roles.filter_map(|(role, _)| Some(self.roles.get(role)?.limits));
-        limits.reduce(Limits::or_more).unwrap_or_default()
+        limits.reduce(Limits::most_permissive).unwrap_or_default()
     }
 
     /// A principal's roles, each with its binding. A token has only its own role, since its name is not a user name.
-    pub fn roles_of<'a>(&'a self, who: &'a Principal) -> Vec<(&'a str, Option<&'a str>)> {
-        let own = who.role.as_deref().map(|role| (role, None));
-        let subjects: Vec<Subject> = match who.method {
+    pub fn roles_of<'a>(&'a self, principal: &'a Principal) -> Vec<(&'a str, Option<&'a str>)> {
+        let own = principal.role.as_deref().map(|role| (role, None));
+        let subjects: Vec<Subject> = match principal.method {
             Method::Certificate | Method::Jwt => {
-                let groups = who.groups.iter().cloned().map(Subject::Group);
-                groups.chain([Subject::User(who.name.clone())]).collect()
+                let groups = principal.groups.iter().cloned().map(Subject::Group);
+                groups.chain([Subject::User(principal.name.clone())]).collect()
             }
             Method::Claimed | Method::Token | Method::Node | Method::Job => Vec::new(),
         };
         let bound = subjects
             .iter()
-            .filter_map(|subject| self.bound.get(subject))
+            .filter_map(|subject| self.bindings_by_subject.get(subject))
             .flatten();
         let bound = bound.map(|(role, binding)| (role.as_str(), Some(binding.as_str())));
         own.into_iter().chain(bound).collect()

@@ -27,13 +27,13 @@ impl Limits {
 
     /// Combines the limits of two roles, taking the more permissive value of each.
     #[must_use]
-    pub fn or_more(self, other: Self) -> Self {
-        let more = |one: Option<u64>, other: Option<u64>| Some(one?.max(other?));
+    pub fn most_permissive(self, other: Self) -> Self {
+        let higher = |one: Option<u64>, other: Option<u64>| Some(one?.max(other?));
         Self {
-            requests_per_second: more(self.requests_per_second, other.requests_per_second),
-            bytes_per_second: more(self.bytes_per_second, other.bytes_per_second),
-            in_flight: more(self.in_flight, other.in_flight),
-            stored_rows: more(self.stored_rows, other.stored_rows),
+            requests_per_second: higher(self.requests_per_second, other.requests_per_second),
+            bytes_per_second: higher(self.bytes_per_second, other.bytes_per_second),
+            in_flight: higher(self.in_flight, other.in_flight),
+            stored_rows: higher(self.stored_rows, other.stored_rows),
         }
     }
 
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_roles_the_more_generous_counts_in_each_respect() {
+    fn combining_roles_takes_the_higher_value_of_each_limit() {
         let one = Limits {
             requests_per_second: Some(10),
             bytes_per_second: Some(1_000),
@@ -71,7 +71,7 @@ mod tests {
             stored_rows: Some(7),
             ..Limits::default()
         };
-        assert_eq!(one.or_more(other), both);
-        assert!(one.or_more(Limits::default()).is_none());
+        assert_eq!(one.most_permissive(other), both);
+        assert!(one.most_permissive(Limits::default()).is_none());
     }
 }

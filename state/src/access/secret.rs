@@ -8,7 +8,7 @@ use std::str::FromStr;
 use crate::id::Digest;
 
 /// The prefix of every secret, so that secret scanners can detect it.
-const START: &str = "covey_";
+const PREFIX: &str = "covey_";
 
 /// 32 random bytes. The cluster stores only their digest.
 #[derive(Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Secret {
 
     /// The string form: `covey_` followed by 64 hexadecimal digits.
     pub fn reveal(&self) -> String {
-        format!("{START}{}", hex::encode(self.0))
+        format!("{PREFIX}{}", hex::encode(self.0))
     }
 }
 
@@ -43,7 +43,7 @@ impl FromStr for Secret {
     /// Parses the output of [`Self::reveal`]. The error never includes the input.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut random = [0; 32];
-        let digits = text.strip_prefix(START).unwrap_or_default();
+        let digits = text.strip_prefix(PREFIX).unwrap_or_default();
         hex::decode_to_slice(digits, &mut random)
             .map(|()| Self(random))
             .map_err(|_| "a token is `covey_` and 64 hexadecimal digits")
@@ -55,15 +55,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_read_as_it_was_revealed_and_never_shown_otherwise() {
+    fn secret_round_trips_and_is_otherwise_redacted() {
         let secret = Secret::new([0xa7; 32]);
         let text = secret.reveal();
         assert_eq!(text.parse(), Ok(secret.clone()));
         assert_eq!(secret.digest(), Digest::of(&[0xa7; 32]));
         assert_eq!(format!("{secret:?}"), "Secret(..)");
-        for wrong in ["", "covey_", &text[6..], &text[..69], &format!("{text}0")] {
-            let told = wrong.parse::<Secret>().unwrap_err();
-            assert!(!told.contains("a7"), "{told}");
+        for invalid in ["", "covey_", &text[6..], &text[..69], &format!("{text}0")] {
+            let error = invalid.parse::<Secret>().unwrap_err();
+            assert!(!error.contains("a7"), "{error}");
         }
     }
 }

@@ -60,7 +60,7 @@ pub struct ApiToken {
 
 /// Why a token is no longer valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TokenEnd {
+pub enum TokenEndReason {
     /// It was revoked.
     Revoked,
     /// It was single-use and has been used.
@@ -69,7 +69,7 @@ pub enum TokenEnd {
     Expired,
 }
 
-impl TokenEnd {
+impl TokenEndReason {
     /// The status name, such as `expired`.
     pub const fn name(self) -> &'static str {
         match self {
@@ -90,11 +90,11 @@ impl ApiToken {
     }
 
     /// When and why it became invalid; `None` while it is valid.
-    pub fn ended(&self, now: Timestamp) -> Option<(Timestamp, TokenEnd)> {
-        let revoked = self.revoked_at.map(|at| (at, TokenEnd::Revoked));
+    pub fn ended(&self, now: Timestamp) -> Option<(Timestamp, TokenEndReason)> {
+        let revoked = self.revoked_at.map(|at| (at, TokenEndReason::Revoked));
         let spent = self.used_at.filter(|_| self.spec.once);
-        let expired = (self.spec.expires_at <= now).then_some((self.spec.expires_at, TokenEnd::Expired));
-        let ends = [revoked, spent.map(|at| (at, TokenEnd::Spent)), expired];
+        let expired = (self.spec.expires_at <= now).then_some((self.spec.expires_at, TokenEndReason::Expired));
+        let ends = [revoked, spent.map(|at| (at, TokenEndReason::Spent)), expired];
         ends.into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 }

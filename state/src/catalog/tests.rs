@@ -5,7 +5,7 @@ use crate::window::condition::from_text;
 use crate::window::{Function, HOUR};
 
 #[test]
-fn windows_tell_of_the_columns_that_they_use_and_counts_of_no_value() {
+fn windows_expose_their_columns_but_counts_expose_no_values() {
     let column = |name: &str, pii| Column {
         name: name.to_owned(),
         data_type: DataType::Float64,
@@ -31,15 +31,15 @@ fn windows_tell_of_the_columns_that_they_use_and_counts_of_no_value() {
         event_key: Vec::new(),
         annotations: Default::default(),
     };
-    let personal = |feature: &str| {
-        view.personal_columns(feature)
+    let pii_column = |feature: &str| {
+        view.pii_columns(feature)
             .next()
             .map(|column| column.name.as_str())
     };
-    for telling in ["income", "income_max_1h", "rich"] {
-        assert_eq!(personal(telling), Some("income"), "{telling}");
+    for sensitive in ["income", "income_max_1h", "rich"] {
+        assert_eq!(pii_column(sensitive), Some("income"), "{sensitive}");
     }
     for harmless in ["income_count_1h", "spent", "unknown"] {
-        assert_eq!(personal(harmless), None, "{harmless}");
+        assert_eq!(pii_column(harmless), None, "{harmless}");
     }
 }

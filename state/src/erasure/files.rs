@@ -1,7 +1,7 @@
 //! File liveness. A chunk referenced by a record is stored on every replica of that record's group; unreferenced chunks may be
 //! deleted.
 //!
-//! Invariant: scanning from each of [`places`] finds every record for which [`named_by`] returns a file.
+//! Invariant: scanning from each of [`scan_start_keys`] finds every record for which [`referenced_by`] returns a file.
 
 use crate::id::Timestamp;
 use crate::key::Key;
@@ -9,7 +9,7 @@ use crate::record::Record;
 use crate::registry::Artifact;
 
 /// The first possible key of each kind of record that references files.
-pub fn places() -> Vec<Key> {
+pub fn scan_start_keys() -> Vec<Key> {
     vec![
         Key::ModelVersion(String::new(), 0),
         Key::Dataset(String::new(), 0),
@@ -19,7 +19,7 @@ pub fn places() -> Vec<Key> {
 }
 
 /// The files that a record keeps alive.
-pub fn named_by(record: &Record) -> Vec<&Artifact> {
+pub fn referenced_by(record: &Record) -> Vec<&Artifact> {
     match erased_at(record) {
         // The record remains, but its files must be deleted.
         Some(_) => Vec::new(),

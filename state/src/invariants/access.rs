@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use crate::access::built_in;
-use crate::audit::{Checked, verify};
+use crate::audit::{AuditIntegrity, verify};
 use crate::id::Timestamp;
-use crate::invariants::hold;
+use crate::invariants::ensure;
 use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::{MemoryState, StateReader as _};
 
 /// Bindings and valid tokens reference existing roles.
-pub(super) fn given_roles_exist(view: &MemoryState) -> Result<(), String> {
+pub(super) fn assigned_roles_exist(view: &MemoryState) -> Result<(), String> {
     let declared = view.entries().filter_map(|(key, _)| match key {
         Key::Role(name) => Some(name.as_str()),
         _ => None,
@@ -29,7 +29,7 @@ pub(super) fn given_roles_exist(view: &MemoryState) -> Result<(), String> {
             Record::Token(token) if token.ended(now).is_none() => &token.spec.role,
             _ => continue,
         };
-        hold(roles.contains(role.as_str()), || {
+        ensure(roles.contains(role.as_str()), || {
             format!("{key:?} assigns role {role}, which does not exist")
         })?;
     }
@@ -41,7 +41,7 @@ pub(super) fn secrets_are_unique(view: &MemoryState) -> Result<(), String> {
     let mut secrets = BTreeSet::new();
     for (key, record) in view.entries() {
         if let Record::Token(token) = record {
-            hold(secrets.insert(token.spec.secret), || {
+            ensure(secrets.insert(token.spec.secret), || {
                 format!("{key:?} has the secret of another token")
             })?;
         }
@@ -50,10 +50,10 @@ pub(super) fn secrets_are_unique(view: &MemoryState) -> Result<(), String> {
 }
 
 /// Every audit record matches its seal, and none is missing.
-pub(super) fn the_trail_is_whole(view: &MemoryState) -> Result<(), String> {
+pub(super) fn audit_log_is_intact(view: &MemoryState) -> Result<(), String> {
     match verify(view) {
-        Ok((_, Checked::Whole)) => Ok(()),
-        Ok((_, Checked::Broken { number, reason })) => Err(format!("audit record {number}: {reason}")),
+        Ok((_, AuditIntegrity::Intact)) => Ok(()),
+        Ok((_, AuditIntegrity::Broken { number, reason })) => Err(format!("audit record {number}: {reason}")),
         Err(fault) => Err(fault.to_string()),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::InstalledView;
 use crate::invariants::cluster::cluster;
-use crate::invariants::hold;
+use crate::invariants::ensure;
 use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::MemoryState;
@@ -15,17 +15,17 @@ pub(super) fn view_ids_below_next(view: &MemoryState) -> Result<(), String> {
     let mut ids = BTreeSet::new();
     for (name, installed) in views(view) {
         for id in installed.ids() {
-            hold(id.get() < next, || {
+            ensure(id.get() < next, || {
                 format!("`{name}` is {id}, the next is {next}")
             })?;
-            hold(ids.insert(id), || format!("`{name}` shares {id}"))?;
+            ensure(ids.insert(id), || format!("`{name}` shares {id}"))?;
         }
     }
     Ok(())
 }
 
 /// A view's entity exists and has the join keys that the view has copied.
-pub(super) fn views_follow_their_entity(view: &MemoryState) -> Result<(), String> {
+pub(super) fn views_match_their_entity(view: &MemoryState) -> Result<(), String> {
     let mut entities = BTreeMap::new();
     let mut spans = BTreeMap::new();
     for (_, record) in view.entries() {
@@ -39,11 +39,11 @@ pub(super) fn views_follow_their_entity(view: &MemoryState) -> Result<(), String
     for (name, installed) in views(view) {
         let entity = entities.get(&installed.definition.entity);
         let keys = entity.map(|entity| &entity.join_keys);
-        hold(keys == Some(&installed.join_keys), || {
+        ensure(keys == Some(&installed.join_keys), || {
             format!("`{name}` and its entity have different join keys")
         })?;
         let span = entity.and_then(|entity| spans.get(&entity.namespace));
-        hold(span == Some(&installed.span), || {
+        ensure(span == Some(&installed.span), || {
             format!("`{name}` and its entity have different groups")
         })?;
     }
@@ -58,15 +58,15 @@ pub(super) fn services_list_features_that_exist(view: &MemoryState) -> Result<()
             continue;
         };
         for selection in &service.views {
-            let offered = views
+            let available = views
                 .get(&selection.view)
                 .map(|installed| installed.definition.feature_names());
-            let lost = selection
+            let missing = selection
                 .features
                 .iter()
-                .find(|feature| !offered.iter().flatten().any(|name| name == *feature));
-            hold(offered.is_some() && lost.is_none(), || {
-                format!("`{}` lists {lost:?} of view `{}`", service.name, selection.view)
+                .find(|feature| !available.iter().flatten().any(|name| name == *feature));
+            ensure(available.is_some() && missing.is_none(), || {
+                format!("`{}` lists {missing:?} of view `{}`", service.name, selection.view)
             })?;
         }
     }
@@ -74,21 +74,21 @@ pub(super) fn services_list_features_that_exist(view: &MemoryState) -> Result<()
 }
 
 /// A monitor's deployment and pipeline exist.
-pub(super) fn monitors_watch_what_exists(view: &MemoryState) -> Result<(), String> {
+pub(super) fn monitor_targets_exist(view: &MemoryState) -> Result<(), String> {
     let keys: BTreeSet<&Key> = view.entries().map(|(key, _)| key).collect();
     for (_, record) in view.entries() {
         let Record::Monitor(monitor) = record else {
             continue;
         };
-        let watches = keys.contains(&Key::Deployment(monitor.deployment.clone()));
-        hold(watches, || {
+        let has_deployment = keys.contains(&Key::Deployment(monitor.deployment.clone()));
+        ensure(has_deployment, || {
             format!("`{}` watches `{}`", monitor.name, monitor.deployment)
         })?;
-        let starts = monitor
+        let has_pipeline = monitor
             .pipeline
             .as_ref()
             .is_none_or(|name| keys.contains(&Key::Pipeline(name.clone())));
-        hold(starts, || {
+        ensure(has_pipeline, || {
             format!("`{}` starts {:?}", monitor.name, monitor.pipeline)
         })?;
     }
@@ -97,18 +97,18 @@ pub(super) fn monitors_watch_what_exists(view: &MemoryState) -> Result<(), Strin
 
 /// The recorded newest schema version of a view is the newest one that the group holds.
 pub(super) fn schema_head_is_newest(view: &MemoryState) -> Result<(), String> {
-    let mut known = BTreeMap::new();
+    let mut newest = BTreeMap::new();
     let mut heads = BTreeMap::new();
     for (key, record) in view.entries() {
         if let Key::Schema(id, version) = key {
-            known.insert(*id, u64::from(*version));
+            newest.insert(*id, u64::from(*version));
         }
         if let (Key::SchemaHead(id), Record::Number(version)) = (key, record) {
             heads.insert(*id, *version);
         }
     }
-    hold(known == heads, || {
-        format!("newest schemas {known:?}, heads {heads:?}")
+    ensure(newest == heads, || {
+        format!("newest schemas {newest:?}, heads {heads:?}")
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{GroupId, NodeId};
-use crate::invariants::hold;
+use crate::invariants::ensure;
 use crate::key::Key;
 use crate::record::Record;
 use crate::slot::Span;
@@ -15,7 +15,7 @@ pub(super) fn node_ids_below_next(view: &MemoryState) -> Result<(), String> {
     let next = cluster(view).map_or(0, |cluster| cluster.next_node);
     nodes(view)
         .keys()
-        .try_for_each(|id| hold(id.get() < next, || format!("{id} exists, the next is {next}")))
+        .try_for_each(|id| ensure(id.get() < next, || format!("{id} exists, the next is {next}")))
 }
 
 /// No two nodes share a peer address, removed nodes aside.
@@ -25,7 +25,7 @@ pub(super) fn peer_addresses_are_unique(view: &MemoryState) -> Result<(), String
         .values()
         .filter(|node| node.state != NodeState::Removed)
     {
-        hold(addresses.insert(&node.peer_addr), || {
+        ensure(addresses.insert(&node.peer_addr), || {
             format!("duplicate peer address {}", node.peer_addr)
         })?;
     }
@@ -33,21 +33,21 @@ pub(super) fn peer_addresses_are_unique(view: &MemoryState) -> Result<(), String
 }
 
 /// Group members exist and are not removed; the voter count is odd; no voter is a learner; the preferred leader is a voter.
-pub(super) fn placements_hold_present_nodes(view: &MemoryState) -> Result<(), String> {
+pub(super) fn placements_reference_existing_nodes(view: &MemoryState) -> Result<(), String> {
     let nodes = nodes(view);
     for (group, placement) in placements(view) {
         for id in placement.voters.iter().chain(&placement.learners) {
             let present = nodes.get(id).is_some_and(|node| node.state != NodeState::Removed);
-            hold(present, || format!("{group} includes missing node {id}"))?;
+            ensure(present, || format!("{group} includes missing node {id}"))?;
         }
-        hold(placement.voters.len() % 2 == 1, || {
+        ensure(placement.voters.len() % 2 == 1, || {
             format!("{group} has {} voters", placement.voters.len())
         })?;
-        hold(placement.voters.is_disjoint(&placement.learners), || {
+        ensure(placement.voters.is_disjoint(&placement.learners), || {
             format!("{group} has a voter that is also a learner")
         })?;
         let leader = placement.preferred_leader;
-        hold(
+        ensure(
             leader.is_none_or(|leader| placement.voters.contains(&leader)),
             || format!("{group} prefers leader {leader:?}, which is not a voter"),
         )?;
@@ -56,17 +56,17 @@ pub(super) fn placements_hold_present_nodes(view: &MemoryState) -> Result<(), St
 }
 
 /// A group that has not been created yet has one voter.
-pub(super) fn unmade_groups_have_one_voter(view: &MemoryState) -> Result<(), String> {
-    let mut unmade = placements(view).filter(|(_, placement)| !placement.is_made());
-    unmade.try_for_each(|(group, placement)| {
-        hold(placement.voters.len() == 1, || {
+pub(super) fn uncreated_groups_have_one_voter(view: &MemoryState) -> Result<(), String> {
+    let mut uncreated = placements(view).filter(|(_, placement)| !placement.is_created());
+    uncreated.try_for_each(|(group, placement)| {
+        ensure(placement.voters.len() == 1, || {
             format!("{group} is not created and has {} voters", placement.voters.len())
         })
     })
 }
 
 /// The spans of the namespaces cover all data groups without gaps or overlaps.
-pub(super) fn namespaces_share_out_the_groups(view: &MemoryState) -> Result<(), String> {
+pub(super) fn namespaces_partition_the_groups(view: &MemoryState) -> Result<(), String> {
     let Some(cluster) = cluster(view) else {
         return Ok(());
     };
@@ -79,12 +79,12 @@ pub(super) fn namespaces_share_out_the_groups(view: &MemoryState) -> Result<(), 
     spans.sort_by_key(|span| span.first);
     let mut next = 1;
     for span in spans {
-        hold(span.first == next, || {
+        ensure(span.first == next, || {
             format!("a span begins at {} and not at {next}", span.first)
         })?;
         next = span.end();
     }
-    hold(next == cluster.next_group, || {
+    ensure(next == cluster.next_group, || {
         format!("the last span ends before {next}")
     })
 }
@@ -93,29 +93,29 @@ pub(super) fn namespaces_share_out_the_groups(view: &MemoryState) -> Result<(), 
 pub(super) fn every_group_is_placed(view: &MemoryState) -> Result<(), String> {
     let groups = cluster(view).map_or(0, |cluster| cluster.next_group);
     let placed = placements(view).map(|(group, _)| group.get());
-    hold(placed.eq(0..groups), || {
+    ensure(placed.eq(0..groups), || {
         format!("not all {groups} groups are placed exactly once")
     })
 }
 
 /// A deployment has at most its desired number of replicas, all on existing nodes.
-pub(super) fn deployments_fit_their_replicas(view: &MemoryState) -> Result<(), String> {
+pub(super) fn deployments_respect_replica_count(view: &MemoryState) -> Result<(), String> {
     let nodes = nodes(view);
     for (key, record) in view.entries() {
         if let (Key::Deployment(name), Record::Deployment(deployment)) = (key, record) {
             let placed = deployment.placement.len();
-            hold(placed <= deployment.replicas() as usize, || {
+            ensure(placed <= deployment.replicas() as usize, || {
                 format!("{name} has {placed} replicas")
             })?;
-            let lost = deployment.placement.iter().find(|node| !nodes.contains_key(node));
-            hold(lost.is_none(), || format!("{name} has a replica on {lost:?}"))?;
+            let missing = deployment.placement.iter().find(|node| !nodes.contains_key(node));
+            ensure(missing.is_none(), || format!("{name} has a replica on {missing:?}"))?;
         }
     }
     Ok(())
 }
 
 /// A rollout is at a valid step, and neither its candidate nor a rolled-back version is the stable version.
-pub(super) fn a_rollout_has_two_versions(view: &MemoryState) -> Result<(), String> {
+pub(super) fn rollout_versions_are_distinct(view: &MemoryState) -> Result<(), String> {
     for (key, record) in view.entries() {
         let (Key::Deployment(name), Record::Deployment(deployment)) = (key, record) else {
             continue;
@@ -123,22 +123,22 @@ pub(super) fn a_rollout_has_two_versions(view: &MemoryState) -> Result<(), Strin
         let Some(progress) = &deployment.progress else {
             continue;
         };
-        hold(deployment.spec.rollout.is_some(), || {
+        ensure(deployment.spec.rollout.is_some(), || {
             format!("{name} has an undeclared rollout")
         })?;
         let others = [
-            progress.refused,
+            progress.rolled_back,
             progress.current.as_ref().map(|current| current.version),
         ];
-        hold(!others.contains(&Some(progress.stable)), || {
+        ensure(!others.contains(&Some(progress.stable)), || {
             format!(
                 "{name} has stable version {} as its candidate or rejected version",
                 progress.stable
             )
         })?;
         if let Some(current) = &progress.current {
-            let is_there = current.step.is_none() || current.step().is_some();
-            hold(is_there && progress.number > 0, || {
+            let step_exists = current.step.is_none() || current.step().is_some();
+            ensure(step_exists && progress.number > 0, || {
                 format!(
                     "{name} is at step {:?} of rollout {}",
                     current.step, progress.number

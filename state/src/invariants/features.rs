@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
-use crate::invariants::hold;
+use crate::invariants::ensure;
 use crate::key::Key;
 use crate::read::event_of;
 use crate::record::Record;
@@ -14,7 +14,7 @@ use crate::state_reader::MemoryState;
 use crate::tile::{ColumnTile, Details, Layout, Squares, Tile};
 use crate::window::Hop;
 
-type TilePlace<'a> = (&'a EntityKey, ViewId, Hop, Timestamp);
+type TileKey<'a> = (&'a EntityKey, ViewId, Hop, Timestamp);
 
 /// An entity's current row in a view is the newest of its history, and every entity with history has a current row.
 pub(super) fn latest_is_newest_history(view: &MemoryState) -> Result<(), String> {
@@ -25,13 +25,13 @@ pub(super) fn latest_is_newest_history(view: &MemoryState) -> Result<(), String>
             latest.insert((entity, *id), row);
         }
         if let (Key::History(entity, id, version), Record::Row(row)) = (key, record) {
-            hold(version.0 == row.version(), || {
+            ensure(version.0 == row.version(), || {
                 format!("row {:?} is stored under {:?}", row.version(), version.0)
             })?;
             newest.entry((entity, *id)).or_insert(row);
         }
     }
-    hold(latest == newest, || {
+    ensure(latest == newest, || {
         format!("current rows {latest:?}, newest of history {newest:?}")
     })
 }
@@ -39,15 +39,15 @@ pub(super) fn latest_is_newest_history(view: &MemoryState) -> Result<(), String>
 /// Every tile has the values computed from the rows of its hop, and every hop with rows has a tile.
 pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
     let heads = heads(view);
-    let mut counted: BTreeMap<TilePlace<'_>, Tile> = BTreeMap::new();
-    let mut stored: BTreeMap<TilePlace<'_>, &Tile> = BTreeMap::new();
+    let mut expected: BTreeMap<TileKey<'_>, Tile> = BTreeMap::new();
+    let mut stored: BTreeMap<TileKey<'_>, &Tile> = BTreeMap::new();
     for (key, record) in view.entries() {
         if let (Key::History(entity, id, _), Record::Row(row)) = (key, record) {
             let Some(head) = heads.get(id) else { continue };
             let layout = Layout::of(&head.definition);
             for hop in head.definition.hops() {
-                let place = (entity, *id, hop, row.event_time.floor_to(hop.micros()));
-                let tile = counted.entry(place).or_insert_with(|| Tile::empty(&layout));
+                let tile_key = (entity, *id, hop, row.event_time.floor_to(hop.micros()));
+                let tile = expected.entry(tile_key).or_insert_with(|| Tile::empty(&layout));
                 tile.observe(row, &layout);
             }
         }
@@ -61,16 +61,16 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
     }
     // A tile without rows only records when the last event in it was replaced or deleted.
     stored.retain(|_, tile| tile.rows > 0);
-    hold(counted.keys().eq(stored.keys()), || {
+    ensure(expected.keys().eq(stored.keys()), || {
         "hops with rows do not match hops with tiles".to_owned()
     })?;
-    for ((place, counted), stored) in counted.iter().zip(stored.values()) {
+    for ((tile_key, expected), stored) in expected.iter().zip(stored.values()) {
         let has_versions = heads
-            .get(&place.1)
+            .get(&tile_key.1)
             .is_some_and(|head| !head.definition.event_key.is_empty());
-        let is_as_new = counted.through == stored.through || has_versions && counted.through < stored.through;
-        hold(is_as_new && yields_the_same(counted, stored), || {
-            format!("tile {place:?} holds {stored:?}, not {counted:?}")
+        let is_up_to_date = expected.through == stored.through || has_versions && expected.through < stored.through;
+        ensure(is_up_to_date && tiles_match(expected, stored), || {
+            format!("tile {tile_key:?} holds {stored:?}, not {expected:?}")
         })?;
     }
     Ok(())
@@ -90,25 +90,25 @@ pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
         };
         let event = event_of(row, &event).ok_or_else(|| format!("row {version:?} has no event key"))?;
         let before = in_history.insert((entity, *id, event), version.0);
-        hold(before.is_none(), || {
+        ensure(before.is_none(), || {
             format!("{version:?} and {before:?} are versions of the same event")
         })?;
     }
-    let mut in_force = BTreeMap::new();
+    let mut current = BTreeMap::new();
     for (key, record) in view.entries() {
         if let (Key::Event(entity, id, event), Record::Event(versions)) = (key, record)
-            && let Some(version) = versions.in_force().filter(|version| !version.deleted)
+            && let Some(version) = versions.current().filter(|version| !version.deleted)
         {
-            in_force.insert((entity, *id, event.clone()), version.row);
+            current.insert((entity, *id, event.clone()), version.row);
         }
     }
-    hold(in_history == in_force, || {
-        format!("history has {in_history:?}, current versions are {in_force:?}")
+    ensure(in_history == current, || {
+        format!("history has {in_history:?}, current versions are {current:?}")
     })
 }
 
 /// Whether a stored tile has the values of a computed one. It may lack columns that were first aggregated after it was stored.
-fn yields_the_same(counted: &Tile, stored: &Tile) -> bool {
+fn tiles_match(expected: &Tile, stored: &Tile) -> bool {
     let values = |column: &ColumnTile| {
         let bits = |number: Option<f64>| number.map(f64::to_bits);
         let last = column.last.map(|(version, number)| (version, number.to_bits()));
@@ -120,17 +120,17 @@ fn yields_the_same(counted: &Tile, stored: &Tile) -> bool {
             last,
         )
     };
-    let mut columns = counted.columns.iter().zip(&stored.columns);
+    let mut columns = expected.columns.iter().zip(&stored.columns);
     let same_columns = columns.all(|(a, b)| values(a) == values(b));
-    counted.rows == stored.rows && same_columns && yield_the_same(&counted.details, &stored.details)
+    expected.rows == stored.rows && same_columns && details_match(&expected.details, &stored.details)
 }
 
 /// Compares the state that only some aggregate functions need.
-fn yield_the_same(counted: &Details, stored: &Details) -> bool {
+fn details_match(expected: &Details, stored: &Details) -> bool {
     let variance = |squares: &Squares| squares.variance().map(f64::to_bits);
-    let mut squares = counted.squares.iter().zip(&stored.squares);
-    let mut distinct = counted.distinct.iter().zip(&stored.distinct);
-    let mut ranked = counted.ranked.iter().zip(&stored.ranked);
+    let mut squares = expected.squares.iter().zip(&stored.squares);
+    let mut distinct = expected.distinct.iter().zip(&stored.distinct);
+    let mut ranked = expected.ranked.iter().zip(&stored.ranked);
     squares.all(|(a, b)| variance(a) == variance(b))
         && distinct.all(|(a, b)| a == b)
         && ranked.all(|(a, b)| a == b)

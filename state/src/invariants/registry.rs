@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::invariants::hold;
+use crate::invariants::ensure;
 use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::MemoryState;
@@ -24,7 +24,7 @@ pub(super) fn alias_points_to_a_version(view: &MemoryState) -> Result<(), String
             let exists = current
                 .version
                 .is_some_and(|number| versions.contains(&(model, number)));
-            hold(exists, || {
+            ensure(exists, || {
                 format!("{model}@{alias} points to {:?}", current.version)
             })?;
         }
@@ -45,7 +45,7 @@ pub(super) fn alias_history_ends_at_the_alias(view: &MemoryState) -> Result<(), 
         }
         if let Key::AliasMove(model, alias, index) = key {
             let before = ends.insert((model, alias), moved.version).flatten();
-            hold(before == moved.previous, || {
+            ensure(before == moved.previous, || {
                 format!(
                     "move {index} of {model}@{alias} starts at {:?}, expected {before:?}",
                     moved.previous
@@ -54,7 +54,7 @@ pub(super) fn alias_history_ends_at_the_alias(view: &MemoryState) -> Result<(), 
         }
     }
     ends.retain(|_, version| version.is_some());
-    hold(ends == current, || {
+    ensure(ends == current, || {
         format!("aliases {current:?}, ends of their histories {ends:?}")
     })
 }
@@ -66,13 +66,13 @@ pub(super) fn versions_count_from_one(view: &MemoryState) -> Result<(), String> 
     for (key, _) in view.entries() {
         if let Key::ModelVersion(model, number) = key {
             let before = versions.insert(model, *number).unwrap_or(0);
-            hold(*number == before + 1, || {
+            ensure(*number == before + 1, || {
                 format!("{model}/{number} comes after {before}")
             })?;
         }
         if let Key::Dataset(dataset, number) = key {
             let before = datasets.insert(dataset, *number).unwrap_or(0);
-            hold(*number == before + 1, || {
+            ensure(*number == before + 1, || {
                 format!("dataset {dataset}/{number} comes after {before}")
             })?;
         }
@@ -80,7 +80,7 @@ pub(super) fn versions_count_from_one(view: &MemoryState) -> Result<(), String> 
     for (_, record) in view.entries() {
         if let Record::Model(model) = record {
             let newest = versions.get(&model.name).copied().unwrap_or(0);
-            hold(model.next_version == newest + 1, || {
+            ensure(model.next_version == newest + 1, || {
                 format!(
                     "{} has {newest} versions, the next is {}",
                     model.name, model.next_version

@@ -3,41 +3,41 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::GroupClock;
-use crate::due::Due;
-use crate::invariants::hold;
+use crate::expiry::Expiry;
+use crate::invariants::ensure;
 use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::MemoryState;
 
 /// Every request has at most one cached response, which is scheduled for deletion.
-pub(super) fn one_answer_per_request(view: &MemoryState) -> Result<(), String> {
-    let (mut answered, mut due) = (BTreeMap::new(), BTreeMap::new());
+pub(super) fn one_response_per_request(view: &MemoryState) -> Result<(), String> {
+    let (mut responses, mut due) = (BTreeMap::new(), BTreeMap::new());
     let (mut spans, mut due_spans) = (BTreeSet::new(), BTreeSet::new());
-    let mut once = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for (key, record) in view.entries() {
         match (key, record) {
-            (Key::Request(id), Record::Request(remembered)) => {
-                answered.insert(id, remembered.at);
+            (Key::Request(id), Record::Request(cached)) => {
+                responses.insert(id, cached.at);
             }
             (Key::RequestAge(at, id), _) => {
-                hold(due.insert(id, *at).is_none(), || {
+                ensure(due.insert(id, *at).is_none(), || {
                     format!("request {id} is scheduled to expire twice")
                 })?;
             }
             (Key::Answer(span, id), _) => {
-                hold(once.insert(id), || format!("request {id} has two responses"))?;
+                ensure(seen.insert(id), || format!("request {id} has two responses"))?;
                 spans.insert(*span);
             }
-            (Key::Due(_, Due::Answers(span)), _) => {
+            (Key::Due(_, Expiry::Answers(span)), _) => {
                 due_spans.insert(*span);
             }
             (_, _) => {}
         }
     }
-    hold(answered == due, || {
-        format!("responses {answered:?} do not match scheduled deletions {due:?}")
+    ensure(responses == due, || {
+        format!("responses {responses:?} do not match scheduled deletions {due:?}")
     })?;
-    hold(spans.is_subset(&due_spans), || {
+    ensure(spans.is_subset(&due_spans), || {
         format!("response buckets {spans:?} exist, {due_spans:?} are scheduled for deletion")
     })
 }
@@ -48,11 +48,11 @@ pub(super) fn clock_is_not_behind(view: &MemoryState) -> Result<(), String> {
     for (key, record) in view.entries() {
         match key {
             Key::Clock => clock = GroupClock::try_from(record.clone()).map_err(|error| error.to_string())?,
-            Key::RequestAge(at, id) | Key::Answer(at, id) => hold(clock.now >= *at, || {
+            Key::RequestAge(at, id) | Key::Answer(at, id) => ensure(clock.now >= *at, || {
                 format!("request {id} is at {at:?}, the clock is {clock:?}")
             })?,
-            Key::Due(at, what) => hold(clock.next_due <= *at, || {
-                format!("{what:?} is due at {at:?}, the clock is {clock:?}")
+            Key::Due(at, deletion) => ensure(clock.next_due <= *at, || {
+                format!("{deletion:?} is due at {at:?}, the clock is {clock:?}")
             })?,
             _ => {}
         }

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::invariants::hold;
+use crate::invariants::ensure;
 use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::MemoryState;
-use crate::tracking::{Experiment, Indexed, Point, Run, RunCounts, RunPart};
+use crate::tracking::{Experiment, IndexValue, Point, Run, RunCounts, RunPart};
 
 /// Every experiment except the default is indexed by name, and no index entry dangles.
-pub(super) fn experiments_have_their_names(view: &MemoryState) -> Result<(), String> {
+pub(super) fn experiments_are_indexed_by_name(view: &MemoryState) -> Result<(), String> {
     let (mut named, mut names) = (BTreeMap::new(), BTreeMap::new());
     for (key, record) in view.entries() {
         match (key, record) {
@@ -20,7 +20,7 @@ pub(super) fn experiments_have_their_names(view: &MemoryState) -> Result<(), Str
             (_, _) => {}
         }
     }
-    hold(named == names, || {
+    ensure(named == names, || {
         format!("experiments {named:?}, names {names:?}")
     })
 }
@@ -35,17 +35,17 @@ fn runs(view: &MemoryState) -> impl Iterator<Item = &Run> {
 }
 
 /// A run's counts match its parts.
-pub(super) fn runs_count_their_parts(view: &MemoryState) -> Result<(), String> {
+pub(super) fn run_counts_match_parts(view: &MemoryState) -> Result<(), String> {
     let mut counted: BTreeMap<&String, RunCounts> = BTreeMap::new();
     for (key, _) in view.entries() {
-        let Some((run, count)) = counted_by(key) else {
+        let Some((run, count)) = counter_for(key) else {
             continue;
         };
         *count(counted.entry(run).or_default()) += 1;
     }
     for run in runs(view) {
         let counts = counted.get(&run.id).copied().unwrap_or_default();
-        hold(counts == run.counts, || {
+        ensure(counts == run.counts, || {
             format!("{}: {counts:?}, recorded {:?}", run.id, run.counts)
         })?;
     }
@@ -55,7 +55,7 @@ pub(super) fn runs_count_their_parts(view: &MemoryState) -> Result<(), String> {
 type Count = fn(&mut RunCounts) -> &mut u64;
 
 /// The run that a key belongs to, and the counter it contributes to.
-fn counted_by(key: &Key) -> Option<(&String, Count)> {
+fn counter_for(key: &Key) -> Option<(&String, Count)> {
     match key {
         Key::RunFile(run, _) => Some((run, |counts| &mut counts.files)),
         Key::RunPoint(run, ..) => Some((run, |counts| &mut counts.points)),
@@ -73,16 +73,16 @@ fn counted_by(key: &Key) -> Option<(&String, Count)> {
 }
 
 /// The search index matches the runs' parts exactly.
-pub(super) fn runs_are_found_by_their_parts(view: &MemoryState) -> Result<(), String> {
+pub(super) fn run_index_matches_parts(view: &MemoryState) -> Result<(), String> {
     let (mut parts, mut index) = (BTreeSet::new(), BTreeSet::new());
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::Run(id, _), Record::Run(run)) => {
-                parts.extend(Indexed::of_head(run).map(|indexed| (id, indexed)));
+                parts.extend(IndexValue::of_head(run).map(|indexed| (id, indexed)));
             }
             (Key::Run(id, part), record) => {
                 parts.extend(
-                    Indexed::of_part(part, record)
+                    IndexValue::of_part(part, record)
                         .into_iter()
                         .map(|indexed| (id, indexed)),
                 );
@@ -91,26 +91,26 @@ pub(super) fn runs_are_found_by_their_parts(view: &MemoryState) -> Result<(), St
             (_, _) => {}
         }
     }
-    let differs = parts.symmetric_difference(&index).next();
-    hold(differs.is_none(), || {
-        format!("{differs:?} is only in one of the index and the runs")
+    let difference = parts.symmetric_difference(&index).next();
+    ensure(difference.is_none(), || {
+        format!("{difference:?} is only in one of the index and the runs")
     })
 }
 
 /// A run reports the latest point of each metric.
 pub(super) fn metrics_show_their_newest_point(view: &MemoryState) -> Result<(), String> {
     let mut newest: BTreeMap<(&String, &String), &Point> = BTreeMap::new();
-    let mut shown = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     for (key, record) in view.entries() {
         match (key, record) {
             (Key::RunPoint(run, metric, _), Record::Point(point)) => {
                 let newer = newest.entry((run, metric)).or_insert(point);
-                if point.age() > newer.age() {
+                if point.recency() > newer.recency() {
                     *newer = point;
                 }
             }
             (Key::Run(run, RunPart::Metric(metric)), Record::Point(point)) => {
-                shown.insert((run, metric), point);
+                reported.insert((run, metric), point);
             }
             (_, _) => {}
         }
@@ -118,10 +118,10 @@ pub(super) fn metrics_show_their_newest_point(view: &MemoryState) -> Result<(), 
     for run in runs(view) {
         newest
             .iter()
-            .filter(|((of, _), _)| *of == &run.id)
-            .try_for_each(|(place, point)| {
-                hold(shown.get(place) == Some(point), || {
-                    format!("{place:?} shows {:?}, not {point:?}", shown.get(place))
+            .filter(|((run_id, _), _)| *run_id == &run.id)
+            .try_for_each(|(metric_key, point)| {
+                ensure(reported.get(metric_key) == Some(point), || {
+                    format!("{metric_key:?} shows {:?}, not {point:?}", reported.get(metric_key))
                 })
             })?;
     }

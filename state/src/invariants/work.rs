@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::invariants::hold;
+use crate::invariants::ensure;
 use crate::job::JobState;
 use crate::key::Key;
 use crate::record::Record;
@@ -14,17 +14,17 @@ pub(super) fn job_epochs(view: &MemoryState) -> Result<(), String> {
     for (_, record) in view.entries() {
         let Record::Job(job) = record else { continue };
         let id = &job.id;
-        hold(job.coordinator.is_some() == (job.epoch > 0), || {
+        ensure(job.coordinator.is_some() == (job.epoch > 0), || {
             format!("{id}: epoch {} and no node", job.epoch)
         })?;
-        let fits = match &job.state {
+        let is_valid = match &job.state {
             JobState::Pending => job.epoch == 0,
             JobState::Running | JobState::Succeeded { .. } | JobState::Failed { .. } => job.epoch > 0,
             JobState::Cancelled => true,
         };
-        hold(fits, || format!("{id}: {:?} in epoch {}", job.state, job.epoch))?;
+        ensure(is_valid, || format!("{id}: {:?} in epoch {}", job.state, job.epoch))?;
         let losses = if job.spec.is_training() { job.step } else { 0 };
-        hold(job.losses.len() as u64 == losses, || {
+        ensure(job.losses.len() as u64 == losses, || {
             format!("{id}: {} losses after {} steps", job.losses.len(), job.step)
         })?;
     }
@@ -41,10 +41,10 @@ pub(super) fn one_open_pipeline_run(view: &MemoryState) -> Result<(), String> {
         let (last, ended) = before
             .insert(name, (*number, run.stage.is_final()))
             .unwrap_or((number - 1, true));
-        hold(*number == last + 1, || {
+        ensure(*number == last + 1, || {
             format!("{name}: run {number} comes after run {last}")
         })?;
-        hold(ended, || {
+        ensure(ended, || {
             format!("{name}: run {last} is open although there is run {number}")
         })?;
     }
@@ -68,7 +68,7 @@ pub(super) fn open_work_is_indexed(view: &MemoryState) -> Result<(), String> {
             (_, _) => {}
         }
     }
-    hold(open == indexed, || {
+    ensure(open == indexed, || {
         format!("{open:?} is open, {indexed:?} is indexed")
     })
 }

@@ -8,18 +8,18 @@ use crate::topology::{Node, NodeState};
 
 /// A node's eligibility for replicas and leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stance {
+pub(super) enum Eligibility {
     /// Accepts replicas and leadership.
     Open,
     /// Draining or unresponsive: keeps its replicas, but accepts no more and does not lead.
-    Keeps,
+    Holding,
     /// Decommissioning or dead: sheds replicas if other nodes can take them. Serving-only nodes never get any.
-    Leaves,
+    Leaving,
 }
 
 /// The nodes that have not been removed.
 pub(super) struct Fleet<'a> {
-    nodes: BTreeMap<NodeId, (&'a Node, Stance)>,
+    nodes: BTreeMap<NodeId, (&'a Node, Eligibility)>,
     open: Vec<NodeId>,
 }
 
@@ -28,18 +28,18 @@ impl<'a> Fleet<'a> {
     pub(super) fn new(problem: &'a Problem) -> Self {
         let mut nodes = BTreeMap::new();
         for node in &problem.nodes {
-            let silent = problem.silent.contains(&node.id);
-            let stance = match node.state {
+            let is_unresponsive = problem.unresponsive.contains(&node.id);
+            let eligibility = match node.state {
                 NodeState::Removed => continue,
-                NodeState::Active | NodeState::Draining if node.serves_only => Stance::Leaves,
-                NodeState::Decommissioning => Stance::Leaves,
-                NodeState::Active | NodeState::Draining if problem.dead.contains(&node.id) => Stance::Leaves,
-                NodeState::Active if !silent => Stance::Open,
-                NodeState::Active | NodeState::Draining => Stance::Keeps,
+                NodeState::Active | NodeState::Draining if node.serves_only => Eligibility::Leaving,
+                NodeState::Decommissioning => Eligibility::Leaving,
+                NodeState::Active | NodeState::Draining if problem.dead.contains(&node.id) => Eligibility::Leaving,
+                NodeState::Active if !is_unresponsive => Eligibility::Open,
+                NodeState::Active | NodeState::Draining => Eligibility::Holding,
             };
-            nodes.insert(node.id, (node, stance));
+            nodes.insert(node.id, (node, eligibility));
         }
-        let is_open = |(_, (_, stance)): &(&NodeId, &(&Node, Stance))| *stance == Stance::Open;
+        let is_open = |(_, (_, eligibility)): &(&NodeId, &(&Node, Eligibility))| *eligibility == Eligibility::Open;
         let open = nodes.iter().filter(is_open).map(|(id, _)| *id).collect();
         Self { nodes, open }
     }
@@ -50,13 +50,13 @@ impl<'a> Fleet<'a> {
     }
 
     /// A node's eligibility, unless it has been removed.
-    pub(super) fn stance(&self, id: NodeId) -> Option<Stance> {
-        self.nodes.get(&id).map(|(_, stance)| *stance)
+    pub(super) fn eligibility(&self, id: NodeId) -> Option<Eligibility> {
+        self.nodes.get(&id).map(|(_, eligibility)| *eligibility)
     }
 
     /// Whether a node accepts replicas and leadership.
     pub(super) fn is_open(&self, id: NodeId) -> bool {
-        self.stance(id) == Some(Stance::Open)
+        self.eligibility(id) == Some(Eligibility::Open)
     }
 
     /// The nodes that accept replicas and leadership, in order.

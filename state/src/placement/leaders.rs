@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Group;
-use super::balance::is_worth_it;
-use super::fleet::{Fleet, Stance};
-use super::weigh::BASE;
+use super::balance::is_worth_moving;
+use super::fleet::{Fleet, Eligibility};
+use super::cost::BASE;
 use crate::id::NodeId;
 
 /// The leader chosen for a group.
-pub(super) struct Led {
+pub(super) struct LeaderChoice {
     /// The preferred leader; `None` if no voter is open.
-    pub(super) by: Option<NodeId>,
+    pub(super) node: Option<NodeId>,
     /// Whether an operator has pinned it.
     pub(super) is_pinned: bool,
     /// The pinned leader, if it is temporarily unable to lead.
@@ -30,7 +30,7 @@ struct Leadership<'a> {
 }
 
 /// The leader of every group.
-pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], voters: &[BTreeSet<NodeId>]) -> Vec<Led> {
+pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], voters: &[BTreeSet<NodeId>]) -> Vec<LeaderChoice> {
     let eligible: Vec<BTreeSet<NodeId>> = groups
         .iter()
         .zip(voters)
@@ -38,12 +38,12 @@ pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], voters: &[BTreeSet
         .collect();
     let may_lead =
         |leader: Option<NodeId>, group: usize| leader.filter(|node| eligible[group].contains(node));
-    let chosen: Vec<Option<NodeId>> = groups.iter().map(chosen).collect();
+    let chosen: Vec<Option<NodeId>> = groups.iter().map(pinned_leader).collect();
     let pinned: Vec<bool> = (0..groups.len())
         .map(|group| may_lead(chosen[group], group).is_some())
         .collect();
-    let leaders = groups.iter().enumerate().map(|(place, group)| {
-        may_lead(chosen[place], place).or_else(|| may_lead(group.before.preferred_leader, place))
+    let leaders = groups.iter().enumerate().map(|(index, group)| {
+        may_lead(chosen[index], index).or_else(|| may_lead(group.before.preferred_leader, index))
     });
     let leaders: Vec<Option<NodeId>> = leaders.collect();
     let mut leadership = Leadership {
@@ -55,24 +55,24 @@ pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], voters: &[BTreeSet
     };
     for (group, leader) in groups.iter().zip(&leadership.leaders) {
         if let Some(leader) = leader {
-            *leadership.costs.entry(*leader).or_default() += group.lead;
+            *leadership.costs.entry(*leader).or_default() += group.leader_cost;
         }
     }
     leadership.fill();
-    while leadership.hand_one_over() || leadership.hand_along_a_chain() {}
-    let led = leadership.leaders.into_iter().zip(leadership.pinned);
-    led.zip(chosen)
+    while leadership.transfer_one() || leadership.transfer_along_chain() {}
+    let choices = leadership.leaders.into_iter().zip(leadership.pinned);
+    choices.zip(chosen)
         .zip(voters)
-        .map(|(((by, is_pinned), chosen), voters)| Led {
-            by,
+        .map(|(((by, is_pinned), chosen), voters)| LeaderChoice {
+            node: by,
             is_pinned,
-            absent: chosen.filter(|node| !is_pinned && comes_back(fleet, voters, *node)),
+            absent: chosen.filter(|node| !is_pinned && may_return(fleet, voters, *node)),
         })
         .collect()
 }
 
 /// A group's pinned leader, even if another node is standing in for it.
-fn chosen(group: &Group<'_>) -> Option<NodeId> {
+fn pinned_leader(group: &Group<'_>) -> Option<NodeId> {
     if group.before.pins.leader {
         group.before.preferred_leader
     } else {
@@ -81,8 +81,8 @@ fn chosen(group: &Group<'_>) -> Option<NodeId> {
 }
 
 /// Whether a non-leading node is still a voter and may lead later: it is unresponsive or draining.
-fn comes_back(fleet: &Fleet<'_>, voters: &BTreeSet<NodeId>, node: NodeId) -> bool {
-    voters.contains(&node) && fleet.stance(node) == Some(Stance::Keeps)
+fn may_return(fleet: &Fleet<'_>, voters: &BTreeSet<NodeId>, node: NodeId) -> bool {
+    voters.contains(&node) && fleet.eligibility(node) == Some(Eligibility::Holding)
 }
 
 /// The open voters in the home region, or all open voters if it has none.
@@ -92,11 +92,11 @@ fn eligible(fleet: &Fleet<'_>, group: &Group<'_>, voters: &BTreeSet<NodeId>) -> 
         let region = fleet.get(*node).map(|node| node.region.as_str());
         group.policy.home().is_some() && region == group.policy.home()
     };
-    let at_home: BTreeSet<NodeId> = open().filter(is_home).collect();
-    if at_home.is_empty() {
+    let home_voters: BTreeSet<NodeId> = open().filter(is_home).collect();
+    if home_voters.is_empty() {
         open().collect()
     } else {
-        at_home
+        home_voters
     }
 }
 
@@ -105,8 +105,8 @@ impl Leadership<'_> {
         self.costs.get(&node).copied().unwrap_or(0)
     }
 
-    fn hand_over(&mut self, group: usize, to: NodeId) {
-        let cost = self.groups[group].lead;
+    fn transfer(&mut self, group: usize, to: NodeId) {
+        let cost = self.groups[group].leader_cost;
         if let Some(from) = self.leaders[group].replace(to) {
             *self.costs.entry(from).or_default() -= cost;
         }
@@ -117,24 +117,24 @@ impl Leadership<'_> {
     fn fill(&mut self) {
         for group in 0..self.leaders.len() {
             let eligible = self.eligible[group].iter().copied();
-            let least = eligible.min_by_key(|node| (self.cost(*node), *node));
-            if let (None, Some(node)) = (self.leaders[group], least) {
-                self.hand_over(group, node);
+            let least_loaded = eligible.min_by_key(|node| (self.cost(*node), *node));
+            if let (None, Some(node)) = (self.leaders[group], least_loaded) {
+                self.transfer(group, node);
             }
         }
     }
 
     /// Makes the first worthwhile transfer.
-    fn hand_one_over(&mut self) -> bool {
+    fn transfer_one(&mut self) -> bool {
         for group in 0..self.leaders.len() {
             let Some(leader) = self.leaders[group].filter(|_| !self.pinned[group]) else {
                 continue;
             };
             let eligible = self.eligible[group].iter().copied();
-            let least = eligible.min_by_key(|node| (self.cost(*node), *node));
-            let gap = least.map_or(0, |least| self.cost(leader).saturating_sub(self.cost(least)));
-            if let Some(least) = least.filter(|_| is_worth_it(gap, self.groups[group].lead)) {
-                self.hand_over(group, least);
+            let least_loaded = eligible.min_by_key(|node| (self.cost(*node), *node));
+            let gap = least_loaded.map_or(0, |least_loaded| self.cost(leader).saturating_sub(self.cost(least_loaded)));
+            if let Some(least_loaded) = least_loaded.filter(|_| is_worth_moving(gap, self.groups[group].leader_cost)) {
+                self.transfer(group, least_loaded);
                 return true;
             }
         }
@@ -142,13 +142,13 @@ impl Leadership<'_> {
     }
 
     /// Transfers leadership along one chain whose endpoints differ enough in cost.
-    fn hand_along_a_chain(&mut self) -> bool {
+    fn transfer_along_chain(&mut self) -> bool {
         let mut busiest: Vec<NodeId> = self.costs.keys().copied().collect();
         busiest.sort_by_key(|node| (std::cmp::Reverse(self.cost(*node)), *node));
         for from in busiest {
             if let Some(chain) = self.chain_from(from) {
                 for (group, to) in chain {
-                    self.hand_over(group, to);
+                    self.transfer(group, to);
                 }
                 return true;
             }
@@ -176,12 +176,12 @@ impl Leadership<'_> {
                         continue;
                     }
                     reached.insert(*next, (*group, node));
-                    let far = self.cost(*next) + 2 * BASE <= self.cost(from);
-                    let chain = far.then(|| chain_to(*next, from, &reached));
-                    let may_go = |chain: &[(usize, NodeId)]| {
-                        chain.iter().all(|(group, _)| !self.pinned[*group]) && self.evens_out(chain)
+                    let has_gap = self.cost(*next) + 2 * BASE <= self.cost(from);
+                    let chain = has_gap.then(|| chain_to(*next, from, &reached));
+                    let is_allowed = |chain: &[(usize, NodeId)]| {
+                        chain.iter().all(|(group, _)| !self.pinned[*group]) && self.improves_balance(chain)
                     };
-                    if let Some(chain) = chain.filter(|chain| may_go(chain)) {
+                    if let Some(chain) = chain.filter(|chain| is_allowed(chain)) {
                         return Some(chain);
                     }
                     queue.push_back(*next);
@@ -192,10 +192,10 @@ impl Leadership<'_> {
     }
 
     /// Whether a chain lowers the sum of the squared costs by at least the square of `BASE`.
-    fn evens_out(&self, chain: &[(usize, NodeId)]) -> bool {
+    fn improves_balance(&self, chain: &[(usize, NodeId)]) -> bool {
         let mut moved: BTreeMap<NodeId, i128> = BTreeMap::new();
         for (group, to) in chain {
-            let cost = i128::from(self.groups[*group].lead);
+            let cost = i128::from(self.groups[*group].leader_cost);
             *moved.entry(*to).or_default() += cost;
             if let Some(from) = self.leaders[*group] {
                 *moved.entry(from).or_default() -= cost;
@@ -211,11 +211,11 @@ fn chain_to(end: NodeId, from: NodeId, reached: &BTreeMap<NodeId, (usize, NodeId
     let mut chain = Vec::new();
     let mut node = end;
     while node != from {
-        let Some((group, giver)) = reached.get(&node) else {
+        let Some((group, previous)) = reached.get(&node) else {
             break;
         };
         chain.push((*group, node));
-        node = *giver;
+        node = *previous;
     }
     chain
 }

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Group;
-use super::balance::is_worth_it;
-use super::fleet::{Fleet, Stance};
+use super::balance::is_worth_moving;
+use super::fleet::{Fleet, Eligibility};
 use crate::id::{GroupId, NodeId};
 use crate::topology::NodeState;
 
@@ -18,35 +18,35 @@ pub(super) fn assign(
     let mut costs: BTreeMap<NodeId, u64> = BTreeMap::new();
     for (group, voters) in groups.iter().zip(voters) {
         for node in voters {
-            *costs.entry(*node).or_default() += group.replica;
+            *costs.entry(*node).or_default() += group.replica_cost;
         }
     }
     let mut learners: Vec<BTreeSet<NodeId>> = Vec::with_capacity(groups.len());
     for (group, voters) in groups.iter().zip(voters) {
-        let chosen = chosen(fleet, group, voters, &costs);
+        let chosen = choose(fleet, group, voters, &costs);
         for node in &chosen {
-            *costs.entry(*node).or_default() += group.replica;
+            *costs.entry(*node).or_default() += group.replica_cost;
         }
         learners.push(chosen);
     }
-    while level(fleet, groups, &mut learners, &mut costs) {}
+    while rebalance_one(fleet, groups, &mut learners, &mut costs) {}
     let control = groups.iter().position(|group| group.id == GroupId::CONTROL);
     if let Some(control) = control {
         let holders = voters.iter().chain(&learners).flatten().copied();
         let holders: BTreeSet<NodeId> = holders.collect();
-        learners[control] = followers(fleet, &voters[control], &holders);
+        learners[control] = control_learners(fleet, &voters[control], &holders);
     }
     learners
 }
 
 /// One node per region without a voter: an existing learner, else the node with the lowest cost.
-fn chosen(
+fn choose(
     fleet: &Fleet<'_>,
     group: &Group<'_>,
     voters: &BTreeSet<NodeId>,
     costs: &BTreeMap<NodeId, u64>,
 ) -> BTreeSet<NodeId> {
-    if group.policy.home().is_none() || !group.is_made() || group.id == GroupId::CONTROL {
+    if group.policy.home().is_none() || !group.is_created() || group.id == GroupId::CONTROL {
         return BTreeSet::new();
     }
     let region = |node: &NodeId| fleet.get(*node).map(|node| node.region.as_str());
@@ -54,8 +54,8 @@ fn chosen(
     let mut chosen = BTreeSet::new();
     let stays = |node: &&NodeId| {
         fleet
-            .stance(**node)
-            .is_some_and(|stance| stance != Stance::Leaves)
+            .eligibility(**node)
+            .is_some_and(|eligibility| eligibility != Eligibility::Leaving)
     };
     for node in group.before.learners.iter().filter(stays) {
         if region(node).is_some_and(|region| covered.insert(region)) {
@@ -73,7 +73,7 @@ fn chosen(
 }
 
 /// Moves one learner within its region from an open node to a lighter one, if worthwhile.
-fn level(
+fn rebalance_one(
     fleet: &Fleet<'_>,
     groups: &[Group<'_>],
     learners: &mut [BTreeSet<NodeId>],
@@ -84,21 +84,21 @@ fn level(
         if group.before.pins.replicas {
             continue;
         }
-        for out in learners.iter().copied().filter(|node| fleet.is_open(*node)) {
-            let near = fleet
+        for source in learners.iter().copied().filter(|node| fleet.is_open(*node)) {
+            let same_region = fleet
                 .open()
                 .iter()
                 .copied()
-                .filter(|node| region(*node) == region(out));
+                .filter(|node| region(*node) == region(source));
             let cost = |node: NodeId| costs.get(&node).copied().unwrap_or(0);
-            let Some(into) = near.min_by_key(|node| (cost(*node), *node)) else {
+            let Some(target) = same_region.min_by_key(|node| (cost(*node), *node)) else {
                 continue;
             };
-            if is_worth_it(cost(out).saturating_sub(cost(into)), group.replica) && !learners.contains(&into) {
-                learners.remove(&out);
-                learners.insert(into);
-                *costs.entry(out).or_default() -= group.replica;
-                *costs.entry(into).or_default() += group.replica;
+            if is_worth_moving(cost(source).saturating_sub(cost(target)), group.replica_cost) && !learners.contains(&target) {
+                learners.remove(&source);
+                learners.insert(target);
+                *costs.entry(source).or_default() -= group.replica_cost;
+                *costs.entry(target).or_default() += group.replica_cost;
                 return true;
             }
         }
@@ -108,14 +108,14 @@ fn level(
 
 /// The learners of the control group: every other participating node. A decommissioning node remains one while it holds
 /// replicas, so that it receives the decisions about them.
-fn followers(fleet: &Fleet<'_>, voters: &BTreeSet<NodeId>, holders: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let takes_part = |state: NodeState, id: &NodeId| match state {
+fn control_learners(fleet: &Fleet<'_>, voters: &BTreeSet<NodeId>, holders: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let participates = |state: NodeState, id: &NodeId| match state {
         NodeState::Active | NodeState::Draining => true,
         NodeState::Decommissioning => holders.contains(id),
         NodeState::Removed => false,
     };
     let others = fleet
         .iter()
-        .filter(|node| takes_part(node.state, &node.id) && !voters.contains(&node.id));
+        .filter(|node| participates(node.state, &node.id) && !voters.contains(&node.id));
     others.map(|node| node.id).collect()
 }

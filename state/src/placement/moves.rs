@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::spread::{exchanged, score};
-use super::{Fleet, Problem, fleet::Stance};
+use super::spread::{with_swap, score};
+use super::{Fleet, Problem, fleet::Eligibility};
 use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
 use crate::topology::Placement;
 
 /// The reason for a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Why {
+pub enum MoveReason {
     /// The group has too few members of this kind.
     Missing,
     /// The group has more members of this kind than it needs.
@@ -26,7 +26,7 @@ pub enum Why {
     Balance,
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for MoveReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Missing => "a member is missing",
@@ -45,13 +45,13 @@ pub struct Move {
     /// The group.
     pub group: GroupId,
     /// What moves: `voter`, `learner` or `leader`.
-    pub what: &'static str,
+    pub role: &'static str,
     /// The node that has it before the change, if any.
     pub from: Option<NodeId>,
     /// The node that has it after the change, if any.
     pub to: Option<NodeId>,
     /// The reason for the move.
-    pub why: Why,
+    pub reason: MoveReason,
 }
 
 /// What changes from `before` to `after`, group by group: voters, learners, leaders.
@@ -63,51 +63,51 @@ pub fn moves(
     let fleet = Fleet::new(problem);
     let empty = Placement::default();
     let mut moves = Vec::new();
-    for (group, then) in after {
-        let now = before.get(group).unwrap_or(&empty);
+    for (group, planned) in after {
+        let current = before.get(group).unwrap_or(&empty);
         let anywhere = Policy::Anywhere;
         let policy = problem
             .groups
             .get(group)
             .map_or(&anywhere, |demand| &demand.policy);
-        let explain = Explain {
+        let explainer = Explainer {
             problem,
             fleet: &fleet,
             policy,
-            voters: &now.voters,
+            voters: &current.voters,
         };
-        for (from, to) in pairs(&now.voters, &then.voters) {
+        for (from, to) in pairs(&current.voters, &planned.voters) {
             moves.push(Move {
                 group: *group,
-                what: "voter",
+                role: "voter",
                 from,
                 to,
-                why: explain.voter(from, to),
+                reason: explainer.voter(from, to),
             });
         }
-        for (from, to) in pairs(&now.learners, &then.learners) {
+        for (from, to) in pairs(&current.learners, &planned.learners) {
             moves.push(Move {
                 group: *group,
-                what: "learner",
+                role: "learner",
                 from,
                 to,
-                why: explain.other(from, to),
+                reason: explainer.other(from, to),
             });
         }
-        let (from, to) = (now.preferred_leader, then.preferred_leader);
+        let (from, to) = (current.preferred_leader, planned.preferred_leader);
         if from != to {
-            let votes = from.is_some_and(|from| then.voters.contains(&from));
-            let why = if votes {
-                explain.other(from, to)
+            let votes = from.is_some_and(|from| planned.voters.contains(&from));
+            let reason = if votes {
+                explainer.other(from, to)
             } else {
-                Why::Missing
+                MoveReason::Missing
             };
             moves.push(Move {
                 group: *group,
-                what: "leader",
+                role: "leader",
                 from,
                 to,
-                why,
+                reason,
             });
         }
     }
@@ -115,53 +115,53 @@ pub fn moves(
 }
 
 /// Pairs each node that leaves with one that joins; the rest of the longer list is unpaired.
-fn pairs(now: &BTreeSet<NodeId>, then: &BTreeSet<NodeId>) -> Vec<(Option<NodeId>, Option<NodeId>)> {
-    let mut out = now.difference(then).copied();
-    let mut into = then.difference(now).copied();
-    let count = now.difference(then).count().max(then.difference(now).count());
+fn pairs(current: &BTreeSet<NodeId>, planned: &BTreeSet<NodeId>) -> Vec<(Option<NodeId>, Option<NodeId>)> {
+    let mut out = current.difference(planned).copied();
+    let mut into = planned.difference(current).copied();
+    let count = current.difference(planned).count().max(planned.difference(current).count());
     (0..count).map(|_| (out.next(), into.next())).collect()
 }
 
 /// Determines why a group's placement changes.
-struct Explain<'a> {
+struct Explainer<'a> {
     problem: &'a Problem,
     fleet: &'a Fleet<'a>,
     policy: &'a Policy,
     voters: &'a BTreeSet<NodeId>,
 }
 
-impl Explain<'_> {
-    fn voter(&self, from: Option<NodeId>, to: Option<NodeId>) -> Why {
+impl Explainer<'_> {
+    fn voter(&self, from: Option<NodeId>, to: Option<NodeId>) -> MoveReason {
         match self.other(from, to) {
-            Why::Balance => {
+            MoveReason::Balance => {
                 let score = |out, into| {
-                    let nodes = exchanged(self.voters, out, into).filter_map(|node| self.fleet.get(node));
+                    let nodes = with_swap(self.voters, out, into).filter_map(|node| self.fleet.get(node));
                     score(self.policy, nodes)
                 };
                 if score(from, to) > score(None, None) {
-                    Why::Policy
+                    MoveReason::Policy
                 } else {
-                    Why::Balance
+                    MoveReason::Balance
                 }
             }
-            why => why,
+            reason => reason,
         }
     }
 
-    fn other(&self, from: Option<NodeId>, to: Option<NodeId>) -> Why {
+    fn other(&self, from: Option<NodeId>, to: Option<NodeId>) -> MoveReason {
         match (from, to) {
-            (None, _) => Why::Missing,
-            (Some(from), _) if self.problem.dead.contains(&from) => Why::Dead,
+            (None, _) => MoveReason::Missing,
+            (Some(from), _) if self.problem.dead.contains(&from) => MoveReason::Dead,
             (Some(from), _)
                 if self
                     .fleet
-                    .stance(from)
-                    .is_none_or(|stance| stance != Stance::Open) =>
+                    .eligibility(from)
+                    .is_none_or(|eligibility| eligibility != Eligibility::Open) =>
             {
-                Why::Leaving
+                MoveReason::Leaving
             }
-            (Some(_), None) => Why::Surplus,
-            (Some(_), Some(_)) => Why::Balance,
+            (Some(_), None) => MoveReason::Surplus,
+            (Some(_), Some(_)) => MoveReason::Balance,
         }
     }
 }

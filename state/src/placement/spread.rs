@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::NodeId;
-use crate::namespace::{Policy, REGION_SHARE_MAX, REGION_VOTERS, ZONE_VOTERS};
+use crate::namespace::{Policy, VOTERS_PER_REGION_MAX, REGION_VOTERS, ZONE_VOTERS};
 use crate::topology::Node;
 
 /// How well voters satisfy a policy; larger is better. Only scores for the same number of voters can be compared.
@@ -17,16 +17,16 @@ pub fn score<'a>(policy: &Policy, voters: impl Iterator<Item = &'a Node>) -> Sco
         *regions.entry(&node.region).or_default() += 1;
         zones.insert((&node.region, &node.zone));
     }
-    let at = |home: &str| regions.get(home).copied().unwrap_or(0);
+    let voters_in = |home: &str| regions.get(home).copied().unwrap_or(0);
     match policy {
         Policy::Anywhere => [regions.len(), zones.len(), 0, 0],
         Policy::SurviveZone { home } => {
-            let at_home = zones.iter().filter(|(region, _)| region == home).count();
-            [at(home), at_home, zones.len(), 0]
+            let home_zones = zones.iter().filter(|(region, _)| region == home).count();
+            [voters_in(home), home_zones, zones.len(), 0]
         }
         Policy::SurviveRegion { home } => {
-            let within = regions.values().map(|count| REGION_SHARE_MAX.min(*count)).sum();
-            [at(home).min(REGION_SHARE_MAX), within, regions.len(), zones.len()]
+            let within = regions.values().map(|count| VOTERS_PER_REGION_MAX.min(*count)).sum();
+            [voters_in(home).min(VOTERS_PER_REGION_MAX), within, regions.len(), zones.len()]
         }
     }
 }
@@ -35,15 +35,15 @@ pub fn score<'a>(policy: &Policy, voters: impl Iterator<Item = &'a Node>) -> Sco
 pub fn feasible<'a>(policy: &Policy, nodes: impl Iterator<Item = &'a Node>) -> Result<(), String> {
     let mut zones: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for node in nodes.filter(|node| node.takes_data()) {
+    for node in nodes.filter(|node| node.accepts_data()) {
         zones.entry(&node.region).or_default().insert(&node.zone);
         *counts.entry(&node.region).or_default() += 1;
     }
-    let there: Vec<&str> = counts.keys().copied().collect();
-    let there = there.join(", ");
+    let region_names: Vec<&str> = counts.keys().copied().collect();
+    let region_names = region_names.join(", ");
     if let Some(home) = policy.home().filter(|home| !counts.contains_key(home)) {
         return Err(format!(
-            "no active node is in region `{home}`; regions with active nodes: {there}"
+            "no active node is in region `{home}`; regions with active nodes: {region_names}"
         ));
     }
     match policy {
@@ -58,26 +58,26 @@ pub fn feasible<'a>(policy: &Policy, nodes: impl Iterator<Item = &'a Node>) -> R
             ))
         }
         Policy::SurviveRegion { home } => {
-            let share = |count: &usize| REGION_SHARE_MAX.min(*count);
-            let at_home = counts.get(home.as_str()).map_or(0, share);
+            let share = |count: &usize| VOTERS_PER_REGION_MAX.min(*count);
+            let home_count = counts.get(home.as_str()).map_or(0, share);
             let total: usize = counts.values().map(share).sum();
-            if counts.len() >= 3 && at_home == REGION_SHARE_MAX && total >= REGION_VOTERS {
+            if counts.len() >= 3 && home_count == VOTERS_PER_REGION_MAX && total >= REGION_VOTERS {
                 return Ok(());
             }
             Err(format!(
-                "to survive the loss of a region, active nodes are needed in 3 regions, {REGION_SHARE_MAX} of them in \
-                 `{home}` and {} in the others, at most {REGION_SHARE_MAX} counting per region; there are {} regions ({there}), \
-                 {at_home} nodes at home and {} in the others",
-                REGION_VOTERS - REGION_SHARE_MAX,
+                "to survive the loss of a region, active nodes are needed in 3 regions, {VOTERS_PER_REGION_MAX} of them in \
+                 `{home}` and {} in the others, at most {VOTERS_PER_REGION_MAX} counting per region; there are {} regions ({region_names}), \
+                 {home_count} nodes at home and {} in the others",
+                REGION_VOTERS - VOTERS_PER_REGION_MAX,
                 counts.len(),
-                total - at_home
+                total - home_count
             ))
         }
     }
 }
 
 /// The voters without `out` and with `into`.
-pub(super) fn exchanged(
+pub(super) fn with_swap(
     voters: &BTreeSet<NodeId>,
     out: Option<NodeId>,
     into: Option<NodeId>,

@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fleet::{Fleet, Stance};
-use super::spread::{self, Score, exchanged};
+use super::fleet::{Fleet, Eligibility};
+use super::spread::{self, Score, with_swap};
 use super::{Group, balance, largest_odd};
 use crate::id::NodeId;
 
@@ -41,30 +41,30 @@ pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], factor: usize) -> 
     }
     for (position, group) in groups.iter().enumerate() {
         // One node creates a group alone; the other voters are added when the group exists.
-        let wanted = if group.is_made() {
+        let desired = if group.is_created() {
             group.policy.voters(factor)
         } else {
             1
         };
-        assignment.resize(position, wanted);
-        if group.is_made() {
-            while assignment.widen(position) {}
+        assignment.resize(position, desired);
+        if group.is_created() {
+            while assignment.improve_spread(position) {}
         }
     }
-    balance::even_out(&mut assignment);
+    balance::rebalance(&mut assignment);
     assignment.voters
 }
 
 impl Assignment<'_> {
     pub(super) fn add(&mut self, group: usize, node: NodeId) {
         if self.voters[group].insert(node) {
-            *self.costs.entry(node).or_default() += self.groups[group].replica;
+            *self.costs.entry(node).or_default() += self.groups[group].replica_cost;
         }
     }
 
     pub(super) fn remove(&mut self, group: usize, node: NodeId) {
         if self.voters[group].remove(&node) {
-            *self.costs.entry(node).or_default() -= self.groups[group].replica;
+            *self.costs.entry(node).or_default() -= self.groups[group].replica_cost;
         }
     }
 
@@ -74,40 +74,40 @@ impl Assignment<'_> {
 
     /// Adjusts a group's voter count. Leaving nodes are removed first and re-added only as a last resort.
     fn resize(&mut self, group: usize, voters: usize) {
-        let held = self.voters[group].clone();
+        let current = self.voters[group].clone();
         let others = self
             .fleet
             .open()
             .iter()
-            .filter(|node| !held.contains(node))
+            .filter(|node| !current.contains(node))
             .count();
-        let wanted = largest_odd(voters.min(held.len() + others));
-        let leaves = |node: &NodeId| self.fleet.stance(*node) == Some(Stance::Leaves);
-        let leaving: Vec<NodeId> = held.into_iter().filter(leaves).collect();
+        let desired = largest_odd(voters.min(current.len() + others));
+        let is_leaving = |node: &NodeId| self.fleet.eligibility(*node) == Some(Eligibility::Leaving);
+        let leaving: Vec<NodeId> = current.into_iter().filter(is_leaving).collect();
         for node in &leaving {
             self.remove(group, *node);
         }
-        while self.voters[group].len() > wanted {
-            let Some(node) = self.most_dispensable(group) else {
+        while self.voters[group].len() > desired {
+            let Some(node) = self.best_to_remove(group) else {
                 break;
             };
             self.remove(group, node);
         }
-        while self.voters[group].len() < wanted {
-            let Some(node) = self.most_welcome(group) else {
+        while self.voters[group].len() < desired {
+            let Some(node) = self.best_to_add(group) else {
                 break;
             };
             self.add(group, node);
         }
         for node in leaving {
-            if self.voters[group].len() < wanted {
+            if self.voters[group].len() < desired {
                 self.add(group, node);
             }
         }
     }
 
     /// The voter whose loss hurts the policy least; among equals one that cannot lead, then the one with the highest cost.
-    fn most_dispensable(&self, group: usize) -> Option<NodeId> {
+    fn best_to_remove(&self, group: usize) -> Option<NodeId> {
         let voters = self.voters[group].iter().copied();
         voters.max_by_key(|node| {
             let score = self.score_with(group, Some(*node), None);
@@ -116,20 +116,20 @@ impl Assignment<'_> {
     }
 
     /// The open node that satisfies the policy best; among equals a learner of the group, then the one with the lowest cost.
-    fn most_welcome(&self, group: usize) -> Option<NodeId> {
+    fn best_to_add(&self, group: usize) -> Option<NodeId> {
         let others = self.fleet.open().iter().copied();
-        let follows = |node: &NodeId| self.groups[group].before.learners.contains(node);
+        let is_learner = |node: &NodeId| self.groups[group].before.learners.contains(node);
         others
             .filter(|node| !self.voters[group].contains(node))
             .max_by_key(|node| {
                 let score = self.score_with(group, None, Some(*node));
-                (score, follows(node), Reverse(self.cost(*node)), Reverse(*node))
+                (score, is_learner(node), Reverse(self.cost(*node)), Reverse(*node))
             })
     }
 
     /// Makes the swap between open nodes that improves a group's policy score most, and returns whether there was one.
-    fn widen(&mut self, group: usize) -> bool {
-        let now = self.score_with(group, None, None);
+    fn improve_spread(&mut self, group: usize) -> bool {
+        let current_score = self.score_with(group, None, None);
         let voters = &self.voters[group];
         let open = self.fleet.open();
         let outsiders = open.iter().copied().filter(|node| !voters.contains(node));
@@ -137,7 +137,7 @@ impl Assignment<'_> {
         let exchanges = outsiders.flat_map(|into| leavers().map(move |out| (out, into)));
         let best = exchanges
             .map(|(out, into)| (self.score_with(group, Some(out), Some(into)), out, into))
-            .filter(|(score, ..)| *score > now)
+            .filter(|(score, ..)| *score > current_score)
             .max_by_key(|(score, out, into)| {
                 let costs = (self.cost(*out), Reverse(self.cost(*into)));
                 (*score, costs, Reverse((*out, *into)))
@@ -151,7 +151,7 @@ impl Assignment<'_> {
 
     /// The score of a group's voters without `out` and with `into`.
     pub(super) fn score_with(&self, group: usize, out: Option<NodeId>, into: Option<NodeId>) -> Score {
-        let nodes = exchanged(&self.voters[group], out, into).filter_map(|node| self.fleet.get(node));
+        let nodes = with_swap(&self.voters[group], out, into).filter_map(|node| self.fleet.get(node));
         spread::score(self.groups[group].policy, nodes)
     }
 
@@ -159,7 +159,7 @@ impl Assignment<'_> {
     /// the replicas.
     pub(super) fn may_move(&self, group: usize, out: NodeId, into: NodeId) -> bool {
         let before = &self.groups[group].before;
-        self.groups[group].is_made()
+        self.groups[group].is_created()
             && !(before.pins.replicas && self.voters[group] == before.voters)
             && self.voters[group].contains(&out)
             && !self.voters[group].contains(&into)

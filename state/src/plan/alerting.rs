@@ -2,64 +2,64 @@
 
 use std::collections::BTreeMap;
 
-use crate::alerting::{AlertBook, AlertCommand, AlertRule, RAISED_MAX, RECEIVERS_MAX, Raised};
-use crate::answer::Answer;
+use crate::alerting::{AlertRuleState, AlertCommand, AlertRule, ACTIVE_ALERTS_MAX, RECEIVERS_MAX, AlertInstance};
+use crate::output::CommandOutput;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::field::{check_label, check_name, check_text, ensure, within};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::field::{check_label, check_name, check_text, ensure, check_limit};
 use crate::rejection::Rejection;
 use crate::window::{DAY, MINUTE};
 
 /// Maximum time that a rule can require a condition to hold before firing.
-const LASTS_MICROS_MAX: i64 = DAY;
+const PENDING_MICROS_MAX: i64 = DAY;
 
 /// Handles an alert command. Repeating a change has no effect.
-pub(super) fn decide(draft: &mut Draft<'_>, command: &AlertCommand) -> Decided {
+pub(super) fn decide(draft: &mut Draft<'_>, command: &AlertCommand) -> PlanResult {
     let now = draft.now;
     match command {
         AlertCommand::Put(rule) => put(draft, rule)?,
         AlertCommand::Remove(name) => {
-            book(draft, name)?;
+            require_rule(draft, name)?;
             draft.delete(Key::AlertRule(name.clone()));
         }
         AlertCommand::Silence(name, until) => {
-            let silenced = AlertBook {
+            let silenced = AlertRuleState {
                 silent_until: *until,
-                ..book(draft, name)?
+                ..require_rule(draft, name)?
             };
             draft.put(Key::AlertRule(name.clone()), silenced);
         }
-        AlertCommand::Raise { rule, subject, what } => raise(draft, rule, (subject, what))?,
-        AlertCommand::End(rule, subject) => change(draft, rule, subject, |raised| {
+        AlertCommand::Raise { rule, subject, what: finding } => raise(draft, rule, (subject, finding))?,
+        AlertCommand::End(rule, subject) => update_alert(draft, rule, subject, |raised| {
             let ended = raised.ended.or(Some(now));
-            Some(Raised { ended, ..raised })
+            Some(AlertInstance { ended, ..raised })
         })?,
-        AlertCommand::Forget(rule, subject) => change(draft, rule, subject, |raised| {
+        AlertCommand::Forget(rule, subject) => update_alert(draft, rule, subject, |raised| {
             Some(raised).filter(|raised| raised.ended.is_none())
         })?,
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
-fn book(draft: &Draft<'_>, name: &str) -> Result<AlertBook, Stop> {
-    draft.need(&Key::AlertRule(name.to_owned()), "alert rule", name)
+fn require_rule(draft: &Draft<'_>, name: &str) -> Result<AlertRuleState, PlanError> {
+    draft.require(&Key::AlertRule(name.to_owned()), "alert rule", name)
 }
 
-fn put(draft: &mut Draft<'_>, rule: &AlertRule) -> Result<(), Stop> {
+fn put(draft: &mut Draft<'_>, rule: &AlertRule) -> Result<(), PlanError> {
     check(rule)?;
-    let place = Key::AlertRule(rule.name.clone());
-    let known = draft.get::<AlertBook>(&place)?;
-    if known.as_ref().is_some_and(|known| known.rule == *rule) {
+    let key = Key::AlertRule(rule.name.clone());
+    let existing = draft.get::<AlertRuleState>(&key)?;
+    if existing.as_ref().is_some_and(|existing| existing.rule == *rule) {
         return Ok(());
     }
-    let (silent_until, raised) = known.map_or((Timestamp::default(), BTreeMap::new()), |known| {
-        (known.silent_until, known.raised)
+    let (silent_until, raised) = existing.map_or((Timestamp::default(), BTreeMap::new()), |existing| {
+        (existing.silent_until, existing.raised)
     });
     let rule = rule.clone();
     draft.put(
-        place,
-        AlertBook {
+        key,
+        AlertRuleState {
             rule,
             silent_until,
             raised,
@@ -71,16 +71,16 @@ fn put(draft: &mut Draft<'_>, rule: &AlertRule) -> Result<(), Stop> {
 fn check(rule: &AlertRule) -> Result<(), Rejection> {
     check_name("name", &rule.name)?;
     check_text("of", &rule.of)?;
-    within(rule.receivers.len(), RECEIVERS_MAX, "receivers of an alert rule")?;
+    check_limit(rule.receivers.len(), RECEIVERS_MAX, "receivers of an alert rule")?;
     rule.receivers
         .iter()
         .try_for_each(|name| check_label("receivers", name))?;
-    let (limit, lasts, repeat) = (rule.limit, rule.lasts_micros, rule.repeat_micros);
+    let (limit, pending, repeat) = (rule.limit, rule.lasts_micros, rule.repeat_micros);
     ensure(limit.is_finite() && limit >= 0.0, "limit", || {
         format!("{limit} is no number from zero on")
     })?;
-    ensure((0..=LASTS_MICROS_MAX).contains(&lasts), "lasts_micros", || {
-        format!("{lasts} is not from 0 to {LASTS_MICROS_MAX}, a day")
+    ensure((0..=PENDING_MICROS_MAX).contains(&pending), "lasts_micros", || {
+        format!("{pending} is not from 0 to {PENDING_MICROS_MAX}, a day")
     })?;
     ensure(repeat >= MINUTE, "repeat_micros", || {
         format!("{repeat} is less than {MINUTE}, a minute")
@@ -88,42 +88,42 @@ fn check(rule: &AlertRule) -> Result<(), Rejection> {
 }
 
 /// Raises an alert. One that was resolved but not yet reported as such resumes under the same id.
-fn raise(draft: &mut Draft<'_>, rule: &str, (subject, what): (&String, &String)) -> Result<(), Stop> {
+fn raise(draft: &mut Draft<'_>, rule: &str, (subject, finding): (&String, &String)) -> Result<(), PlanError> {
     check_text("subject", subject)?;
-    check_text("what", what)?;
-    let mut book = book(draft, rule)?;
-    let known = book.raised.get(subject);
-    if known.is_some_and(|raised| raised.ended.is_none()) {
+    check_text("what", finding)?;
+    let mut state = require_rule(draft, rule)?;
+    let existing = state.raised.get(subject);
+    if existing.is_some_and(|raised| raised.ended.is_none()) {
         return Ok(());
     }
-    let raised = Raised {
-        since: known.map_or(draft.now, |known| known.since),
-        what: what.clone(),
+    let raised = AlertInstance {
+        since: existing.map_or(draft.now, |existing| existing.since),
+        what: finding.clone(),
         ended: None,
     };
-    book.raised.insert(subject.clone(), raised);
-    within(book.raised.len(), RAISED_MAX, "alerts of one rule")?;
-    draft.put(Key::AlertRule(rule.to_owned()), book);
+    state.raised.insert(subject.clone(), raised);
+    check_limit(state.raised.len(), ACTIVE_ALERTS_MAX, "alerts of one rule")?;
+    draft.put(Key::AlertRule(rule.to_owned()), state);
     Ok(())
 }
 
-/// Changes an alert, or removes it if `changed` returns `None`. Without such an alert or rule there is nothing to do.
-fn change(
+/// Changes an alert, or removes it if `update` returns `None`. Without such an alert or rule there is nothing to do.
+fn update_alert(
     draft: &mut Draft<'_>,
     rule: &str,
     subject: &str,
-    changed: impl FnOnce(Raised) -> Option<Raised>,
-) -> Result<(), Stop> {
-    let place = Key::AlertRule(rule.to_owned());
-    let Some(mut book) = draft.get::<AlertBook>(&place)? else {
+    update: impl FnOnce(AlertInstance) -> Option<AlertInstance>,
+) -> Result<(), PlanError> {
+    let key = Key::AlertRule(rule.to_owned());
+    let Some(mut state) = draft.get::<AlertRuleState>(&key)? else {
         return Ok(());
     };
-    let Some(raised) = book.raised.remove(subject) else {
+    let Some(raised) = state.raised.remove(subject) else {
         return Ok(());
     };
-    if let Some(raised) = changed(raised) {
-        book.raised.insert(subject.to_owned(), raised);
+    if let Some(raised) = update(raised) {
+        state.raised.insert(subject.to_owned(), raised);
     }
-    draft.put(place, book);
+    draft.put(key, state);
     Ok(())
 }

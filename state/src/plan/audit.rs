@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::access::AccessCommand;
-use crate::answer::Answer;
-use crate::audit::{AuditBook, AuditRecord, COUNTED_MICROS, Observation, Origin, Outcome, SealedRecord};
+use crate::output::CommandOutput;
+use crate::audit::{AuditBook, AuditRecord, AGGREGATION_WINDOW_MICROS, Observation, Origin, Outcome, SealedRecord};
 use crate::catalog::Removable;
 use crate::command::Command;
-use crate::due::Due;
+use crate::expiry::Expiry;
 use crate::erasure::Erasure;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
 use crate::plan::draft::Draft;
-use crate::plan::field::{check_label, ensure, within};
+use crate::plan::field::{check_label, ensure, check_limit};
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::request::Request;
@@ -36,7 +36,7 @@ pub(super) fn check(request: &Request) -> Result<(), Rejection> {
     let Command::Observe(observations) = &request.command else {
         return Ok(());
     };
-    within(observations.len(), OBSERVATIONS_MAX, "observations in one entry")?;
+    check_limit(observations.len(), OBSERVATIONS_MAX, "observations in one entry")?;
     for (position, observation) in observations.iter().enumerate() {
         let field = format!("observations[{position}]");
         check_label(&format!("{field}.by"), &observation.by)?;
@@ -58,32 +58,32 @@ fn check_origin(field: &str, origin: &Origin) -> Result<(), Rejection> {
 
 /// Buffers a decision's audit log changes, so that each is written once at the end.
 #[derive(Default)]
-pub(super) struct Trail {
-    book: Option<AuditBook>,
+pub(super) struct AuditWriter {
+    bounds: Option<AuditBook>,
     counts: BTreeMap<(Timestamp, Digest), AuditRecord>,
 }
 
-impl Trail {
+impl AuditWriter {
     /// Records a request, if it is audited.
-    pub(super) fn note(
+    pub(super) fn record(
         &mut self,
         draft: &mut Draft<'_>,
         request: &Request,
-        outcome: &Result<Answer, Rejection>,
+        outcome: &Result<CommandOutput, Rejection>,
     ) -> Result<(), Fault> {
-        let Ok(answer) = outcome else { return Ok(()) };
+        let Ok(output) = outcome else { return Ok(()) };
         if let Command::Observe(observations) = &request.command {
             for observation in observations {
-                self.keep_for(draft, observation.origin.kept_micros)?;
-                let record = observed(draft.now, observation);
-                self.count(draft, record)?;
+                self.set_retention(draft, observation.origin.kept_micros)?;
+                let record = record_from_observation(draft.now, observation);
+                self.aggregate(draft, record)?;
             }
             return Ok(());
         }
         let Some(origin) = &request.origin else {
             return Ok(());
         };
-        self.keep_for(draft, origin.kept_micros)?;
+        self.set_retention(draft, origin.kept_micros)?;
         let record = AuditRecord {
             at: draft.now,
             by: request.by.clone(),
@@ -98,13 +98,13 @@ impl Trail {
             after: None,
         };
         match &request.command {
-            command if command.comes_in_masses() => self.count(draft, record),
+            command if command.is_high_volume() => self.aggregate(draft, record),
             // One erasure request becomes many entries, each covering some of the records.
             Command::Erase(erasure) if !matches!(erasure, Erasure::Dataset { .. } | Erasure::Job { .. }) => {
-                self.count(draft, record)
+                self.aggregate(draft, record)
             }
             command => {
-                let (before, after) = digests(draft, command, answer)?;
+                let (before, after) = digests(draft, command, output)?;
                 self.append(
                     draft,
                     AuditRecord {
@@ -117,43 +117,43 @@ impl Trail {
         }
     }
 
-    /// Writes audit records for the requests aggregated in the bucket starting at `span`.
-    pub(super) fn close(&mut self, draft: &mut Draft<'_>, span: Timestamp) -> Result<(), Fault> {
-        let mut counted = Vec::new();
+    /// Writes audit records for the requests aggregated in the bucket starting at `bucket`.
+    pub(super) fn close(&mut self, draft: &mut Draft<'_>, bucket: Timestamp) -> Result<(), Fault> {
+        let mut aggregates = Vec::new();
         let mut more = false;
         draft.scan(
-            &Key::AuditCount(span, Digest::new([0; 32])),
+            &Key::AuditCount(bucket, Digest::new([0; 32])),
             &mut |key, record| match (key, record) {
-                (Key::AuditCount(of, common), Record::AuditCount(record)) if of == span => {
-                    more = counted.len() == CLOSED_PER_REQUEST;
+                (Key::AuditCount(start, digest), Record::AuditCount(record)) if start == bucket => {
+                    more = aggregates.len() == CLOSED_PER_REQUEST;
                     if more {
                         return ControlFlow::Break(());
                     }
-                    counted.push((common, *record));
+                    aggregates.push((digest, *record));
                     ControlFlow::Continue(())
                 }
                 (_, _) => ControlFlow::Break(()),
             },
         )?;
-        for (common, record) in counted {
-            draft.delete(Key::AuditCount(span, common));
+        for (digest, record) in aggregates {
+            draft.delete(Key::AuditCount(bucket, digest));
             self.append(draft, record)?;
         }
         if more {
             // Continue with the next entry.
-            draft.let_go_after(1, Due::AuditCounts(span));
+            draft.schedule_deletion(1, Expiry::AuditCounts(bucket));
         }
         Ok(())
     }
 
     /// Deletes the records before `number`. The seal of the last one is kept, so that the rest can be verified.
-    pub(super) fn forget_before(&mut self, draft: &mut Draft<'_>, number: u64) -> Result<(), Fault> {
+    pub(super) fn delete_before(&mut self, draft: &mut Draft<'_>, number: u64) -> Result<(), Fault> {
         let last = draft.get::<SealedRecord>(&Key::Audit(number - 1))?;
-        let book = self.book(draft)?;
+        let bounds = self.bounds_mut(draft)?;
         // A shorter retention may have deleted them already.
-        if let Some(last) = last.filter(|_| number > book.first) {
-            let first = std::mem::replace(&mut book.first, number);
-            book.before = last.seal;
+        if let Some(last) = last.filter(|_| number > bounds.first) {
+            let first = std::mem::replace(&mut bounds.first, number);
+            bounds.before = last.seal;
             draft.delete_range(Key::Audit(first), Key::Audit(number));
         }
         Ok(())
@@ -161,34 +161,34 @@ impl Trail {
 
     /// Writes the buffered changes.
     pub(super) fn put(self, draft: &mut Draft<'_>) {
-        for ((span, common), record) in self.counts {
-            draft.put(Key::AuditCount(span, common), record);
+        for ((bucket, digest), record) in self.counts {
+            draft.put(Key::AuditCount(bucket, digest), record);
         }
-        if let Some(book) = self.book {
-            draft.put(Key::AuditBook, book);
+        if let Some(bounds) = self.bounds {
+            draft.put(Key::AuditBook, bounds);
         }
     }
 
-    fn book(&mut self, draft: &Draft<'_>) -> Result<&mut AuditBook, Fault> {
-        let book = match self.book.take() {
-            Some(book) => book,
+    fn bounds_mut(&mut self, draft: &Draft<'_>) -> Result<&mut AuditBook, Fault> {
+        let bounds = match self.bounds.take() {
+            Some(bounds) => bounds,
             None => draft.get(&Key::AuditBook)?.unwrap_or_else(AuditBook::new),
         };
-        Ok(self.book.insert(book))
+        Ok(self.bounds.insert(bounds))
     }
 
     /// Sets the retention for today's records.
-    fn keep_for(&mut self, draft: &Draft<'_>, micros: i64) -> Result<(), Fault> {
+    fn set_retention(&mut self, draft: &Draft<'_>, micros: i64) -> Result<(), Fault> {
         let micros = micros.max(DAY);
-        let known = match &self.book {
-            Some(book) => Some(book.kept_micros),
+        let existing = match &self.bounds {
+            Some(bounds) => Some(bounds.kept_micros),
             None => draft
                 .get::<AuditBook>(&Key::AuditBook)?
-                .map(|book| book.kept_micros),
+                .map(|bounds| bounds.kept_micros),
         };
         // Avoid rewriting the bounds for every aggregated request.
-        if known != Some(micros) {
-            self.book(draft)?.kept_micros = micros;
+        if existing != Some(micros) {
+            self.bounds_mut(draft)?.kept_micros = micros;
         }
         Ok(())
     }
@@ -196,38 +196,38 @@ impl Trail {
     /// Adds a record with its seal. The first one of a day schedules the deletion of those before it.
     fn append(&mut self, draft: &mut Draft<'_>, record: AuditRecord) -> Result<(), Fault> {
         let day = draft.now.floor_to(DAY);
-        let book = self.book(draft)?;
-        let number = book.next;
-        let seal = record.seal(book.seal);
-        let is_first_of_day = day > std::mem::replace(&mut book.day, day) && number > 1;
-        (book.next, book.seal) = (number + 1, seal);
-        let kept = book.kept_micros;
+        let bounds = self.bounds_mut(draft)?;
+        let number = bounds.next;
+        let seal = record.seal(bounds.seal);
+        let is_first_of_day = day > std::mem::replace(&mut bounds.day, day) && number > 1;
+        (bounds.next, bounds.seal) = (number + 1, seal);
+        let retention = bounds.kept_micros;
         if is_first_of_day {
-            draft.let_go_after(kept, Due::Audit(number));
+            draft.schedule_deletion(retention, Expiry::Audit(number));
         }
         draft.put(Key::Audit(number), SealedRecord { record, seal });
         Ok(())
     }
 
     /// Aggregates requests with others that have the same aggregation key.
-    fn count(&mut self, draft: &mut Draft<'_>, record: AuditRecord) -> Result<(), Fault> {
-        let span = draft.now.floor_to(COUNTED_MICROS);
-        let place = (span, record.common());
-        let known = match self.counts.remove(&place) {
-            Some(known) => Some(known),
-            None => draft.get::<AuditRecord>(&Key::AuditCount(span, place.1))?,
+    fn aggregate(&mut self, draft: &mut Draft<'_>, record: AuditRecord) -> Result<(), Fault> {
+        let bucket = draft.now.floor_to(AGGREGATION_WINDOW_MICROS);
+        let key = (bucket, record.aggregation_key());
+        let existing = match self.counts.remove(&key) {
+            Some(existing) => Some(existing),
+            None => draft.get::<AuditRecord>(&Key::AuditCount(bucket, key.1))?,
         };
-        if known.is_none() && self.counts.is_empty() {
-            let ends = span.plus_micros(COUNTED_MICROS);
-            draft.let_go_after(ends.micros() - draft.now.micros(), Due::AuditCounts(span));
+        if existing.is_none() && self.counts.is_empty() {
+            let ends = bucket.plus_micros(AGGREGATION_WINDOW_MICROS);
+            draft.schedule_deletion(ends.micros() - draft.now.micros(), Expiry::AuditCounts(bucket));
         }
-        let times = known.map_or(0, |known| known.times).saturating_add(record.times);
-        self.counts.insert(place, AuditRecord { times, ..record });
+        let times = existing.map_or(0, |existing| existing.times).saturating_add(record.times);
+        self.counts.insert(key, AuditRecord { times, ..record });
         Ok(())
     }
 }
 
-fn observed(now: Timestamp, observation: &Observation) -> AuditRecord {
+fn record_from_observation(now: Timestamp, observation: &Observation) -> AuditRecord {
     let origin = &observation.origin;
     AuditRecord {
         at: now,
@@ -248,14 +248,14 @@ fn observed(now: Timestamp, observation: &Observation) -> AuditRecord {
 fn digests(
     draft: &Draft<'_>,
     command: &Command,
-    answer: &Answer,
+    output: &CommandOutput,
 ) -> Result<(Option<Digest>, Option<Digest>), Fault> {
-    let Some(place) = place(command, answer) else {
+    let Some(key) = target_key(command, output) else {
         return Ok((None, None));
     };
     let digest = |record: &Record| Digest::of(&minicbor::to_vec(record).expect("writing to a Vec cannot fail"));
-    let before = draft.view().get(&place)?.as_ref().map(digest);
-    let after = match draft.change_of(&place) {
+    let before = draft.view().get(&key)?.as_ref().map(digest);
+    let after = match draft.pending_change(&key) {
         Some(record) => record.map(digest),
         None => before,
     };
@@ -263,8 +263,8 @@ fn digests(
 }
 
 /// The key of the record that a user command targets, if any.
-fn place(command: &Command, answer: &Answer) -> Option<Key> {
-    let numbered = |key: &dyn Fn(u64) -> Key| number_of(answer).map(key);
+fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
+    let numbered = |key: &dyn Fn(u64) -> Key| number_of(output).map(key);
     Some(match command {
         Command::InitCluster { .. } | Command::RegisterNode(_) | Command::RaiseVersion => Key::Cluster,
         Command::SetReplicationFactor(_) => Key::Cluster,
@@ -304,11 +304,11 @@ fn place(command: &Command, answer: &Answer) -> Option<Key> {
             return numbered(&|number| Key::PipelineRun(pipeline.name.clone(), number));
         }
         Command::AdvancePipeline { name, number, .. } => Key::PipelineRun(name.clone(), *number),
-        Command::Access(command) => return place_of_access(command),
+        Command::Access(command) => return access_target_key(command),
         Command::Alert(command) => Key::AlertRule(command.rule().clone()),
         Command::Source(command) => Key::Source(command.name().clone()),
         Command::Load(command) => Key::View(command.view()?.clone()),
-        Command::Track(command) => return place_of_tracking(command, answer),
+        Command::Track(command) => return tracking_target_key(command, output),
         Command::Note(change) => Key::Notes(change.model.clone(), change.version),
         Command::Erase(Erasure::Dataset { name, version }) => Key::Dataset(name.clone(), *version),
         Command::Erase(Erasure::Job { id }) => Key::Job(id.clone()),
@@ -328,16 +328,16 @@ fn place(command: &Command, answer: &Answer) -> Option<Key> {
     })
 }
 
-const fn number_of(answer: &Answer) -> Option<u64> {
-    match answer {
-        Answer::Number(number) => Some(*number),
+const fn number_of(output: &CommandOutput) -> Option<u64> {
+    match output {
+        CommandOutput::Number(number) => Some(*number),
         _ => None,
     }
 }
 
-fn place_of_tracking(command: &TrackingCommand, answer: &Answer) -> Option<Key> {
+fn tracking_target_key(command: &TrackingCommand, output: &CommandOutput) -> Option<Key> {
     match command {
-        TrackingCommand::CreateExperiment { .. } => number_of(answer).map(Key::Experiment),
+        TrackingCommand::CreateExperiment { .. } => number_of(output).map(Key::Experiment),
         TrackingCommand::ChangeExperiment(id, _) => Some(Key::Experiment(*id)),
         TrackingCommand::CreateRun(RunSpec { id, .. }) | TrackingCommand::ChangeRun(id, _) => {
             Some(Key::Run(id.clone(), RunPart::Head))
@@ -345,7 +345,7 @@ fn place_of_tracking(command: &TrackingCommand, answer: &Answer) -> Option<Key> 
     }
 }
 
-fn place_of_access(command: &AccessCommand) -> Option<Key> {
+fn access_target_key(command: &AccessCommand) -> Option<Key> {
     Some(match command {
         AccessCommand::PutRole(role) => Key::Role(role.name.clone()),
         AccessCommand::RemoveRole(name) => Key::Role(name.clone()),

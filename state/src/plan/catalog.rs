@@ -9,15 +9,15 @@ mod transformations;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::catalog::{
     Annotations, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, ViewSelection,
 };
 use crate::id::ViewId;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft, Stop};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
 use crate::plan::field::{
-    check_column_name, check_label, check_name, check_text, conflict, ensure, invalid, within,
+    check_column_name, check_label, check_name, check_text, conflict, ensure, invalid, check_limit,
 };
 use crate::plan::{namespace, topology};
 use crate::record::Record;
@@ -37,13 +37,13 @@ const TAGS_MAX: usize = 50;
 
 fn check_annotations(annotations: &Annotations) -> Result<(), Rejection> {
     check_label("owner", &annotations.owner)?;
-    within(annotations.tags.len(), TAGS_MAX, "tags of an object")?;
+    check_limit(annotations.tags.len(), TAGS_MAX, "tags of an object")?;
     let mut tags = annotations.tags.iter().enumerate();
     tags.try_for_each(|(position, tag)| check_label(&format!("tags[{position}]"), tag))
 }
 
 /// Declares an entity, or changes its description.
-pub(super) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> Decided {
+pub(super) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
     topology::cluster(draft)?;
     check_name("name", &entity.name)?;
     check_text("description", &entity.description)?;
@@ -51,7 +51,7 @@ pub(super) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> Decided {
     ensure(!entity.join_keys.is_empty(), "join_keys", || {
         "an entity needs at least one join key".to_owned()
     })?;
-    within(entity.join_keys.len(), JOIN_KEYS_MAX, "join keys of an entity")?;
+    check_limit(entity.join_keys.len(), JOIN_KEYS_MAX, "join keys of an entity")?;
     let mut names = BTreeSet::new();
     for (position, key) in entity.join_keys.iter().enumerate() {
         let field = format!("join_keys[{position}]");
@@ -66,62 +66,62 @@ pub(super) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> Decided {
             )
         })?;
     }
-    let place = Key::Entity(entity.name.clone());
-    let known = draft.get::<Entity>(&place)?;
-    if let Some(known) = known.as_ref().filter(|known| known.join_keys != entity.join_keys) {
+    let entity_key = Key::Entity(entity.name.clone());
+    let existing = draft.get::<Entity>(&entity_key)?;
+    if let Some(existing) = existing.as_ref().filter(|existing| existing.join_keys != entity.join_keys) {
         let reason = format!(
             "entity `{}` has join keys {}, which cannot change",
-            known.name,
-            keys_text(&known.join_keys)
+            existing.name,
+            format_keys(&existing.join_keys)
         );
         return Err(invalid("join_keys", reason).into());
     }
-    match &known {
-        Some(known) if known.namespace != entity.namespace => {
+    match &existing {
+        Some(existing) if existing.namespace != entity.namespace => {
             let reason = format!(
                 "entity `{}` is in namespace `{}`, which cannot change",
-                known.name, known.namespace
+                existing.name, existing.namespace
             );
             return Err(invalid("namespace", reason).into());
         }
         Some(_) => {}
-        None => drop(namespace::usable(draft, &entity.namespace)?),
+        None => drop(namespace::require_ready(draft, &entity.namespace)?),
     }
-    if known.as_ref() != Some(entity) {
-        draft.put(place, entity.clone());
+    if existing.as_ref() != Some(entity) {
+        draft.put(entity_key, entity.clone());
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Declares a view, or a new schema version of it.
-pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> Decided {
+pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanResult {
     let mut cluster = topology::cluster(draft)?;
     check_name("name", &definition.name)?;
-    let entity: Entity = draft.need(
+    let entity: Entity = draft.require(
         &Key::Entity(definition.entity.clone()),
         "entity",
         &definition.entity,
     )?;
     feature_view::check(definition, &entity.join_keys)?;
     check_annotations(&definition.annotations)?;
-    let place = Key::View(definition.name.clone());
-    let known = draft.get::<InstalledView>(&place)?;
-    let kept_since = known.as_ref().and_then(|known| known.kept_since(draft.now));
-    let mut loads = known
+    let key = Key::View(definition.name.clone());
+    let existing = draft.get::<InstalledView>(&key)?;
+    let kept_since = existing.as_ref().and_then(|existing| existing.retained_since(draft.now));
+    let mut loads = existing
         .as_ref()
-        .map(|known| known.loads.clone())
+        .map(|existing| existing.loads.clone())
         .unwrap_or_default();
     // An open load's rows follow the previous declaration.
     loads.abandon(draft.now);
-    let (id, schema_version) = match known {
-        Some(known) if known.definition == *definition => {
-            return Ok(Answer::View(known.id, known.schema_version));
+    let (id, schema_version) = match existing {
+        Some(existing) if existing.definition == *definition => {
+            return Ok(CommandOutput::View(existing.id, existing.schema_version));
         }
-        Some(known) => {
-            feature_view::check_succession(&known.definition, definition)?;
+        Some(existing) => {
+            feature_view::check_compatible(&existing.definition, definition)?;
             check_services_keep_their_features(draft, definition)?;
-            transformations::check_they_still_fit(draft, definition)?;
-            (known.id, known.schema_version + 1)
+            transformations::check_view_change(draft, definition)?;
+            (existing.id, existing.schema_version + 1)
         }
         None => {
             let id = ViewId::new(cluster.next_view);
@@ -135,39 +135,39 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> Decid
         schema_version,
         phase: Phase::Installing,
         join_keys: entity.join_keys,
-        span: namespace::usable(draft, &entity.namespace)?.span,
+        span: namespace::require_ready(draft, &entity.namespace)?.span,
         definition: definition.clone(),
         changed_at: draft.now,
         kept_since,
         loads,
     };
-    draft.put(place, view);
-    Ok(Answer::View(id, schema_version))
+    draft.put(key, view);
+    Ok(CommandOutput::View(id, schema_version))
 }
 
 /// Marks a view as active once every data group has installed the schema version.
-pub(super) fn activate_view(draft: &mut Draft<'_>, name: &str, schema_version: u32) -> Decided {
-    let place = Key::View(name.to_owned());
-    let mut view: InstalledView = draft.need(&place, "feature view", name)?;
+pub(super) fn activate_view(draft: &mut Draft<'_>, name: &str, schema_version: u32) -> PlanResult {
+    let key = Key::View(name.to_owned());
+    let mut view: InstalledView = draft.require(&key, "feature view", name)?;
     if view.schema_version != schema_version {
         let (expected, found) = (schema_version.to_string(), view.schema_version.to_string());
         return Err(conflict("schema version of feature view", name, expected, found).into());
     }
     if view.phase != Phase::Active {
         view.phase = Phase::Active;
-        draft.put(place, view);
+        draft.put(key, view);
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Declares or changes a feature service.
-pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Decided {
+pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> PlanResult {
     topology::cluster(draft)?;
     check_name("name", &service.name)?;
     check_text("description", &service.description)?;
     check_annotations(&service.annotations)?;
-    within(service.views.len(), COLUMNS_MAX, "views of a service")?;
-    within(
+    check_limit(service.views.len(), COLUMNS_MAX, "views of a service")?;
+    check_limit(
         service.request.len(),
         COLUMNS_MAX,
         "request features of a service",
@@ -182,7 +182,7 @@ pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> De
         let is_new = features.insert(feature.name.clone());
         ensure(is_new, &field, || format!("`{}` is there twice", feature.name))?;
         ensure(
-            feature.data_type.is_early(),
+            feature.data_type.is_legacy(),
             &format!("request[{position}].data_type"),
             || {
                 let (name, data_type) = (&feature.name, feature.data_type);
@@ -196,29 +196,29 @@ pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> De
         "a feature service needs at least one feature".to_owned()
     })?;
     transformations::declare(draft, service)?;
-    let place = Key::Service(service.name.clone());
-    if draft.get::<FeatureService>(&place)?.as_ref() != Some(service) {
-        draft.put(place, service.clone());
+    let key = Key::Service(service.name.clone());
+    if draft.get::<FeatureService>(&key)?.as_ref() != Some(service) {
+        draft.put(key, service.clone());
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Removes a feature service.
-pub(super) fn remove_service(draft: &mut Draft<'_>, name: &str) -> Decided {
-    let place = Key::Service(name.to_owned());
-    draft.need::<FeatureService>(&place, "feature service", name)?;
-    draft.delete(place);
-    Ok(Answer::Done)
+pub(super) fn remove_service(draft: &mut Draft<'_>, name: &str) -> PlanResult {
+    let key = Key::Service(name.to_owned());
+    draft.require::<FeatureService>(&key, "feature service", name)?;
+    draft.delete(key);
+    Ok(CommandOutput::Done)
 }
 
 /// Stores a view's schema in this group.
-pub(super) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> Decided {
-    let place = Key::Schema(schema.id, schema.schema_version);
+pub(super) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> PlanResult {
+    let key = Key::Schema(schema.id, schema.schema_version);
     let name = format!("{} version {}", schema.id, schema.schema_version);
     feature_view::check(&schema.definition, &schema.join_keys)?;
-    if let Some(known) = draft.get::<InstalledView>(&place)? {
-        if known.definition == schema.definition && known.join_keys == schema.join_keys {
-            return Ok(Answer::Done);
+    if let Some(existing) = draft.get::<InstalledView>(&key)? {
+        if existing.definition == schema.definition && existing.join_keys == schema.join_keys {
+            return Ok(CommandOutput::Done);
         }
         return Err(Rejection::Exists {
             kind: "schema".to_owned(),
@@ -230,13 +230,13 @@ pub(super) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> D
     let newest = draft.get::<u64>(&head)?;
     let version = u64::from(schema.schema_version);
     if newest.is_none_or(|newest| newest < version) {
-        if let Some(known) = newest_schema(draft, schema.id, newest)? {
-            feature_view::check_succession(&known.definition, &schema.definition)?;
+        if let Some(existing) = newest_schema(draft, schema.id, newest)? {
+            feature_view::check_compatible(&existing.definition, &schema.definition)?;
         }
         draft.put(head, version);
     }
-    draft.put(place, schema.clone());
-    Ok(Answer::Done)
+    draft.put(key, schema.clone());
+    Ok(CommandOutput::Done)
 }
 
 fn check_selection(
@@ -244,29 +244,29 @@ fn check_selection(
     field: &str,
     selection: &ViewSelection,
     features: &mut BTreeSet<String>,
-) -> Result<(), Stop> {
+) -> Result<(), PlanError> {
     let name = &selection.view;
-    let view: InstalledView = draft.need(&Key::View(name.clone()), "feature view", name)?;
+    let view: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
     if let Some(role) = &selection.role {
         check_name(&format!("{field}.role"), role)?;
     }
-    for (join_key, given) in &selection.keys {
+    for (join_key, alias) in &selection.keys {
         let field = format!("{field}.keys");
-        let is_there = view.join_keys.iter().any(|key| key.name == *join_key);
-        ensure(is_there, &field, || {
-            let known = keys_text(&view.join_keys);
-            format!("`{join_key}` is no join key of view `{name}`, which has {known}")
+        let exists = view.join_keys.iter().any(|key| key.name == *join_key);
+        ensure(exists, &field, || {
+            let join_keys = format_keys(&view.join_keys);
+            format!("`{join_key}` is no join key of view `{name}`, which has {join_keys}")
         })?;
-        check_column_name(&field, given)?;
+        check_column_name(&field, alias)?;
     }
-    let offered = view.definition.feature_names();
-    let wanted = if selection.features.is_empty() {
-        &offered
+    let available = view.definition.feature_names();
+    let requested = if selection.features.is_empty() {
+        &available
     } else {
         &selection.features
     };
-    for feature in wanted {
-        if !offered.contains(feature) {
+    for feature in requested {
+        if !available.contains(feature) {
             return Err(Rejection::NotFound {
                 kind: format!("feature of view `{name}`"),
                 name: feature.clone(),
@@ -285,28 +285,28 @@ fn check_selection(
 }
 
 /// Rejects a view that drops a feature which a service lists by name.
-fn check_services_keep_their_features(draft: &Draft<'_>, next: &FeatureView) -> Result<(), Stop> {
-    let offered = next.feature_names();
-    let mut lost = None;
+fn check_services_keep_their_features(draft: &Draft<'_>, next: &FeatureView) -> Result<(), PlanError> {
+    let available = next.feature_names();
+    let mut missing = None;
     draft.scan(&Key::Service(String::new()), &mut |_, record| {
         let Record::Service(service) = record else {
             return ControlFlow::Break(());
         };
-        let ours = service
+        let selections = service
             .views
             .iter()
             .filter(|selection| selection.view == next.name);
-        let feature = ours
+        let feature = selections
             .flat_map(|selection| &selection.features)
-            .find(|feature| !offered.contains(feature));
-        lost = feature.map(|feature| (service.name.clone(), feature.clone()));
-        if lost.is_some() {
+            .find(|feature| !available.contains(feature));
+        missing = feature.map(|feature| (service.name.clone(), feature.clone()));
+        if missing.is_some() {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     })?;
-    lost.map_or(Ok(()), |(service, feature)| {
+    missing.map_or(Ok(()), |(service, feature)| {
         let reason = format!("feature `{feature}` is missing, which feature service `{service}` lists");
         Err(invalid("aggregates", reason).into())
     })
@@ -317,14 +317,14 @@ fn newest_schema(
     draft: &Draft<'_>,
     view: ViewId,
     newest: Option<u64>,
-) -> Result<Option<InstalledView>, Stop> {
+) -> Result<Option<InstalledView>, PlanError> {
     match newest.map(u32::try_from) {
         Some(Ok(version)) => Ok(draft.get(&Key::Schema(view, version))?),
         Some(Err(_)) | None => Ok(None),
     }
 }
 
-fn keys_text(keys: &[JoinKey]) -> String {
+fn format_keys(keys: &[JoinKey]) -> String {
     let keys: Vec<String> = keys
         .iter()
         .map(|key| format!("`{}` ({})", key.name, key.data_type))

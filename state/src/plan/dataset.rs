@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::dataset::DatasetManifest;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft};
-use crate::plan::field::{check_name, check_text, ensure, within};
+use crate::plan::draft::{PlanResult, Draft};
+use crate::plan::field::{check_name, check_text, ensure, check_limit};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
 
@@ -16,12 +16,12 @@ use crate::rejection::Rejection;
 const PARTS_MAX: usize = 65_536;
 
 /// Registers a built dataset.
-pub(super) fn put(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> Decided {
+pub(super) fn put(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> PlanResult {
     check(manifest)?;
     let name = &manifest.spec.name;
-    let place = |version| Key::Dataset(name.clone(), version);
-    let version = match draft.get::<DatasetManifest>(&place(1))? {
-        Some(_) => draft.newest(1, place)? + 1,
+    let key_for = |version| Key::Dataset(name.clone(), version);
+    let version = match draft.get::<DatasetManifest>(&key_for(1))? {
+        Some(_) => draft.newest(1, key_for)? + 1,
         None => 1,
     };
     let registered = DatasetManifest {
@@ -31,15 +31,15 @@ pub(super) fn put(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> Decided 
         ..manifest.clone()
     };
     draft.put(Key::Dataset(name.clone(), version), registered);
-    Ok(Answer::Number(version))
+    Ok(CommandOutput::Number(version))
 }
 
 fn check(manifest: &DatasetManifest) -> Result<(), Rejection> {
     check_name("spec.name", &manifest.spec.name)?;
     check_name("spec.service", &manifest.spec.service)?;
     check_artifact("artifact", &manifest.artifact)?;
-    within(manifest.columns.len(), PARTS_MAX, "columns of a dataset")?;
-    within(manifest.partitions.len(), PARTS_MAX, "partitions of a dataset")?;
+    check_limit(manifest.columns.len(), PARTS_MAX, "columns of a dataset")?;
+    check_limit(manifest.partitions.len(), PARTS_MAX, "partitions of a dataset")?;
     let mut names = BTreeSet::new();
     for (position, column) in manifest.columns.iter().enumerate() {
         let field = format!("columns[{position}]");

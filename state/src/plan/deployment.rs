@@ -8,19 +8,19 @@ mod scaling;
 
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::deployment::{Deployment, DeploymentRecord, Target};
 use crate::id::NodeId;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::drift::check_kept;
-use crate::plan::field::{check_name, conflict, ensure, within, wrong_state};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::drift::check_retention;
+use crate::plan::field::{check_name, conflict, ensure, check_limit, wrong_state};
 use crate::plan::topology;
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::topology::NodeState;
 
-pub(super) use rollout::roll;
+pub(super) use rollout::update_rollout;
 pub(super) use scaling::scale;
 
 /// Maximum number of replicas per deployment.
@@ -29,13 +29,13 @@ pub const REPLICAS_MAX: u32 = 64;
 pub const QUEUE_LIMIT_MAX: u32 = 1_000_000;
 
 /// Declares or changes a deployment.
-pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> Decided {
+pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
     topology::cluster(draft)?;
     check(spec)?;
-    let place = Key::Deployment(spec.name.clone());
-    let known = draft.get::<DeploymentRecord>(&place)?;
-    if let Some(known) = known.as_ref().filter(|known| known.spec == *spec) {
-        return Ok(Answer::Number(known.revision));
+    let key = Key::Deployment(spec.name.clone());
+    let existing = draft.get::<DeploymentRecord>(&key)?;
+    if let Some(existing) = existing.as_ref().filter(|existing| existing.spec == *spec) {
+        return Ok(CommandOutput::Number(existing.revision));
     }
     let mut record = DeploymentRecord {
         spec: spec.clone(),
@@ -45,23 +45,23 @@ pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> Decided {
         progress: None,
         scaled: None,
     };
-    if let Some(known) = known {
-        record.revision += known.revision;
-        record.progress = rollout::carried(&known, spec);
-        record.scaled = known.scaled.filter(|_| spec.scaling.is_some());
+    if let Some(existing) = existing {
+        record.revision += existing.revision;
+        record.progress = rollout::carry_over(&existing, spec);
+        record.scaled = existing.scaled.filter(|_| spec.scaling.is_some());
         // Surplus replicas are removed at once; missing ones are added by the next placement.
-        record.placement = known.placement;
+        record.placement = existing.placement;
         record.placement.truncate(record.replicas() as usize);
     }
     let revision = record.revision;
-    draft.put(place, record);
-    Ok(Answer::Number(revision))
+    draft.put(key, record);
+    Ok(CommandOutput::Number(revision))
 }
 
 /// Sets where the replicas run.
-pub(super) fn place(draft: &mut Draft<'_>, name: &str, expected: u64, placement: &[NodeId]) -> Decided {
-    let place = Key::Deployment(name.to_owned());
-    let mut record: DeploymentRecord = draft.need(&place, "deployment", name)?;
+pub(super) fn place(draft: &mut Draft<'_>, name: &str, expected: u64, placement: &[NodeId]) -> PlanResult {
+    let key = Key::Deployment(name.to_owned());
+    let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
     if record.revision != expected {
         let (expected, found) = (
             format!("revision {expected}"),
@@ -69,33 +69,33 @@ pub(super) fn place(draft: &mut Draft<'_>, name: &str, expected: u64, placement:
         );
         return Err(conflict("deployment", name, expected, found).into());
     }
-    within(placement.len(), record.replicas() as usize, "placed replicas")?;
+    check_limit(placement.len(), record.replicas() as usize, "placed replicas")?;
     for node in placement {
-        let known = topology::present(draft, *node)?;
-        if known.state != NodeState::Active {
+        let existing = topology::require_node(draft, *node)?;
+        if existing.state != NodeState::Active {
             let hint = "replicas are placed on active nodes";
-            return Err(wrong_state("node", &node.to_string(), known.state.to_string(), hint).into());
+            return Err(wrong_state("node", &node.to_string(), existing.state.to_string(), hint).into());
         }
     }
     if record.placement != placement {
         record.placement = placement.to_vec();
         record.revision += 1;
         record.changed_at = draft.now;
-        draft.put(place, record.clone());
+        draft.put(key, record.clone());
     }
-    Ok(Answer::Number(record.revision))
+    Ok(CommandOutput::Number(record.revision))
 }
 
 /// Removes a deployment, unless a monitor watches it.
-pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> Decided {
-    let place = Key::Deployment(name.to_owned());
-    draft.need::<DeploymentRecord>(&place, "deployment", name)?;
-    check_unwatched(draft, name)?;
-    draft.delete(place);
-    Ok(Answer::Done)
+pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> PlanResult {
+    let key = Key::Deployment(name.to_owned());
+    draft.require::<DeploymentRecord>(&key, "deployment", name)?;
+    check_unmonitored(draft, name)?;
+    draft.delete(key);
+    Ok(CommandOutput::Done)
 }
 
-fn check_unwatched(draft: &Draft<'_>, name: &str) -> Result<(), Stop> {
+fn check_unmonitored(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {
     let mut watcher = None;
     draft.scan(&Key::Monitor(String::new()), &mut |_, record| {
         let Record::Monitor(monitor) = record else {
@@ -121,8 +121,8 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
     ensure((1..=REPLICAS_MAX).contains(&spec.replicas), "replicas", || {
         format!("{} is not a number from 1 to {REPLICAS_MAX}", spec.replicas)
     })?;
-    if let Some(kept) = spec.log_retention_micros {
-        check_kept("log_retention_micros", kept)?;
+    if let Some(retention) = spec.log_retention_micros {
+        check_retention("log_retention_micros", retention)?;
     }
     ensure(
         (1..=QUEUE_LIMIT_MAX).contains(&spec.queue_limit),
@@ -130,7 +130,7 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
         || format!("{} is not a number from 1 to {QUEUE_LIMIT_MAX}", spec.queue_limit),
     )?;
     if let Some(ensemble) = &spec.ensemble {
-        ensemble::check(&spec.own(), ensemble)?;
+        ensemble::check(&spec.primary(), ensemble)?;
     }
     if let Some(scaling) = &spec.scaling {
         scaling::check(scaling)?;

@@ -4,10 +4,10 @@
 
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::change::Change;
 use crate::clock::GroupClock;
-use crate::due::Due;
+use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::plan::Position;
@@ -17,7 +17,7 @@ use crate::state_reader::{Fault, StateReader};
 use crate::version::ClusterVersion;
 
 /// Why a command did not succeed.
-pub(super) enum Stop {
+pub(super) enum PlanError {
     /// The command was rejected, which is returned to the caller.
     Rejected(Rejection),
     /// The map cannot be read.
@@ -25,15 +25,15 @@ pub(super) enum Stop {
 }
 
 /// The result of deciding a command.
-pub(super) type Decided = Result<Answer, Stop>;
+pub(super) type PlanResult = Result<CommandOutput, PlanError>;
 
-impl From<Rejection> for Stop {
+impl From<Rejection> for PlanError {
     fn from(rejection: Rejection) -> Self {
         Self::Rejected(rejection)
     }
 }
 
-impl From<Fault> for Stop {
+impl From<Fault> for PlanError {
     fn from(fault: Fault) -> Self {
         Self::Fault(fault)
     }
@@ -51,7 +51,7 @@ pub(super) struct Draft<'a> {
     /// The user who sent the request.
     pub(super) by: &'a str,
     /// Whether the request came from a client rather than a node's driver.
-    pub(super) is_of_client: bool,
+    pub(super) is_from_client: bool,
     /// The group's new fencing state, if this decision sets it.
     pub(super) fence: Option<bool>,
     /// The clock update comes first, so that the storage layer learns the cluster version before it encodes the others.
@@ -71,7 +71,7 @@ impl<'a> Draft<'a> {
             now: clock.now,
             version: clock.version,
             by,
-            is_of_client: false,
+            is_from_client: false,
             fence: None,
             changes: vec![Change::Put(Key::Clock, clock.into())],
             next_due: Timestamp::MAX,
@@ -102,12 +102,12 @@ impl<'a> Draft<'a> {
     }
 
     /// The record at `key`, or a not-found rejection.
-    pub(super) fn need<T: TryFrom<Record, Error = WrongKind>>(
+    pub(super) fn require<T: TryFrom<Record, Error = WrongKind>>(
         &self,
         key: &Key,
         kind: &str,
         name: &str,
-    ) -> Result<T, Stop> {
+    ) -> Result<T, PlanError> {
         self.get(key)?.ok_or_else(|| {
             Rejection::NotFound {
                 kind: kind.to_owned(),
@@ -160,21 +160,21 @@ impl<'a> Draft<'a> {
     }
 
     /// Schedules a deletion after `micros` microseconds. A group at cluster version 1 schedules none.
-    pub(super) fn let_go_after(&mut self, micros: i64, what: Due) {
+    pub(super) fn schedule_deletion(&mut self, micros: i64, target: Expiry) {
         if self.version >= ClusterVersion::V2 {
             let at = self.now.plus_micros(micros);
             self.next_due = self.next_due.min(at);
-            self.put(Key::Due(at, what), Record::Marker);
+            self.put(Key::Due(at, target), Record::Marker);
         }
     }
 
     /// Records that this decision erases an entity, so that every replica removes it from its files, too.
-    pub(super) fn erases(&mut self) {
+    pub(super) fn mark_erasure(&mut self) {
         self.erases = true;
     }
 
     /// The pending change to `key`: `Some(None)` if deleted, `None` if unchanged.
-    pub(super) fn change_of(&self, key: &Key) -> Option<Option<&Record>> {
+    pub(super) fn pending_change(&self, key: &Key) -> Option<Option<&Record>> {
         self.changes.iter().find_map(|change| match change {
             Change::Put(changed, record) if changed == key => Some(Some(record)),
             Change::Delete(changed) if changed == key => Some(None),
@@ -182,9 +182,9 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Reserves capacity for `more` changes.
-    pub(super) fn reserve(&mut self, more: usize) {
-        self.changes.reserve(more);
+    /// Reserves capacity for `additional` changes.
+    pub(super) fn reserve(&mut self, additional: usize) {
+        self.changes.reserve(additional);
     }
 
     /// Discards all changes except the clock update.
@@ -220,5 +220,5 @@ pub(super) fn read<T: TryFrom<Record, Error = WrongKind>>(
 }
 
 fn typed<T: TryFrom<Record, Error = WrongKind>>(record: Record) -> Result<T, Fault> {
-    T::try_from(record).map_err(|wrong| Fault(Box::new(wrong)))
+    T::try_from(record).map_err(|error| Fault(Box::new(error)))
 }

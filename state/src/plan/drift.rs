@@ -5,13 +5,13 @@
 
 mod labels;
 mod predictions;
-mod served;
+mod prediction_log;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::deployment::DeploymentRecord;
 use crate::id::Timestamp;
 use crate::key::Key;
@@ -20,51 +20,51 @@ use crate::monitor::{
     STATISTICS, WindowCounts,
 };
 use crate::pipeline::Pipeline;
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::field::{check_name, check_text, ensure, invalid, within};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::field::{check_name, check_text, ensure, invalid, check_limit};
 use crate::record::Record;
 use crate::registry::VersionId;
 use crate::rejection::Rejection;
-use crate::served::ServedBatch;
+use crate::prediction_log::ServedBatch;
 use crate::version::ClusterVersion;
-use crate::window::{MINUTE, WINDOW_MICROS_MAX, window_text};
+use crate::window::{MINUTE, WINDOW_MICROS_MAX, format_time_span};
 
 pub(super) use self::labels::record_labels;
-pub use self::labels::{EARLY_LABELS_MAX, LABELS_MAX, OUTCOMES_KEPT_MAX};
-pub use self::predictions::PREDICTIONS_KEPT_MAX;
-pub use self::served::SERVED_DAYS_MAX;
-pub(super) use self::served::check_kept;
+pub use self::labels::{EARLY_LABELS_MAX, LABELS_MAX, RETAINED_OUTCOMES_MAX};
+pub use self::predictions::RETAINED_PREDICTIONS_MAX;
+pub use self::prediction_log::FLUSH_DAYS_MAX;
+pub(super) use self::prediction_log::check_retention;
 
 /// Maximum number of windows per flush.
 pub const WINDOWS_MAX: usize = 1_000;
 /// Maximum number of logged predictions per flush.
 pub const PREDICTIONS_MAX: usize = 10_000;
 /// Maximum number of windows retained per deployment.
-pub const WINDOWS_KEPT_MAX: u64 = 10_000;
+pub const RETAINED_WINDOWS_MAX: u64 = 10_000;
 /// Maximum number of features that a monitor watches by name.
 const WATCHED_MAX: usize = 1_000;
 
 /// Declares or changes a monitor.
-pub(super) fn put_monitor(draft: &mut Draft<'_>, monitor: &Monitor) -> Decided {
+pub(super) fn put_monitor(draft: &mut Draft<'_>, monitor: &Monitor) -> PlanResult {
     check_monitor(monitor)?;
     let deployment = &monitor.deployment;
-    draft.need::<DeploymentRecord>(&Key::Deployment(deployment.clone()), "deployment", deployment)?;
+    draft.require::<DeploymentRecord>(&Key::Deployment(deployment.clone()), "deployment", deployment)?;
     if let Some(pipeline) = &monitor.pipeline {
-        draft.need::<Pipeline>(&Key::Pipeline(pipeline.clone()), "pipeline", pipeline)?;
+        draft.require::<Pipeline>(&Key::Pipeline(pipeline.clone()), "pipeline", pipeline)?;
     }
-    let place = Key::Monitor(monitor.name.clone());
-    if draft.get::<Monitor>(&place)?.as_ref() != Some(monitor) {
-        draft.put(place, monitor.clone());
+    let key = Key::Monitor(monitor.name.clone());
+    if draft.get::<Monitor>(&key)?.as_ref() != Some(monitor) {
+        draft.put(key, monitor.clone());
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Removes a monitor.
-pub(super) fn remove_monitor(draft: &mut Draft<'_>, name: &str) -> Decided {
-    let place = Key::Monitor(name.to_owned());
-    draft.need::<Monitor>(&place, "monitor", name)?;
-    draft.delete(place);
-    Ok(Answer::Done)
+pub(super) fn remove_monitor(draft: &mut Draft<'_>, name: &str) -> PlanResult {
+    let key = Key::Monitor(name.to_owned());
+    draft.require::<Monitor>(&key, "monitor", name)?;
+    draft.delete(key);
+    Ok(CommandOutput::Done)
 }
 
 /// Adds a delta of counters, unless this flush or a later one of the node has been counted already.
@@ -74,37 +74,37 @@ pub(super) fn flush(
     (source, sequence): (FlushSource, u64),
     deltas: &[(VersionId, Timestamp, WindowCounts)],
     (predictions, served): (&[LoggedPrediction], Option<&ServedBatch>),
-) -> Decided {
+) -> PlanResult {
     check_name("deployment", deployment)?;
-    within(deltas.len(), WINDOWS_MAX, "windows of one flush")?;
-    within(predictions.len(), PREDICTIONS_MAX, "predictions of one flush")?;
+    check_limit(deltas.len(), WINDOWS_MAX, "windows of one flush")?;
+    check_limit(predictions.len(), PREDICTIONS_MAX, "predictions of one flush")?;
     ensure(predictions.is_empty() || served.is_none(), "predictions", || {
         "they come with what they were made of, or without it".to_owned()
     })?;
-    let place = Key::DriftFlush(deployment.to_owned(), source.node);
+    let key = Key::DriftFlush(deployment.to_owned(), source.node);
     let mark = FlushMark {
         incarnation: source.incarnation,
         sequence,
     };
-    if let Some(last) = draft.get::<FlushMark>(&place)?.filter(|last| mark <= *last) {
-        return Ok(Answer::Number(last.sequence));
+    if let Some(last) = draft.get::<FlushMark>(&key)?.filter(|last| mark <= *last) {
+        return Ok(CommandOutput::Number(last.sequence));
     }
-    let mut book = book(draft, deployment)?;
-    book.flushes += 1;
-    put_windows(draft, deployment, &mut book, deltas)?;
-    predictions::put(draft, deployment, &mut book, predictions)?;
+    let mut summary = read_summary(draft, deployment)?;
+    summary.flushes += 1;
+    put_windows(draft, deployment, &mut summary, deltas)?;
+    predictions::put(draft, deployment, &mut summary, predictions)?;
     if let Some(served) = served {
-        served::put(draft, deployment, &mut book, served)?;
+        prediction_log::put(draft, deployment, &mut summary, served)?;
     }
-    draft.put(Key::DriftBook(deployment.to_owned()), book);
-    draft.put(place, mark);
-    Ok(Answer::Number(sequence))
+    draft.put(Key::DriftBook(deployment.to_owned()), summary);
+    draft.put(key, mark);
+    Ok(CommandOutput::Number(sequence))
 }
 
 /// Reads a deployment's drift record counts.
-fn book(draft: &Draft<'_>, deployment: &str) -> Result<DriftBook, Stop> {
-    let book = draft.get(&Key::DriftBook(deployment.to_owned()))?;
-    Ok(book.unwrap_or(DriftBook {
+fn read_summary(draft: &Draft<'_>, deployment: &str) -> Result<DriftBook, PlanError> {
+    let summary = draft.get(&Key::DriftBook(deployment.to_owned()))?;
+    Ok(summary.unwrap_or(DriftBook {
         newest: Timestamp::MIN,
         ..DriftBook::default()
     }))
@@ -113,24 +113,24 @@ fn book(draft: &Draft<'_>, deployment: &str) -> Result<DriftBook, Stop> {
 fn put_windows(
     draft: &mut Draft<'_>,
     deployment: &str,
-    book: &mut DriftBook,
+    summary: &mut DriftBook,
     deltas: &[(VersionId, Timestamp, WindowCounts)],
-) -> Result<(), Stop> {
+) -> Result<(), PlanError> {
     let mut windows: BTreeMap<(Timestamp, &VersionId), DriftWindow> = BTreeMap::new();
     for (version, start, delta) in deltas {
         let window = match windows.entry((*start, version)) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
+            Entry::Occupied(existing) => existing.into_mut(),
+            Entry::Vacant(entry) => {
                 let key = Key::DriftWindow(deployment.to_owned(), *start, version.clone());
-                let known = draft.get::<DriftWindow>(&key)?;
-                book.windows += u64::from(known.is_none());
-                book.newest = book.newest.max(*start);
-                place.insert(known.unwrap_or_default())
+                let existing = draft.get::<DriftWindow>(&key)?;
+                summary.windows += u64::from(existing.is_none());
+                summary.newest = summary.newest.max(*start);
+                entry.insert(existing.unwrap_or_default())
             }
         };
         window.counts.merge(delta);
     }
-    forget_windows(draft, deployment, book, &windows)?;
+    evict_windows(draft, deployment, summary, &windows)?;
     for ((start, version), window) in windows {
         put_window(draft, (deployment, start, version), window);
     }
@@ -156,21 +156,21 @@ fn put_window(
 }
 
 /// Deletes the oldest windows beyond the limit, with their reports and alerts, but none of those in `touched`.
-fn forget_windows(
+fn evict_windows(
     draft: &mut Draft<'_>,
     deployment: &str,
-    book: &mut DriftBook,
+    summary: &mut DriftBook,
     touched: &BTreeMap<(Timestamp, &VersionId), DriftWindow>,
-) -> Result<(), Stop> {
-    let surplus = book.windows.saturating_sub(WINDOWS_KEPT_MAX);
+) -> Result<(), PlanError> {
+    let surplus = summary.windows.saturating_sub(RETAINED_WINDOWS_MAX);
     let mut oldest = Vec::new();
     if surplus > 0 {
         let from = Key::DriftWindow(deployment.to_owned(), Timestamp::MIN, VersionId::default());
         draft.scan(&from, &mut |key, _| {
-            let Key::DriftWindow(of, start, version) = key else {
+            let Key::DriftWindow(owner, start, version) = key else {
                 return ControlFlow::Break(());
             };
-            if of != deployment || oldest.len() as u64 == surplus {
+            if owner != deployment || oldest.len() as u64 == surplus {
                 return ControlFlow::Break(());
             }
             if !touched.contains_key(&(start, &version)) {
@@ -179,7 +179,7 @@ fn forget_windows(
             ControlFlow::Continue(())
         })?;
     }
-    book.windows -= oldest.len() as u64;
+    summary.windows -= oldest.len() as u64;
     for (start, version) in oldest {
         let deployment = || deployment.to_owned();
         draft.delete(Key::DriftWindow(deployment(), start, version.clone()));
@@ -198,10 +198,10 @@ pub(super) fn report(
     (start, version): (Timestamp, &VersionId),
     report: &DriftReport,
     alert: Option<&Alert>,
-) -> Decided {
-    let place = Key::DriftWindow(deployment.to_owned(), start, version.clone());
+) -> PlanResult {
+    let key = Key::DriftWindow(deployment.to_owned(), start, version.clone());
     let name = format!("{deployment}/{version}/{}us", start.micros());
-    let mut window: DriftWindow = draft.need(&place, "drift window", &name)?;
+    let mut window: DriftWindow = draft.require(&key, "drift window", &name)?;
     ensure(report.rows <= window.counts.rows, "report.rows", || {
         format!(
             "{} rows are scored, the window has {}",
@@ -222,7 +222,7 @@ pub(super) fn report(
         },
     );
     put_alert(draft, (deployment, start, version), report, alert)?;
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 fn put_alert(
@@ -230,13 +230,13 @@ fn put_alert(
     (deployment, start, version): (&str, Timestamp, &VersionId),
     report: &DriftReport,
     alert: Option<&Alert>,
-) -> Result<(), Stop> {
-    let place = Key::Alert(deployment.to_owned(), start, version.clone());
-    let known = draft.get::<Alert>(&place)?;
+) -> Result<(), PlanError> {
+    let key = Key::Alert(deployment.to_owned(), start, version.clone());
+    let existing = draft.get::<Alert>(&key)?;
     let Some(alert) = alert else {
-        let is_refuted = known.is_some() && !report.is_preliminary();
+        let is_refuted = existing.is_some() && !report.is_preliminary();
         if is_refuted && draft.version >= ClusterVersion::V2 {
-            draft.delete(place);
+            draft.delete(key);
         }
         return Ok(());
     };
@@ -254,9 +254,9 @@ fn put_alert(
             )
         },
     )?;
-    if known.is_none() {
+    if existing.is_none() {
         let at = draft.now;
-        draft.put(place, Alert { at, ..alert.clone() });
+        draft.put(key, Alert { at, ..alert.clone() });
     }
     Ok(())
 }
@@ -265,8 +265,8 @@ fn check_window(field: &str, micros: i64) -> Result<(), Rejection> {
     ensure((MINUTE..=WINDOW_MICROS_MAX).contains(&micros), field, || {
         format!(
             "{} is not a window from 1m to {}",
-            window_text(micros),
-            window_text(WINDOW_MICROS_MAX)
+            format_time_span(micros),
+            format_time_span(WINDOW_MICROS_MAX)
         )
     })
 }
@@ -274,7 +274,7 @@ fn check_window(field: &str, micros: i64) -> Result<(), Rejection> {
 fn check_monitor(monitor: &Monitor) -> Result<(), Rejection> {
     check_name("name", &monitor.name)?;
     check_window("window_micros", monitor.window_micros)?;
-    within(monitor.watch.len(), WATCHED_MAX, "watched features of a monitor")?;
+    check_limit(monitor.watch.len(), WATCHED_MAX, "watched features of a monitor")?;
     monitor
         .watch
         .iter()

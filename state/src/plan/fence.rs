@@ -2,20 +2,20 @@
 //!
 //! Invariant: a fenced-off request is not recorded, so it is still new to the mirror, and to this group once the fence is lifted.
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::command::Command;
 use crate::plan::Decision;
-use crate::plan::draft::{Decided, Draft};
+use crate::plan::draft::{PlanResult, Draft};
 use crate::plan::field::wrong_state;
 
 /// Sets or lifts the fence.
-pub(super) fn set(draft: &mut Draft<'_>, is_fenced: bool) -> Decided {
+pub(super) fn set(draft: &mut Draft<'_>, is_fenced: bool) -> PlanResult {
     draft.fence = Some(is_fenced);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Whether a fenced group accepts a command. Replica management, model serving and access control keep working.
-pub(super) const fn lets_through(command: &Command) -> bool {
+pub(super) const fn allows(command: &Command) -> bool {
     matches!(
         command,
         Command::Fence(_)
@@ -31,7 +31,7 @@ pub(super) const fn lets_through(command: &Command) -> bool {
 }
 
 /// The response to every other command.
-pub(super) fn refusal() -> Decision {
+pub(super) fn reject() -> Decision {
     let hint = "write to the cluster that has taken over, or lift the fence with `covey mirror fence --lift`";
     Decision {
         outcome: Err(wrong_state("cluster", "-", "fenced", hint)),

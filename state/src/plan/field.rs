@@ -50,8 +50,8 @@ pub(super) fn conflict(
 }
 
 /// Rejects a field whose condition does not hold.
-pub(super) fn ensure(holds: bool, field: &str, reason: impl FnOnce() -> String) -> Result<(), Rejection> {
-    if holds {
+pub(super) fn ensure(condition: bool, field: &str, reason: impl FnOnce() -> String) -> Result<(), Rejection> {
+    if condition {
         Ok(())
     } else {
         Err(invalid(field, reason()))
@@ -59,7 +59,7 @@ pub(super) fn ensure(holds: bool, field: &str, reason: impl FnOnce() -> String) 
 }
 
 /// Rejects a `count` above `limit`.
-pub(super) fn within(count: usize, limit: usize, what: &str) -> Result<(), Rejection> {
+pub(super) fn check_limit(count: usize, limit: usize, what: &str) -> Result<(), Rejection> {
     if count <= limit {
         Ok(())
     } else {
@@ -74,18 +74,18 @@ pub(super) fn within(count: usize, limit: usize, what: &str) -> Result<(), Rejec
 ///
 /// Double underscores are rejected because features are called `view__feature`.
 pub fn check_name(field: &str, name: &str) -> Result<(), Rejection> {
-    let starts_well = name.starts_with(|first: char| first.is_ascii_lowercase());
-    let goes_on_well = name
+    let has_valid_start = name.starts_with(|first: char| first.is_ascii_lowercase());
+    let has_valid_chars = name
         .chars()
         .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' || c == '-');
     ensure(
-        starts_well && goes_on_well && name.len() <= NAME_LENGTH_MAX,
+        has_valid_start && has_valid_chars && name.len() <= NAME_LENGTH_MAX,
         field,
         || {
             format!(
                 "`{}` is not a name: it must start with a lower-case letter, go on with lower-case letters, digits, \
              `_` and `-`, and have at most {NAME_LENGTH_MAX} characters",
-                quoted(name)
+                abbreviate(name)
             )
         },
     )?;
@@ -95,12 +95,12 @@ pub fn check_name(field: &str, name: &str) -> Result<(), Rejection> {
 }
 
 /// The timestamp columns that every row has.
-const TIMES: [&str; 2] = ["event_time", "created_time"];
+const TIME_COLUMNS: [&str; 2] = ["event_time", "created_time"];
 
 /// Validates a column or join key name. The timestamp column names are reserved.
 pub(super) fn check_column_name(field: &str, name: &str) -> Result<(), Rejection> {
     check_name(field, name)?;
-    ensure(!TIMES.contains(&name), field, || {
+    ensure(!TIME_COLUMNS.contains(&name), field, || {
         format!("`{name}` is the name of one of the times that every row carries")
     })
 }
@@ -114,7 +114,7 @@ pub(super) fn check_token(field: &str, token: &str) -> Result<(), Rejection> {
         || {
             format!(
                 "`{}` must be 1 to 255 printable characters without spaces",
-                quoted(token)
+                abbreviate(token)
             )
         },
     )
@@ -128,7 +128,7 @@ pub(crate) fn is_label(text: &str) -> bool {
 /// Validates an external name for a user, source or object.
 pub(super) fn check_label(field: &str, label: &str) -> Result<(), Rejection> {
     ensure(is_label(label), field, || {
-        let label = quoted(label);
+        let label = abbreviate(label);
         format!(
             "`{}` must have at most {LABEL_BYTES_MAX} bytes and no control characters",
             label.escape_debug()
@@ -154,7 +154,7 @@ pub(super) fn check_finite(field: &str, number: f64) -> Result<(), Rejection> {
 }
 
 /// Truncates a string for use in a message.
-pub(super) fn quoted(text: &str) -> String {
+pub(super) fn abbreviate(text: &str) -> String {
     match text.char_indices().nth(QUOTED_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

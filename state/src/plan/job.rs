@@ -4,28 +4,28 @@
 //! never advances; unfinished jobs are in the open job index.
 
 mod batch;
-mod program;
+mod custom;
 
 use std::collections::BTreeMap;
 
-pub(super) use self::program::check_program;
-use crate::answer::Answer;
-use crate::due::{Due, FINISHED_WORK_KEPT_MICROS};
+pub(super) use self::custom::check_program;
+use crate::output::CommandOutput;
+use crate::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use crate::id::NodeId;
 use crate::job::{Job, JobSpec, JobState};
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft, Stop};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
 use crate::plan::field::{
-    check_finite, check_name, check_text, check_token, conflict, ensure, within, wrong_state,
+    check_finite, check_name, check_text, check_token, conflict, ensure, check_limit, wrong_state,
 };
-use crate::plan::registry::{check_artifact, check_numbers, check_texts};
-use crate::program::{LOG_BYTES_MAX, is_free};
+use crate::plan::registry::{check_artifact, check_numbers, check_strings};
+use crate::custom_job::{LOG_BYTES_MAX, is_claimable};
 use crate::record::Record;
 use crate::registry::Artifact;
 use crate::rejection::Rejection;
 use crate::version::ClusterVersion;
 
-pub use self::batch::{FILE_PARTS_MAX, PIECES_MAX};
+pub use self::batch::{FILE_PARTS_MAX, BATCH_CHUNKS_MAX};
 
 /// Maximum checkpoint size, in bytes. An entry has at most 16 MiB, so this leaves room for its other fields.
 pub const CHECKPOINT_BYTES_MAX: usize = 15 << 20;
@@ -35,11 +35,11 @@ pub const STEPS_MAX: u64 = 100_000;
 const EXCLUDED_MAX: usize = 10_000;
 
 /// Submits a job.
-pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> Decided {
+pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> PlanResult {
     check_token("id", id)?;
     check_spec(spec)?;
-    let place = Key::Job(id.to_owned());
-    if draft.get::<Job>(&place)?.is_some() {
+    let key = Key::Job(id.to_owned());
+    if draft.get::<Job>(&key)?.is_some() {
         return Err(Rejection::Exists {
             kind: "job".to_owned(),
             name: id.to_owned(),
@@ -68,17 +68,17 @@ pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> Decided
         (None, Some(batch)) => Record::Number(batch.rows),
         (None, None) => Record::Marker,
     };
-    draft.put(place, job);
+    draft.put(key, job);
     draft.put(Key::OpenJob(id.to_owned()), open);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Assigns the job to a coordinator with the next epoch. A custom job cannot be claimed while its lease is held.
-pub(super) fn claim(draft: &mut Draft<'_>, id: &str, node: NodeId) -> Decided {
-    let mut job = unfinished(draft, id)?;
+pub(super) fn claim(draft: &mut Draft<'_>, id: &str, node: NodeId) -> PlanResult {
+    let mut job = require_unfinished(draft, id)?;
     if let Some(holder) = job
         .coordinator
-        .filter(|_| job.spec.run.is_some() && !is_free(&job, draft.now))
+        .filter(|_| job.spec.run.is_some() && !is_claimable(&job, draft.now))
     {
         return Err(wrong_state("job", id, format!("at work on {holder}"), "leave it there").into());
     }
@@ -87,18 +87,18 @@ pub(super) fn claim(draft: &mut Draft<'_>, id: &str, node: NodeId) -> Decided {
     job.state = JobState::Running;
     let epoch = job.epoch;
     put(draft, job);
-    Ok(Answer::Number(epoch))
+    Ok(CommandOutput::Number(epoch))
 }
 
-/// Commits one step. The checkpoint is truncated to `kept` bytes, and the new bytes are appended.
+/// Commits one step. The checkpoint is truncated to `prefix_len` bytes, and the new bytes are appended.
 pub(super) fn advance(
     draft: &mut Draft<'_>,
     (id, epoch): (&str, u64),
     step: u64,
-    (kept, checkpoint): (u64, &[u8]),
+    (prefix_len, checkpoint): (u64, &[u8]),
     loss: f64,
-) -> Decided {
-    let mut job = coordinated(draft, id, epoch)?;
+) -> PlanResult {
+    let mut job = require_epoch(draft, id, epoch)?;
     if step != job.step + 1 {
         let (expected, found) = (
             format!("step {step} to be next"),
@@ -114,27 +114,27 @@ pub(super) fn advance(
         }
         .into());
     }
-    let kept = usize::try_from(kept).unwrap_or(usize::MAX);
-    ensure(kept <= job.checkpoint.len(), "kept", || {
-        format!("the checkpoint has {} bytes, not {kept}", job.checkpoint.len())
+    let prefix_len = usize::try_from(prefix_len).unwrap_or(usize::MAX);
+    ensure(prefix_len <= job.checkpoint.len(), "kept", || {
+        format!("the checkpoint has {} bytes, not {prefix_len}", job.checkpoint.len())
     })?;
-    within(
-        kept + checkpoint.len(),
+    check_limit(
+        prefix_len + checkpoint.len(),
         CHECKPOINT_BYTES_MAX,
         "bytes of a checkpoint",
     )?;
     if job.spec.run.is_some() {
-        within(kept + checkpoint.len(), LOG_BYTES_MAX, "bytes of a log")?;
+        check_limit(prefix_len + checkpoint.len(), LOG_BYTES_MAX, "bytes of a log")?;
     }
     check_finite("loss", loss)?;
     job.step = step;
-    job.checkpoint.truncate(kept);
+    job.checkpoint.truncate(prefix_len);
     job.checkpoint.extend_from_slice(checkpoint);
     if job.spec.is_training() {
         job.losses.push(loss);
     }
     put(draft, job);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Ends a job that has produced a version or, as a batch prediction, files.
@@ -143,13 +143,13 @@ pub(super) fn finish(
     (id, epoch): (&str, u64),
     version: u64,
     (metrics, output): (&BTreeMap<String, f64>, &[Artifact]),
-) -> Decided {
-    let mut job = coordinated(draft, id, epoch)?;
+) -> PlanResult {
+    let mut job = require_epoch(draft, id, epoch)?;
     ensure(version > 0 || job.spec.run.is_some(), "version", || {
         "versions count from 1".to_owned()
     })?;
     check_numbers("metrics", metrics)?;
-    within(output.len(), batch::RESULT_PARTS_MAX, "parts of a result")?;
+    check_limit(output.len(), batch::RESULT_PARTS_MAX, "parts of a result")?;
     for (position, part) in output.iter().enumerate() {
         check_artifact(&format!("output[{position}]"), part)?;
     }
@@ -157,33 +157,33 @@ pub(super) fn finish(
     job.metrics.clone_from(metrics);
     job.output = output.to_vec();
     put(draft, job);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Ends a job that cannot continue.
-pub(super) fn fail(draft: &mut Draft<'_>, (id, epoch): (&str, u64), reason: &str) -> Decided {
-    let mut job = coordinated(draft, id, epoch)?;
+pub(super) fn fail(draft: &mut Draft<'_>, (id, epoch): (&str, u64), reason: &str) -> PlanResult {
+    let mut job = require_epoch(draft, id, epoch)?;
     check_text("reason", reason)?;
     job.state = JobState::Failed {
         reason: reason.to_owned(),
     };
     put(draft, job);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Cancels a job.
-pub(super) fn cancel(draft: &mut Draft<'_>, id: &str) -> Decided {
-    let mut job = unfinished(draft, id)?;
+pub(super) fn cancel(draft: &mut Draft<'_>, id: &str) -> PlanResult {
+    let mut job = require_unfinished(draft, id)?;
     job.state = JobState::Cancelled;
     put(draft, job);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 fn put(draft: &mut Draft<'_>, mut job: Job) {
     job.updated_at = draft.now;
     if job.state.is_final() {
         draft.delete(Key::OpenJob(job.id.clone()));
-        draft.let_go_after(FINISHED_WORK_KEPT_MICROS, Due::Job(job.id.clone()));
+        draft.schedule_deletion(FINISHED_WORK_RETENTION_MICROS, Expiry::Job(job.id.clone()));
         if draft.version >= ClusterVersion::V2 && job.spec.is_training() {
             // A finished training job is never resumed, and its checkpoint can dwarf the rest of the record. Other checkpoints
             // are still needed: a batch prediction's lists the chunks to delete, and a custom job's is its log.
@@ -194,8 +194,8 @@ fn put(draft: &mut Draft<'_>, mut job: Job) {
 }
 
 /// The job, if it has not finished.
-fn unfinished(draft: &Draft<'_>, id: &str) -> Result<Job, Stop> {
-    let job: Job = draft.need(&Key::Job(id.to_owned()), "job", id)?;
+fn require_unfinished(draft: &Draft<'_>, id: &str) -> Result<Job, PlanError> {
+    let job: Job = draft.require(&Key::Job(id.to_owned()), "job", id)?;
     let state = match &job.state {
         JobState::Pending | JobState::Running => return Ok(job),
         JobState::Succeeded { version: 0 } => "finished".to_owned(),
@@ -207,8 +207,8 @@ fn unfinished(draft: &Draft<'_>, id: &str) -> Result<Job, Stop> {
 }
 
 /// The job, if it is running under `epoch`.
-fn coordinated(draft: &Draft<'_>, id: &str, epoch: u64) -> Result<Job, Stop> {
-    let job = unfinished(draft, id)?;
+fn require_epoch(draft: &Draft<'_>, id: &str, epoch: u64) -> Result<Job, PlanError> {
+    let job = require_unfinished(draft, id)?;
     if job.epoch != epoch || job.state == JobState::Pending {
         return Err(conflict(
             "job",
@@ -223,10 +223,10 @@ fn coordinated(draft: &Draft<'_>, id: &str, epoch: u64) -> Result<Job, Stop> {
 
 fn check_spec(spec: &JobSpec) -> Result<(), Rejection> {
     if let Some(run) = &spec.run {
-        return program::check(spec, run);
+        return custom::check(spec, run);
     }
-    if let Some(of_rows) = &spec.batch {
-        return batch::check(spec, of_rows);
+    if let Some(prediction) = &spec.batch {
+        return batch::check(spec, prediction);
     }
     check_name("dataset", &spec.dataset)?;
     ensure(spec.dataset_version > 0, "dataset_version", || {
@@ -235,14 +235,14 @@ fn check_spec(spec: &JobSpec) -> Result<(), Rejection> {
     check_name("model", &spec.model)?;
     check_token("algorithm", &spec.algorithm)?;
     check_numbers("parameters", &spec.parameters)?;
-    check_texts("parameters", &spec.text_parameters)?;
+    check_strings("parameters", &spec.text_parameters)?;
     if let Some(search) = &spec.search {
-        check_texts("search.ranges", &search.ranges)?;
+        check_strings("search.ranges", &search.ranges)?;
         for text in [&search.metric, &search.group_column].into_iter().flatten() {
             check_text("search", text)?;
         }
     }
-    within(spec.exclude.len(), EXCLUDED_MAX, "features that a job leaves out")?;
+    check_limit(spec.exclude.len(), EXCLUDED_MAX, "features that a job leaves out")?;
     spec.alias
         .as_ref()
         .map_or(Ok(()), |alias| check_name("alias", alias))

@@ -3,48 +3,48 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::catalog::{InstalledView, Phase};
 use crate::entity::EntityKey;
 use crate::id::{GroupId, ViewId};
 use crate::key::Key;
-use crate::load::{CLEARED_MAX, LoadCommand, Loads, RETIRED_MAX, Retired};
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::field::{within, wrong_state};
+use crate::load::{CLEAR_BATCH_MAX, LoadCommand, Loads, RETIRED_MAX, RetiredState};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::field::{check_limit, wrong_state};
 use crate::plan::{erase, topology};
 
 /// Ranges of up to this many keys use point deletes, because range tombstones slow reads until they are compacted.
-const DELETED_SINGLY_MAX: usize = 32;
+const POINT_DELETES_MAX: usize = 32;
 
 /// Handles a load command.
-pub(super) fn decide(draft: &mut Draft<'_>, command: &LoadCommand) -> Decided {
+pub(super) fn decide(draft: &mut Draft<'_>, command: &LoadCommand) -> PlanResult {
     match command {
         LoadCommand::Begin(name) => begin(draft, name),
         LoadCommand::Switch(name, load, whole_from) => switch(draft, name, *load, whole_from),
         LoadCommand::Abandon(name, load) => {
             let now = draft.now;
-            change(draft, name, |loads| {
+            update_loads(draft, name, |loads| {
                 if loads.open.is_some_and(|(open, _)| open == *load) {
                     loads.abandon(now);
                 }
             })
         }
         LoadCommand::Forget(name, id) => {
-            change(draft, name, |loads| loads.retired.retain(|other, _| other != id))
+            update_loads(draft, name, |loads| loads.retired.retain(|other, _| other != id))
         }
         LoadCommand::Close(id) => {
-            if Retired::of(draft.view(), *id)?.is_none() {
-                draft.put(Key::Retired(*id), Retired::Closed);
+            if RetiredState::of(draft.view(), *id)?.is_none() {
+                draft.put(Key::Retired(*id), RetiredState::Closed);
             }
-            Ok(Answer::Done)
+            Ok(CommandOutput::Done)
         }
         LoadCommand::Clear(id, entities) => clear(draft, *id, entities),
     }
 }
 
 /// Rejects rows for a closed view id.
-pub(super) fn check_open(draft: &Draft<'_>, schema: &InstalledView) -> Result<(), Stop> {
-    if Retired::of(draft.view(), schema.id)?.is_none() {
+pub(super) fn check_open(draft: &Draft<'_>, schema: &InstalledView) -> Result<(), PlanError> {
+    if RetiredState::of(draft.view(), schema.id)?.is_none() {
         return Ok(());
     }
     let state = "closed to these rows, because a load has ended meanwhile";
@@ -52,42 +52,42 @@ pub(super) fn check_open(draft: &Draft<'_>, schema: &InstalledView) -> Result<()
     Err(wrong_state("feature view", &schema.definition.name, state, hint).into())
 }
 
-fn view(draft: &Draft<'_>, name: &str) -> Result<InstalledView, Stop> {
-    draft.need(&Key::View(name.to_owned()), "feature view", name)
+fn require_view(draft: &Draft<'_>, name: &str) -> Result<InstalledView, PlanError> {
+    draft.require(&Key::View(name.to_owned()), "feature view", name)
 }
 
-fn change(draft: &mut Draft<'_>, name: &str, change: impl FnOnce(&mut Loads)) -> Decided {
-    let mut view = view(draft, name)?;
+fn update_loads(draft: &mut Draft<'_>, name: &str, change: impl FnOnce(&mut Loads)) -> PlanResult {
+    let mut view = require_view(draft, name)?;
     change(&mut view.loads);
     draft.put(Key::View(name.to_owned()), view);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
-fn begin(draft: &mut Draft<'_>, name: &str) -> Decided {
-    let (mut cluster, mut view) = (topology::cluster(draft)?, view(draft, name)?);
+fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
+    let (mut cluster, mut view) = (topology::cluster(draft)?, require_view(draft, name)?);
     if view.phase != Phase::Active {
         return Err(wrong_state("feature view", name, "being installed", "try again in a moment").into());
     }
     view.loads.abandon(draft.now);
     let waiting = "earlier loads of a view whose rows are being cleared away";
-    within(view.loads.retired.len() + 1, RETIRED_MAX, waiting)?;
+    check_limit(view.loads.retired.len() + 1, RETIRED_MAX, waiting)?;
     let id = ViewId::new(cluster.next_view);
     cluster.next_view += 1;
     view.loads.open = Some((id, draft.now));
-    let answer = Answer::View(id, view.schema_version + 1);
+    let output = CommandOutput::View(id, view.schema_version + 1);
     draft.put(Key::Cluster, cluster);
     draft.put(Key::View(name.to_owned()), view);
-    Ok(answer)
+    Ok(output)
 }
 
-fn switch(draft: &mut Draft<'_>, name: &str, load: ViewId, whole_from: &BTreeMap<GroupId, u64>) -> Decided {
-    let former = view(draft, name)?;
-    if former.id == load {
-        return Ok(Answer::View(load, former.loads.since_version));
+fn switch(draft: &mut Draft<'_>, name: &str, load: ViewId, whole_from: &BTreeMap<GroupId, u64>) -> PlanResult {
+    let previous = require_view(draft, name)?;
+    if previous.id == load {
+        return Ok(CommandOutput::View(load, previous.loads.since_version));
     }
-    let mut view = former.loading(load)?;
-    let mut retired = former.loads.retired;
-    retired.insert(former.id, draft.now);
+    let mut view = previous.staging_view(load)?;
+    let mut retired = previous.loads.retired;
+    retired.insert(previous.id, draft.now);
     view.changed_at = draft.now;
     view.loads = Loads {
         open: None,
@@ -95,24 +95,24 @@ fn switch(draft: &mut Draft<'_>, name: &str, load: ViewId, whole_from: &BTreeMap
         since_version: view.schema_version,
         whole_from: whole_from.clone(),
     };
-    let answer = Answer::View(load, view.schema_version);
+    let output = CommandOutput::View(load, view.schema_version);
     draft.put(Key::View(name.to_owned()), view);
-    Ok(answer)
+    Ok(output)
 }
 
-fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> Decided {
-    within(
+fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResult {
+    check_limit(
         entities.len(),
-        CLEARED_MAX,
+        CLEAR_BATCH_MAX,
         "entities that are cleared away at once",
     )?;
-    match Retired::of(draft.view(), id)? {
+    match RetiredState::of(draft.view(), id)? {
         None => return Err(wrong_state("view", &id.to_string(), "in use", "close it first").into()),
-        Some(Retired::Closed) => {
-            draft.put(Key::Retired(id), Retired::Cleared);
+        Some(RetiredState::Closed) => {
+            draft.put(Key::Retired(id), RetiredState::Cleared);
             draft.delete_range(Key::DeadLetter(id, 0, 0), Key::DeadLetter(id, u64::MAX, 0));
         }
-        Some(Retired::Cleared) => {}
+        Some(RetiredState::Cleared) => {}
     }
     for entity in entities {
         draft.delete(Key::Latest(entity.clone(), id));
@@ -120,17 +120,17 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> Decided {
         for (from, until) in erase::ranges(id, entity) {
             let mut keys = Vec::new();
             draft.scan(&from, &mut |key, _| {
-                if key >= until || keys.len() > DELETED_SINGLY_MAX {
+                if key >= until || keys.len() > POINT_DELETES_MAX {
                     return ControlFlow::Break(());
                 }
                 keys.push(key);
                 ControlFlow::Continue(())
             })?;
-            match keys.len() > DELETED_SINGLY_MAX {
+            match keys.len() > POINT_DELETES_MAX {
                 true => draft.delete_range(from, until),
                 false => keys.into_iter().for_each(|key| draft.delete(key)),
             }
         }
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }

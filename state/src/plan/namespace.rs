@@ -5,12 +5,12 @@
 
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::id::{GroupId, NodeId};
 use crate::key::Key;
 use crate::namespace::{DEFAULT_NAMESPACE, Namespace, Policy};
 use crate::placement::feasible;
-use crate::plan::draft::{Decided, Draft, Stop};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
 use crate::plan::field::{check_name, ensure, invalid, wrong_state};
 use crate::plan::{placement, topology};
 use crate::record::Record;
@@ -30,34 +30,34 @@ pub(super) fn put_default(draft: &mut Draft<'_>, groups: u64) {
 }
 
 /// Creates a namespace, or changes its policy.
-pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Option<u64>) -> Decided {
+pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Option<u64>) -> PlanResult {
     let cluster = topology::cluster(draft)?;
     check_name("name", name)?;
-    let place = Key::Namespace(name.to_owned());
-    let known = draft.get::<Namespace>(&place)?;
-    if let Some((known, groups)) = known
+    let key = Key::Namespace(name.to_owned());
+    let existing = draft.get::<Namespace>(&key)?;
+    if let Some((existing, groups)) = existing
         .as_ref()
         .zip(groups)
-        .filter(|(known, groups)| known.span.groups != *groups)
+        .filter(|(existing, groups)| existing.span.groups != *groups)
     {
         let reason = format!(
             "{groups}, but namespace `{name}` has {} for ever",
-            known.span.groups
+            existing.span.groups
         );
         return Err(invalid("groups", reason).into());
     }
-    if known.as_ref().is_none_or(|known| known.policy != *policy) {
+    if existing.as_ref().is_none_or(|existing| existing.policy != *policy) {
         let nodes = topology::nodes(draft)?;
         feasible(policy, nodes.iter()).map_err(|reason| invalid("policy", reason))?;
     }
-    let namespace = match known {
-        Some(known) if known.policy == *policy => return Ok(Answer::Done),
-        Some(known) => Namespace {
+    let namespace = match existing {
+        Some(existing) if existing.policy == *policy => return Ok(CommandOutput::Done),
+        Some(existing) => Namespace {
             policy: policy.clone(),
-            ..known
+            ..existing
         },
         None => {
-            let span = begin(draft, cluster, policy, groups.unwrap_or(1))?;
+            let span = allocate_groups(draft, cluster, policy, groups.unwrap_or(1))?;
             let (name, policy) = (name.to_owned(), policy.clone());
             Namespace {
                 name,
@@ -67,12 +67,12 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Op
             }
         }
     };
-    draft.put(place, namespace);
-    Ok(Answer::Done)
+    draft.put(key, namespace);
+    Ok(CommandOutput::Done)
 }
 
 /// Allocates the next groups and spreads them over the nodes that will create them.
-fn begin(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, groups: u64) -> Result<Span, Stop> {
+fn allocate_groups(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, groups: u64) -> Result<Span, PlanError> {
     let span = Span {
         first: cluster.next_group,
         groups,
@@ -90,11 +90,11 @@ fn begin(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, groups: u64) 
         }
         .into());
     }
-    let fit = |region: &str| policy.home().is_none_or(|home| home == region);
+    let is_eligible = |region: &str| policy.home().is_none_or(|home| home == region);
     let nodes = topology::nodes(draft)?;
-    let makers = nodes.iter().filter(|node| node.takes_data() && fit(&node.region));
-    let makers: Vec<NodeId> = makers.map(|node| node.id).collect();
-    if makers.is_empty() {
+    let creators = nodes.iter().filter(|node| node.accepts_data() && is_eligible(&node.region));
+    let creators: Vec<NodeId> = creators.map(|node| node.id).collect();
+    if creators.is_empty() {
         return Err(wrong_state(
             "cluster",
             &cluster.name,
@@ -103,8 +103,8 @@ fn begin(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, groups: u64) 
         )
         .into());
     }
-    for (group, maker) in span.iter().zip(makers.into_iter().cycle()) {
-        placement::appoint(draft, group, maker);
+    for (group, creator) in span.iter().zip(creators.into_iter().cycle()) {
+        placement::assign_creator(draft, group, creator);
     }
     draft.put(
         Key::Cluster,
@@ -117,11 +117,11 @@ fn begin(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, groups: u64) 
 }
 
 /// The namespace of that name, if all its groups have been created.
-pub(super) fn usable(draft: &Draft<'_>, name: &str) -> Result<Namespace, Stop> {
-    let namespace: Namespace = draft.need(&Key::Namespace(name.to_owned()), "namespace", name)?;
+pub(super) fn require_ready(draft: &Draft<'_>, name: &str) -> Result<Namespace, PlanError> {
+    let namespace: Namespace = draft.require(&Key::Namespace(name.to_owned()), "namespace", name)?;
     for group in namespace.span.iter() {
-        let placement: Placement = draft.need(&Key::Placement(group), "group", &group.to_string())?;
-        if !placement.is_made() {
+        let placement: Placement = draft.require(&Key::Placement(group), "group", &group.to_string())?;
+        if !placement.is_created() {
             let hint = "wait a moment and try again";
             return Err(wrong_state("namespace", name, "being made", hint).into());
         }
@@ -130,15 +130,15 @@ pub(super) fn usable(draft: &Draft<'_>, name: &str) -> Result<Namespace, Stop> {
 }
 
 /// The policy of a group's namespace. The control group belongs to none and has the default policy.
-pub(super) fn policy_of(draft: &Draft<'_>, group: GroupId) -> Result<Policy, Stop> {
-    let named = all(draft)?
+pub(super) fn policy_of(draft: &Draft<'_>, group: GroupId) -> Result<Policy, PlanError> {
+    let owner = all(draft)?
         .into_iter()
         .find(|namespace| namespace.span.contains(group));
-    Ok(named.map(|namespace| namespace.policy).unwrap_or_default())
+    Ok(owner.map(|namespace| namespace.policy).unwrap_or_default())
 }
 
 /// All namespaces.
-pub(super) fn all(draft: &Draft<'_>) -> Result<Vec<Namespace>, Stop> {
+pub(super) fn all(draft: &Draft<'_>) -> Result<Vec<Namespace>, PlanError> {
     let mut namespaces = Vec::new();
     draft.scan(&Key::Namespace(String::new()), &mut |_, record| {
         let Record::Namespace(namespace) = record else {

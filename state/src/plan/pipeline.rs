@@ -4,72 +4,72 @@
 
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
-use crate::due::{Due, FINISHED_WORK_KEPT_MICROS};
+use crate::output::CommandOutput;
+use crate::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::pipeline::{GATE_METRICS, Pipeline, PipelineRun, Stage};
-use crate::plan::draft::{Decided, Draft, Stop};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
 use crate::plan::field::{
-    check_finite, check_name, check_text, check_token, conflict, ensure, invalid, within, wrong_state,
+    check_finite, check_name, check_text, check_token, conflict, ensure, invalid, check_limit, wrong_state,
 };
-use crate::plan::registry::{check_numbers, check_texts};
+use crate::plan::registry::{check_numbers, check_strings};
 use crate::plan::{job, topology};
-use crate::program::Network;
+use crate::custom_job::Network;
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::schedule::Cron;
 use crate::version::ClusterVersion;
 
 /// Maximum consecutive failed runs skipped when finding the run that starts the cooldown.
-const FAILURES_PASSED_OVER_MAX: usize = 100;
+const SKIPPED_FAILURES_MAX: usize = 100;
 /// Maximum number of excluded features per pipeline.
 const EXCLUDED_MAX: usize = 10_000;
 
 /// Declares or changes a pipeline.
-pub(super) fn put(draft: &mut Draft<'_>, pipeline: &Pipeline) -> Decided {
+pub(super) fn put(draft: &mut Draft<'_>, pipeline: &Pipeline) -> PlanResult {
     topology::cluster(draft)?;
     check(pipeline)?;
-    let place = Key::Pipeline(pipeline.name.clone());
-    if draft.get::<Pipeline>(&place)?.as_ref() != Some(pipeline) {
-        draft.put(place, pipeline.clone());
+    let key = Key::Pipeline(pipeline.name.clone());
+    if draft.get::<Pipeline>(&key)?.as_ref() != Some(pipeline) {
+        draft.put(key, pipeline.clone());
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Removes a pipeline, unless a monitor starts it.
-pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> Decided {
-    let place = Key::Pipeline(name.to_owned());
-    draft.need::<Pipeline>(&place, "pipeline", name)?;
-    let mut starter = None;
+pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> PlanResult {
+    let key = Key::Pipeline(name.to_owned());
+    draft.require::<Pipeline>(&key, "pipeline", name)?;
+    let mut triggering_monitor = None;
     draft.scan(&Key::Monitor(String::new()), &mut |_, record| {
         let Record::Monitor(monitor) = record else {
             return ControlFlow::Break(());
         };
         if monitor.pipeline.as_deref() == Some(name) {
-            starter = Some(monitor.name);
+            triggering_monitor = Some(monitor.name);
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
     })?;
-    if let Some(monitor) = starter {
+    if let Some(monitor) = triggering_monitor {
         let state = format!("started by monitor `{monitor}`");
         return Err(wrong_state("pipeline", name, state, "remove the monitor first").into());
     }
-    draft.delete(place);
-    Ok(Answer::Done)
+    draft.delete(key);
+    Ok(CommandOutput::Done)
 }
 
 /// Starts a run, unless one is open or the last one is too recent.
-pub(super) fn start(draft: &mut Draft<'_>, pipeline: &Pipeline, trigger: &str, as_of: Timestamp) -> Decided {
+pub(super) fn start(draft: &mut Draft<'_>, pipeline: &Pipeline, trigger: &str, as_of: Timestamp) -> PlanResult {
     check(pipeline)?;
     check_text("trigger", trigger)?;
     let name = &pipeline.name;
     let last = newest_run(draft, name)?;
     if let Some(last) = &last {
         check_ended(last)?;
-        if let Some(counted) = last_that_counts(draft, last)? {
-            check_cooled_down(&counted, pipeline, as_of)?;
+        if let Some(completed) = cooldown_run(draft, last)? {
+            check_cooled_down(&completed, pipeline, as_of)?;
         }
     }
     let number = last.map_or(0, |last| last.number) + 1;
@@ -84,7 +84,7 @@ pub(super) fn start(draft: &mut Draft<'_>, pipeline: &Pipeline, trigger: &str, a
     };
     draft.put(Key::PipelineRun(name.clone(), number), run);
     draft.put(Key::OpenRun(name.clone(), number), Record::Marker);
-    Ok(Answer::Number(number))
+    Ok(CommandOutput::Number(number))
 }
 
 /// Advances a run, if it is still at the expected stage.
@@ -93,10 +93,10 @@ pub(super) fn advance(
     (name, number): (&str, u64),
     from: u8,
     stage: &Stage,
-) -> Decided {
-    let place = Key::PipelineRun(name.to_owned(), number);
+) -> PlanResult {
+    let key = Key::PipelineRun(name.to_owned(), number);
     let full_name = format!("{name}/{number}");
-    let mut run: PipelineRun = draft.need(&place, "pipeline run", &full_name)?;
+    let mut run: PipelineRun = draft.require(&key, "pipeline run", &full_name)?;
     if run.stage.is_final() {
         return Err(wrong_state(
             "pipeline run",
@@ -122,39 +122,39 @@ pub(super) fn advance(
     run.updated_at = draft.now;
     if run.stage.is_final() {
         draft.delete(Key::OpenRun(name.to_owned(), number));
-        draft.let_go_after(
-            FINISHED_WORK_KEPT_MICROS,
-            Due::PipelineRun(name.to_owned(), number),
+        draft.schedule_deletion(
+            FINISHED_WORK_RETENTION_MICROS,
+            Expiry::PipelineRun(name.to_owned(), number),
         );
     }
-    draft.put(place, run);
-    Ok(Answer::Done)
+    draft.put(key, run);
+    Ok(CommandOutput::Done)
 }
 
-fn newest_run(draft: &Draft<'_>, name: &str) -> Result<Option<PipelineRun>, Stop> {
+fn newest_run(draft: &Draft<'_>, name: &str) -> Result<Option<PipelineRun>, PlanError> {
     let mut oldest = None;
     draft.scan(&Key::PipelineRun(name.to_owned(), 0), &mut |key, _| {
-        if let Key::PipelineRun(of, number) = key
-            && of == name
+        if let Key::PipelineRun(owner, number) = key
+            && owner == name
         {
             oldest = Some(number);
         }
         ControlFlow::Break(())
     })?;
     let Some(oldest) = oldest else { return Ok(None) };
-    let place = |number| Key::PipelineRun(name.to_owned(), number);
-    let newest = draft.newest(oldest, place)?;
-    Ok(draft.get(&place(newest))?)
+    let key_for = |number| Key::PipelineRun(name.to_owned(), number);
+    let newest = draft.newest(oldest, key_for)?;
+    Ok(draft.get(&key_for(newest))?)
 }
 
 /// The run that starts the cooldown: since cluster version 2, the newest that did not fail. `None` if the last
-/// [`FAILURES_PASSED_OVER_MAX`] failed, or no older run is stored.
-fn last_that_counts(draft: &Draft<'_>, newest: &PipelineRun) -> Result<Option<PipelineRun>, Stop> {
+/// [`SKIPPED_FAILURES_MAX`] failed, or no older run is stored.
+fn cooldown_run(draft: &Draft<'_>, newest: &PipelineRun) -> Result<Option<PipelineRun>, PlanError> {
     if draft.version < ClusterVersion::V2 {
         return Ok(Some(newest.clone()));
     }
     let mut run = Some(newest.clone());
-    for _ in 0..FAILURES_PASSED_OVER_MAX {
+    for _ in 0..SKIPPED_FAILURES_MAX {
         let Some(failed) = run.take_if(|run| matches!(run.stage, Stage::Failed { .. })) else {
             return Ok(run);
         };
@@ -220,8 +220,8 @@ fn check(pipeline: &Pipeline) -> Result<(), Rejection> {
     check_name("dataset", &pipeline.dataset)?;
     if let Some(program) = &pipeline.run {
         let has_no_settings = pipeline.parameters.is_empty() && pipeline.text_parameters.is_empty();
-        let is_alone = pipeline.algorithm.is_empty() && has_no_settings && pipeline.exclude.is_empty();
-        ensure(is_alone, "run", || {
+        let is_exclusive = pipeline.algorithm.is_empty() && has_no_settings && pipeline.exclude.is_empty();
+        ensure(is_exclusive, "run", || {
             "a pipeline with a program has no `algorithm`, `parameters` or `exclude`".to_owned()
         })?;
         ensure(program.network == Network::Host, "run.network", || {
@@ -232,8 +232,8 @@ fn check(pipeline: &Pipeline) -> Result<(), Rejection> {
         check_token("algorithm", &pipeline.algorithm)?;
     }
     check_numbers("parameters", &pipeline.parameters)?;
-    check_texts("parameters", &pipeline.text_parameters)?;
-    within(
+    check_strings("parameters", &pipeline.text_parameters)?;
+    check_limit(
         pipeline.exclude.len(),
         EXCLUDED_MAX,
         "features that a pipeline leaves out",

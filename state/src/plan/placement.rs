@@ -6,12 +6,12 @@
 
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::id::{GroupId, NodeId};
 use crate::key::Key;
 use crate::namespace::Policy;
 use crate::placement::score;
-use crate::plan::draft::{Decided, Draft, Stop};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
 use crate::plan::field::{conflict, ensure, invalid, wrong_state};
 use crate::plan::{namespace, topology};
 use crate::record::Record;
@@ -20,65 +20,65 @@ use crate::topology::{Node, NodeState, Placement};
 use crate::version::ClusterVersion;
 
 /// Sets the desired members of a group.
-pub(super) fn set(draft: &mut Draft<'_>, group: GroupId, expected: u64, placement: &Placement) -> Decided {
-    let known = existing(draft, group)?;
-    if known.revision != expected {
-        let (name, found) = (group.to_string(), known.revision.to_string());
+pub(super) fn set(draft: &mut Draft<'_>, group: GroupId, expected: u64, placement: &Placement) -> PlanResult {
+    let current = existing(draft, group)?;
+    if current.revision != expected {
+        let (name, found) = (group.to_string(), current.revision.to_string());
         return Err(conflict("placement", &name, expected.to_string(), found).into());
     }
-    check_sound(draft, group, placement)?;
-    if !known.is_made() {
+    check_consistent(draft, group, placement)?;
+    if !current.is_created() {
         ensure(placement.voters.len() == 1, "placement.voters", || {
             format!("group {group} has not been made yet, so only the node that is to make it votes")
         })?;
     }
-    check_pinned(draft, group, &known, placement)?;
-    let decided = Placement {
-        revision: known.revision,
-        maker: known.maker,
+    check_pinned(draft, group, &current, placement)?;
+    let updated = Placement {
+        revision: current.revision,
+        maker: current.maker,
         ..placement.clone()
     };
-    if decided == known {
-        return Ok(Answer::Number(known.revision));
+    if updated == current {
+        return Ok(CommandOutput::Number(current.revision));
     }
-    let revision = known.revision + 1;
-    draft.put(Key::Placement(group), Placement { revision, ..decided });
-    Ok(Answer::Number(revision))
+    let revision = current.revision + 1;
+    draft.put(Key::Placement(group), Placement { revision, ..updated });
+    Ok(CommandOutput::Number(revision))
 }
 
 /// Records that a group has been created by its only voter. Any other node gets a conflict, so that it discards the group that it
 /// has begun to create.
-pub(super) fn found(draft: &mut Draft<'_>, group: GroupId, node: NodeId) -> Decided {
-    let known = existing(draft, group)?;
-    match known.maker.or(known.voters.first().copied()) {
-        Some(maker) if maker == node => {}
+pub(super) fn mark_created(draft: &mut Draft<'_>, group: GroupId, node: NodeId) -> PlanResult {
+    let current = existing(draft, group)?;
+    match current.maker.or(current.voters.first().copied()) {
+        Some(creator) if creator == node => {}
         other => {
-            let maker = other.map_or_else(String::new, |node| node.to_string());
-            return Err(conflict("maker of group", &group.to_string(), node.to_string(), maker).into());
+            let creator = other.map_or_else(String::new, |node| node.to_string());
+            return Err(conflict("maker of group", &group.to_string(), node.to_string(), creator).into());
         }
     }
-    if known.is_made() {
-        return Ok(Answer::Number(known.revision));
+    if current.is_created() {
+        return Ok(CommandOutput::Number(current.revision));
     }
-    let revision = known.revision + 1;
+    let revision = current.revision + 1;
     draft.put(
         Key::Placement(group),
         Placement {
             revision,
             maker: Some(node),
-            ..known
+            ..current
         },
     );
-    Ok(Answer::Number(revision))
+    Ok(CommandOutput::Number(revision))
 }
 
 /// The placement of a group that exists.
-fn existing(draft: &Draft<'_>, group: GroupId) -> Result<Placement, Stop> {
+fn existing(draft: &Draft<'_>, group: GroupId) -> Result<Placement, PlanError> {
     topology::cluster(draft)?;
-    draft.need(&Key::Placement(group), "group", &group.to_string())
+    draft.require(&Key::Placement(group), "group", &group.to_string())
 }
 
-fn check_sound(draft: &Draft<'_>, group: GroupId, placement: &Placement) -> Result<(), Stop> {
+fn check_consistent(draft: &Draft<'_>, group: GroupId, placement: &Placement) -> Result<(), PlanError> {
     ensure(placement.voters.len() % 2 == 1, "placement.voters", || {
         format!("{} voters are not an odd number", placement.voters.len())
     })?;
@@ -92,8 +92,8 @@ fn check_sound(draft: &Draft<'_>, group: GroupId, placement: &Placement) -> Resu
         })?;
     }
     for node in placement.members() {
-        let only_follows = group == GroupId::CONTROL && !placement.voters.contains(&node);
-        if topology::present(draft, node)?.serves_only && !only_follows {
+        let is_control_learner = group == GroupId::CONTROL && !placement.voters.contains(&node);
+        if topology::require_node(draft, node)?.serves_only && !is_control_learner {
             let hint = "choose a node that holds data";
             return Err(wrong_state("node", &node.to_string(), "there only to serve models", hint).into());
         }
@@ -105,80 +105,80 @@ fn check_sound(draft: &Draft<'_>, group: GroupId, placement: &Placement) -> Resu
 fn check_pinned(
     draft: &Draft<'_>,
     group: GroupId,
-    known: &Placement,
+    current: &Placement,
     placement: &Placement,
-) -> Result<(), Stop> {
+) -> Result<(), PlanError> {
     let policy = namespace::policy_of(draft, group)?;
     if placement.pins.replicas {
         ensure(
-            placement.voters.len() >= known.voters.len(),
+            placement.voters.len() >= current.voters.len(),
             "placement.voters",
             || {
                 format!(
                     "{} voters are fewer than the {} there are",
                     placement.voters.len(),
-                    known.voters.len()
+                    current.voters.len()
                 )
             },
         )?;
         // Every node follows the control group regardless of its state, so these learners are not moves.
-        let follows = group == GroupId::CONTROL && draft.version >= ClusterVersion::V2;
-        let followers = placement.learners.iter().filter(|_| !follows);
+        let is_control = group == GroupId::CONTROL && draft.version >= ClusterVersion::V2;
+        let followers = placement.learners.iter().filter(|_| !is_control);
         let moved = placement.voters.iter().chain(followers).copied();
-        for node in moved.filter(|node| !known.holds(*node)) {
-            let state = topology::present(draft, node)?.state;
+        for node in moved.filter(|node| !current.contains(*node)) {
+            let state = topology::require_node(draft, node)?.state;
             if state != NodeState::Active {
                 let hint = "replicas are moved to active nodes";
                 return Err(wrong_state("node", &node.to_string(), state.to_string(), hint).into());
             }
         }
-        if placement.voters.len() == known.voters.len() {
-            check_kept(draft, &policy, known, placement)?;
+        if placement.voters.len() == current.voters.len() {
+            check_policy_not_weakened(draft, &policy, current, placement)?;
         }
     }
     // A returning pinned leader was validated when it was pinned.
-    let is_back = known.absent_leader.is_some() && placement.preferred_leader == known.absent_leader;
-    if placement.pins.leader && placement.preferred_leader != known.preferred_leader && !is_back {
+    let has_returned = current.absent_leader.is_some() && placement.preferred_leader == current.absent_leader;
+    if placement.pins.leader && placement.preferred_leader != current.preferred_leader && !has_returned {
         check_leader(draft, &policy, placement)?;
     }
     Ok(())
 }
 
-fn check_kept(
+fn check_policy_not_weakened(
     draft: &Draft<'_>,
     policy: &Policy,
-    known: &Placement,
+    current: &Placement,
     placement: &Placement,
-) -> Result<(), Stop> {
+) -> Result<(), PlanError> {
     let nodes = topology::nodes(draft)?;
-    let of = |members: &Placement| {
+    let score_of = |members: &Placement| {
         let voters = nodes.iter().filter(|node| members.voters.contains(&node.id));
         score(policy, voters)
     };
-    ensure(of(placement) >= of(known), "placement.voters", || {
+    ensure(score_of(placement) >= score_of(current), "placement.voters", || {
         format!("the voters would keep the group's policy ({policy}) worse than they do now")
     })?;
     Ok(())
 }
 
-fn check_leader(draft: &Draft<'_>, policy: &Policy, placement: &Placement) -> Result<(), Stop> {
+fn check_leader(draft: &Draft<'_>, policy: &Policy, placement: &Placement) -> Result<(), PlanError> {
     let nodes = topology::nodes(draft)?;
-    let at_home = |node: &&Node| Some(node.region.as_str()) == policy.home();
+    let is_in_home_region = |node: &&Node| Some(node.region.as_str()) == policy.home();
     let home_voters = nodes
         .iter()
         .filter(|node| placement.voters.contains(&node.id) && node.state == NodeState::Active)
-        .filter(at_home);
+        .filter(is_in_home_region);
     let home_voters: Vec<NodeId> = home_voters.map(|node| node.id).collect();
-    let fits = |leader| home_voters.is_empty() || home_voters.contains(&leader);
+    let is_eligible = |leader| home_voters.is_empty() || home_voters.contains(&leader);
     ensure(
-        placement.preferred_leader.is_some_and(fits),
+        placement.preferred_leader.is_some_and(is_eligible),
         "placement.preferred_leader",
         || {
             let home = policy.home().unwrap_or_default();
-            let named: Vec<String> = home_voters.iter().map(NodeId::to_string).collect();
+            let names: Vec<String> = home_voters.iter().map(NodeId::to_string).collect();
             format!(
                 "the group is led from its home region `{home}`: by {}",
-                named.join(" or ")
+                names.join(" or ")
             )
         },
     )?;
@@ -192,7 +192,7 @@ pub(super) fn groups_of(draft: &Draft<'_>, id: NodeId) -> Result<Vec<GroupId>, F
         let (Key::Placement(group), Record::Placement(placement)) = (key, record) else {
             return ControlFlow::Break(());
         };
-        if placement.holds(id) {
+        if placement.contains(id) {
             groups.push(group);
         }
         ControlFlow::Continue(())
@@ -201,11 +201,11 @@ pub(super) fn groups_of(draft: &Draft<'_>, id: NodeId) -> Result<Vec<GroupId>, F
 }
 
 /// Stores the first placement of a new group, whose only voter will create it.
-pub(super) fn appoint(draft: &mut Draft<'_>, group: GroupId, maker: NodeId) {
+pub(super) fn assign_creator(draft: &mut Draft<'_>, group: GroupId, creator: NodeId) {
     let placement = Placement {
         revision: 1,
-        voters: [maker].into(),
-        preferred_leader: Some(maker),
+        voters: [creator].into(),
+        preferred_leader: Some(creator),
         ..Placement::default()
     };
     draft.put(Key::Placement(group), placement);

@@ -3,24 +3,24 @@
 //! Invariant: a protected alias moves only to an approved target, at the request of someone other than the approver, once per
 //! approval.
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::field::{check_name, within, wrong_state};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::field::{check_name, check_limit, wrong_state};
 use crate::registry::{Approval, Model, ModelVersion, Protection, ProtectionCommand, ProtectionStep};
 
 /// Maximum number of protected aliases per model.
 const PROTECTED_MAX: usize = 100;
 
 /// Protects or unprotects an alias, or records an approval, replacing any previous one.
-pub(super) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Decided {
+pub(super) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> PlanResult {
     let (name, alias) = (&command.model, &command.alias);
-    let mut model: Model = draft.need(&Key::Model(name.clone()), "model", name)?;
+    let mut model: Model = draft.require(&Key::Model(name.clone()), "model", name)?;
     check_name("alias", alias)?;
     match command.step {
         ProtectionStep::Protect => {
             model.protected.entry(alias.clone()).or_default();
-            within(
+            check_limit(
                 model.protected.len(),
                 PROTECTED_MAX,
                 "protected aliases of a model",
@@ -33,29 +33,29 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Deci
                 return Err(wrong_state("alias", &format!("{name}@{alias}"), "not protected", hint).into());
             };
             if let Some(number) = version {
-                let place = Key::ModelVersion(name.clone(), number);
-                draft.need::<ModelVersion>(&place, "version", &format!("{name}/{number}"))?;
+                let key = Key::ModelVersion(name.clone(), number);
+                draft.require::<ModelVersion>(&key, "version", &format!("{name}/{number}"))?;
             }
             let by = draft.by.to_owned();
             protection.approval = Some(Approval { version, by });
         }
     }
     draft.put(Key::Model(name.clone()), model);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Consumes the approval for an alias move, and returns the approver; `None` if the alias is not protected.
-pub(super) fn spend(
+pub(super) fn consume_approval(
     draft: &mut Draft<'_>,
     (mut model, alias): (Model, &str),
     version: Option<u64>,
-) -> Result<Option<String>, Stop> {
+) -> Result<Option<String>, PlanError> {
     let Some(Protection { approval }) = model.protected.get_mut(alias) else {
         return Ok(None);
     };
     // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
-    let fits = |given: &Approval| given.version == version && given.by != draft.by && draft.is_of_client;
-    let Some(approval) = approval.take().filter(fits) else {
+    let is_valid = |pending: &Approval| pending.version == version && pending.by != draft.by && draft.is_from_client;
+    let Some(approval) = approval.take().filter(is_valid) else {
         let (name, target) = (
             &model.name,
             version.map_or_else(|| "--remove".to_owned(), |number| number.to_string()),

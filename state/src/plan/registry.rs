@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft};
+use crate::plan::draft::{PlanResult, Draft};
 use crate::plan::field::{
-    check_finite, check_name, check_text, check_token, conflict, ensure, invalid, within,
+    check_finite, check_name, check_text, check_token, conflict, ensure, invalid, check_limit,
 };
 use crate::plan::protection;
 use crate::registry::{AliasMove, Artifact, Model, ModelVersion, VersionSpec};
@@ -19,11 +19,11 @@ use crate::rejection::Rejection;
 const PARTS_MAX: usize = 10_000;
 
 /// Registers a model.
-pub(super) fn create_model(draft: &mut Draft<'_>, name: &str, description: &str) -> Decided {
+pub(super) fn create_model(draft: &mut Draft<'_>, name: &str, description: &str) -> PlanResult {
     check_name("name", name)?;
     check_text("description", description)?;
-    let place = Key::Model(name.to_owned());
-    if draft.get::<Model>(&place)?.is_some() {
+    let key = Key::Model(name.to_owned());
+    if draft.get::<Model>(&key)?.is_some() {
         return Err(Rejection::Exists {
             kind: "model".to_owned(),
             name: name.to_owned(),
@@ -33,7 +33,7 @@ pub(super) fn create_model(draft: &mut Draft<'_>, name: &str, description: &str)
     let created_at = draft.now;
     let (name, description) = (name.to_owned(), description.to_owned());
     draft.put(
-        place,
+        key,
         Model {
             name,
             description,
@@ -42,12 +42,12 @@ pub(super) fn create_model(draft: &mut Draft<'_>, name: &str, description: &str)
             protected: BTreeMap::new(),
         },
     );
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Registers a version of a model.
-pub(super) fn create_version(draft: &mut Draft<'_>, name: &str, spec: &VersionSpec) -> Decided {
-    let mut model: Model = draft.need(&Key::Model(name.to_owned()), "model", name)?;
+pub(super) fn create_version(draft: &mut Draft<'_>, name: &str, spec: &VersionSpec) -> PlanResult {
+    let mut model: Model = draft.require(&Key::Model(name.to_owned()), "model", name)?;
     check_spec(spec)?;
     let number = model.next_version;
     model.next_version += 1;
@@ -60,7 +60,7 @@ pub(super) fn create_version(draft: &mut Draft<'_>, name: &str, spec: &VersionSp
     };
     draft.put(Key::Model(name.to_owned()), model);
     draft.put(Key::ModelVersion(name.to_owned(), number), version);
-    Ok(Answer::Number(number))
+    Ok(CommandOutput::Number(number))
 }
 
 /// Moves an alias, if it still points to the expected version.
@@ -70,25 +70,25 @@ pub(super) fn set_alias(
     version: Option<u64>,
     expected: Option<Option<u64>>,
     reason: &str,
-) -> Decided {
-    let known: Model = draft.need(&Key::Model(model.to_owned()), "model", model)?;
+) -> PlanResult {
+    let stored: Model = draft.require(&Key::Model(model.to_owned()), "model", model)?;
     check_name("alias", alias)?;
     check_text("reason", reason)?;
     if let Some(number) = version {
-        let place = Key::ModelVersion(model.to_owned(), number);
-        draft.need::<ModelVersion>(&place, "version", &format!("{model}/{number}"))?;
+        let key = Key::ModelVersion(model.to_owned(), number);
+        draft.require::<ModelVersion>(&key, "version", &format!("{model}/{number}"))?;
     }
-    let place = Key::Alias(model.to_owned(), alias.to_owned());
+    let key = Key::Alias(model.to_owned(), alias.to_owned());
     let current = draft
-        .get::<AliasMove>(&place)?
+        .get::<AliasMove>(&key)?
         .and_then(|current| current.version);
     let name = format!("{model}@{alias}");
     if let Some(expected) = expected.filter(|expected| *expected != current) {
-        return Err(conflict("alias", &name, version_text(expected), version_text(current)).into());
+        return Err(conflict("alias", &name, describe_version(expected), describe_version(current)).into());
     }
     if version == current {
         return match version {
-            Some(_) => Ok(Answer::Done),
+            Some(_) => Ok(CommandOutput::Done),
             None => Err(Rejection::NotFound {
                 kind: "alias".to_owned(),
                 name,
@@ -96,7 +96,7 @@ pub(super) fn set_alias(
             .into()),
         };
     }
-    let reason = match protection::spend(draft, (known, alias), version)? {
+    let reason = match protection::consume_approval(draft, (stored, alias), version)? {
         Some(by) if reason.is_empty() => format!("approved by {by}"),
         Some(by) => format!("approved by {by}: {reason}"),
         None => reason.to_owned(),
@@ -114,10 +114,10 @@ pub(super) fn set_alias(
         moved.clone(),
     );
     match version {
-        Some(_) => draft.put(place, moved),
-        None => draft.delete(place),
+        Some(_) => draft.put(key, moved),
+        None => draft.delete(key),
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Validates an artifact's metadata.
@@ -132,7 +132,7 @@ pub(super) fn check_artifact(field: &str, artifact: &Artifact) -> Result<(), Rej
 
 /// Checks that a map's keys are short and its values finite.
 pub(super) fn check_numbers(field: &str, numbers: &BTreeMap<String, f64>) -> Result<(), Rejection> {
-    within(numbers.len(), PARTS_MAX, field)?;
+    check_limit(numbers.len(), PARTS_MAX, field)?;
     for (name, number) in numbers {
         check_text(field, name)?;
         check_finite(&format!("{field}.{name}"), *number)?;
@@ -141,9 +141,9 @@ pub(super) fn check_numbers(field: &str, numbers: &BTreeMap<String, f64>) -> Res
 }
 
 /// Checks that a map's keys and values are short.
-pub(super) fn check_texts(field: &str, texts: &BTreeMap<String, String>) -> Result<(), Rejection> {
-    within(texts.len(), PARTS_MAX, field)?;
-    for (name, text) in texts {
+pub(super) fn check_strings(field: &str, strings: &BTreeMap<String, String>) -> Result<(), Rejection> {
+    check_limit(strings.len(), PARTS_MAX, field)?;
+    for (name, text) in strings {
         check_text(field, name)?;
         check_text(&format!("{field}.{name}"), text)?;
     }
@@ -154,11 +154,11 @@ fn check_spec(spec: &VersionSpec) -> Result<(), Rejection> {
     ensure(!spec.artifacts.is_empty(), "artifacts", || {
         "a version needs at least the model's file".to_owned()
     })?;
-    within(spec.artifacts.len(), PARTS_MAX, "artifacts of a version")?;
-    within(spec.signature.len(), PARTS_MAX, "signature fields of a version")?;
+    check_limit(spec.artifacts.len(), PARTS_MAX, "artifacts of a version")?;
+    check_limit(spec.signature.len(), PARTS_MAX, "signature fields of a version")?;
     check_token("algorithm", &spec.algorithm)?;
     check_numbers("metrics", &spec.metrics)?;
-    within(spec.classes.len(), PARTS_MAX, "classes of a version")?;
+    check_limit(spec.classes.len(), PARTS_MAX, "classes of a version")?;
     for (position, class) in spec.classes.iter().enumerate() {
         check_text(&format!("classes[{position}]"), class)?;
     }
@@ -178,9 +178,9 @@ fn check_spec(spec: &VersionSpec) -> Result<(), Rejection> {
             format!("`{}` is there twice", input.name)
         })?;
     }
-    let is_ours = |profile| spec.artifacts.iter().any(|artifact| artifact.digest == profile);
+    let is_artifact = |profile| spec.artifacts.iter().any(|artifact| artifact.digest == profile);
     match spec.profile {
-        Some(profile) if !is_ours(profile) => Err(invalid(
+        Some(profile) if !is_artifact(profile) => Err(invalid(
             "profile",
             format!("{profile} is the digest of none of the artifacts"),
         )),
@@ -188,6 +188,6 @@ fn check_spec(spec: &VersionSpec) -> Result<(), Rejection> {
     }
 }
 
-fn version_text(version: Option<u64>) -> String {
+fn describe_version(version: Option<u64>) -> String {
     version.map_or_else(|| "no version".to_owned(), |version| format!("version {version}"))
 }

@@ -1,40 +1,40 @@
 //! Request deduplication and the group's clock.
 //!
 //! Each response is cached as a small record in a 12-hour bucket, and a bucket expires as a whole. Cluster version 1 stores
-//! responses differently (see [`early`]).
+//! responses differently (see [`legacy`]).
 //!
 //! Invariant: a response expires only once its request would be rejected as too old, so no request is applied twice.
 
-mod early;
+mod legacy;
 mod producers;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::clock::GroupClock;
 use crate::command::Command;
-use crate::due::{ANSWERS_SPAN_MICROS, Due, answers_span};
+use crate::expiry::{RESPONSE_BUCKET_MICROS, Expiry, response_bucket};
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::audit::Trail;
+use crate::plan::audit::AuditWriter;
 use crate::plan::draft::{Draft, read};
-use crate::plan::forget;
+use crate::plan::expire;
 use crate::record::{Answered, Record, WrongKind};
 use crate::rejection::Rejection;
 use crate::request::{RETENTION_MICROS, Request, RequestId};
 use crate::state_reader::{Fault, StateReader};
 use crate::version::{ClusterVersion, TooNew};
 
-pub(super) use self::early::forget as forget_early;
+pub(super) use self::legacy::forget as forget_early;
 pub(super) use self::producers::Producers;
 
 /// The response to a request.
-type Outcome = Result<Answer, Rejection>;
+type Outcome = Result<CommandOutput, Rejection>;
 
 /// Whether a request needs to be applied.
 pub(super) enum Admission {
     /// A new request, with the group's clock before it.
     New(GroupClock),
     /// The response is already determined, and nothing changes.
-    Settled(Outcome),
+    Resolved(Outcome),
 }
 
 /// Classifies a request as new, a duplicate, or too old to deduplicate.
@@ -44,8 +44,8 @@ pub(super) fn admit(view: &dyn StateReader, request: &Request) -> Result<Admissi
         return Err(Fault(Box::new(TooNew { found })));
     }
     let clock = read::<GroupClock>(view, &Key::Clock)?.unwrap_or(GroupClock::START);
-    if let Some(outcome) = known(view, &clock, &request.id)? {
-        return Ok(Admission::Settled(outcome));
+    if let Some(outcome) = cached_outcome(view, &clock, &request.id)? {
+        return Ok(Admission::Resolved(outcome));
     }
     let too_old = match &request.id {
         RequestId::Unique(..) => request.at < clock.now.plus_micros(-RETENTION_MICROS),
@@ -54,25 +54,25 @@ pub(super) fn admit(view: &dyn StateReader, request: &Request) -> Result<Admissi
         }
     };
     if too_old {
-        return Ok(Admission::Settled(Err(Rejection::TooOld(request.id.to_string()))));
+        return Ok(Admission::Resolved(Err(Rejection::TooOld(request.id.to_string()))));
     }
     Ok(Admission::New(clock))
 }
 
 /// A request's cached response, if any.
-fn known(view: &dyn StateReader, clock: &GroupClock, id: &RequestId) -> Result<Option<Outcome>, Fault> {
-    let early = Key::Request(id.clone());
+fn cached_outcome(view: &dyn StateReader, clock: &GroupClock, id: &RequestId) -> Result<Option<Outcome>, Fault> {
+    let legacy_key = Key::Request(id.clone());
     if clock.version < ClusterVersion::V2 {
-        return view.get(&early)?.map(outcome).transpose();
+        return view.get(&legacy_key)?.map(outcome).transpose();
     }
     // These buckets cover the retention period and at most one extra bucket.
-    let spans = RETENTION_MICROS / ANSWERS_SPAN_MICROS;
-    let newest = answers_span(clock.now);
-    let mut keys: Vec<Key> = (0..=spans)
-        .map(|back| Key::Answer(newest.plus_micros(-back * ANSWERS_SPAN_MICROS), id.clone()))
+    let buckets = RETENTION_MICROS / RESPONSE_BUCKET_MICROS;
+    let newest = response_bucket(clock.now);
+    let mut keys: Vec<Key> = (0..=buckets)
+        .map(|back| Key::Answer(newest.plus_micros(-back * RESPONSE_BUCKET_MICROS), id.clone()))
         .collect();
     if clock.early_answers {
-        keys.push(early);
+        keys.push(legacy_key);
     }
     let found = view.get_many(&keys)?.into_iter().flatten().next();
     found.map(outcome).transpose()
@@ -80,14 +80,14 @@ fn known(view: &dyn StateReader, clock: &GroupClock, id: &RequestId) -> Result<O
 
 fn outcome(record: Record) -> Result<Outcome, Fault> {
     match record {
-        Record::Answered(answered) => Ok(answered.outcome),
-        Record::Request(remembered) => Ok(remembered.outcome),
+        Record::Answered(cached) => Ok(cached.outcome),
+        Record::Request(legacy_cached) => Ok(legacy_cached.outcome),
         _ => Err(Fault(Box::new(WrongKind { expected: "Answered" }))),
     }
 }
 
 /// Caches the outcome, appends to the audit log, runs a few due deletions, and returns the updated clock.
-pub(super) fn remember(
+pub(super) fn record_outcome(
     draft: &mut Draft<'_>,
     before: GroupClock,
     request: &Request,
@@ -100,38 +100,38 @@ pub(super) fn remember(
         ..before
     };
     if clock.version < ClusterVersion::V2 {
-        early::remember(draft, id, outcome)?;
+        legacy::record_outcome(draft, id, outcome)?;
         return Ok(clock);
     }
-    let was_raised = before.version < ClusterVersion::V2;
-    if was_raised {
+    let was_upgraded = before.version < ClusterVersion::V2;
+    if was_upgraded {
         clock.raised_at = clock.now;
     }
-    if was_raised && before.now > Timestamp::MIN {
+    if was_upgraded && before.now > Timestamp::MIN {
         clock.early_answers = true;
-        draft.let_go_after(RETENTION_MICROS + 1, Due::EarlyAnswers);
+        draft.schedule_deletion(RETENTION_MICROS + 1, Expiry::EarlyAnswers);
     }
-    let span = answers_span(clock.now);
-    if was_raised || span != answers_span(before.now) {
+    let bucket = response_bucket(clock.now);
+    if was_upgraded || bucket != response_bucket(before.now) {
         // Keep the bucket until its last possible response, given just before the bucket ends, has expired.
-        let ends = span.plus_micros(ANSWERS_SPAN_MICROS + RETENTION_MICROS);
-        draft.let_go_after(ends.micros() - clock.now.micros(), Due::Answers(span));
+        let expires_at = bucket.plus_micros(RESPONSE_BUCKET_MICROS + RETENTION_MICROS);
+        draft.schedule_deletion(expires_at.micros() - clock.now.micros(), Expiry::Answers(bucket));
     }
-    let answered = Answered {
+    let cached = Answered {
         outcome: outcome.clone(),
     };
-    draft.put(Key::Answer(span, id.clone()), answered);
+    draft.put(Key::Answer(bucket, id.clone()), cached);
     let mut producers = Producers::new(clock.now);
     if let RequestId::Producer(producer, sequence, _) = id {
-        producers.answered(draft, producer, *sequence)?;
+        producers.record_response(draft, producer, *sequence)?;
     }
-    let mut trail = Trail::default();
-    trail.note(draft, request, outcome)?;
+    let mut audit = AuditWriter::default();
+    audit.record(draft, request, outcome)?;
     // An erasure may modify the records that are expiring, so defer expiry to the next entry.
     if clock.now >= clock.next_due && !matches!(request.command, Command::Erase(_)) {
-        clock = forget::what_is_due(draft, clock, &mut producers, &mut trail)?;
+        clock = expire::run_due_deletions(draft, clock, &mut producers, &mut audit)?;
     }
     producers.put(draft);
-    trail.put(draft);
+    audit.put(draft);
     Ok(clock)
 }

@@ -7,21 +7,21 @@
 
 mod check;
 mod events;
-mod present;
+mod dedup;
 mod tiles;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use crate::answer::{Answer, RefusedRow};
+use crate::output::{CommandOutput, RefusedRow};
 use crate::catalog::InstalledView;
-use crate::due::{DEAD_LETTERS_KEPT_MICROS, Due};
+use crate::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::field::within;
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::field::check_limit;
 use crate::plan::load;
 use crate::producer::ProducerId;
 use crate::record::DeadLetter;
@@ -30,7 +30,7 @@ use crate::request::RequestId;
 use crate::row::{IncomingRow, Row, RowVersion};
 use crate::version::ClusterVersion;
 
-use self::events::Settled;
+use self::events::EventChanges;
 
 pub use self::check::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
@@ -38,7 +38,7 @@ pub use self::check::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub const ROWS_MAX: usize = 10_000;
 
 /// The rows of a command.
-pub(super) struct Incoming<'a> {
+pub(super) struct PushInput<'a> {
     /// The id of the request, which may name a producer.
     pub(super) request: &'a RequestId,
     /// See [`crate::Command::PushRows`].
@@ -52,7 +52,7 @@ pub(super) struct Incoming<'a> {
 }
 
 /// A row that has passed every check.
-struct GoodRow {
+struct ValidRow {
     /// Its entity's index in [`Batch::entities`].
     entity: usize,
     row: Row,
@@ -62,53 +62,53 @@ struct GoodRow {
 #[derive(Default)]
 struct Batch {
     entities: Vec<EntityKey>,
-    rows: Vec<GoodRow>,
+    rows: Vec<ValidRow>,
 }
 
 /// Stores rows of one view; each is accepted or rejected individually.
 pub(super) fn push(
     draft: &mut Draft<'_>,
     (view, schema_version): (ViewId, u32),
-    incoming: &Incoming<'_>,
-) -> Decided {
-    within(incoming.rows.len(), ROWS_MAX, "rows of one command")?;
-    let schema = installed(draft, view, schema_version)?;
+    incoming: &PushInput<'_>,
+) -> PlanResult {
+    check_limit(incoming.rows.len(), ROWS_MAX, "rows of one command")?;
+    let schema = require_schema(draft, view, schema_version)?;
     load::check_open(draft, &schema)?;
-    let head = newest(draft, view, schema_version)?;
-    let (mut batch, refused) = sort_out(draft, &schema, head.as_ref().unwrap_or(&schema), incoming);
+    let head = newer_schema(draft, view, schema_version)?;
+    let (mut batch, rejected) = partition_rows(draft, &schema, head.as_ref().unwrap_or(&schema), incoming);
     let keys = batch
         .entities
         .iter()
         .map(|entity| Key::Latest(entity.clone(), view));
     let keys: Vec<Key> = keys.collect();
     let current = draft.get_many::<Row>(&keys)?;
-    let settled = events::settle(draft, &schema, &mut batch, incoming.deleted)?;
-    let present = present::leave_out(draft.view(), view, &mut batch, (&current, incoming.copies))?;
-    let accepted = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX) + settled.beside;
+    let event_changes = events::resolve_versions(draft, &schema, &mut batch, incoming.deleted)?;
+    let present = dedup::remove_duplicates(draft.view(), view, &mut batch, (&current, incoming.copies))?;
+    let accepted = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX) + event_changes.non_current;
     draft.reserve(batch.rows.len() + 2 * batch.entities.len());
-    put_current(draft, &schema, (keys, current), (&batch, &settled))?;
-    tiles::put(draft, head.as_ref().unwrap_or(&schema), &batch, &settled)?;
-    for GoodRow { entity, row } in batch.rows {
-        let place = Key::History(batch.entities[entity].clone(), view, Reverse(row.version()));
-        draft.put(place, row);
+    put_current(draft, &schema, (keys, current), (&batch, &event_changes))?;
+    tiles::put(draft, head.as_ref().unwrap_or(&schema), &batch, &event_changes)?;
+    for ValidRow { entity, row } in batch.rows {
+        let key = Key::History(batch.entities[entity].clone(), view, Reverse(row.version()));
+        draft.put(key, row);
     }
-    if !refused.is_empty() {
-        let letters = Due::DeadLetters(view, draft.position.index);
-        draft.let_go_after(DEAD_LETTERS_KEPT_MICROS, letters);
+    if !rejected.is_empty() {
+        let letters = Expiry::DeadLetters(view, draft.position.index);
+        draft.schedule_deletion(DEAD_LETTER_RETENTION_MICROS, letters);
     }
-    Ok(Answer::Rows {
+    Ok(CommandOutput::Rows {
         accepted,
-        refused,
-        present: present + settled.present,
+        refused: rejected,
+        present: present + event_changes.duplicates,
     })
 }
 
 /// Splits the command into valid and rejected rows, and stores the latter as dead letters.
-fn sort_out(
+fn partition_rows(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
     head: &InstalledView,
-    incoming: &Incoming<'_>,
+    incoming: &PushInput<'_>,
 ) -> (Batch, Vec<RefusedRow>) {
     let checker = check::Checker::new(schema, &head.definition, (draft.now, draft.version));
     let producer = ProducerId::of(incoming.request).filter(|_| draft.version >= ClusterVersion::V3);
@@ -116,8 +116,8 @@ fn sort_out(
         entities: Vec::new(),
         rows: Vec::with_capacity(incoming.rows.len()),
     };
-    let mut known: BTreeMap<EntityKey, usize> = BTreeMap::new();
-    let mut refused = Vec::new();
+    let mut indexes: BTreeMap<EntityKey, usize> = BTreeMap::new();
+    let mut rejected = Vec::new();
     for (ordinal, row) in (0u32..).zip(incoming.rows) {
         let checked = match incoming.faults.get(&ordinal) {
             Some(reason) => Err(reason.clone()),
@@ -125,11 +125,11 @@ fn sort_out(
         };
         match checked {
             Ok((key, values)) => {
-                let entity = match known.get(&key) {
+                let entity = match indexes.get(&key) {
                     Some(entity) => *entity,
                     None => {
                         batch.entities.push(key.clone());
-                        known.insert(key, batch.entities.len() - 1);
+                        indexes.insert(key, batch.entities.len() - 1);
                         batch.entities.len() - 1
                     }
                 };
@@ -142,7 +142,7 @@ fn sort_out(
                     values,
                     producer,
                 };
-                batch.rows.push(GoodRow { entity, row });
+                batch.rows.push(ValidRow { entity, row });
             }
             Err(reason) => {
                 let letter = DeadLetter {
@@ -151,11 +151,11 @@ fn sort_out(
                     at: draft.now,
                 };
                 draft.put(Key::DeadLetter(schema.id, draft.position.index, ordinal), letter);
-                refused.push(RefusedRow { ordinal, reason });
+                rejected.push(RefusedRow { ordinal, reason });
             }
         }
     }
-    (batch, refused)
+    (batch, rejected)
 }
 
 /// Writes the current row of every entity for which it has changed: the newest by row version.
@@ -163,34 +163,34 @@ fn put_current(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
     (keys, current): (Vec<Key>, Vec<Option<Row>>),
-    (batch, settled): (&Batch, &Settled),
-) -> Result<(), Stop> {
+    (batch, event_changes): (&Batch, &EventChanges),
+) -> Result<(), PlanError> {
     let mut winners: Vec<Option<&Row>> = vec![None; batch.entities.len()];
-    for GoodRow { entity, row } in &batch.rows {
+    for ValidRow { entity, row } in &batch.rows {
         if winners[*entity].is_none_or(|newest| newest.version() < row.version()) {
             winners[*entity] = Some(row);
         }
     }
-    for (entity, (key, mut left)) in keys.into_iter().zip(current).enumerate() {
-        let removed = settled.removed.get(&entity);
-        let is_gone = |removed: &&BTreeSet<RowVersion>| {
-            left.as_ref().is_some_and(|row| removed.contains(&row.version()))
+    for (entity, (key, mut remaining)) in keys.into_iter().zip(current).enumerate() {
+        let removed = event_changes.removed.get(&entity);
+        let was_removed = |removed: &&BTreeSet<RowVersion>| {
+            remaining.as_ref().is_some_and(|row| removed.contains(&row.version()))
         };
-        let removed = removed.filter(is_gone);
+        let removed = removed.filter(was_removed);
         if let Some(removed) = removed {
-            left = None;
-            let of = (&batch.entities[entity], schema);
-            events::left(draft.view(), of, Timestamp::MAX, removed, &mut |row| {
-                left = Some(row.clone());
+            remaining = None;
+            let scope = (&batch.entities[entity], schema);
+            events::visit_remaining(draft.view(), scope, Timestamp::MAX, removed, &mut |row| {
+                remaining = Some(row.clone());
                 ControlFlow::Break(())
             })?;
         }
-        let is_gone = removed.is_some();
-        let wins = |row: &&Row| left.as_ref().is_none_or(|left| left.version() < row.version());
-        match (winners[entity].filter(wins), left) {
+        let was_removed = removed.is_some();
+        let wins = |row: &&Row| remaining.as_ref().is_none_or(|remaining| remaining.version() < row.version());
+        match (winners[entity].filter(wins), remaining) {
             (Some(row), _) => draft.put(key, row.clone()),
-            (None, Some(left)) if is_gone => draft.put(key, left),
-            (None, None) if is_gone => draft.delete(key),
+            (None, Some(remaining)) if was_removed => draft.put(key, remaining),
+            (None, None) if was_removed => draft.delete(key),
             (None, _) => {}
         }
     }
@@ -198,7 +198,7 @@ fn put_current(
 }
 
 /// The schema that the command's values follow.
-fn installed(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<InstalledView, Stop> {
+fn require_schema(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<InstalledView, PlanError> {
     draft.get(&Key::Schema(view, schema_version))?.ok_or_else(|| {
         let kind = format!(
             "schema in {} (a view can be pushed to when it is active)",
@@ -213,7 +213,7 @@ fn installed(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<Ins
 }
 
 /// The newest installed schema, which determines the tiles to maintain; `None` if it is `schema_version` itself.
-fn newest(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<Option<InstalledView>, Stop> {
+fn newer_schema(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<Option<InstalledView>, PlanError> {
     let head = draft
         .get::<u64>(&Key::SchemaHead(view))?
         .unwrap_or(u64::from(schema_version));

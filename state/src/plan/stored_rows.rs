@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::catalog::InstalledView;
 use crate::command::Command;
-use crate::due::{DEAD_LETTERS_KEPT_MICROS, Due};
+use crate::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::plan::draft::Draft;
@@ -17,15 +17,15 @@ use crate::state_reader::Fault;
 use crate::window::DAY;
 
 /// Counts the rows stored by an authenticated push. Rejected rows count while they are dead letters.
-pub(super) fn count(draft: &mut Draft<'_>, request: &Request, answer: &Answer) -> Result<(), Fault> {
+pub(super) fn count(draft: &mut Draft<'_>, request: &Request, output: &CommandOutput) -> Result<(), Fault> {
     let (
         Command::PushRows {
             view, schema_version, ..
         },
-        Answer::Rows {
-            accepted, refused, ..
+        CommandOutput::Rows {
+            accepted, refused: rejected, ..
         },
-    ) = (&request.command, answer)
+    ) = (&request.command, output)
     else {
         return Ok(());
     };
@@ -33,25 +33,25 @@ pub(super) fn count(draft: &mut Draft<'_>, request: &Request, answer: &Answer) -
     let Some(account) = origin.and_then(|origin| origin.method.account(&request.by)) else {
         return Ok(());
     };
-    let kept = [
+    let by_retention = [
         (retention(draft, *view, *schema_version)?, u64::from(*accepted)),
-        (Some(DEAD_LETTERS_KEPT_MICROS), refused.len() as u64),
+        (Some(DEAD_LETTER_RETENTION_MICROS), rejected.len() as u64),
     ];
     let mut by_day: BTreeMap<Timestamp, u64> = BTreeMap::new();
-    for (micros, rows) in kept.into_iter().filter(|(_, rows)| *rows > 0) {
+    for (micros, rows) in by_retention.into_iter().filter(|(_, rows)| *rows > 0) {
         let end_of_day = |micros: i64| draft.now.plus_micros(micros).plus_micros(DAY).floor_to(DAY);
         *by_day
             .entry(micros.map_or(Timestamp::MAX, end_of_day))
             .or_default() += rows;
     }
     for (until, rows) in by_day {
-        let place = Key::StoredRows(account.clone(), until);
-        let known = draft.get::<u64>(&place)?;
-        if known.is_none() && until < Timestamp::MAX {
+        let key = Key::StoredRows(account.clone(), until);
+        let existing = draft.get::<u64>(&key)?;
+        if existing.is_none() && until < Timestamp::MAX {
             let micros = until.micros().saturating_sub(draft.now.micros());
-            draft.let_go_after(micros, Due::StoredRows(account.clone()));
+            draft.schedule_deletion(micros, Expiry::StoredRows(account.clone()));
         }
-        draft.put(place, known.unwrap_or(0).saturating_add(rows));
+        draft.put(key, existing.unwrap_or(0).saturating_add(rows));
     }
     Ok(())
 }

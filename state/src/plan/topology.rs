@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::id::{GroupId, NodeId};
 use crate::key::Key;
 use crate::placement::{feasible, largest_odd};
-use crate::plan::draft::{Decided, Draft, Stop};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
 use crate::plan::field::{check_text, check_token, ensure, wrong_state};
 use crate::plan::{namespace, placement};
 use crate::record::Record;
@@ -26,7 +26,7 @@ const NAMED_GROUPS_MAX: usize = 8;
 const FIRST_NODE: NodeId = NodeId::new(1);
 
 /// Builds the record of a new cluster. `shape` is the number of data groups and the replication factor.
-pub(super) fn founded(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, u32)) -> Cluster {
+pub(super) fn new_cluster(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, u32)) -> Cluster {
     let (groups, replication_factor) = shape;
     Cluster {
         id,
@@ -42,11 +42,11 @@ pub(super) fn founded(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, u32)
 }
 
 /// Creates the cluster, once.
-pub(super) fn init(draft: &mut Draft<'_>, cluster: Cluster, first: &NodeSpec) -> Decided {
-    if let Some(known) = draft.get::<Cluster>(&Key::Cluster)? {
+pub(super) fn init(draft: &mut Draft<'_>, cluster: Cluster, first: &NodeSpec) -> PlanResult {
+    if let Some(existing) = draft.get::<Cluster>(&Key::Cluster)? {
         return Err(Rejection::Exists {
             kind: "cluster".to_owned(),
-            name: known.name,
+            name: existing.name,
         }
         .into());
     }
@@ -72,15 +72,15 @@ pub(super) fn init(draft: &mut Draft<'_>, cluster: Cluster, first: &NodeSpec) ->
         };
         draft.put(Key::Placement(GroupId::new(group)), placement);
     }
-    let node = joined(draft, FIRST_NODE, first);
+    let node = new_node(draft, FIRST_NODE, first);
     draft.put(Key::Node(FIRST_NODE), node);
     namespace::put_default(draft, cluster.groups);
     draft.put(Key::Cluster, cluster);
-    Ok(Answer::Node(FIRST_NODE))
+    Ok(CommandOutput::Node(FIRST_NODE))
 }
 
 /// The cluster, or a rejection if it is not initialized.
-pub(super) fn cluster(draft: &Draft<'_>) -> Result<Cluster, Stop> {
+pub(super) fn cluster(draft: &Draft<'_>) -> Result<Cluster, PlanError> {
     draft.get(&Key::Cluster)?.ok_or_else(|| {
         wrong_state(
             "cluster",
@@ -93,20 +93,20 @@ pub(super) fn cluster(draft: &Draft<'_>) -> Result<Cluster, Stop> {
 }
 
 /// Upgrades the cluster to the entry's version. Every node that has not been removed must run a binary that supports it.
-pub(super) fn raise_version(draft: &mut Draft<'_>) -> Decided {
+pub(super) fn raise_version(draft: &mut Draft<'_>) -> PlanResult {
     let mut cluster = cluster(draft)?;
-    let mut behind = None;
+    let mut outdated = None;
     draft.scan(&Key::Node(NodeId::new(0)), &mut |_, record| {
         let Record::Node(node) = record else {
             return ControlFlow::Break(());
         };
         if node.state != NodeState::Removed && ClusterVersion::of_binary(&node.binary) < draft.version {
-            behind = Some(node);
+            outdated = Some(node);
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
     })?;
-    if let Some(node) = behind {
+    if let Some(node) = outdated {
         let state = format!("still of release {}", node.binary);
         let hint = "start the new release there, or remove the node";
         return Err(wrong_state("node", &node.id.to_string(), state, hint).into());
@@ -115,19 +115,19 @@ pub(super) fn raise_version(draft: &mut Draft<'_>) -> Decided {
         cluster.version = draft.version;
         draft.put(Key::Cluster, cluster);
     }
-    Ok(Answer::Number(u64::from(draft.version.get())))
+    Ok(CommandOutput::Number(u64::from(draft.version.get())))
 }
 
 /// Changes the replication factor. Raising it requires enough nodes. It cannot drop to 1 while a namespace has a survival policy,
 /// because the control group would not survive the same failure.
-pub(super) fn set_factor(draft: &mut Draft<'_>, factor: u32) -> Decided {
+pub(super) fn set_factor(draft: &mut Draft<'_>, factor: u32) -> PlanResult {
     let mut cluster = cluster(draft)?;
     check_factor(factor)?;
     if factor == cluster.replication_factor {
-        return Ok(Answer::Done);
+        return Ok(CommandOutput::Done);
     }
     let nodes = nodes(draft)?;
-    let active = nodes.iter().filter(|node| node.takes_data()).count();
+    let active = nodes.iter().filter(|node| node.accepts_data()).count();
     if factor > cluster.replication_factor && active < factor as usize {
         let state = format!("too small for replication factor {factor}, with {active} active node(s)");
         let hint = format!("add {} first with `covey node add`", factor as usize - active);
@@ -143,7 +143,7 @@ pub(super) fn set_factor(draft: &mut Draft<'_>, factor: u32) -> Decided {
     }
     cluster.replication_factor = factor;
     draft.put(Key::Cluster, cluster);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 fn check_factor(factor: u32) -> Result<(), Rejection> {
@@ -155,29 +155,29 @@ fn check_factor(factor: u32) -> Result<(), Rejection> {
 }
 
 /// Assigns a joining node its id.
-pub(super) fn register(draft: &mut Draft<'_>, spec: &NodeSpec) -> Decided {
+pub(super) fn register(draft: &mut Draft<'_>, spec: &NodeSpec) -> PlanResult {
     let mut cluster = cluster(draft)?;
     check_spec(spec)?;
     check_binary(&cluster, spec)?;
-    check_is_free(draft, spec, None)?;
+    check_unique(draft, spec, None)?;
     let id = NodeId::new(cluster.next_node);
     cluster.next_node += 1;
-    let node = joined(draft, id, spec);
+    let node = new_node(draft, id, spec);
     draft.put(Key::Node(id), node);
     draft.put(Key::Cluster, cluster);
-    Ok(Answer::Node(id))
+    Ok(CommandOutput::Node(id))
 }
 
 /// Updates the addresses, the labels or the binary version of a known node.
-pub(super) fn update(draft: &mut Draft<'_>, id: NodeId, spec: &NodeSpec) -> Decided {
-    let node = present(draft, id)?;
+pub(super) fn update(draft: &mut Draft<'_>, id: NodeId, spec: &NodeSpec) -> PlanResult {
+    let node = require_node(draft, id)?;
     check_spec(spec)?;
     check_binary(&cluster(draft)?, spec)?;
-    check_is_free(draft, spec, Some(id))?;
-    if let (Some(own), Some(shown)) = (&node.certificate, &spec.certificate)
-        && own != shown
+    check_unique(draft, spec, Some(id))?;
+    if let (Some(own), Some(presented)) = (&node.certificate, &spec.certificate)
+        && own != presented
     {
-        let state = format!("known by the certificate of `{own}`, not by that of `{shown}`");
+        let state = format!("known by the certificate of `{own}`, not by that of `{presented}`");
         let hint = format!("make a new one for `{own}`: covey cert create-node {own}");
         return Err(wrong_state("node", &id.to_string(), state, hint).into());
     }
@@ -186,27 +186,27 @@ pub(super) fn update(draft: &mut Draft<'_>, id: NodeId, spec: &NodeSpec) -> Deci
         joined_at: node.joined_at,
         serves_only: node.serves_only,
         certificate: node.certificate.clone().or_else(|| spec.certificate.clone()),
-        ..joined(draft, id, spec)
+        ..new_node(draft, id, spec)
     };
     if updated != node {
         draft.put(Key::Node(id), updated);
     }
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Changes a node's membership state.
-pub(super) fn set_state(draft: &mut Draft<'_>, id: NodeId, state: NodeState) -> Decided {
-    let mut node = present(draft, id)?;
+pub(super) fn set_state(draft: &mut Draft<'_>, id: NodeId, state: NodeState) -> PlanResult {
+    let mut node = require_node(draft, id)?;
     if node.state == state {
-        return Ok(Answer::Done);
+        return Ok(CommandOutput::Done);
     }
     match (node.state, state) {
         (NodeState::Active | NodeState::Draining, NodeState::Decommissioning) => {
-            check_can_do_without(draft, &node)?;
+            check_can_decommission(draft, &node)?;
         }
         (NodeState::Active, NodeState::Draining)
         | (NodeState::Draining | NodeState::Decommissioning, NodeState::Active) => {}
-        (NodeState::Decommissioning, NodeState::Removed) => check_holds_nothing(draft, id)?,
+        (NodeState::Decommissioning, NodeState::Removed) => check_no_replicas(draft, id)?,
         (NodeState::Active | NodeState::Draining, NodeState::Removed) => {
             let hint = "decommission it and wait until it holds no replicas";
             return Err(wrong_state("node", &id.to_string(), node.state.to_string(), hint).into());
@@ -217,17 +217,17 @@ pub(super) fn set_state(draft: &mut Draft<'_>, id: NodeId, state: NodeState) -> 
         }
         (NodeState::Active, NodeState::Active)
         | (NodeState::Draining, NodeState::Draining)
-        | (NodeState::Decommissioning, NodeState::Decommissioning) => return Ok(Answer::Done),
+        | (NodeState::Decommissioning, NodeState::Decommissioning) => return Ok(CommandOutput::Done),
         (NodeState::Removed, _) => return Err(Rejection::NodeRemoved(id).into()),
     }
     node.state = state;
     draft.put(Key::Node(id), node);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// The node, if it exists and has not been removed.
-pub(super) fn present(draft: &Draft<'_>, id: NodeId) -> Result<Node, Stop> {
-    let node: Node = draft.need(&Key::Node(id), "node", &id.to_string())?;
+pub(super) fn require_node(draft: &Draft<'_>, id: NodeId) -> Result<Node, PlanError> {
+    let node: Node = draft.require(&Key::Node(id), "node", &id.to_string())?;
     if node.state == NodeState::Removed {
         Err(Rejection::NodeRemoved(id).into())
     } else {
@@ -235,7 +235,7 @@ pub(super) fn present(draft: &Draft<'_>, id: NodeId) -> Result<Node, Stop> {
     }
 }
 
-fn joined(draft: &Draft<'_>, id: NodeId, spec: &NodeSpec) -> Node {
+fn new_node(draft: &Draft<'_>, id: NodeId, spec: &NodeSpec) -> Node {
     Node {
         id,
         peer_addr: spec.peer_addr.clone(),
@@ -278,7 +278,7 @@ fn check_binary(cluster: &Cluster, spec: &NodeSpec) -> Result<(), Rejection> {
 }
 
 /// Rejects an address or certificate used by another node.
-fn check_is_free(draft: &Draft<'_>, spec: &NodeSpec, own: Option<NodeId>) -> Result<(), Stop> {
+fn check_unique(draft: &Draft<'_>, spec: &NodeSpec, own: Option<NodeId>) -> Result<(), PlanError> {
     let nodes = nodes(draft)?;
     let mut others = nodes
         .iter()
@@ -299,7 +299,7 @@ fn check_is_free(draft: &Draft<'_>, spec: &NodeSpec, own: Option<NodeId>) -> Res
 }
 
 /// Rejects decommissioning a node if that would reduce any group's voter count or make a namespace's policy unsatisfiable.
-fn check_can_do_without(draft: &Draft<'_>, leaving: &Node) -> Result<(), Stop> {
+fn check_can_decommission(draft: &Draft<'_>, leaving: &Node) -> Result<(), PlanError> {
     let cluster = cluster(draft)?;
     let staying = |state| matches!(state, NodeState::Active | NodeState::Draining);
     let with: Vec<Node> = nodes(draft)?
@@ -311,26 +311,26 @@ fn check_can_do_without(draft: &Draft<'_>, leaving: &Node) -> Result<(), Stop> {
         .filter(|node| node.id != leaving.id)
         .cloned()
         .collect();
-    let refuse = |state: String, hint: &str| wrong_state("node", &leaving.id.to_string(), state, hint);
+    let reject = |state: String, hint: &str| wrong_state("node", &leaving.id.to_string(), state, hint);
     for namespace in namespace::all(draft)? {
-        let wanted = namespace.policy.voters(cluster.replication_factor as usize);
-        let voters = |nodes: &[Node]| largest_odd(wanted.min(nodes.len()));
-        let (now, then) = (voters(&with), voters(&without));
-        if then < now {
-            let state = format!("needed: without it each group would have {then} of {now} voters");
-            return Err(refuse(state, "add a node first").into());
+        let desired = namespace.policy.voters(cluster.replication_factor as usize);
+        let voters = |nodes: &[Node]| largest_odd(desired.min(nodes.len()));
+        let (before, after) = (voters(&with), voters(&without));
+        if after < before {
+            let state = format!("needed: without it each group would have {after} of {before} voters");
+            return Err(reject(state, "add a node first").into());
         }
-        let keeps = |nodes: &[Node]| feasible(&namespace.policy, nodes.iter());
-        if let (Ok(()), Err(reason)) = (keeps(&with), keeps(&without)) {
+        let check_policy = |nodes: &[Node]| feasible(&namespace.policy, nodes.iter());
+        if let (Ok(()), Err(reason)) = (check_policy(&with), check_policy(&without)) {
             let state = format!("needed by namespace `{}`: {reason}", namespace.name);
-            return Err(refuse(state, "add a node first, or change the namespace's policy").into());
+            return Err(reject(state, "add a node first, or change the namespace's policy").into());
         }
     }
     Ok(())
 }
 
 /// All nodes, including removed ones.
-pub(super) fn nodes(draft: &Draft<'_>) -> Result<Vec<Node>, Stop> {
+pub(super) fn nodes(draft: &Draft<'_>) -> Result<Vec<Node>, PlanError> {
     let mut nodes = Vec::new();
     draft.scan(&Key::Node(NodeId::new(0)), &mut |_, record| {
         let Record::Node(node) = record else {
@@ -342,21 +342,21 @@ pub(super) fn nodes(draft: &Draft<'_>) -> Result<Vec<Node>, Stop> {
     Ok(nodes)
 }
 
-fn check_holds_nothing(draft: &Draft<'_>, id: NodeId) -> Result<(), Stop> {
+fn check_no_replicas(draft: &Draft<'_>, id: NodeId) -> Result<(), PlanError> {
     let groups = placement::groups_of(draft, id)?;
     if groups.is_empty() {
         return Ok(());
     }
-    let named: Vec<String> = groups
+    let names: Vec<String> = groups
         .iter()
         .take(NAMED_GROUPS_MAX)
         .map(GroupId::to_string)
         .collect();
-    let more = if groups.len() > named.len() { ", …" } else { "" };
+    let more = if groups.len() > names.len() { ", …" } else { "" };
     let state = format!(
         "still a member of {} group(s): {}{more}",
         groups.len(),
-        named.join(", ")
+        names.join(", ")
     );
     Err(wrong_state(
         "node",

@@ -5,20 +5,20 @@
 mod edit;
 mod experiment;
 mod files;
-mod forget;
+mod purge;
 mod links;
 mod log;
 mod run;
 
-use crate::plan::draft::{Decided, Draft};
-use crate::plan::field::{ensure, quoted};
+use crate::plan::draft::{PlanResult, Draft};
+use crate::plan::field::{ensure, abbreviate};
 use crate::rejection::Rejection;
 use crate::tracking::{NAME_CHARS_MAX, TAG_CHARS_MAX, TITLE_CHARS_MAX, TrackingCommand};
 
-pub(super) use self::forget::{forget_experiment, forget_run};
+pub(super) use self::purge::{purge_experiment, purge_run};
 
 /// Handles an experiment or run command.
-pub(super) fn decide(draft: &mut Draft<'_>, command: &TrackingCommand) -> Decided {
+pub(super) fn decide(draft: &mut Draft<'_>, command: &TrackingCommand) -> PlanResult {
     match command {
         TrackingCommand::CreateExperiment { name, tags, files_at } => {
             experiment::create(draft, name, tags, files_at.as_deref())
@@ -35,7 +35,7 @@ pub(super) fn check_length(field: &str, text: &str, chars_max: usize) -> Result<
     ensure(
         text.len() <= chars_max || text.chars().count() <= chars_max,
         field,
-        || format!("`{}` has more than {chars_max} characters", quoted(text)),
+        || format!("`{}` has more than {chars_max} characters", abbreviate(text)),
     )
 }
 
@@ -45,7 +45,7 @@ fn check_line(field: &str, line: &str, chars_max: usize) -> Result<(), Rejection
     ensure(
         !line.is_empty() && !line.chars().any(char::is_control),
         field,
-        || format!("`{}` must be one line of text", quoted(line).escape_debug()),
+        || format!("`{}` must be one line of text", abbreviate(line).escape_debug()),
     )
 }
 

@@ -10,8 +10,8 @@ use crate::entity::EntityKey;
 use crate::event::{Event, Replacement};
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::read::known::{Known, Steady};
-use crate::read::{AsOf, Moment, Of};
+use crate::read::visibility::{RowVisibility, ValidityRange};
+use crate::read::{AsOf, ReadTime, RowScope};
 use crate::record::{Record, WrongKind};
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
@@ -22,7 +22,7 @@ const CHUNK_ROWS: usize = 16;
 /// One entity's history, read at several points in time; cheapest from newest to oldest.
 pub(super) struct History<'a> {
     view: &'a dyn StateReader,
-    of: Of<'a>,
+    scope: RowScope<'a>,
     /// Only rows up to this log index are visible; `None` for all rows.
     pub(super) through: Option<u64>,
     /// The columns to read; others may be null.
@@ -30,18 +30,18 @@ pub(super) struct History<'a> {
     /// The entity's last replacement, once it has been read.
     last: Cell<Option<Option<Replacement>>>,
     /// The entity's replaced rows, once a read has looked for them.
-    replaced: RefCell<Option<Replaced<'a>>>,
+    replaced: RefCell<Option<ReplacedCursor<'a>>>,
 }
 
 impl<'a> History<'a> {
     pub(super) const fn new(
         view: &'a dyn StateReader,
-        of: Of<'a>,
+        scope: RowScope<'a>,
         (through, columns): (Option<u64>, Columns<'a>),
     ) -> Self {
         Self {
             view,
-            of,
+            scope,
             through,
             columns,
             last: Cell::new(None),
@@ -54,37 +54,37 @@ impl<'a> History<'a> {
     pub(super) fn visit(
         &self,
         newest: Timestamp,
-        moment: Moment,
+        read_time: ReadTime,
         visit: &mut dyn FnMut(&Row) -> ControlFlow<()>,
-    ) -> Result<Steady, Fault> {
-        let (entity, installed) = self.of;
-        let known = Known::new(AsOf {
-            moment,
+    ) -> Result<ValidityRange, Fault> {
+        let (entity, installed) = self.scope;
+        let visibility = RowVisibility::new(AsOf {
+            read_time,
             through: self.through,
         });
-        let visit = &mut |row: &Row| match known.has(row.created_time, row.log_index) {
+        let visit = &mut |row: &Row| match visibility.is_visible(row.created_time, row.log_index) {
             true => visit(row),
             false => ControlFlow::Continue(()),
         };
-        if self.knew_all_replacements(&known)? {
-            let of = (entity, installed.id);
-            self.view.history(of, newest, self.columns, visit)?;
-            return Ok(known.steady());
+        if self.sees_all_replacements(&visibility)? {
+            let scope = (entity, installed.id);
+            self.view.history(scope, newest, self.columns, visit)?;
+            return Ok(visibility.validity());
         }
         let from = Key::history_from(entity.clone(), installed.id, newest);
         let mut replaced = self.replaced.borrow_mut();
-        let replaced = replaced.get_or_insert_with(|| Replaced::new(self.view, installed));
-        let replaced = Some(replaced.beginning(&from));
-        visit_all(self.view, &from, (replaced, &known), &mut |key, row| match key {
-            Key::History(of, in_view, _) if of == entity && *in_view == installed.id => visit(row),
+        let replaced = replaced.get_or_insert_with(|| ReplacedCursor::new(self.view, installed));
+        let replaced = Some(replaced.seek(&from));
+        visit_all(self.view, &from, (replaced, &visibility), &mut |key, row| match key {
+            Key::History(scope, view_id, _) if scope == entity && *view_id == installed.id => visit(row),
             _ => ControlFlow::Break(()),
         })?;
-        Ok(known.steady())
+        Ok(visibility.validity())
     }
 
     /// Whether all of the entity's replacements are visible to the read, so that history alone suffices.
-    pub(super) fn knew_all_replacements(&self, known: &Known) -> Result<bool, Fault> {
-        let (entity, installed) = self.of;
+    pub(super) fn sees_all_replacements(&self, visibility: &RowVisibility) -> Result<bool, Fault> {
+        let (entity, installed) = self.scope;
         if installed.definition.event_key.is_empty() {
             return Ok(true);
         }
@@ -97,7 +97,7 @@ impl<'a> History<'a> {
                 last
             }
         };
-        Ok(last.is_none_or(|last| known.has(last.created_time, last.log_index)))
+        Ok(last.is_none_or(|last| visibility.is_visible(last.created_time, last.log_index)))
     }
 }
 
@@ -110,13 +110,13 @@ pub fn rows(
     as_of: AsOf,
     visit: &mut dyn FnMut(&Key, &Row) -> ControlFlow<()>,
 ) -> Result<(), Fault> {
-    let known = Known::new(as_of);
-    let mut replaced = Replaced::new(view, installed);
+    let visibility = RowVisibility::new(as_of);
+    let mut replaced = ReplacedCursor::new(view, installed);
     let has_versions = !installed.definition.event_key.is_empty();
-    let replaced = has_versions.then(|| replaced.beginning(from));
-    visit_all(view, from, (replaced, &known), &mut |key, row| match key {
-        Key::History(_, in_view, _)
-            if *in_view == installed.id && known.has(row.created_time, row.log_index) =>
+    let replaced = has_versions.then(|| replaced.seek(from));
+    visit_all(view, from, (replaced, &visibility), &mut |key, row| match key {
+        Key::History(_, view_id, _)
+            if *view_id == installed.id && visibility.is_visible(row.created_time, row.log_index) =>
         {
             visit(key, row)
         }
@@ -128,7 +128,7 @@ pub fn rows(
 fn visit_all(
     view: &dyn StateReader,
     from: &Key,
-    (mut replaced, known): (Option<&mut Replaced<'_>>, &Known),
+    (mut replaced, visibility): (Option<&mut ReplacedCursor<'_>>, &RowVisibility),
     visit: &mut dyn FnMut(&Key, &Row) -> ControlFlow<()>,
 ) -> Result<(), Fault> {
     let mut outcome = Ok(ControlFlow::Continue(()));
@@ -140,7 +140,7 @@ fn visit_all(
             return ControlFlow::Break(());
         };
         if let Some(replaced) = &mut replaced {
-            outcome = replaced.visit_until(Some(key), known, visit);
+            outcome = replaced.visit_until(Some(key), visibility, visit);
         }
         if let Ok(ControlFlow::Continue(())) = outcome {
             outcome = Ok(visit(key, row));
@@ -151,23 +151,23 @@ fn visit_all(
         }
     })?;
     if let (ControlFlow::Continue(()), Some(replaced)) = (outcome?, replaced) {
-        let _ = replaced.visit_until(None, known, visit)?;
+        let _ = replaced.visit_until(None, visibility, visit)?;
     }
     Ok(())
 }
 
 /// A buffered cursor over a view's replaced rows, in history order.
-struct Replaced<'a> {
+struct ReplacedCursor<'a> {
     view: &'a dyn StateReader,
     installed: &'a InstalledView,
     event_positions: Vec<usize>,
     /// The history key at which the buffered range starts.
     first: Option<Key>,
-    found: Vec<ReplacedRow>,
+    buffer: Vec<ReplacedRow>,
     /// Where to continue reading; `None` at the end.
     next: Option<Key>,
-    /// The position in `found` of the next row to visit.
-    place: usize,
+    /// The position in `buffer` of the next row to visit.
+    position: usize,
 }
 
 struct ReplacedRow {
@@ -178,31 +178,31 @@ struct ReplacedRow {
     event: Option<Option<Event>>,
 }
 
-impl<'a> Replaced<'a> {
+impl<'a> ReplacedCursor<'a> {
     fn new(view: &'a dyn StateReader, installed: &'a InstalledView) -> Self {
         Self {
             view,
             installed,
             event_positions: installed.definition.event_positions(),
             first: None,
-            found: Vec::new(),
+            buffer: Vec::new(),
             next: None,
-            place: 0,
+            position: 0,
         }
     }
 
     /// Moves to the first replaced row at or after history key `from`.
-    fn beginning(&mut self, from: &Key) -> &mut Self {
-        let reaches = self.next.is_none() || self.found.last().is_some_and(|last| last.key >= *from);
+    fn seek(&mut self, from: &Key) -> &mut Self {
+        let reaches = self.next.is_none() || self.buffer.last().is_some_and(|last| last.key >= *from);
         if self.first.as_ref().is_some_and(|first| first <= from) && reaches {
-            self.place = self.found.partition_point(|replaced| replaced.key < *from);
+            self.position = self.buffer.partition_point(|replaced| replaced.key < *from);
             return self;
         }
-        self.found.clear();
-        self.place = 0;
+        self.buffer.clear();
+        self.position = 0;
         self.first = Some(from.clone());
         self.next = match from {
-            Key::History(entity, in_view, version) => Some(Key::Replaced(entity.clone(), *in_view, *version)),
+            Key::History(entity, view_id, version) => Some(Key::Replaced(entity.clone(), *view_id, *version)),
             _ => None,
         };
         self
@@ -212,15 +212,15 @@ impl<'a> Replaced<'a> {
     fn visit_until(
         &mut self,
         end: Option<&Key>,
-        known: &Known,
+        visibility: &RowVisibility,
         visit: &mut dyn FnMut(&Key, &Row) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Fault> {
         loop {
-            while let Some(replaced) = self.found.get_mut(self.place) {
+            while let Some(replaced) = self.buffer.get_mut(self.position) {
                 if end.is_some_and(|end| replaced.key > *end) {
                     return Ok(ControlFlow::Continue(()));
                 }
-                self.place += 1;
+                self.position += 1;
                 if replaced.event.is_none() {
                     let (entity, event) =
                         match (&replaced.key, event_of(&replaced.row, &self.event_positions)) {
@@ -230,34 +230,34 @@ impl<'a> Replaced<'a> {
                     let event = Key::Event(entity.clone(), self.installed.id, event);
                     replaced.event = Some(self.view.get(&event)?.map(typed).transpose()?);
                 }
-                if replaced.was_in_force(known) && visit(&replaced.key, &replaced.row).is_break() {
+                if replaced.was_current(visibility) && visit(&replaced.key, &replaced.row).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
             if self.next.is_none() {
                 return Ok(ControlFlow::Continue(()));
             }
-            self.read_on()?;
+            self.read_chunk()?;
         }
     }
 
-    fn read_on(&mut self) -> Result<(), Fault> {
+    fn read_chunk(&mut self) -> Result<(), Fault> {
         let Some(from) = self.next.take() else {
             return Ok(());
         };
-        let (found, next, in_view) = (&mut self.found, &mut self.next, self.installed.id);
+        let (found, next, view_id) = (&mut self.buffer, &mut self.next, self.installed.id);
         let full = found.len() + CHUNK_ROWS;
         self.view.glance(&from, &mut |key, record| {
-            let (Key::Replaced(entity, of, version), Record::Row(row)) = (key, record) else {
+            let (Key::Replaced(entity, key_view, version), Record::Row(row)) = (key, record) else {
                 return ControlFlow::Break(());
             };
             if found.len() == full {
                 *next = Some(key.clone());
                 return ControlFlow::Break(());
             }
-            if *of == in_view {
+            if *key_view == view_id {
                 found.push(ReplacedRow {
-                    key: Key::History(entity.clone(), *of, *version),
+                    key: Key::History(entity.clone(), *key_view, *version),
                     row: row.clone(),
                     event: None,
                 });
@@ -270,10 +270,10 @@ impl<'a> Replaced<'a> {
 
 impl ReplacedRow {
     /// Whether this version of its event was current at the read time.
-    fn was_in_force(&self, known: &Known) -> bool {
+    fn was_current(&self, visibility: &RowVisibility) -> bool {
         let event = self.event.iter().flatten().next();
-        let in_force = event.and_then(|event| event.in_force_as_of(known));
-        in_force.is_some_and(|in_force| in_force.row == self.row.version())
+        let current = event.and_then(|event| event.current_as_of(visibility));
+        current.is_some_and(|current| current.row == self.row.version())
     }
 }
 

@@ -30,9 +30,9 @@ pub struct WindowSums {
 struct Selection {
     /// Determines the layout of the parts.
     schema_version: u32,
-    begins: Vec<Timestamp>,
+    starts: Vec<Timestamp>,
     /// When the last of the rows became known: the sums are valid for read times after it.
-    known: Timestamp,
+    known_at: Timestamp,
     /// One per interval between window starts; empty if there are no rows.
     parts: Vec<Tile>,
 }
@@ -40,7 +40,7 @@ struct Selection {
 impl WindowSums {
     /// The entity and view whose sums may include the record at `key`, and its last event time. Changing the record invalidates
     /// sums that [cover](Self::reach) that time.
-    pub const fn counting(key: &Key) -> Option<((&EntityKey, ViewId), Timestamp)> {
+    pub const fn affected_by(key: &Key) -> Option<((&EntityKey, ViewId), Timestamp)> {
         if let Key::History(entity, view, version) = key {
             Some(((entity, *view), version.0.event_time))
         } else if let Key::Tile(entity, view, hop, start) = key {
@@ -51,23 +51,23 @@ impl WindowSums {
     }
 
     /// Whether they end after an event time.
-    pub fn reach(&self, event_time: Timestamp) -> bool {
+    pub fn covers(&self, event_time: Timestamp) -> bool {
         event_time < self.until
     }
 
     /// Approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
-        let of_one = |one: &Arc<Selection>| {
-            let parts: usize = one.parts.iter().map(Tile::bytes).sum();
-            size_of::<Selection>() + size_of_val(one.begins.as_slice()) + parts
+        let selection_bytes = |selection: &Arc<Selection>| {
+            let parts: usize = selection.parts.iter().map(Tile::bytes).sum();
+            size_of::<Selection>() + size_of_val(selection.starts.as_slice()) + parts
         };
-        self.selections.iter().map(of_one).sum()
+        self.selections.iter().map(selection_bytes).sum()
     }
 
     /// The cached sums for each part of a cover, excluding its head, if available.
     pub(super) fn parts(&self, plan: &WindowPlan<'_>, cover: &Cover) -> Option<&[Tile]> {
-        let found = self.selections.iter().find(|one| one.is_for(plan, cover))?;
-        let is_valid = self.until == cover.head_from() && cover.moment.knows(found.known);
+        let found = self.selections.iter().find(|selection| selection.is_for(plan, cover))?;
+        let is_valid = self.until == cover.head_from() && cover.read_time.knows(found.known_at);
         is_valid.then_some(&found.parts)
     }
 
@@ -80,8 +80,8 @@ impl WindowSums {
         let until = cover.head_from();
         let newest = Arc::new(Selection {
             schema_version: plan.installed.schema_version,
-            begins: cover.begins.clone(),
-            known: known_at(&parts),
+            starts: cover.starts.clone(),
+            known_at: known_at(&parts),
             parts,
         });
         let earlier = earlier.filter(|earlier| earlier.until == until);
@@ -96,7 +96,7 @@ impl WindowSums {
 
 impl Selection {
     fn is_for(&self, plan: &WindowPlan<'_>, cover: &Cover) -> bool {
-        self.schema_version == plan.installed.schema_version && self.begins == cover.begins
+        self.schema_version == plan.installed.schema_version && self.starts == cover.starts
     }
 }
 

@@ -13,13 +13,13 @@ use crate::clock::GroupClock;
 use crate::entity::EntityKey;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::read::cover::{Cover, Stretch};
+use crate::read::cover::{Cover, Segment};
 use crate::read::history::{History, typed};
-use crate::read::known::{Known, Steady};
+use crate::read::visibility::{RowVisibility, ValidityRange};
 use crate::read::sums::{WindowSums, known_at};
-use crate::read::walk::Walk;
+use crate::read::row_scan::RowScan;
 use crate::read::window_plan::WindowPlan;
-use crate::read::{AsOf, Moment, recounted_tile};
+use crate::read::{AsOf, ReadTime, recompute_tile};
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
 use crate::tile::{StoredTile, Tile};
@@ -28,19 +28,19 @@ use crate::version::ClusterVersion;
 use crate::window::Hop;
 
 /// Maximum number of recomputed tiles to cache; the longest windows of a view have fewer.
-const RECOUNTED_MAX: usize = 1_024;
+const RECOMPUTED_TILES_MAX: usize = 1_024;
 
-/// The values of the aggregates at positions `wanted` of the view's definition, in that order. A position that the
+/// The values of the aggregates at positions `requested` of the view's definition, in that order. A position that the
 /// definition does not have yields null.
 pub fn aggregates(
     view: &dyn StateReader,
     installed: &InstalledView,
     entity: &EntityKey,
     as_of: AsOf,
-    wanted: &[usize],
+    requested: &[usize],
 ) -> Result<Vec<Value>, Fault> {
-    let plan = WindowPlan::new(view, installed, wanted, &[])?;
-    Windows::new(view, entity, &plan, as_of.through).at(&plan.cover(as_of.moment))
+    let plan = WindowPlan::new(view, installed, requested, &[])?;
+    Windows::new(view, entity, &plan, as_of.through).at(&plan.cover(as_of.read_time))
 }
 
 /// One entity's windows, read at several points in time; cheapest from newest to oldest.
@@ -50,24 +50,24 @@ pub struct Windows<'a> {
     plan: &'a WindowPlan<'a>,
     history: History<'a>,
     /// Tiles recomputed from rows, with their validity ranges. Nearby reads reuse most of them.
-    recounted: BTreeMap<(Hop, Timestamp), (Steady, Tile)>,
+    recomputed: BTreeMap<(Hop, Timestamp), (ValidityRange, Tile)>,
     /// When the rows of legacy tiles were all known, loaded lazily.
-    early_known: Cell<Option<Timestamp>>,
+    legacy_known_at: Cell<Option<Timestamp>>,
     /// The tile sums of the last read, if cached.
-    kept: Option<Kept>,
-    keeps: bool,
+    cached: Option<CachedTileSums>,
+    caches_tiles: bool,
     /// Whether to read and populate the store's [`WindowSums`] cache.
-    shares: bool,
+    uses_shared_cache: bool,
     /// Whether raw rows are tried before tiles.
-    walks: bool,
+    scans_rows: bool,
     newest: Option<Row>,
 }
 
 /// The sums of a cover's tiles. Nearby read times need the same tiles.
-struct Kept {
-    tiles: Vec<(Hop, Vec<Stretch>)>,
+struct CachedTileSums {
+    tiles: Vec<(Hop, Vec<Segment>)>,
     /// When the last row in them became known: they are valid for read times after it.
-    known: Timestamp,
+    known_at: Timestamp,
     parts: Vec<Tile>,
 }
 
@@ -85,34 +85,34 @@ impl<'a> Windows<'a> {
             entity,
             plan,
             history: History::new(view, (entity, plan.installed), (through, columns)),
-            recounted: BTreeMap::new(),
-            early_known: Cell::new(None),
-            kept: None,
-            keeps: false,
-            shares: true,
-            walks: false,
+            recomputed: BTreeMap::new(),
+            legacy_known_at: Cell::new(None),
+            cached: None,
+            caches_tiles: false,
+            uses_shared_cache: true,
+            scans_rows: false,
             newest: None,
         }
     }
 
     /// Caches tile sums, which helps when the entity is read at several nearby times.
     #[must_use]
-    pub const fn keeping(mut self) -> Self {
-        self.keeps = true;
-        self.unshared()
+    pub const fn with_tile_cache(mut self) -> Self {
+        self.caches_tiles = true;
+        self.without_shared_cache()
     }
 
     /// Bypasses the store's cached sums, which are meant for read times that many reads share.
     #[must_use]
-    pub const fn unshared(mut self) -> Self {
-        self.shares = false;
+    pub const fn without_shared_cache(mut self) -> Self {
+        self.uses_shared_cache = false;
         self
     }
 
     /// Scans raw rows instead of tiles while the entity has few, so that any number of windows needs one scan.
     #[must_use]
-    pub const fn walking(mut self) -> Self {
-        self.walks = true;
+    pub const fn with_row_scan(mut self) -> Self {
+        self.scans_rows = true;
         self
     }
 
@@ -123,23 +123,23 @@ impl<'a> Windows<'a> {
 
     /// The plan's aggregate values at the read time of `cover`, which must come from the same plan.
     pub fn at(&mut self, cover: &Cover) -> Result<Vec<Value>, Fault> {
-        let (plan, of) = (self.plan, (self.entity, self.plan.installed.id));
-        let shares = self.shares_sums(cover)?;
-        let shared = match shares {
-            true => self.view.window_sums(of)?,
+        let (plan, scope) = (self.plan, (self.entity, self.plan.installed.id));
+        let use_cache = self.shares_sums(cover)?;
+        let shared = match use_cache {
+            true => self.view.window_sums(scope)?,
             false => None,
         };
-        let mut parts = vec![Tile::empty(&plan.layout); cover.begins.len()];
+        let mut parts = vec![Tile::empty(&plan.layout); cover.starts.len()];
         self.newest = None;
         if let Some(older) = shared.as_ref().and_then(|sums| sums.parts(plan, cover)) {
-            self.count_head(cover, &mut parts)?;
-            add(&mut parts, older);
+            self.aggregate_head(cover, &mut parts)?;
+            merge_parts(&mut parts, older);
         } else {
-            let (older, has_all_rows) = self.count_cover(cover, &mut parts)?;
-            add(&mut parts, &older);
-            if shares && has_all_rows {
+            let (older, has_all_rows) = self.aggregate_cover(cover, &mut parts)?;
+            merge_parts(&mut parts, &older);
+            if use_cache && has_all_rows {
                 let sums = WindowSums::with(shared, (plan, cover), older);
-                self.view.keep_window_sums(of, sums);
+                self.view.keep_window_sums(scope, sums);
             }
         }
         Ok(plan.values(cover, parts))
@@ -147,17 +147,17 @@ impl<'a> Windows<'a> {
 
     /// Whether this read can share cached sums: it has a single read time and sees only current rows.
     fn shares_sums(&self, cover: &Cover) -> Result<bool, Fault> {
-        let (moment, through) = (cover.moment, self.history.through);
-        let is_online = through.is_none() && matches!(moment, Moment::Before(_)) && self.shares;
-        let known = Known::new(AsOf { moment, through });
-        Ok(is_online && !cover.begins.is_empty() && self.history.knew_all_replacements(&known)?)
+        let (read_time, through) = (cover.read_time, self.history.through);
+        let is_online = through.is_none() && matches!(read_time, ReadTime::Before(_)) && self.uses_shared_cache;
+        let visibility = RowVisibility::new(AsOf { read_time, through });
+        Ok(is_online && !cover.starts.is_empty() && self.history.sees_all_replacements(&visibility)?)
     }
 
     /// Aggregates the rows in a cover's head, skipping the scan if the entity's newest row is older.
-    fn count_head(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(), Fault> {
+    fn aggregate_head(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(), Fault> {
         // A row older than all windows may already have expired from history.
-        let older = cover.begins[0]..cover.head_from();
-        let is_older = |row: &Row| older.contains(&row.event_time) && cover.moment.sees(row);
+        let older = cover.starts[0]..cover.head_from();
+        let is_older = |row: &Row| older.contains(&row.event_time) && cover.read_time.sees(row);
         let (entity, columns) = (self.entity, Columns::Only(&self.plan.columns));
         let (newest, mut is_empty) = (&mut self.newest, false);
         self.view
@@ -167,103 +167,103 @@ impl<'a> Windows<'a> {
                 Ok(())
             })?;
         if !is_empty {
-            self.count_rows(cover.moment, &cover.head, parts, None)?;
+            self.aggregate_rows(cover.read_time, &cover.head, parts, None)?;
         }
         Ok(())
     }
 
     /// Aggregates a cover's head. Returns each part's sums before the head, and whether they include every stored row.
-    fn count_cover(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(Vec<Tile>, bool), Fault> {
-        let mut walk = self.walks.then(|| Walk::new(cover, &self.plan.layout));
-        let mut has_all_rows = self.count_rows(cover.moment, &cover.head, parts, walk.as_mut())?;
-        if let Some(older) = walk.and_then(Walk::finish) {
+    fn aggregate_cover(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(Vec<Tile>, bool), Fault> {
+        let mut row_scan = self.scans_rows.then(|| RowScan::new(cover, &self.plan.layout));
+        let mut has_all_rows = self.aggregate_rows(cover.read_time, &cover.head, parts, row_scan.as_mut())?;
+        if let Some(older) = row_scan.and_then(RowScan::finish) {
             return Ok((older, has_all_rows));
         }
-        self.walks = false;
-        let (mut older, is_as_stored) = self.tile_sums(cover)?;
+        self.scans_rows = false;
+        let (mut older, all_valid) = self.tile_sums(cover)?;
         for scan in cover.rows.iter().rev() {
-            has_all_rows &= self.count_rows(cover.moment, scan, &mut older, None)?;
+            has_all_rows &= self.aggregate_rows(cover.read_time, scan, &mut older, None)?;
         }
-        Ok((older, has_all_rows && is_as_stored))
+        Ok((older, has_all_rows && all_valid))
     }
 
     /// Returns each part's tile sums, and whether all tiles were valid as stored.
     fn tile_sums(&mut self, cover: &Cover) -> Result<(Vec<Tile>, bool), Fault> {
-        let is_same = |kept: &&Kept| {
-            let is_known = cover.moment.knows(kept.known);
-            is_known && kept.parts.len() == cover.begins.len() && kept.tiles == cover.tiles
+        let is_same = |cached: &&CachedTileSums| {
+            let is_known = cover.read_time.knows(cached.known_at);
+            is_known && cached.parts.len() == cover.starts.len() && cached.tiles == cover.tiles
         };
-        if let Some(kept) = self.kept.as_ref().filter(is_same) {
-            return Ok((kept.parts.clone(), true));
+        if let Some(cached) = self.cached.as_ref().filter(is_same) {
+            return Ok((cached.parts.clone(), true));
         }
-        let mut parts = vec![Tile::empty(&self.plan.layout); cover.begins.len()];
-        let mut is_as_stored = true;
+        let mut parts = vec![Tile::empty(&self.plan.layout); cover.starts.len()];
+        let mut all_valid = true;
         for (hop, scan) in &cover.tiles {
-            is_as_stored &= self.count_tiles(cover.moment, (*hop, scan), &mut parts)?;
+            all_valid &= self.aggregate_tiles(cover.read_time, (*hop, scan), &mut parts)?;
         }
-        if self.keeps && is_as_stored {
-            self.kept = Some(Kept {
+        if self.caches_tiles && all_valid {
+            self.cached = Some(CachedTileSums {
                 tiles: cover.tiles.clone(),
-                known: known_at(&parts),
+                known_at: known_at(&parts),
                 parts: parts.clone(),
             });
         }
-        Ok((parts, is_as_stored))
+        Ok((parts, all_valid))
     }
 
-    /// Aggregates one scan's rows, newest first, and passes older ones to `walk`. An empty scan only finds the newest row.
+    /// Aggregates one scan's rows, newest first, and passes older ones to `row_scan`. An empty scan only finds the newest row.
     /// Returns whether every row encountered was visible.
-    fn count_rows(
+    fn aggregate_rows(
         &mut self,
-        moment: Moment,
-        scan: &[Stretch],
+        read_time: ReadTime,
+        scan: &[Segment],
         parts: &mut [Tile],
-        mut walk: Option<&mut Walk<'_>>,
+        mut row_scan: Option<&mut RowScan<'_>>,
     ) -> Result<bool, Fault> {
         let (layout, newest) = (&self.plan.layout, &mut self.newest);
         let from = match scan.last() {
             Some(last) => last.until.plus_micros(-1),
-            None => moment.newest(),
+            None => read_time.newest(),
         };
-        let mut left = scan;
-        let steady = self.history.visit(from, moment, &mut |row| {
+        let mut remaining = scan;
+        let validity = self.history.visit(from, read_time, &mut |row| {
             newest.get_or_insert_with(|| row.clone());
-            while let [older @ .., stretch] = left {
-                if stretch.from <= row.event_time {
-                    parts[stretch.part].observe(row, layout);
+            while let [older @ .., segment] = remaining {
+                if segment.from <= row.event_time {
+                    parts[segment.part].observe(row, layout);
                     return ControlFlow::Continue(());
                 }
-                left = older;
+                remaining = older;
             }
-            walk.as_mut()
-                .map_or(ControlFlow::Break(()), |walk| walk.count(row))
+            row_scan.as_mut()
+                .map_or(ControlFlow::Break(()), |row_scan| row_scan.observe(row))
         })?;
-        Ok(steady.has_no_end())
+        Ok(validity.is_unbounded())
     }
 
     /// Aggregates one scan's tiles. Returns whether all were valid as stored.
-    fn count_tiles(
+    fn aggregate_tiles(
         &mut self,
-        moment: Moment,
-        (hop, scan): (Hop, &[Stretch]),
+        read_time: ReadTime,
+        (hop, scan): (Hop, &[Segment]),
         parts: &mut [Tile],
     ) -> Result<bool, Fault> {
         let (Some(first), Some(last)) = (scan.first(), scan.last()) else {
             return Ok(true);
         };
-        let of = (self.entity, self.plan.installed.id, hop);
-        let mut left = scan;
+        let scope = (self.entity, self.plan.installed.id, hop);
+        let mut remaining = scan;
         let mut changed = Vec::new();
-        self.view.tiles(of, first.from..last.until, &mut |start, tile| {
-            while let [passed, rest @ ..] = left
+        self.view.tiles(scope, first.from..last.until, &mut |start, tile| {
+            while let [passed, rest @ ..] = remaining
                 && passed.until <= start
             {
-                left = rest;
+                remaining = rest;
             }
-            if let Some(stretch) = left.first().filter(|stretch| stretch.from <= start) {
-                match self.is_as_it_was(moment, &tile)? {
-                    true => tile.add_to(&mut parts[stretch.part])?,
-                    false => changed.push((start, stretch.part)),
+            if let Some(segment) = remaining.first().filter(|segment| segment.from <= start) {
+                match self.is_tile_valid(read_time, &tile)? {
+                    true => tile.add_to(&mut parts[segment.part])?,
+                    false => changed.push((start, segment.part)),
                 }
             }
             Ok(())
@@ -273,15 +273,15 @@ impl<'a> Windows<'a> {
         let narrower = self.plan.hops.iter().rev().find(|other| **other < hop);
         for (start, part) in changed.iter().copied().rev() {
             match narrower {
-                None => parts[part].merge(self.recounted(moment, (hop, start))?),
+                None => parts[part].merge(self.recompute(read_time, (hop, start))?),
                 Some(narrower) => {
                     let until = start.plus_micros(hop.micros());
-                    let within = Stretch {
+                    let within = Segment {
                         from: start,
                         until,
                         part,
                     };
-                    self.count_tiles(moment, (*narrower, &[within]), parts)?;
+                    self.aggregate_tiles(read_time, (*narrower, &[within]), parts)?;
                 }
             }
         }
@@ -289,52 +289,52 @@ impl<'a> Windows<'a> {
     }
 
     /// A tile computed from the rows that were known, or the cached one if it is valid for this read time.
-    fn recounted(&mut self, moment: Moment, place: (Hop, Timestamp)) -> Result<&Tile, Fault> {
-        if self.recounted.len() >= RECOUNTED_MAX {
-            self.recounted.clear();
+    fn recompute(&mut self, read_time: ReadTime, tile_key: (Hop, Timestamp)) -> Result<&Tile, Fault> {
+        if self.recomputed.len() >= RECOMPUTED_TILES_MAX {
+            self.recomputed.clear();
         }
-        let count = || recounted_tile(&self.history, moment, place, &self.plan.layout);
-        let (_, tile) = match self.recounted.entry(place) {
-            Entry::Vacant(free) => free.insert(count()?),
-            Entry::Occupied(kept) if kept.get().0.holds(moment) => kept.into_mut(),
-            Entry::Occupied(mut kept) => {
-                kept.insert(count()?);
-                kept.into_mut()
+        let count = || recompute_tile(&self.history, read_time, tile_key, &self.plan.layout);
+        let (_, tile) = match self.recomputed.entry(tile_key) {
+            Entry::Vacant(vacant) => vacant.insert(count()?),
+            Entry::Occupied(cached) if cached.get().0.contains(read_time) => cached.into_mut(),
+            Entry::Occupied(mut cached) => {
+                cached.insert(count()?);
+                cached.into_mut()
             }
         };
         Ok(tile)
     }
 
     /// Whether a tile is unchanged since the read time and has everything the view needs.
-    fn is_as_it_was(&self, moment: Moment, tile: &StoredTile<'_>) -> Result<bool, Fault> {
+    fn is_tile_valid(&self, read_time: ReadTime, tile: &StoredTile<'_>) -> Result<bool, Fault> {
         let through = self.history.through;
         let was_complete =
-            through.is_none_or(|through| tile.through() <= through) && tile.fills(&self.plan.layout);
-        Ok(match moment {
-            Moment::Now(_) | Moment::AsOf(_) => was_complete,
-            Moment::Before(_) if !was_complete => false,
-            Moment::Before(_) => moment.knows(match tile.known() {
+            through.is_none_or(|through| tile.through() <= through) && tile.is_complete_for(&self.plan.layout);
+        Ok(match read_time {
+            ReadTime::Now(_) | ReadTime::AsOf(_) => was_complete,
+            ReadTime::Before(_) if !was_complete => false,
+            ReadTime::Before(_) => read_time.knows(match tile.known() {
                 Some(known) => known,
-                None => self.early_tiles_known()?,
+                None => self.legacy_tiles_known_at()?,
             }),
         })
     }
 
     /// When the rows of legacy tiles were all known. These tiles predate the upgrade to version 2 and do not record it.
-    fn early_tiles_known(&self) -> Result<Timestamp, Fault> {
-        if let Some(known) = self.early_known.get() {
+    fn legacy_tiles_known_at(&self) -> Result<Timestamp, Fault> {
+        if let Some(known) = self.legacy_known_at.get() {
             return Ok(known);
         }
         let clock: Option<GroupClock> = self.view.get(&Key::Clock)?.map(typed).transpose()?;
-        let raised = clock.filter(|clock| clock.version >= ClusterVersion::V2);
-        let known = raised.map_or(Timestamp::MAX, |clock| clock.raised_at);
-        self.early_known.set(Some(known));
+        let upgraded = clock.filter(|clock| clock.version >= ClusterVersion::V2);
+        let known = upgraded.map_or(Timestamp::MAX, |clock| clock.raised_at);
+        self.legacy_known_at.set(Some(known));
         Ok(known)
     }
 }
 
 /// Merges `others` into `parts` element-wise.
-fn add(parts: &mut [Tile], others: &[Tile]) {
+fn merge_parts(parts: &mut [Tile], others: &[Tile]) {
     for (part, other) in parts.iter_mut().zip(others) {
         part.merge(other);
     }

@@ -33,8 +33,8 @@ impl Distinct {
         if is_full && self.hashes.last().is_some_and(|largest| *largest < hash) {
             return;
         }
-        if let Err(place) = self.hashes.binary_search(&hash) {
-            self.hashes.insert(place, hash);
+        if let Err(index) = self.hashes.binary_search(&hash) {
+            self.hashes.insert(index, hash);
             self.hashes.truncate(DISTINCT_EXACT_MAX + 1);
         }
     }
@@ -53,13 +53,13 @@ impl Distinct {
 
     /// The number of distinct values.
     pub(super) fn count(&self) -> u64 {
-        let kept = self.hashes.len() as u64;
+        let retained = self.hashes.len() as u64;
         match self.hashes.last() {
             Some(largest) if self.hashes.len() > DISTINCT_EXACT_MAX => {
-                let estimate = (u128::from(kept - 1) << 64) / (u128::from(*largest) + 1);
-                u64::try_from(estimate).unwrap_or(u64::MAX).max(kept)
+                let estimate = (u128::from(retained - 1) << 64) / (u128::from(*largest) + 1);
+                u64::try_from(estimate).unwrap_or(u64::MAX).max(retained)
             }
-            _ => kept,
+            _ => retained,
         }
     }
 }
@@ -73,7 +73,7 @@ fn hash_of(value: &Value) -> u64 {
         (_, Content::Bits(bits)) => hasher.update(bits.to_le_bytes()),
         (_, Content::Text(text)) => hasher.update(text),
         (_, Content::Bytes(bytes)) => hasher.update(bytes),
-        (_, Content::Nothing) => {}
+        (_, Content::Null) => {}
     }
     let digest: [u8; 32] = hasher.finalize().into();
     digest.first_chunk().map_or(0, |first| u64::from_be_bytes(*first))
@@ -83,36 +83,36 @@ fn hash_of(value: &Value) -> u64 {
 mod tests {
     use super::*;
 
-    fn of(numbers: impl Iterator<Item = i64>) -> Distinct {
+    fn sketch_of(numbers: impl Iterator<Item = i64>) -> Distinct {
         let mut distinct = Distinct::default();
         numbers.for_each(|number| distinct.add(&Value::Int64(number)));
         distinct
     }
 
     #[test]
-    fn up_to_the_limit_the_number_is_exact_and_beyond_it_is_near() {
+    fn count_is_exact_up_to_the_limit_and_approximate_beyond() {
         let exact = DISTINCT_EXACT_MAX as i64;
         for number in [0, 1, 2, 1_000, exact] {
-            assert_eq!(of((0..number).chain(0..number)).count(), number.unsigned_abs());
+            assert_eq!(sketch_of((0..number).chain(0..number)).count(), number.unsigned_abs());
         }
         for number in [exact + 1, 5_000, 100_000] {
-            let found = of(0..number).count() as f64;
+            let found = sketch_of(0..number).count() as f64;
             let error = (found - number as f64).abs() / number as f64;
             assert!(error < 0.1, "{number} values are counted as {found}");
         }
     }
 
     #[test]
-    fn neither_order_nor_tiles_make_a_difference() {
-        let all = of(0..4_000);
-        assert_eq!(of((0..4_000).rev().chain(0..10)), all);
-        let mut merged = of(1_000..4_000);
-        merged.merge(&of(0..1_500));
+    fn sketch_is_independent_of_order_and_tiling() {
+        let all = sketch_of(0..4_000);
+        assert_eq!(sketch_of((0..4_000).rev().chain(0..10)), all);
+        let mut merged = sketch_of(1_000..4_000);
+        merged.merge(&sketch_of(0..1_500));
         assert_eq!(merged, all);
     }
 
     #[test]
-    fn both_zeros_are_one_value_and_a_text_is_no_other_one() {
+    fn signed_zeros_and_equal_strings_count_once() {
         let mut distinct = Distinct::default();
         distinct.add(&Value::Float64(0.0));
         distinct.add(&Value::Float64(-0.0));

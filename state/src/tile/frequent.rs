@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use super::ranked::{SIGN, ordered};
+use super::quantiles::{SIGN, sortable_bits};
 use crate::value::{Content, Value};
 
 /// Maximum number of distinct values in a window for which top-k is available.
@@ -32,7 +32,7 @@ impl Frequent {
     /// Adds a value.
     pub(super) fn add(&mut self, value: &Value) {
         self.add_many(value, 1);
-        self.check();
+        self.enforce_limit();
     }
 
     /// Merges the counts of `other`.
@@ -42,18 +42,18 @@ impl Frequent {
             .counts
             .iter()
             .for_each(|(value, count)| self.add_many(value, *count));
-        self.check();
+        self.enforce_limit();
     }
 
     /// The top values by descending count, with ties in value order; `None` if there were too many distinct values.
-    pub(super) fn top(&self, most: usize) -> Option<Vec<Value>> {
+    pub(super) fn top(&self, limit: usize) -> Option<Vec<Value>> {
         if self.is_over {
             return None;
         }
         let mut counts: Vec<&(Value, u64)> = self.counts.iter().collect();
         // A stable sort keeps ties in value order.
         counts.sort_by_key(|(_, count)| Reverse(*count));
-        let values = counts.into_iter().take(most);
+        let values = counts.into_iter().take(limit);
         Some(values.map(|(value, _)| value.clone()).collect())
     }
 
@@ -63,14 +63,14 @@ impl Frequent {
         }
         match self
             .counts
-            .binary_search_by(|(known, _)| place(known).cmp(&place(value)))
+            .binary_search_by(|(existing, _)| sort_key(existing).cmp(&sort_key(value)))
         {
-            Ok(known) => self.counts[known].1 += count,
-            Err(free) => self.counts.insert(free, (value.clone(), count)),
+            Ok(existing) => self.counts[existing].1 += count,
+            Err(index) => self.counts.insert(index, (value.clone(), count)),
         }
     }
 
-    fn check(&mut self) {
+    fn enforce_limit(&mut self) {
         if self.is_over || self.counts.len() > FREQUENT_MAX {
             *self = Self {
                 is_over: true,
@@ -81,15 +81,15 @@ impl Frequent {
 }
 
 /// A value's sort key within its type.
-fn place(value: &Value) -> (u64, &[u8]) {
-    let whole = |number: i64| (number.cast_unsigned() ^ SIGN, [].as_slice());
+fn sort_key(value: &Value) -> (u64, &[u8]) {
+    let integer = |number: i64| (number.cast_unsigned() ^ SIGN, [].as_slice());
     match (value, value.content()) {
-        (Value::Float64(_) | Value::Float32(_), _) => (ordered(value.as_number().unwrap_or_default()), &[]),
-        (Value::Int32(number) | Value::Date(number), _) => whole((*number).into()),
-        (_, Content::Bits(bits)) => whole(bits.cast_signed()),
+        (Value::Float64(_) | Value::Float32(_), _) => (sortable_bits(value.as_number().unwrap_or_default()), &[]),
+        (Value::Int32(number) | Value::Date(number), _) => integer((*number).into()),
+        (_, Content::Bits(bits)) => integer(bits.cast_signed()),
         (_, Content::Text(text)) => (0, text.as_bytes()),
         (_, Content::Bytes(bytes)) => (0, bytes),
-        (_, Content::Nothing) => (0, &[]),
+        (_, Content::Null) => (0, &[]),
     }
 }
 
@@ -97,27 +97,27 @@ fn place(value: &Value) -> (u64, &[u8]) {
 mod tests {
     use super::*;
 
-    fn of(numbers: impl Iterator<Item = i64>) -> Frequent {
+    fn counts_of(numbers: impl Iterator<Item = i64>) -> Frequent {
         let mut frequent = Frequent::default();
         numbers.for_each(|number| frequent.add(&Value::Int64(number)));
         frequent
     }
 
     #[test]
-    fn the_most_frequent_come_first_and_equals_in_their_order() {
-        let found = of([3, -1, 3, 7, -1, 5].into_iter()).top(3);
+    fn top_values_sort_by_count_then_value() {
+        let found = counts_of([3, -1, 3, 7, -1, 5].into_iter()).top(3);
         assert_eq!(found, Some([-1, 3, 5].map(Value::Int64).to_vec()));
         assert_eq!(Frequent::default().top(3), Some(Vec::new()));
     }
 
     #[test]
-    fn too_many_values_are_none_in_whatever_tiles_they_lie() {
-        let most = FREQUENT_MAX as i64;
-        assert_eq!(of((0..most).chain(0..most)).top(1), Some(vec![Value::Int64(0)]));
-        let all = of(0..=most);
+    fn overflow_is_independent_of_tiling() {
+        let limit = FREQUENT_MAX as i64;
+        assert_eq!(counts_of((0..limit).chain(0..limit)).top(1), Some(vec![Value::Int64(0)]));
+        let all = counts_of(0..=limit);
         assert_eq!(all.top(1), None);
-        let mut merged = of(10..=most);
-        merged.merge(&of(0..20));
+        let mut merged = counts_of(10..=limit);
+        merged.merge(&counts_of(0..20));
         assert_eq!(merged, all);
     }
 }

@@ -18,11 +18,11 @@ pub struct Source<'a> {
     /// The column's index in a row.
     position: usize,
     /// The indexes of the condition columns.
-    compared: Vec<usize>,
+    condition_positions: Vec<usize>,
     /// The list element type for this column, if its values can form lists.
     element: Option<Element>,
     /// The number of values to keep for `last_n`.
-    pub(super) newest: u16,
+    pub(super) last_n: u16,
 }
 
 /// The parts of a tile, in the order in which aggregates first need them.
@@ -48,7 +48,7 @@ impl<'a> Layout<'a> {
         let mut layout = Self::default();
         for aggregate in &view.aggregates {
             let part = layout.part(aggregate.function);
-            if place(part, aggregate).is_none()
+            if part_index(part, aggregate).is_none()
                 && let Some(source) = Source::of(view, aggregate)
             {
                 part.push(source);
@@ -94,7 +94,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Whether a tile has all parts. A tile written before some aggregates were declared does not.
-    pub(crate) fn is_filled(&self, tile: &Tile) -> bool {
+    pub(crate) fn is_complete(&self, tile: &Tile) -> bool {
         tile.columns.len() >= self.columns.len()
             && tile.details.squares.len() >= self.squares.len()
             && tile.details.distinct.len() >= self.distinct.len()
@@ -104,18 +104,18 @@ impl<'a> Layout<'a> {
     }
 
     /// Whether a tile with this many columns and no details has all parts.
-    pub(crate) fn is_filled_by_columns(&self, columns: usize) -> bool {
+    pub(crate) fn is_complete_with_columns(&self, columns: usize) -> bool {
         columns >= self.columns.len() && self.has_no_details()
     }
 
     /// The positions of the aggregated and filter columns.
     pub(crate) fn positions(&self) -> impl Iterator<Item = usize> {
         let sources = self.details().into_iter().chain([&self.columns]).flatten();
-        sources.flat_map(|source| source.compared.iter().copied().chain([source.position]))
+        sources.flat_map(|source| source.condition_positions.iter().copied().chain([source.position]))
     }
 
     /// The name and contents of the first list of parts that `next` does not preserve.
-    pub(crate) fn lost_in(&self, next: &Self) -> Option<(&'static str, Vec<String>)> {
+    pub(crate) fn incompatibility_with(&self, next: &Self) -> Option<(&'static str, Vec<String>)> {
         let parts = [
             ("aggregated columns", &self.columns, &next.columns),
             ("columns with a variance", &self.squares, &next.squares),
@@ -124,21 +124,21 @@ impl<'a> Layout<'a> {
             ("columns with frequent values", &self.frequent, &next.frequent),
             ("columns with last values", &self.recent, &next.recent),
         ];
-        let mut lost = parts
+        let mut incompatible = parts
             .into_iter()
-            .filter(|(_, known, next)| !next.starts_with(known));
-        lost.next()
-            .map(|(name, known, _)| (name, known.iter().map(Source::text).collect()))
+            .filter(|(_, previous, next)| !next.starts_with(previous));
+        incompatible.next()
+            .map(|(name, previous, _)| (name, previous.iter().map(Source::describe).collect()))
     }
 
     /// The value of an aggregate from the merged tile of its window.
     pub fn value(&self, aggregate: &Aggregate, merged: &Tile) -> Value {
         let number = |number: Option<f64>| number.map_or(Value::Null, Value::Float64);
         let count = |count: u64| Value::Int64(i64::try_from(count).unwrap_or(i64::MAX));
-        let column = || merged.columns.get(place(&self.columns, aggregate)?);
-        let squares = || merged.details.squares.get(place(&self.squares, aggregate)?);
-        let distinct = || merged.details.distinct.get(place(&self.distinct, aggregate)?);
-        let ranked = || merged.details.ranked.get(place(&self.ranked, aggregate)?);
+        let column = || merged.columns.get(part_index(&self.columns, aggregate)?);
+        let squares = || merged.details.squares.get(part_index(&self.squares, aggregate)?);
+        let distinct = || merged.details.distinct.get(part_index(&self.distinct, aggregate)?);
+        let ranked = || merged.details.ranked.get(part_index(&self.ranked, aggregate)?);
         match aggregate.function {
             Function::Count => count(column().map_or(0, |column| column.count)),
             Function::Sum => Value::Float64(column().map_or(0.0, |column| column.sum.value())),
@@ -161,11 +161,11 @@ impl<'a> Layout<'a> {
         let (lists, count) = (&merged.details.lists, usize::from(aggregate.count));
         let (source, values) = match aggregate.function {
             Function::TopK => {
-                let place = place(&self.frequent, aggregate)?;
+                let place = part_index(&self.frequent, aggregate)?;
                 (&self.frequent[place], lists.frequent.get(place)?.top(count)?)
             }
             _ => {
-                let place = place(&self.recent, aggregate)?;
+                let place = part_index(&self.recent, aggregate)?;
                 (&self.recent[place], lists.recent.get(place)?.values())
             }
         };
@@ -174,17 +174,17 @@ impl<'a> Layout<'a> {
 }
 
 /// The index of an aggregate's part among parts of its kind.
-fn place(sources: &[Source<'_>], aggregate: &Aggregate) -> Option<usize> {
-    let is_it = |source: &Source<'_>| {
+fn part_index(sources: &[Source<'_>], aggregate: &Aggregate) -> Option<usize> {
+    let is_match = |source: &Source<'_>| {
         source.column == aggregate.column
             && source.conditions == aggregate.conditions
-            && source.newest == newest(aggregate)
+            && source.last_n == last_n_count(aggregate)
     };
-    sources.iter().position(is_it)
+    sources.iter().position(is_match)
 }
 
 /// How many of the newest values an aggregate needs.
-const fn newest(aggregate: &Aggregate) -> u16 {
+const fn last_n_count(aggregate: &Aggregate) -> u16 {
     match aggregate.function {
         Function::LastN => aggregate.count,
         _ => 0,
@@ -194,33 +194,33 @@ const fn newest(aggregate: &Aggregate) -> u16 {
 impl<'a> Source<'a> {
     /// `None` if the view has no such column.
     fn of(view: &FeatureView, aggregate: &'a Aggregate) -> Option<Self> {
-        let compared = aggregate.conditions.iter();
-        let compared = compared.map(|condition| view.column_position(&condition.column));
+        let condition_positions = aggregate.conditions.iter();
+        let condition_positions = condition_positions.map(|condition| view.column_position(&condition.column));
         let position = view.column_position(&aggregate.column)?;
         Some(Self {
             column: &aggregate.column,
             conditions: &aggregate.conditions,
             position,
-            compared: compared.collect::<Option<_>>()?,
+            condition_positions: condition_positions.collect::<Option<_>>()?,
             element: Element::new(view.columns[position].data_type),
-            newest: newest(aggregate),
+            last_n: last_n_count(aggregate),
         })
     }
 
     /// The value to aggregate; `None` if the row has none or does not meet the conditions.
     pub(super) fn value<'r>(&self, row: &'r Row) -> Option<&'r Value> {
         let value = row.values.get(self.position).filter(|value| !value.is_null())?;
-        let mut conditions = self.conditions.iter().zip(&self.compared);
+        let mut conditions = self.conditions.iter().zip(&self.condition_positions);
         // A row of an earlier schema version may lack the column.
         let is_met = |(condition, position): (&Condition, &usize)| {
             row.values
                 .get(*position)
-                .is_some_and(|value| condition.holds(value))
+                .is_some_and(|value| condition.matches(value))
         };
         conditions.all(is_met).then_some(value)
     }
 
-    fn text(&self) -> String {
+    fn describe(&self) -> String {
         match self.conditions {
             [] => self.column.to_owned(),
             conditions => format!("{} where {}", self.column, to_text(conditions)),

@@ -22,13 +22,13 @@ impl Recent {
         size_of::<Self>() + self.values.capacity() * size_of::<(RowVersion, Value)>() + content
     }
 
-    /// Adds a row's value, keeping at most `most`.
-    pub(super) fn add(&mut self, version: RowVersion, value: &Value, most: u16) {
-        self.most = most;
-        let place = self.values.partition_point(|(known, _)| *known > version);
-        if place < usize::from(most) {
-            self.values.insert(place, (version, value.clone()));
-            self.values.truncate(usize::from(most));
+    /// Adds a row's value, keeping at most `limit`.
+    pub(super) fn add(&mut self, version: RowVersion, value: &Value, limit: u16) {
+        self.most = limit;
+        let index = self.values.partition_point(|(existing, _)| *existing > version);
+        if index < usize::from(limit) {
+            self.values.insert(index, (version, value.clone()));
+            self.values.truncate(usize::from(limit));
         }
     }
 
@@ -51,9 +51,9 @@ mod tests {
     use super::*;
     use crate::id::Timestamp;
 
-    fn of(moments: &[i64]) -> Recent {
+    fn recent_of(timestamps: &[i64]) -> Recent {
         let mut recent = Recent::default();
-        for at in moments {
+        for at in timestamps {
             let version = RowVersion {
                 event_time: Timestamp::from_micros(*at),
                 ..RowVersion::OLDEST
@@ -64,12 +64,12 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_are_kept_in_whatever_order_and_tiles_they_came() {
-        let all = of(&[5, 1, 9, 3, 7]);
+    fn newest_values_are_independent_of_order_and_tiling() {
+        let all = recent_of(&[5, 1, 9, 3, 7]);
         assert_eq!(all.values(), [9, 7, 5].map(Value::Int64));
-        let mut merged = of(&[3, 5]);
+        let mut merged = recent_of(&[3, 5]);
         merged.merge(&Recent::default());
-        merged.merge(&of(&[9, 1, 7]));
+        merged.merge(&recent_of(&[9, 1, 7]));
         assert_eq!(merged, all);
     }
 }

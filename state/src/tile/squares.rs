@@ -44,7 +44,7 @@ impl Squares {
             return None;
         }
         // A log cannot hold 2^53 rows.
-        #[allow(clippy::cast_precision_loss)]
+        #[check_size(clippy::cast_precision_loss)]
         let count = self.count as f64;
         let numerator = self.squares.times(count).minus_square_of(&self.sum);
         Some(numerator.value() / (count * (count - 1.0)))
@@ -55,39 +55,39 @@ impl Squares {
 mod tests {
     use super::*;
 
-    fn of(numbers: &[f64]) -> Squares {
+    fn squares_of(numbers: &[f64]) -> Squares {
         let mut squares = Squares::default();
         numbers.iter().for_each(|number| squares.add(*number));
         squares
     }
 
     #[test]
-    fn the_variance_of_known_values_is_known() {
+    fn variance_matches_known_values() {
         assert_eq!(
-            of(&[2.0, 4.0, 4.0, 4.0, 5.0, 5.0, 7.0, 9.0]).variance(),
+            squares_of(&[2.0, 4.0, 4.0, 4.0, 5.0, 5.0, 7.0, 9.0]).variance(),
             Some(32.0 / 7.0)
         );
         assert_eq!(
-            of(&[1e9 + 4.0, 1e9 + 7.0, 1e9 + 13.0, 1e9 + 16.0]).variance(),
+            squares_of(&[1e9 + 4.0, 1e9 + 7.0, 1e9 + 13.0, 1e9 + 16.0]).variance(),
             Some(30.0)
         );
         assert_eq!(
-            of(&[0.1; 1_000]).variance(),
+            squares_of(&[0.1; 1_000]).variance(),
             Some(0.0),
             "equal values do not vary at all"
         );
-        assert_eq!((of(&[]).variance(), of(&[3.0]).variance()), (None, None));
+        assert_eq!((squares_of(&[]).variance(), squares_of(&[3.0]).variance()), (None, None));
     }
 
     #[test]
-    fn the_largest_and_the_smallest_values_leave_the_variance_finite_and_in_any_order_the_same() {
+    fn variance_of_extreme_values_is_finite_and_order_independent() {
         let numbers = [1e290, -1e290, 1e-300, 1e-139, 3.0, -1e140, 0.1, 1e-100];
-        let forwards = of(&numbers).variance().unwrap();
+        let forwards = squares_of(&numbers).variance().unwrap();
         let mut backwards = numbers;
         backwards.reverse();
         assert!(forwards.is_finite());
         assert_eq!(
-            of(&backwards).variance().map(f64::to_bits),
+            squares_of(&backwards).variance().map(f64::to_bits),
             Some(forwards.to_bits())
         );
     }

@@ -9,16 +9,16 @@ use crate::exact_sum::ExactSum;
 use crate::id::Timestamp;
 use crate::row::RowVersion;
 use crate::state_reader::Fault;
-use crate::tile::{ColumnTile, Layout, Tile, least, most};
+use crate::tile::{ColumnTile, Layout, Tile, optional_min, optional_max};
 
 /// Payload bits per varint byte; the top bit is the continuation flag.
-const NUMBER_BITS: u32 = 7;
+const VARINT_BITS: u32 = 7;
 
 /// A tile that has been read.
 #[derive(Debug, Clone, Copy)]
 pub enum StoredTile<'a> {
     /// A decoded tile.
-    Whole(&'a Tile),
+    Decoded(&'a Tile),
     /// An encoded tile without details.
     Packed(PackedTile<'a>),
 }
@@ -30,28 +30,28 @@ pub struct PackedTile<'a> {
     known: Timestamp,
     rows: u64,
     columns: usize,
-    rest: Bytes<'a>,
+    rest: ByteCursor<'a>,
 }
 
 /// A tile's bytes end prematurely. The checksum was valid, so this is not disk corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("stored tile is malformed")]
-pub struct Cut;
+pub struct MalformedTile;
 
-impl From<Cut> for Fault {
-    fn from(cut: Cut) -> Self {
-        Self(Box::new(cut))
+impl From<MalformedTile> for Fault {
+    fn from(error: MalformedTile) -> Self {
+        Self(Box::new(error))
     }
 }
 
 impl<'a> PackedTile<'a> {
     /// The tile in these bytes, whose rows were known at `known`.
-    pub fn new(known: Timestamp, bytes: &'a [u8]) -> Result<Self, Cut> {
-        let mut rest = Bytes(bytes);
+    pub fn new(known: Timestamp, bytes: &'a [u8]) -> Result<Self, MalformedTile> {
+        let mut rest = ByteCursor(bytes);
         Ok(Self {
-            through: rest.number()?,
+            through: rest.varint()?,
             known,
-            rows: rest.number()?,
+            rows: rest.varint()?,
             columns: rest.length()?,
             rest,
         })
@@ -62,7 +62,7 @@ impl StoredTile<'_> {
     /// See [`Tile::through`].
     pub const fn through(&self) -> u64 {
         match self {
-            Self::Whole(tile) => tile.through,
+            Self::Decoded(tile) => tile.through,
             Self::Packed(tile) => tile.through,
         }
     }
@@ -70,23 +70,23 @@ impl StoredTile<'_> {
     /// See [`Tile::known`].
     pub const fn known(&self) -> Option<Timestamp> {
         match self {
-            Self::Whole(tile) => tile.known,
+            Self::Decoded(tile) => tile.known,
             Self::Packed(tile) => Some(tile.known),
         }
     }
 
-    /// Whether it has all parts of the layout; see [`Layout::is_filled`].
-    pub(crate) fn fills(&self, layout: &Layout<'_>) -> bool {
+    /// Whether it has all parts of the layout; see [`Layout::is_complete`].
+    pub(crate) fn is_complete_for(&self, layout: &Layout<'_>) -> bool {
         match self {
-            Self::Whole(tile) => layout.is_filled(tile),
-            Self::Packed(tile) => layout.is_filled_by_columns(tile.columns),
+            Self::Decoded(tile) => layout.is_complete(tile),
+            Self::Packed(tile) => layout.is_complete_with_columns(tile.columns),
         }
     }
 
     /// Merges this tile into `sum`.
-    pub(crate) fn add_to(&self, sum: &mut Tile) -> Result<(), Cut> {
+    pub(crate) fn add_to(&self, sum: &mut Tile) -> Result<(), MalformedTile> {
         let tile = match self {
-            Self::Whole(tile) => {
+            Self::Decoded(tile) => {
                 sum.merge(tile);
                 return Ok(());
             }
@@ -105,60 +105,60 @@ impl StoredTile<'_> {
 
 /// A cursor over postcard-encoded bytes.
 #[derive(Debug, Clone, Copy)]
-struct Bytes<'a>(&'a [u8]);
+struct ByteCursor<'a>(&'a [u8]);
 
-impl Bytes<'_> {
-    fn byte(&mut self) -> Result<u8, Cut> {
-        let (first, rest) = self.0.split_first().ok_or(Cut)?;
+impl ByteCursor<'_> {
+    fn byte(&mut self) -> Result<u8, MalformedTile> {
+        let (first, rest) = self.0.split_first().ok_or(MalformedTile)?;
         self.0 = rest;
         Ok(*first)
     }
 
     /// Reads an unsigned LEB128 varint.
-    fn number(&mut self) -> Result<u64, Cut> {
+    fn varint(&mut self) -> Result<u64, MalformedTile> {
         let mut number = 0;
-        for shift in (0..u64::BITS).step_by(NUMBER_BITS as usize) {
+        for shift in (0..u64::BITS).step_by(VARINT_BITS as usize) {
             let byte = self.byte()?;
             number |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(number);
             }
         }
-        Err(Cut)
+        Err(MalformedTile)
     }
 
     /// Reads a length, bounded by the remaining bytes.
-    fn length(&mut self) -> Result<usize, Cut> {
-        let length = usize::try_from(self.number()?).map_err(|_| Cut)?;
+    fn length(&mut self) -> Result<usize, MalformedTile> {
+        let length = usize::try_from(self.varint()?).map_err(|_| MalformedTile)?;
         if length <= self.0.len() {
             Ok(length)
         } else {
-            Err(Cut)
+            Err(MalformedTile)
         }
     }
 
     /// Reads a zigzag-encoded timestamp.
-    fn time(&mut self) -> Result<Timestamp, Cut> {
-        let folded = self.number()?;
-        let micros = (folded >> 1).cast_signed() ^ -(folded & 1).cast_signed();
+    fn time(&mut self) -> Result<Timestamp, MalformedTile> {
+        let zigzag = self.varint()?;
+        let micros = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
         Ok(Timestamp::from_micros(micros))
     }
 
-    fn float(&mut self) -> Result<f64, Cut> {
-        let (first, rest) = self.0.split_first_chunk().ok_or(Cut)?;
+    fn float(&mut self) -> Result<f64, MalformedTile> {
+        let (first, rest) = self.0.split_first_chunk().ok_or(MalformedTile)?;
         self.0 = rest;
         Ok(f64::from_le_bytes(*first))
     }
 
-    fn optional<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Cut>) -> Result<Option<T>, Cut> {
+    fn optional<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, MalformedTile>) -> Result<Option<T>, MalformedTile> {
         match self.byte()? {
             0 => Ok(None),
             1 => read(self).map(Some),
-            _ => Err(Cut),
+            _ => Err(MalformedTile),
         }
     }
 
-    fn add_sum(&mut self, sum: &mut ExactSum) -> Result<(), Cut> {
+    fn add_sum(&mut self, sum: &mut ExactSum) -> Result<(), MalformedTile> {
         for _ in 0..self.length()? {
             sum.add(self.float()?);
         }
@@ -166,21 +166,21 @@ impl Bytes<'_> {
     }
 
     /// See [`ColumnTile::merge`].
-    fn add_column(&mut self, column: &mut ColumnTile) -> Result<(), Cut> {
-        column.count += self.number()?;
+    fn add_column(&mut self, column: &mut ColumnTile) -> Result<(), MalformedTile> {
+        column.count += self.varint()?;
         self.add_sum(&mut column.sum)?;
-        column.min = least(column.min, self.optional(Self::float)?);
-        column.max = most(column.max, self.optional(Self::float)?);
-        column.see_last(self.optional(|rest| Ok((rest.version()?, rest.float()?)))?);
+        column.min = optional_min(column.min, self.optional(Self::float)?);
+        column.max = optional_max(column.max, self.optional(Self::float)?);
+        column.update_last(self.optional(|rest| Ok((rest.version()?, rest.float()?)))?);
         Ok(())
     }
 
-    fn version(&mut self) -> Result<RowVersion, Cut> {
+    fn version(&mut self) -> Result<RowVersion, MalformedTile> {
         Ok(RowVersion {
             event_time: self.time()?,
             created_time: self.time()?,
-            log_index: self.number()?,
-            ordinal: u32::try_from(self.number()?).map_err(|_| Cut)?,
+            log_index: self.varint()?,
+            ordinal: u32::try_from(self.varint()?).map_err(|_| MalformedTile)?,
         })
     }
 }
@@ -197,15 +197,15 @@ mod tests {
             columns: vec![ColumnTile::default(); columns],
             ..Tile::default()
         };
-        for (place, (at, number)) in numbers.iter().enumerate() {
+        for (index, (at, number)) in numbers.iter().enumerate() {
             let version = RowVersion {
                 event_time: Timestamp::from_micros(*at),
                 created_time: Timestamp::from_micros(at.wrapping_neg()),
-                log_index: place as u64 * 977,
+                log_index: index as u64 * 977,
                 ordinal: 3,
             };
             tile.count_rows((version.log_index, Some(version.created_time)), 1);
-            if let Some(column) = tile.columns.get_mut(place % (columns + 1)) {
+            if let Some(column) = tile.columns.get_mut(index % (columns + 1)) {
                 column.observe(version, *number);
             }
         }
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_tile_in_bytes_counts_as_the_same_tile_in_memory(one in numbers(), other in numbers(), columns in 0usize..4) {
+        fn packed_tile_merges_like_the_decoded_tile(one in numbers(), other in numbers(), columns in 0usize..4) {
             let (one, other) = (tile(&one, columns), tile(&other, columns));
             let bytes = postcard::to_extend(&other, Vec::new()).unwrap();
             let packed = PackedTile::new(other.known.unwrap(), &bytes).unwrap();
@@ -230,7 +230,7 @@ mod tests {
         }
 
         #[test]
-        fn bytes_that_are_no_tile_are_refused_without_panic(
+        fn malformed_bytes_are_rejected_without_panic(
             numbers in numbers(),
             at in any::<prop::sample::Index>(),
             byte in any::<u8>(),
@@ -241,7 +241,7 @@ mod tests {
                 let packed = PackedTile::new(Timestamp::MIN, bytes)?;
                 StoredTile::Packed(packed).add_to(&mut Tile::default())
             };
-            prop_assert_eq!(count(&bytes[..at]), Err(Cut));
+            prop_assert_eq!(count(&bytes[..at]), Err(MalformedTile));
             bytes[at] = byte;
             let _ = count(&bytes);
         }

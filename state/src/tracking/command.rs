@@ -46,7 +46,7 @@ pub enum ExperimentChange {
     /// Sets or removes a tag.
     #[n(1)]
     SetTag(#[n(0)] String, #[n(1)] Option<String>),
-    /// Deletes it. It can be restored for [`crate::tracking::DELETED_KEPT_MICROS`].
+    /// Deletes it. It can be restored for [`crate::tracking::SOFT_DELETE_RETENTION_MICROS`].
     #[n(2)]
     Delete,
     /// Restores it.
@@ -171,7 +171,7 @@ pub enum RunChange {
     /// Removes the file at a path, or a directory recursively.
     #[n(5)]
     RemoveFile(#[n(0)] String),
-    /// Deletes it. It can be restored for [`crate::tracking::DELETED_KEPT_MICROS`].
+    /// Deletes it. It can be restored for [`crate::tracking::SOFT_DELETE_RETENTION_MICROS`].
     #[n(6)]
     Delete,
     /// Restores it.

@@ -41,7 +41,7 @@ impl Experiment {
     pub const DEFAULT_NAME: &str = "Default";
 
     /// The default experiment in its initial state; `created_at` is the cluster's creation time.
-    pub fn first(created_at: Timestamp) -> Self {
+    pub fn initial(created_at: Timestamp) -> Self {
         Self {
             id: Self::DEFAULT,
             name: Self::DEFAULT_NAME.to_owned(),

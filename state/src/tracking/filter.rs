@@ -23,7 +23,7 @@ mod tests;
 pub use self::vocabulary::{EXPERIMENTS, Entity, Kind, MODELS, RUNS, VERSIONS, Vocabulary};
 
 use self::parser::Parser;
-use super::{Attribute, Column, Condition, DatasetField, Order, Test};
+use super::{Attribute, Column, Condition, DatasetField, Order, ValuePredicate};
 
 /// Maximum number of filter clauses, and of order-by columns.
 pub const CLAUSES_MAX: usize = 100;
@@ -41,7 +41,7 @@ pub struct Name {
 ///
 /// # Errors
 /// Describes the problem and its position.
-pub fn clauses(filter: &str, vocabulary: &Vocabulary) -> Result<Vec<(Name, Test)>, String> {
+pub fn parse_clauses(filter: &str, vocabulary: &Vocabulary) -> Result<Vec<(Name, ValuePredicate)>, String> {
     Parser::new(filter, vocabulary)?.filter()
 }
 
@@ -49,7 +49,7 @@ pub fn clauses(filter: &str, vocabulary: &Vocabulary) -> Result<Vec<(Name, Test)
 ///
 /// # Errors
 /// Describes the invalid clause, the problem and its position.
-pub fn columns(order: &[String], vocabulary: &Vocabulary) -> Result<Vec<(Name, bool)>, String> {
+pub fn parse_columns(order: &[String], vocabulary: &Vocabulary) -> Result<Vec<(Name, bool)>, String> {
     if order.len() > CLAUSES_MAX {
         return Err(format!("Invalid order_by: more than {CLAUSES_MAX} columns"));
     }
@@ -64,8 +64,8 @@ pub fn columns(order: &[String], vocabulary: &Vocabulary) -> Result<Vec<(Name, b
 ///
 /// # Errors
 /// Describes the problem and its position.
-pub fn runs(filter: &str) -> Result<Vec<Condition>, String> {
-    let clauses = clauses(filter, &RUNS)?.into_iter();
+pub fn parse_run_filter(filter: &str) -> Result<Vec<Condition>, String> {
+    let clauses = parse_clauses(filter, &RUNS)?.into_iter();
     let condition = |(name, test)| Condition {
         column: column(name),
         test,
@@ -77,8 +77,8 @@ pub fn runs(filter: &str) -> Result<Vec<Condition>, String> {
 ///
 /// # Errors
 /// Describes the invalid clause, the problem and its position.
-pub fn order(order: &[String]) -> Result<Vec<Order>, String> {
-    let columns = columns(order, &RUNS)?.into_iter();
+pub fn parse_run_order(order: &[String]) -> Result<Vec<Order>, String> {
+    let columns = parse_columns(order, &RUNS)?.into_iter();
     let order = |(name, descending)| Order {
         column: column(name),
         descending,

@@ -5,10 +5,10 @@
 //! first to finish wins. A search therefore costs a small multiple of the best path, however many runs there are. A finished
 //! condition scan also lets the other paths skip runs that cannot match.
 
-mod judge;
-mod sieve;
+mod matcher;
+mod prefilter;
 mod source;
-mod way;
+mod access_path;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,22 +17,22 @@ use std::ops::Range;
 use crate::id::Timestamp;
 use crate::state_reader::{Fault, StateReader};
 use crate::tracking::{
-    Attribute, Column, Comparison, Condition, DatasetField, Indexed, Lifecycle, MetricValue, Order, Place,
-    Search, Test, TextField,
+    Attribute, Column, Comparison, Condition, DatasetField, IndexValue, Lifecycle, MetricValue, Order, RunSortKey,
+    Search, ValuePredicate, TextField,
 };
 
-use self::judge::Judge;
-use self::sieve::Sieve;
-use self::way::{Page, Way};
+use self::matcher::RunMatcher;
+use self::prefilter::Prefilter;
+use self::access_path::{Page, AccessPath};
 
 /// The sort keys of the first `limit` matching runs after `after` in this group. Each experiment has its own lifecycle filter.
 pub fn find(
     view: &dyn StateReader,
     search: &Search,
     experiments: &[(u64, Lifecycle)],
-    (after, limit): (Option<&Place>, usize),
-) -> Result<Vec<Place>, Fault> {
-    let judge = Judge::new(view, search);
+    (after, limit): (Option<&RunSortKey>, usize),
+) -> Result<Vec<RunSortKey>, Fault> {
+    let matcher = RunMatcher::new(view, search);
     let mut found = BTreeSet::new();
     for (experiment, lifecycle) in experiments {
         let page = Page {
@@ -40,7 +40,7 @@ pub fn find(
             limit,
             lifecycle: *lifecycle,
         };
-        found.extend(in_experiment(view, &judge, (search, *experiment), page)?);
+        found.extend(in_experiment(view, &matcher, (search, *experiment), page)?);
         while found.len() > limit {
             found.pop_last();
         }
@@ -50,34 +50,34 @@ pub fn find(
 
 fn in_experiment(
     view: &dyn StateReader,
-    judge: &Judge<'_>,
+    matcher: &RunMatcher<'_>,
     (search, experiment): (&Search, u64),
     page: Page<'_>,
-) -> Result<BTreeSet<Place>, Fault> {
+) -> Result<BTreeSet<RunSortKey>, Fault> {
     let scope = (search.kind, experiment);
     let ranges = search.conditions.iter().filter_map(range_of);
-    let mut ways: Vec<Way> = ranges.map(|range| Way::through(scope, range)).collect();
+    let mut paths: Vec<AccessPath> = ranges.map(|range| AccessPath::condition_scan(scope, range)).collect();
     let listed = search.conditions.iter().find_map(ids_in);
-    ways.extend(listed.map(|runs| Way::through_these(scope, runs)));
+    paths.extend(listed.map(|runs| AccessPath::id_lookup(scope, runs)));
     if search.is_newest_first() {
         let newest = page.after.map_or(Timestamp::MAX, |after| after.started.0);
-        ways.push(Way::along(
+        paths.push(AccessPath::ordered_scan(
             scope,
-            Indexed::Started(Reverse(newest))..all_runs().end,
+            IndexValue::Started(Reverse(newest))..all_runs().end,
         ));
-    } else if ways.is_empty() {
-        ways.push(Way::through_all(scope, all_runs()));
+    } else if paths.is_empty() {
+        paths.push(AccessPath::full_scan(scope, all_runs()));
     }
     if let Some(Order { column, descending }) = search.order.first()
         && let Column::Metric(name) = column
     {
-        ways.extend(Way::along_metric(scope, (name, *descending), page.after));
+        paths.extend(AccessPath::metric_scan(scope, (name, *descending), page.after));
     }
-    let mut sieve = Sieve::default();
+    let mut prefilter = Prefilter::default();
     loop {
-        for place in 0..ways.len() {
-            if ways[place].step(view, (judge, &mut sieve), page)? {
-                return Ok(ways.swap_remove(place).found());
+        for index in 0..paths.len() {
+            if paths[index].step(view, (matcher, &mut prefilter), page)? {
+                return Ok(paths.swap_remove(index).into_matches());
             }
         }
     }
@@ -86,31 +86,31 @@ fn in_experiment(
 /// The ids that a condition lists.
 fn ids_in(condition: &Condition) -> Option<&[String]> {
     match (&condition.column, &condition.test) {
-        (Column::Attribute(Attribute::Id), Test::Is(id)) => Some(std::slice::from_ref(id)),
-        (Column::Attribute(Attribute::Id), Test::OneOf(ids)) => Some(ids),
+        (Column::Attribute(Attribute::Id), ValuePredicate::Is(id)) => Some(std::slice::from_ref(id)),
+        (Column::Attribute(Attribute::Id), ValuePredicate::OneOf(ids)) => Some(ids),
         (_, _) => None,
     }
 }
 
 /// Every run, newest first.
-fn all_runs() -> Range<Indexed> {
-    Indexed::Started(Reverse(Timestamp::MAX))..Indexed::Metric(String::new(), MetricValue::MIN)
+fn all_runs() -> Range<IndexValue> {
+    IndexValue::Started(Reverse(Timestamp::MAX))..IndexValue::Metric(String::new(), MetricValue::MIN)
 }
 
 /// An index range that contains every run that may match a condition; `None` if no index applies.
-fn range_of(condition: &Condition) -> Option<Range<Indexed>> {
-    let Condition { column, test } = condition;
-    if *test == Test::Missing {
+fn range_of(condition: &Condition) -> Option<Range<IndexValue>> {
+    let Condition { column, test: predicate } = condition;
+    if *predicate == ValuePredicate::Missing {
         return None;
     }
     match column {
-        Column::Metric(name) => Some(metrics(name, test)),
-        Column::Param(name) => Some(texts(TextField::Param, name, test)),
-        Column::Tag(name) => Some(texts(TextField::Tag, name, test)),
-        Column::Attribute(Attribute::Name) => Some(texts(TextField::Attribute, "name", test)),
-        Column::Attribute(Attribute::User) => Some(texts(TextField::Attribute, "user", test)),
-        Column::Attribute(Attribute::Status) => Some(texts(TextField::Attribute, "status", test)),
-        Column::Attribute(Attribute::Started) => started(test),
+        Column::Metric(name) => Some(metric_range(name, predicate)),
+        Column::Param(name) => Some(string_range(TextField::Param, name, predicate)),
+        Column::Tag(name) => Some(string_range(TextField::Tag, name, predicate)),
+        Column::Attribute(Attribute::Name) => Some(string_range(TextField::Attribute, "name", predicate)),
+        Column::Attribute(Attribute::User) => Some(string_range(TextField::Attribute, "user", predicate)),
+        Column::Attribute(Attribute::Status) => Some(string_range(TextField::Attribute, "status", predicate)),
+        Column::Attribute(Attribute::Started) => start_time_range(predicate),
         Column::Attribute(
             Attribute::Id
             | Attribute::Source
@@ -119,70 +119,70 @@ fn range_of(condition: &Condition) -> Option<Range<Indexed>> {
             | Attribute::Created
             | Attribute::Updated,
         ) => None,
-        Column::Dataset(DatasetField::Name) => Some(texts(TextField::Dataset, "name", test)),
-        Column::Dataset(DatasetField::Digest) => Some(texts(TextField::Dataset, "digest", test)),
-        Column::Dataset(DatasetField::Context) => Some(texts(TextField::Dataset, "context", test)),
+        Column::Dataset(DatasetField::Name) => Some(string_range(TextField::Dataset, "name", predicate)),
+        Column::Dataset(DatasetField::Digest) => Some(string_range(TextField::Dataset, "digest", predicate)),
+        Column::Dataset(DatasetField::Context) => Some(string_range(TextField::Dataset, "context", predicate)),
     }
 }
 
 /// The smallest string greater than `text`.
-fn after(text: &str) -> String {
+fn next_string(text: &str) -> String {
     format!("{text}\0")
 }
 
-fn metrics(name: &str, test: &Test) -> Range<Indexed> {
-    let of = |value| Indexed::Metric(name.to_owned(), value);
-    let end = Indexed::Metric(after(name), MetricValue::MIN);
-    let Test::Number(comparison, than) = test else {
-        return of(MetricValue::MIN)..end;
+fn metric_range(name: &str, predicate: &ValuePredicate) -> Range<IndexValue> {
+    let key_for = |value| IndexValue::Metric(name.to_owned(), value);
+    let end = IndexValue::Metric(next_string(name), MetricValue::MIN);
+    let ValuePredicate::Number(comparison, operand) = predicate else {
+        return key_for(MetricValue::MIN)..end;
     };
-    let value = MetricValue::new(*than);
-    let behind = match value {
+    let value = MetricValue::new(*operand);
+    let successor = match value {
         MetricValue::NAN => end.clone(),
-        value => of(MetricValue::from_bits(value.bits() + 1)),
+        value => key_for(MetricValue::from_bits(value.bits() + 1)),
     };
     match comparison {
-        Comparison::Less | Comparison::AtMost => of(MetricValue::MIN)..behind,
-        Comparison::Equal => of(value)..behind,
-        Comparison::Unequal => of(MetricValue::MIN)..end,
-        Comparison::AtLeast | Comparison::More => of(value)..end,
+        Comparison::Less | Comparison::AtMost => key_for(MetricValue::MIN)..successor,
+        Comparison::Equal => key_for(value)..successor,
+        Comparison::Unequal => key_for(MetricValue::MIN)..end,
+        Comparison::AtLeast | Comparison::More => key_for(value)..end,
     }
 }
 
-fn texts(field: TextField, name: &str, test: &Test) -> Range<Indexed> {
-    let wanted = match test {
-        Test::Is(text) => std::slice::from_ref(text),
-        Test::OneOf(texts) => texts.as_slice(),
-        Test::Number(..)
-        | Test::IsNot(_)
-        | Test::Like { .. }
-        | Test::NoneOf(_)
-        | Test::Missing
-        | Test::Present => &[],
+fn string_range(field: TextField, name: &str, predicate: &ValuePredicate) -> Range<IndexValue> {
+    let values = match predicate {
+        ValuePredicate::Is(text) => std::slice::from_ref(text),
+        ValuePredicate::OneOf(texts) => texts.as_slice(),
+        ValuePredicate::Number(..)
+        | ValuePredicate::IsNot(_)
+        | ValuePredicate::Like { .. }
+        | ValuePredicate::NoneOf(_)
+        | ValuePredicate::Missing
+        | ValuePredicate::Present => &[],
     };
-    let indexed = wanted.iter().map(|text| Indexed::text(field, name, text));
-    let indexed: BTreeSet<Indexed> = indexed.collect();
+    let indexed = values.iter().map(|text| IndexValue::text(field, name, text));
+    let indexed: BTreeSet<IndexValue> = indexed.collect();
     match (indexed.first(), indexed.last()) {
-        (Some(first), Some(Indexed::Text(_, _, last))) => {
-            first.clone()..Indexed::Text(field, name.to_owned(), after(last))
+        (Some(first), Some(IndexValue::Text(_, _, last))) => {
+            first.clone()..IndexValue::Text(field, name.to_owned(), next_string(last))
         }
         (_, _) => {
-            Indexed::Text(field, name.to_owned(), String::new())
-                ..Indexed::Text(field, after(name), String::new())
+            IndexValue::Text(field, name.to_owned(), String::new())
+                ..IndexValue::Text(field, next_string(name), String::new())
         }
     }
 }
 
-#[allow(
+#[check_size(
     clippy::cast_possible_truncation,
     reason = "saturating an out-of-range time finds the same runs"
 )]
-fn started(test: &Test) -> Option<Range<Indexed>> {
-    let Test::Number(comparison, than) = test else {
+fn start_time_range(predicate: &ValuePredicate) -> Option<Range<IndexValue>> {
+    let ValuePredicate::Number(comparison, operand) = predicate else {
         return None;
     };
-    let at = Timestamp::from_micros(*than as i64);
-    let from = |at| Indexed::Started(Reverse(at));
+    let at = Timestamp::from_micros(*operand as i64);
+    let from = |at| IndexValue::Started(Reverse(at));
     // Widening the range slightly on either side is harmless.
     let (newer, older) = (from(at.plus_micros(1)), from(at.plus_micros(-2)));
     Some(match comparison {

@@ -13,7 +13,7 @@ const TEXT_BYTES_MAX: usize = 100;
 
 /// An indexed value of a run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Indexed {
+pub enum IndexValue {
     /// When it began, newest first. Every run has this.
     Started(Reverse<Timestamp>),
     /// The newest value of a metric.
@@ -35,7 +35,7 @@ pub enum TextField {
     Dataset,
 }
 
-impl Indexed {
+impl IndexValue {
     /// The index entry for a string.
     pub fn text(field: TextField, name: &str, text: &str) -> Self {
         Self::Text(

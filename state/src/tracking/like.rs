@@ -5,20 +5,20 @@ pub(super) fn like(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
     let (mut at, mut from) = (0, 0);
     // The position of the last `%` and the end of its match. Only the last `%` ever needs backtracking.
-    let mut open: Option<(usize, usize)> = None;
+    let mut backtrack: Option<(usize, usize)> = None;
     while from < text.len() {
         match pattern.get(at) {
             Some('%') => {
-                open = Some((at, from));
+                backtrack = Some((at, from));
                 at += 1;
             }
-            Some(wanted) if *wanted == '_' || *wanted == text[from] => {
+            Some(expected) if *expected == '_' || *expected == text[from] => {
                 at += 1;
                 from += 1;
             }
             Some(_) | None => {
-                let Some((percent, end)) = open else { return false };
-                open = Some((percent, end + 1));
+                let Some((percent, end)) = backtrack else { return false };
+                backtrack = Some((percent, end + 1));
                 at = percent + 1;
                 from = end + 1;
             }
@@ -32,8 +32,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_are_those_of_sql() {
-        for (pattern, fits, fits_not) in [
+    fn patterns_follow_sql_semantics() {
+        for (pattern, matching, non_matching) in [
             ("abc", vec!["abc"], vec!["ab", "abcd", ""]),
             ("%", vec!["", "x", "100%"], vec![]),
             ("a%", vec!["a", "abc"], vec!["ba"]),
@@ -42,16 +42,16 @@ mod tests {
             ("%ab", vec!["ab", "aab", "abab"], vec!["aba"]),
             ("", vec![""], vec!["a"]),
         ] {
-            assert!(fits.iter().all(|text| like(pattern, text)), "{pattern}: {fits:?}");
+            assert!(matching.iter().all(|text| like(pattern, text)), "{pattern}: {matching:?}");
             assert!(
-                !fits_not.iter().any(|text| like(pattern, text)),
-                "{pattern}: {fits_not:?}"
+                !non_matching.iter().any(|text| like(pattern, text)),
+                "{pattern}: {non_matching:?}"
             );
         }
     }
 
     #[test]
-    fn a_pattern_made_to_take_long_takes_no_longer() {
+    fn adversarial_pattern_does_not_blow_up() {
         assert!(!like(&"%a".repeat(200), &"b".repeat(8_000)));
         assert!(!like(&format!("{}b", "%a".repeat(200)), &"a".repeat(8_000)));
     }

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_sort_by_size_and_come_back_as_they_were() {
+    fn values_sort_numerically_and_round_trip() {
         let sorted = [
             f64::NEG_INFINITY,
             f64::MIN,
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_values_are_one() {
+    fn zeros_and_nans_are_normalized() {
         assert_eq!(MetricValue::new(-0.0), MetricValue::new(0.0));
         assert_eq!(MetricValue::new(-f64::NAN), MetricValue::NAN);
         assert!(MetricValue::NAN.get().is_nan());

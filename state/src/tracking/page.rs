@@ -43,7 +43,7 @@ impl Rank {
 
 /// A run's complete sort key, which also serves as a pagination cursor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
+pub struct RunSortKey {
     /// First by the requested columns.
     pub ranks: Vec<Rank>,
     /// Then the newest first.
@@ -54,16 +54,16 @@ pub struct Place {
 
 /// Merges one page from several groups. Each returns its first keys, and is queried again only if it may have more for this page.
 #[derive(Debug)]
-pub struct Gathering {
+pub struct PageMerger {
     limit: usize,
-    found: BTreeSet<Place>,
+    found: BTreeSet<RunSortKey>,
     /// The groups that may have more, each with its cursor.
-    open: BTreeMap<GroupId, Option<Place>>,
+    open: BTreeMap<GroupId, Option<RunSortKey>>,
 }
 
-impl Gathering {
+impl PageMerger {
     /// Starts a page of `limit` runs after the cursor `after`.
-    pub fn new(groups: impl IntoIterator<Item = GroupId>, after: Option<&Place>, limit: usize) -> Self {
+    pub fn new(groups: impl IntoIterator<Item = GroupId>, after: Option<&RunSortKey>, limit: usize) -> Self {
         Self {
             limit,
             found: BTreeSet::new(),
@@ -72,13 +72,13 @@ impl Gathering {
     }
 
     /// The groups to query next, each with its cursor. Empty once the page is complete.
-    pub fn wanted(&self) -> Vec<(GroupId, Option<Place>)> {
+    pub fn pending_queries(&self) -> Vec<(GroupId, Option<RunSortKey>)> {
         let last = self
             .limit
             .checked_sub(1)
             .and_then(|last| self.found.iter().nth(last));
         let may_have =
-            |after: &Option<Place>| last.is_none_or(|last| after.as_ref().is_none_or(|after| after < last));
+            |after: &Option<RunSortKey>| last.is_none_or(|last| after.as_ref().is_none_or(|after| after < last));
         let open = self
             .open
             .iter()
@@ -86,17 +86,17 @@ impl Gathering {
         open.map(|(group, after)| (*group, after.clone())).collect()
     }
 
-    /// Adds a group's response to a request for `asked` keys.
-    pub fn take(&mut self, group: GroupId, places: Vec<Place>, asked: usize) {
-        match places.last() {
-            Some(last) if places.len() >= asked => drop(self.open.insert(group, Some(last.clone()))),
+    /// Adds a group's response to a request for `requested` keys.
+    pub fn add_response(&mut self, group: GroupId, keys: Vec<RunSortKey>, requested: usize) {
+        match keys.last() {
+            Some(last) if keys.len() >= requested => drop(self.open.insert(group, Some(last.clone()))),
             Some(_) | None => drop(self.open.remove(&group)),
         }
-        self.found.extend(places);
+        self.found.extend(keys);
     }
 
     /// The page, and whether there may be more after it.
-    pub fn finish(self) -> (Vec<Place>, bool) {
+    pub fn finish(self) -> (Vec<RunSortKey>, bool) {
         let has_more = self.found.len() > self.limit || !self.open.is_empty();
         (self.found.into_iter().take(self.limit).collect(), has_more)
     }
@@ -106,8 +106,8 @@ impl Gathering {
 mod tests {
     use super::*;
 
-    fn place(number: usize) -> Place {
-        Place {
+    fn sort_key(number: usize) -> RunSortKey {
+        RunSortKey {
             ranks: vec![Rank::Number(number as u64)],
             started: Reverse(Timestamp::from_micros(0)),
             run: format!("r{number}"),
@@ -115,49 +115,49 @@ mod tests {
     }
 
     /// Merges a page of the numbers below `count`, sharded by `group_of`. Also returns how many keys were fetched.
-    fn gathered(count: usize, limit: usize, group_of: impl Fn(usize) -> u64) -> (Vec<Place>, usize) {
+    fn merge_page(count: usize, limit: usize, group_of: impl Fn(usize) -> u64) -> (Vec<RunSortKey>, usize) {
         let share = limit / 4 + 1;
-        let mut gathering = Gathering::new((1..=4).map(GroupId::new), None, limit);
-        let mut asked = 0;
+        let mut merger = PageMerger::new((1..=4).map(GroupId::new), None, limit);
+        let mut fetched = 0;
         loop {
-            let wanted = gathering.wanted();
-            if wanted.is_empty() {
-                return (gathering.finish().0, asked);
+            let pending = merger.pending_queries();
+            if pending.is_empty() {
+                return (merger.finish().0, fetched);
             }
-            for (group, after) in wanted {
+            for (group, after) in pending {
                 let own = (0..count).filter(|number| group_of(*number) == group.get());
                 let own = own
-                    .map(place)
+                    .map(sort_key)
                     .filter(|place| after.as_ref().is_none_or(|after| place > after));
-                let places: Vec<Place> = own.take(share).collect();
-                asked += places.len();
-                gathering.take(group, places, share);
+                let keys: Vec<RunSortKey> = own.take(share).collect();
+                fetched += keys.len();
+                merger.add_response(group, keys, share);
             }
         }
     }
 
     #[test]
-    fn a_page_has_the_first_places_wherever_they_are() {
-        let first: Vec<Place> = (0..40).map(place).collect();
+    fn page_has_the_first_keys_for_any_sharding() {
+        let first: Vec<RunSortKey> = (0..40).map(sort_key).collect();
         for group_of in [
             |number| 1 + number as u64 % 4,
             |number| 1 + u64::from(number > 30),
             |_| 3,
         ] {
-            assert_eq!(gathered(100, 40, group_of).0, first);
+            assert_eq!(merge_page(100, 40, group_of).0, first);
         }
     }
 
     #[test]
-    fn groups_that_share_evenly_give_little_more_than_the_page_has() {
-        let (_, asked) = gathered(10_000, 400, |number| 1 + number as u64 % 4);
-        assert!(asked <= 404, "{asked} keys for a page of 400");
+    fn evenly_sharded_groups_fetch_little_more_than_one_page() {
+        let (_, fetched) = merge_page(10_000, 400, |number| 1 + number as u64 % 4);
+        assert!(fetched <= 404, "{fetched} keys for a page of 400");
     }
 
     #[test]
-    fn the_last_page_says_so() {
-        let mut gathering = Gathering::new([GroupId::new(1)], None, 2);
-        gathering.take(GroupId::new(1), vec![place(1), place(2)], 3);
-        assert_eq!(gathering.finish(), (vec![place(1), place(2)], false));
+    fn last_page_reports_no_more_results() {
+        let mut merger = PageMerger::new([GroupId::new(1)], None, 2);
+        merger.add_response(GroupId::new(1), vec![sort_key(1), sort_key(2)], 3);
+        assert_eq!(merger.finish(), (vec![sort_key(1), sort_key(2)], false));
     }
 }

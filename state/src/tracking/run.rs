@@ -193,16 +193,16 @@ pub struct Point {
 }
 
 /// A point's position in its metric's history: time, step and value. Points with the same key are duplicates.
-pub type PointPlace = (Timestamp, i64, MetricValue);
+pub type PointKey = (Timestamp, i64, MetricValue);
 
 impl Point {
     /// Its position in its metric's history.
-    pub const fn place(&self) -> PointPlace {
+    pub const fn key(&self) -> PointKey {
         (self.at, self.step, self.value)
     }
 
     /// The ordering that determines a metric's latest point.
-    pub const fn age(&self) -> (i64, Timestamp, MetricValue) {
+    pub const fn recency(&self) -> (i64, Timestamp, MetricValue) {
         (self.step, self.at, self.value)
     }
 }

@@ -71,10 +71,10 @@ pub enum Comparison {
     More,
 }
 
-/// A predicate on a value. A missing value matches only [`Test::Missing`]; strings never match numeric predicates, and vice
+/// A predicate on a value. A missing value matches only [`ValuePredicate::Missing`]; strings never match numeric predicates, and vice
 /// versa.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Test {
+pub enum ValuePredicate {
     /// A comparison with a number. NaN differs from every number.
     Number(Comparison, f64),
     /// Equals this string.
@@ -98,17 +98,17 @@ pub enum Test {
     Present,
 }
 
-impl Test {
+impl ValuePredicate {
     /// Whether a number matches.
-    pub fn takes_number(&self, number: f64) -> bool {
+    pub fn matches_number(&self, number: f64) -> bool {
         match self {
-            Self::Number(comparison, than) => match comparison {
-                Comparison::Less => number < *than,
-                Comparison::AtMost => number <= *than,
-                Comparison::Equal => MetricValue::new(number) == MetricValue::new(*than),
-                Comparison::Unequal => MetricValue::new(number) != MetricValue::new(*than),
-                Comparison::AtLeast => number >= *than,
-                Comparison::More => number > *than,
+            Self::Number(comparison, operand) => match comparison {
+                Comparison::Less => number < *operand,
+                Comparison::AtMost => number <= *operand,
+                Comparison::Equal => MetricValue::new(number) == MetricValue::new(*operand),
+                Comparison::Unequal => MetricValue::new(number) != MetricValue::new(*operand),
+                Comparison::AtLeast => number >= *operand,
+                Comparison::More => number > *operand,
             },
             Self::Present => true,
             Self::Is(_)
@@ -121,15 +121,15 @@ impl Test {
     }
 
     /// Whether a string matches.
-    pub fn takes_text(&self, text: &str) -> bool {
+    pub fn matches_string(&self, text: &str) -> bool {
         match self {
-            Self::Is(wanted) => text == wanted,
+            Self::Is(expected) => text == expected,
             Self::IsNot(other) => text != other,
-            Self::Like { pattern, any_case } => match any_case {
+            Self::Like { pattern, any_case: ignore_case } => match ignore_case {
                 true => like(&pattern.to_lowercase(), &text.to_lowercase()),
                 false => like(pattern, text),
             },
-            Self::OneOf(wanted) => wanted.iter().any(|wanted| wanted == text),
+            Self::OneOf(expected) => expected.iter().any(|expected| expected == text),
             Self::NoneOf(others) => others.iter().all(|other| other != text),
             Self::Present => true,
             Self::Number(..) | Self::Missing => false,
@@ -143,7 +143,7 @@ pub struct Condition {
     /// The column to test.
     pub column: Column,
     /// The predicate.
-    pub test: Test,
+    pub test: ValuePredicate,
 }
 
 /// One column to sort by. Runs without a value, or with NaN, come last in both directions.
@@ -169,7 +169,7 @@ pub enum Lifecycle {
 
 impl Lifecycle {
     /// Whether it includes runs with this deletion state.
-    pub const fn takes(self, is_deleted: bool) -> bool {
+    pub const fn includes(self, is_deleted: bool) -> bool {
         match self {
             Self::Active => !is_deleted,
             Self::Deleted => is_deleted,

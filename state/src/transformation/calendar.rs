@@ -26,13 +26,13 @@ pub(super) fn part(function: Function, at: Timestamp) -> Option<i64> {
 /// Year, month and day, by Hinnant's method: years begin in March, so that the leap day is their last.
 fn date(days: i64) -> (i64, i64, i64) {
     let days = days + DAYS_BEFORE_1970;
-    let (era, of_era) = (days.div_euclid(ERA_DAYS), days.rem_euclid(ERA_DAYS));
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let since_march = (5 * of_year + 2) / 153;
+    let (era, day_of_era) = (days.div_euclid(ERA_DAYS), days.rem_euclid(ERA_DAYS));
+    let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
+    let since_march = (5 * day_of_year + 2) / 153;
     let (month, day) = (
         (since_march + 2) % 12 + 1,
-        of_year - (153 * since_march + 2) / 5 + 1,
+        day_of_year - (153 * since_march + 2) / 5 + 1,
     );
     (400 * era + year + i64::from(month <= 2), month, day)
 }

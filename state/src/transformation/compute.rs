@@ -17,7 +17,7 @@ use crate::value::vector::Vector;
 use crate::window::DAY;
 
 /// Maximum length of a `||` result, in bytes; a longer one is null.
-const JOINED_BYTES_MAX: usize = 64 << 10;
+const CONCAT_BYTES_MAX: usize = 64 << 10;
 
 /// Widens a value to its expression type.
 pub(super) fn widened(value: Cow<'_, Value>) -> Cow<'_, Value> {
@@ -33,17 +33,17 @@ pub(super) fn widened(value: Cow<'_, Value>) -> Cow<'_, Value> {
 
 /// Evaluates a call. Arguments are evaluated lazily.
 pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>) -> Cow<'a, Value> {
-    let value = |place: usize| arguments[place].value(row);
+    let value = |index: usize| arguments[index].value(row);
     let values = || arguments.iter().map(|argument| argument.value(row));
     let last = arguments.len() - 1;
-    let chosen = |first: usize, holds: &dyn Fn(&Value) -> bool| {
-        let found = (first..last).step_by(2).find(|place| holds(&value(*place)));
-        value(found.map_or(last, |place| place + 1))
+    let select_branch = |first: usize, holds: &dyn Fn(&Value) -> bool| {
+        let found = (first..last).step_by(2).find(|index| holds(&value(*index)));
+        value(found.map_or(last, |index| index + 1))
     };
-    let extreme = |wanted: Ordering| {
-        let known = values().filter(|value| !value.is_null());
-        known.reduce(|best, next| {
-            if order(&next, &best) == Some(wanted) {
+    let extreme = |direction: Ordering| {
+        let non_null = values().filter(|value| !value.is_null());
+        non_null.reduce(|best, next| {
+            if order(&next, &best) == Some(direction) {
                 next
             } else {
                 best
@@ -51,10 +51,10 @@ pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>)
         })
     };
     let found = match function {
-        F::Case => Some(chosen(0, &|condition| *condition == Bool(true))),
+        F::Case => Some(select_branch(0, &|condition| *condition == Bool(true))),
         F::Switch => {
             let compared = value(0);
-            Some(chosen(1, &|other| equal(&compared, other) == Some(true)))
+            Some(select_branch(1, &|right| equal(&compared, right) == Some(true)))
         }
         F::Coalesce => values().find(|value| !value.is_null()),
         F::NullIf => Some(value(0)).filter(|first| equal(first, &value(1)) != Some(true)),
@@ -64,9 +64,9 @@ pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>)
             logic(function, values()).map(|truth| Cow::Owned(Bool(truth)))
         }
         _ => match arguments {
-            [_] => of_one(function, &value(0)),
-            [_, _] => of_two(function, &value(0), &value(1)),
-            _ => of_three(function, &value(0), &value(1), &value(2)),
+            [_] => eval_unary(function, &value(0)),
+            [_, _] => eval_binary(function, &value(0), &value(1)),
+            _ => eval_ternary(function, &value(0), &value(1), &value(2)),
         }
         .map(Cow::Owned),
     };
@@ -77,29 +77,29 @@ pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>)
 fn logic<'a>(function: Function, mut values: impl Iterator<Item = Cow<'a, Value>>) -> Option<bool> {
     let truth = |value: Cow<'_, Value>| (!value.is_null()).then(|| *value == Bool(true));
     match function {
-        F::And => decided_by(false, values.map(truth)),
-        F::Or => decided_by(true, values.map(truth)),
+        F::And => short_circuit(false, values.map(truth)),
+        F::Or => short_circuit(true, values.map(truth)),
         F::IsNull => Some(values.next()?.is_null()),
         F::In => {
             let first = values.next()?;
-            decided_by(true, values.map(|other| equal(&first, &other)))
+            short_circuit(true, values.map(|right| equal(&first, &right)))
         }
         F::Between => {
             let (value, low, high) = (values.next()?, values.next()?, values.next()?);
             let bounds = [order(&low, &value), order(&value, &high)];
-            decided_by(false, bounds.into_iter().map(|order| order.map(Ordering::is_le)))
+            short_circuit(false, bounds.into_iter().map(|order| order.map(Ordering::is_le)))
         }
         _ => {
-            let (one, other) = (values.next()?, values.next()?);
-            Some(equal(&one, &other).map_or(one.is_null() != other.is_null(), |equal| !equal))
+            let (left, right) = (values.next()?, values.next()?);
+            Some(equal(&left, &right).map_or(left.is_null() != right.is_null(), |equal| !equal))
         }
     }
 }
 
 /// Returns `decisive` if any operand equals it; otherwise unknown if any is unknown.
-fn decided_by(decisive: bool, truths: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+fn short_circuit(decisive: bool, operands: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut result = Some(!decisive);
-    for truth in truths {
+    for truth in operands {
         match truth {
             Some(truth) if truth == decisive => return Some(decisive),
             Some(_) => {}
@@ -109,19 +109,19 @@ fn decided_by(decisive: bool, truths: impl Iterator<Item = Option<bool>>) -> Opt
     result
 }
 
-fn order(one: &Value, other: &Value) -> Option<Ordering> {
-    match (one, other) {
-        (Bool(one), Bool(other)) => Some(one.cmp(other)),
-        (Int64(one), Int64(other)) => Some(one.cmp(other)),
-        (Float64(one), Float64(other)) => one.partial_cmp(other),
-        (Text(one), Text(other)) => Some(one.cmp(other)),
-        (Value::Timestamp(one), Value::Timestamp(other)) => Some(one.cmp(other)),
+fn order(left: &Value, right: &Value) -> Option<Ordering> {
+    match (left, right) {
+        (Bool(left), Bool(right)) => Some(left.cmp(right)),
+        (Int64(left), Int64(right)) => Some(left.cmp(right)),
+        (Float64(left), Float64(right)) => left.partial_cmp(right),
+        (Text(left), Text(right)) => Some(left.cmp(right)),
+        (Value::Timestamp(left), Value::Timestamp(right)) => Some(left.cmp(right)),
         (_, _) => None,
     }
 }
 
-fn equal(one: &Value, other: &Value) -> Option<bool> {
-    order(one, other).map(Ordering::is_eq)
+fn equal(left: &Value, right: &Value) -> Option<bool> {
+    order(left, right).map(Ordering::is_eq)
 }
 
 fn finite(number: f64) -> Option<Value> {
@@ -132,7 +132,7 @@ fn count(count: usize) -> Option<Value> {
     count.try_into().ok().map(Int64)
 }
 
-fn of_one(function: Function, value: &Value) -> Option<Value> {
+fn eval_unary(function: Function, value: &Value) -> Option<Value> {
     match (function, value) {
         (F::Not, Bool(truth)) => Some(Bool(!truth)),
         (F::Negate, Int64(number)) => number.checked_neg().map(Int64),
@@ -142,7 +142,7 @@ fn of_one(function: Function, value: &Value) -> Option<Value> {
         (F::ToFloat, _) => value.as_number().map(Float64),
         (F::ToInteger, Bool(truth)) => Some(Int64((*truth).into())),
         (F::ToInteger, Int64(_)) | (F::ToText, Text(_)) => Some(value.clone()),
-        (F::ToInteger, Float64(number)) => whole(number.round_ties_even()).map(Int64),
+        (F::ToInteger, Float64(number)) => float_to_integer(number.round_ties_even()).map(Int64),
         (F::ToInteger, Text(text)) => text.trim().parse().ok().map(Int64),
         (F::ToText, Bool(_) | Int64(_)) => Some(Text(value.to_string())),
         (F::Lower, Text(text)) => Some(Text(text.to_lowercase())),
@@ -151,18 +151,18 @@ fn of_one(function: Function, value: &Value) -> Option<Value> {
         (F::Length, Value::List(list)) => count(list.values().count()),
         (F::Epoch, Value::Timestamp(at)) => Some(Float64(at.micros() as f64 / 1e6)),
         (_, Value::Timestamp(at)) => calendar::part(function, *at).map(Int64),
-        (_, Float64(number)) => finite(of_float(function, *number)?),
+        (_, Float64(number)) => finite(eval_float(function, *number)?),
         (_, _) => None,
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "the number is an integer and in range")]
-fn whole(number: f64) -> Option<i64> {
+#[check_size(clippy::cast_possible_truncation, reason = "the number is an integer and in range")]
+fn float_to_integer(number: f64) -> Option<i64> {
     let end = -(i64::MIN as f64);
     (-end..end).contains(&number).then_some(number as i64)
 }
 
-fn of_float(function: Function, number: f64) -> Option<f64> {
+fn eval_float(function: Function, number: f64) -> Option<f64> {
     Some(match function {
         F::Negate => -number,
         F::Abs => number.abs(),
@@ -185,51 +185,51 @@ fn of_float(function: Function, number: f64) -> Option<f64> {
     })
 }
 
-fn of_two(function: Function, one: &Value, other: &Value) -> Option<Value> {
-    match (function, one, other) {
-        (F::Equal, ..) => equal(one, other).map(Bool),
-        (F::Less, ..) => order(one, other).map(|order| Bool(order.is_lt())),
-        (F::AtMost, ..) => order(one, other).map(|order| Bool(order.is_le())),
-        (F::Add, Int64(one), Int64(other)) => one.checked_add(*other).map(Int64),
-        (F::Subtract, Int64(one), Int64(other)) => one.checked_sub(*other).map(Int64),
-        (F::Multiply, Int64(one), Int64(other)) => one.checked_mul(*other).map(Int64),
-        (F::Remainder, Int64(one), Int64(other)) => one.checked_rem(*other).map(Int64),
-        (F::Add, Float64(one), Float64(other)) => finite(one + other),
-        (F::Subtract, Float64(one), Float64(other)) => finite(one - other),
-        (F::Multiply, Float64(one), Float64(other)) => finite(one * other),
-        (F::Divide, Float64(one), Float64(other)) => finite(one / other),
-        (F::Remainder, Float64(one), Float64(other)) => finite(one % other),
-        (F::Power, Float64(one), Float64(other)) => finite(libm::pow(*one, *other)),
-        (F::Atan2, Float64(one), Float64(other)) => finite(libm::atan2(*one, *other)),
-        (F::Round, Float64(number), Int64(digits)) => finite(rounded(*number, *digits)),
-        (F::Join, Text(one), Text(other)) => {
-            (one.len() + other.len() <= JOINED_BYTES_MAX).then(|| Text(format!("{one}{other}")))
+fn eval_binary(function: Function, left: &Value, right: &Value) -> Option<Value> {
+    match (function, left, right) {
+        (F::Equal, ..) => equal(left, right).map(Bool),
+        (F::Less, ..) => order(left, right).map(|order| Bool(order.is_lt())),
+        (F::AtMost, ..) => order(left, right).map(|order| Bool(order.is_le())),
+        (F::Add, Int64(left), Int64(right)) => left.checked_add(*right).map(Int64),
+        (F::Subtract, Int64(left), Int64(right)) => left.checked_sub(*right).map(Int64),
+        (F::Multiply, Int64(left), Int64(right)) => left.checked_mul(*right).map(Int64),
+        (F::Remainder, Int64(left), Int64(right)) => left.checked_rem(*right).map(Int64),
+        (F::Add, Float64(left), Float64(right)) => finite(left + right),
+        (F::Subtract, Float64(left), Float64(right)) => finite(left - right),
+        (F::Multiply, Float64(left), Float64(right)) => finite(left * right),
+        (F::Divide, Float64(left), Float64(right)) => finite(left / right),
+        (F::Remainder, Float64(left), Float64(right)) => finite(left % right),
+        (F::Power, Float64(left), Float64(right)) => finite(libm::pow(*left, *right)),
+        (F::Atan2, Float64(left), Float64(right)) => finite(libm::atan2(*left, *right)),
+        (F::Round, Float64(number), Int64(digits)) => finite(round_to(*number, *digits)),
+        (F::Join, Text(left), Text(right)) => {
+            (left.len() + right.len() <= CONCAT_BYTES_MAX).then(|| Text(format!("{left}{right}")))
         }
         (F::StartsWith, Text(text), Text(part)) => Some(Bool(text.starts_with(part))),
         (F::EndsWith, Text(text), Text(part)) => Some(Bool(text.ends_with(part))),
         (F::Contains, Text(text), Text(part)) => Some(Bool(text.contains(part))),
-        (F::Contains, Value::List(list), wanted) if !wanted.is_null() => {
+        (F::Contains, Value::List(list), needle) if !needle.is_null() => {
             let mut items = list.values().map(|item| widened(Cow::Owned(item)));
-            Some(Bool(items.any(|item| equal(&item, wanted) == Some(true))))
+            Some(Bool(items.any(|item| equal(&item, needle) == Some(true))))
         }
         (F::Substring, Text(text), Int64(first)) => substring(text, *first, i64::MAX),
-        (F::DotProduct, Value::Vector(one), Value::Vector(other)) => finite(dot(one, other)),
-        (F::CosineSimilarity, Value::Vector(one), Value::Vector(other)) => {
-            let cosine = dot(one, other) / (dot(one, one) * dot(other, other)).sqrt();
+        (F::DotProduct, Value::Vector(left), Value::Vector(right)) => finite(dot(left, right)),
+        (F::CosineSimilarity, Value::Vector(left), Value::Vector(right)) => {
+            let cosine = dot(left, right) / (dot(left, left) * dot(right, right)).sqrt();
             finite(cosine.clamp(-1.0, 1.0))
         }
         (..) => None,
     }
 }
 
-fn of_three(function: Function, one: &Value, other: &Value, third: &Value) -> Option<Value> {
-    match (function, one, other, third) {
+fn eval_ternary(function: Function, first_arg: &Value, second_arg: &Value, third_arg: &Value) -> Option<Value> {
+    match (function, first_arg, second_arg, third_arg) {
         (F::Substring, Text(text), Int64(first), Int64(length)) => substring(text, *first, *length),
-        (F::SplitPart, Text(text), Text(gap), Int64(number)) if !gap.is_empty() => {
-            let place = usize::try_from(number.unsigned_abs().checked_sub(1)?).ok()?;
+        (F::SplitPart, Text(text), Text(delimiter), Int64(number)) if !delimiter.is_empty() => {
+            let index = usize::try_from(number.unsigned_abs().checked_sub(1)?).ok()?;
             let part = match number.is_negative() {
-                true => text.rsplit(gap).nth(place),
-                false => text.split(gap).nth(place),
+                true => text.rsplit(delimiter).nth(index),
+                false => text.split(delimiter).nth(index),
             };
             Some(Text(part.unwrap_or_default().to_owned()))
         }
@@ -238,7 +238,7 @@ fn of_three(function: Function, one: &Value, other: &Value, third: &Value) -> Op
 }
 
 /// Rounds to `digits` decimal places (left of the point if negative), with ties away from zero.
-fn rounded(number: f64, digits: i64) -> f64 {
+fn round_to(number: f64, digits: i64) -> f64 {
     let scale = libm::pow(10.0, digits.unsigned_abs().min(308) as f64);
     match digits.is_negative() {
         true => (number / scale).round() * scale,
@@ -254,7 +254,7 @@ fn substring(text: &str, first: i64, length: i64) -> Option<Value> {
     Some(Text(characters.collect()))
 }
 
-fn dot(one: &Vector, other: &Vector) -> f64 {
-    let pairs = one.numbers().zip(other.numbers());
-    pairs.map(|(one, other)| f64::from(one) * f64::from(other)).sum()
+fn dot(left: &Vector, right: &Vector) -> f64 {
+    let pairs = left.numbers().zip(right.numbers());
+    pairs.map(|(left, right)| f64::from(left) * f64::from(right)).sum()
 }

@@ -56,7 +56,7 @@ impl Formula {
         };
         let (root, data_type) = checker.term(&transformation.expression, 0)?;
         let data_type = data_type.ok_or("it is always null")?;
-        if !data_type.is_early() {
+        if !data_type.is_legacy() {
             return Err(format!("it gives {data_type}, which no model reads"));
         }
         Ok(Self {
@@ -126,8 +126,8 @@ impl Checker<'_> {
                  before it"
             )
         })?;
-        let known = self.inputs.iter().position(|known| known == name);
-        let position = known.unwrap_or_else(|| {
+        let existing = self.inputs.iter().position(|existing| existing == name);
+        let position = existing.unwrap_or_else(|| {
             self.inputs.push(name.to_owned());
             self.inputs.len() - 1
         });
@@ -141,17 +141,17 @@ impl Checker<'_> {
         depth: usize,
     ) -> Result<(Term, Type), String> {
         let checked = arguments.iter().map(|argument| self.term(argument, depth + 1));
-        let (terms, given): (Vec<Term>, Vec<Type>) = checked.collect::<Result<_, _>>()?;
-        let signature = signature::of(function, &given).ok_or_else(|| {
-            let name = |given: &Type| given.map_or_else(|| "null".to_owned(), |given| given.to_string());
-            let given: Vec<String> = given.iter().map(name).collect();
-            format!("`{}` does not take ({})", function.word(), given.join(", "))
+        let (terms, actual): (Vec<Term>, Vec<Type>) = checked.collect::<Result<_, _>>()?;
+        let signature = signature::resolve(function, &actual).ok_or_else(|| {
+            let name = |actual: &Type| actual.map_or_else(|| "null".to_owned(), |actual| actual.to_string());
+            let actual: Vec<String> = actual.iter().map(name).collect();
+            format!("`{}` does not take ({})", function.word(), actual.join(", "))
         })?;
-        let converted = terms.into_iter().zip(given.into_iter().zip(signature.takes));
+        let converted = terms.into_iter().zip(actual.into_iter().zip(signature.parameters));
         let converted = converted.map(|(term, types)| match types {
             (Some(DataType::Int64), Some(DataType::Float64)) => Term::Call(Function::ToFloat, vec![term]),
             (_, _) => term,
         });
-        Ok((Term::Call(function, converted.collect()), signature.gives))
+        Ok((Term::Call(function, converted.collect()), signature.result))
     }
 }

@@ -13,8 +13,8 @@ pub(super) type Type = Option<DataType>;
 /// A function's resolved signature.
 pub(super) struct Signature {
     /// The type that each argument is coerced to.
-    pub(super) takes: Vec<Type>,
-    pub(super) gives: Type,
+    pub(super) parameters: Vec<Type>,
+    pub(super) result: Type,
 }
 
 /// The expression type for a feature type.
@@ -28,40 +28,40 @@ pub(super) const fn widened(data_type: DataType) -> DataType {
 }
 
 /// Resolves a function's signature for these argument types; `None` if it does not accept them.
-pub(super) fn of(function: Function, given: &[Type]) -> Option<Signature> {
+pub(super) fn resolve(function: Function, actual: &[Type]) -> Option<Signature> {
     use Function as F;
-    let fixed = |takes: &[DataType], gives| exactly(given, takes, gives);
-    let (count, common) = (given.len(), common(given.iter()));
-    let alike = |gives: Type| {
-        let takes = vec![common?; count];
-        Some(Signature { takes, gives })
+    let fixed = |parameters: &[DataType], result| exactly(actual, parameters, result);
+    let (count, common) = (actual.len(), common(actual.iter()));
+    let uniform = |result: Type| {
+        let parameters = vec![common?; count];
+        Some(Signature { parameters, result })
     };
     let number = common.filter(|common| matches!(common, None | Some(Int64 | Float64)));
     match (function, count) {
         (F::Add | F::Subtract | F::Multiply | F::Remainder, 2) | (F::Negate | F::Abs | F::Sign, 1) => {
-            alike(number?)
+            uniform(number?)
         }
         (F::Divide | F::Power | F::Atan2, _) => fixed(&[Float64, Float64], Float64),
         (F::Round, 2) => fixed(&[Float64, Int64], Float64),
         (F::Round | F::Floor | F::Ceil | F::Sqrt | F::Exp | F::Ln | F::Log10 | F::Log2, _)
         | (F::Sin | F::Cos | F::Asin | F::Acos | F::Radians, _) => fixed(&[Float64], Float64),
         (F::Equal | F::Less | F::AtMost | F::IsDistinct, 2) | (F::Between, 3) | (F::In, 2..) => {
-            alike(Some(Bool))
+            uniform(Some(Bool))
         }
-        (F::Coalesce | F::Least | F::Greatest, 1..) | (F::NullIf, 2) => alike(common?),
+        (F::Coalesce | F::Least | F::Greatest, 1..) | (F::NullIf, 2) => uniform(common?),
         (F::And | F::Or, _) => fixed(&[Bool, Bool], Bool),
         (F::Not, _) => fixed(&[Bool], Bool),
-        (F::IsNull, 1) => as_given(given, Bool),
-        (F::Case, 3..) if count % 2 == 1 => cases(given, 0, Some(Bool)),
+        (F::IsNull, 1) => without_coercion(actual, Bool),
+        (F::Case, 3..) if count % 2 == 1 => cases(actual, 0, Some(Bool)),
         (F::Switch, 4..) if count % 2 == 0 => {
-            let compared = given[..1].iter().chain(given[1..count - 1].iter().step_by(2));
-            cases(given, 1, self::common(compared)?)
+            let compared = actual[..1].iter().chain(actual[1..count - 1].iter().step_by(2));
+            cases(actual, 1, self::common(compared)?)
         }
-        (F::ToFloat | F::ToInteger | F::ToText, 1) => cast(function, given),
+        (F::ToFloat | F::ToInteger | F::ToText, 1) => cast(function, actual),
         (F::Join, _) => fixed(&[Text, Text], Text),
         (F::Lower | F::Upper, _) => fixed(&[Text], Text),
-        (F::Length | F::Contains, _) if matches!(given.first(), Some(Some(DataType::List(_)))) => {
-            of_list(function, given)
+        (F::Length | F::Contains, _) if matches!(actual.first(), Some(Some(DataType::List(_)))) => {
+            list_signature(function, actual)
         }
         (F::Length, _) => fixed(&[Text], Int64),
         (F::StartsWith | F::EndsWith | F::Contains, _) => fixed(&[Text, Text], Bool),
@@ -70,7 +70,7 @@ pub(super) fn of(function: Function, given: &[Type]) -> Option<Signature> {
         (F::SplitPart, _) => fixed(&[Text, Text, Int64], Text),
         (F::Epoch, _) => fixed(&[Timestamp], Float64),
         (F::Year | F::Month | F::Day | F::Hour | F::Minute | F::DayOfWeek, _) => fixed(&[Timestamp], Int64),
-        (F::DotProduct | F::CosineSimilarity, _) => match given {
+        (F::DotProduct | F::CosineSimilarity, _) => match actual {
             [Some(vector @ DataType::Vector(_)), _] => fixed(&[*vector, *vector], Float64),
             _ => None,
         },
@@ -79,62 +79,62 @@ pub(super) fn of(function: Function, given: &[Type]) -> Option<Signature> {
 }
 
 /// The scalar type that all of these types coerce to.
-fn common<'a>(given: impl Iterator<Item = &'a Type>) -> Option<Type> {
-    given
+fn common<'a>(actual: impl Iterator<Item = &'a Type>) -> Option<Type> {
+    actual
         .flatten()
-        .try_fold(None, |known, next| match (known, *next) {
-            (_, next) if !next.is_early() => None,
+        .try_fold(None, |current, next| match (current, *next) {
+            (_, next) if !next.is_legacy() => None,
             (Some(Int64), Float64) | (Some(Float64), Int64) => Some(Some(Float64)),
-            (known, next) => known.is_none_or(|known| known == next).then_some(Some(next)),
+            (current, next) => current.is_none_or(|current| current == next).then_some(Some(next)),
         })
 }
 
-fn fits(given: Type, taken: Type) -> bool {
-    given.is_none() || given == taken || (given, taken) == (Some(Int64), Some(Float64))
+fn is_assignable(actual: Type, expected: Type) -> bool {
+    actual.is_none() || actual == expected || (actual, expected) == (Some(Int64), Some(Float64))
 }
 
-fn exactly(given: &[Type], takes: &[DataType], gives: DataType) -> Option<Signature> {
-    let takes: Vec<Type> = takes.iter().copied().map(Some).collect();
-    checked(given, takes, Some(gives))
+fn exactly(actual: &[Type], parameters: &[DataType], result: DataType) -> Option<Signature> {
+    let parameters: Vec<Type> = parameters.iter().copied().map(Some).collect();
+    checked(actual, parameters, Some(result))
 }
 
-fn as_given(given: &[Type], gives: DataType) -> Option<Signature> {
-    checked(given, given.to_vec(), Some(gives))
+fn without_coercion(actual: &[Type], result: DataType) -> Option<Signature> {
+    checked(actual, actual.to_vec(), Some(result))
 }
 
-fn checked(given: &[Type], takes: Vec<Type>, gives: Type) -> Option<Signature> {
-    let all_fit = given
+fn checked(actual: &[Type], parameters: Vec<Type>, result: Type) -> Option<Signature> {
+    let all_fit = actual
         .iter()
-        .zip(&takes)
-        .all(|(given, taken)| fits(*given, *taken));
-    (given.len() == takes.len() && all_fit).then_some(Signature { takes, gives })
+        .zip(&parameters)
+        .all(|(actual, expected)| is_assignable(*actual, *expected));
+    (actual.len() == parameters.len() && all_fit).then_some(Signature { parameters, result })
 }
 
 /// Starting at argument `first`, there are condition-result pairs, then a default result.
-fn cases(given: &[Type], first: usize, asked: Type) -> Option<Signature> {
+fn cases(actual: &[Type], first: usize, condition: Type) -> Option<Signature> {
     let is_result =
-        |place: &usize| *place == given.len() - 1 || (*place >= first && (place - first) % 2 == 1);
-    let gives = common((0..given.len()).filter(is_result).map(|place| &given[place]))?;
-    let takes = (0..given.len()).map(|place| if is_result(&place) { gives } else { asked });
-    checked(given, takes.collect(), gives)
+        |index: &usize| *index == actual.len() - 1 || (*index >= first && (index - first) % 2 == 1);
+    let result = common((0..actual.len()).filter(is_result).map(|index| &actual[index]))?;
+    let parameters = (0..actual.len()).map(|index| if is_result(&index) { result } else { condition });
+    checked(actual, parameters.collect(), result)
 }
 
 /// Floats and timestamps cannot be cast to strings, because their formatting is ambiguous.
-fn cast(function: Function, given: &[Type]) -> Option<Signature> {
-    match (function, given[0]) {
-        (Function::ToText, None | Some(Bool | Int64 | Text)) => as_given(given, Text),
-        (Function::ToFloat, None | Some(Bool | Int64 | Float64 | Text)) => as_given(given, Float64),
-        (Function::ToInteger, None | Some(Bool | Int64 | Float64 | Text)) => as_given(given, Int64),
+fn cast(function: Function, actual: &[Type]) -> Option<Signature> {
+    match (function, actual[0]) {
+        (Function::ToText, None | Some(Bool | Int64 | Text)) => without_coercion(actual, Text),
+        (Function::ToFloat, None | Some(Bool | Int64 | Float64 | Text)) => without_coercion(actual, Float64),
+        (Function::ToInteger, None | Some(Bool | Int64 | Float64 | Text)) => without_coercion(actual, Int64),
         (_, _) => None,
     }
 }
 
-fn of_list(function: Function, given: &[Type]) -> Option<Signature> {
-    match (function, given) {
-        (Function::Length, [_]) => as_given(given, Int64),
+fn list_signature(function: Function, actual: &[Type]) -> Option<Signature> {
+    match (function, actual) {
+        (Function::Length, [_]) => without_coercion(actual, Int64),
         (Function::Contains, [Some(list @ DataType::List(element)), _]) => {
             let element = widened(element.data_type());
-            exactly(given, &[*list, element], Bool).filter(|_| element.is_early())
+            exactly(actual, &[*list, element], Bool).filter(|_| element.is_legacy())
         }
         (_, _) => None,
     }

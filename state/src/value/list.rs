@@ -18,13 +18,13 @@ impl Element {
     pub const fn new(data_type: DataType) -> Option<Self> {
         match data_type {
             DataType::Vector(_) | DataType::List(_) => None,
-            single => Some(Self(single.number())),
+            single => Some(Self(single.tag())),
         }
     }
 
     /// The type itself.
     pub fn data_type(self) -> DataType {
-        DataType::numbered(self.0).unwrap_or(DataType::Bytes)
+        DataType::from_tag(self.0).unwrap_or(DataType::Bytes)
     }
 }
 
@@ -44,10 +44,10 @@ impl List {
                 return None;
             }
             match value.content() {
-                Content::Nothing => return None,
+                Content::Null => return None,
                 Content::Bits(bits) => bytes.extend(bits.to_le_bytes()),
-                Content::Text(text) => add(&mut bytes, text.as_bytes())?,
-                Content::Bytes(content) => add(&mut bytes, content)?,
+                Content::Text(text) => push_prefixed(&mut bytes, text.as_bytes())?,
+                Content::Bytes(content) => push_prefixed(&mut bytes, content)?,
             }
         }
         Some(Self(bytes.into()))
@@ -55,10 +55,10 @@ impl List {
 
     /// Decodes the output of [`Self::as_bytes`].
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (number, mut rest) = bytes.split_first()?;
-        DataType::numbered(*number)?;
+        let (tag, mut rest) = bytes.split_first()?;
+        DataType::from_tag(*tag)?;
         while !rest.is_empty() {
-            next(*number, &mut rest)?;
+            read_value(*tag, &mut rest)?;
         }
         Some(Self(bytes.into()))
     }
@@ -70,31 +70,31 @@ impl List {
 
     /// The type of its values.
     pub fn element(&self) -> Element {
-        Element(self.0.first().copied().unwrap_or(DataType::Bytes.number()))
+        Element(self.0.first().copied().unwrap_or(DataType::Bytes.tag()))
     }
 
     /// Its values.
     pub fn values(&self) -> impl Iterator<Item = Value> + '_ {
-        let (number, mut rest) = (self.element().0, self.0.get(1..).unwrap_or_default());
-        std::iter::from_fn(move || next(number, &mut rest))
+        let (tag, mut rest) = (self.element().0, self.0.get(1..).unwrap_or_default());
+        std::iter::from_fn(move || read_value(tag, &mut rest))
     }
 }
 
-fn add(bytes: &mut Vec<u8>, content: &[u8]) -> Option<()> {
+fn push_prefixed(bytes: &mut Vec<u8>, content: &[u8]) -> Option<()> {
     bytes.extend(u32::try_from(content.len()).ok()?.to_le_bytes());
     bytes.extend(content);
     Some(())
 }
 
 /// Decodes the next value with this type tag, and advances `rest`.
-fn next(number: u8, rest: &mut &[u8]) -> Option<Value> {
-    let data_type = DataType::numbered(number)?;
+fn read_value(tag: u8, rest: &mut &[u8]) -> Option<Value> {
+    let data_type = DataType::from_tag(tag)?;
     if matches!(data_type, DataType::String | DataType::Bytes) {
         let (length, following) = rest.split_first_chunk::<LENGTH_BYTES>()?;
         let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
         let (content, following) = following.split_at_checked(length)?;
         *rest = following;
-        return Value::from_bytes(number, content);
+        return Value::from_bytes(tag, content);
     }
     let (bits, following) = rest.split_first_chunk::<BITS_BYTES>()?;
     *rest = following;
@@ -106,11 +106,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_every_single_type_come_back_from_their_list() {
-        for data_type in DataType::SINGLE {
+    fn lists_of_every_scalar_type_round_trip() {
+        for data_type in DataType::SCALARS {
             let element = Element::new(data_type).unwrap();
             let value = |bits| {
-                let text = || Value::from_bytes(data_type.number(), b"ab\0cdefghi").unwrap();
+                let text = || Value::from_bytes(data_type.tag(), b"ab\0cdefghi").unwrap();
                 Value::from_bits(data_type, bits).unwrap_or_else(text)
             };
             let values = [value(1), value(0)];
@@ -118,16 +118,16 @@ mod tests {
             assert_eq!(list.values().collect::<Vec<_>>(), values, "{data_type}");
             assert_eq!(list.element().data_type(), data_type);
             assert_eq!(List::from_bytes(list.as_bytes()), Some(list.clone()));
-            let cut = &list.as_bytes()[..list.as_bytes().len() - 1];
-            assert_eq!(List::from_bytes(cut), None, "{data_type}");
+            let truncated = &list.as_bytes()[..list.as_bytes().len() - 1];
+            assert_eq!(List::from_bytes(truncated), None, "{data_type}");
         }
     }
 
     #[test]
-    fn nothing_and_strangers_are_in_no_list() {
+    fn lists_reject_nulls_nans_and_other_types() {
         let element = Element::new(DataType::Float64).unwrap();
-        for stranger in [Value::Null, Value::Int64(1), Value::Float64(f64::NAN)] {
-            assert_eq!(List::new(element, &[Value::Float64(0.5), stranger]), None);
+        for invalid in [Value::Null, Value::Int64(1), Value::Float64(f64::NAN)] {
+            assert_eq!(List::new(element, &[Value::Float64(0.5), invalid]), None);
         }
         assert_eq!(Element::new(DataType::Vector(3)), None);
         assert_eq!(Element::new(DataType::List(element)), None);

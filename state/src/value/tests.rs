@@ -4,48 +4,48 @@ use super::*;
 
 /// A value of each type.
 fn values() -> Vec<(Value, DataType)> {
-    let of_bytes = |data_type: DataType| Value::from_bytes(data_type.number(), b"a").unwrap();
+    let of_bytes = |data_type: DataType| Value::from_bytes(data_type.tag(), b"a").unwrap();
     let value = |data_type| Value::from_bits(data_type, 1).unwrap_or_else(|| of_bytes(data_type));
-    let single = DataType::SINGLE.map(|data_type| (value(data_type), data_type));
+    let scalars = DataType::SCALARS.map(|data_type| (value(data_type), data_type));
     let element = Element::new(DataType::String).unwrap();
     let list = List::new(element, &[Value::String("a".to_owned())]).map(Value::List);
     let vector = Vector::new(&[0.5, -1.0]).map(Value::Vector);
-    let long = [(list, DataType::List(element)), (vector, DataType::Vector(2))];
-    let long = long.map(|(value, data_type)| (value.unwrap(), data_type));
-    single.into_iter().chain(long).collect()
+    let composites = [(list, DataType::List(element)), (vector, DataType::Vector(2))];
+    let composites = composites.map(|(value, data_type)| (value.unwrap(), data_type));
+    scalars.into_iter().chain(composites).collect()
 }
 
 #[test]
-fn the_numbers_of_types_in_stored_rows_stay_as_they_are() {
-    let early = ["bool", "int64", "float64", "string", "timestamp"];
-    let names = early.into_iter().chain(["int32", "float32", "bytes", "date"]);
-    for (data_type, (number, name)) in DataType::SINGLE.into_iter().zip((1..).zip(names)) {
+fn stored_type_tags_are_stable() {
+    let legacy = ["bool", "int64", "float64", "string", "timestamp"];
+    let names = legacy.into_iter().chain(["int32", "float32", "bytes", "date"]);
+    for (data_type, (number, name)) in DataType::SCALARS.into_iter().zip((1..).zip(names)) {
         assert_eq!(
-            (data_type.number(), data_type.to_string().as_str()),
+            (data_type.tag(), data_type.to_string().as_str()),
             (number, name)
         );
-        assert_eq!(DataType::numbered(number), Some(data_type));
-        assert_eq!(data_type.is_early(), early.contains(&name), "{name}");
+        assert_eq!(DataType::from_tag(number), Some(data_type));
+        assert_eq!(data_type.is_legacy(), legacy.contains(&name), "{name}");
     }
-    assert_eq!((DataType::numbered(0), DataType::numbered(VECTOR)), (None, None));
+    assert_eq!((DataType::from_tag(0), DataType::from_tag(VECTOR)), (None, None));
 }
 
 #[test]
-fn type_and_content_make_the_value_again() {
+fn value_round_trips_through_type_and_content() {
     for (value, data_type) in values() {
         assert_eq!(value.data_type(), Some(data_type));
-        let again = match value.content() {
-            Content::Nothing => Some(Value::Null),
+        let rebuilt = match value.content() {
+            Content::Null => Some(Value::Null),
             Content::Bits(bits) => Value::from_bits(data_type, bits),
-            Content::Text(text) => Value::from_bytes(data_type.number(), text.as_bytes()),
-            Content::Bytes(bytes) => Value::from_bytes(data_type.number(), bytes),
+            Content::Text(text) => Value::from_bytes(data_type.tag(), text.as_bytes()),
+            Content::Bytes(bytes) => Value::from_bytes(data_type.tag(), bytes),
         };
-        assert_eq!(again, Some(value));
+        assert_eq!(rebuilt, Some(value));
     }
 }
 
 #[test]
-fn what_a_type_can_be_is_what_its_values_can_be() {
+fn type_capabilities_match_their_values() {
     for (value, data_type) in values() {
         let part = value.key_part();
         assert_eq!(part.is_some(), data_type.can_be_key(), "{data_type}");
@@ -63,7 +63,7 @@ fn what_a_type_can_be_is_what_its_values_can_be() {
 }
 
 #[test]
-fn a_value_takes_no_more_memory_than_a_text() {
+fn value_is_no_larger_than_a_string() {
     assert_eq!(size_of::<Value>(), size_of::<String>());
 }
 
@@ -77,7 +77,7 @@ fn only_numbers_have_a_common_type_other_than_text() {
 }
 
 #[test]
-fn an_integer_is_widened_only_where_it_stays_itself() {
+fn integer_is_widened_only_if_lossless() {
     assert_eq!(Value::Int64(3).widened(DataType::Float64), Value::Float64(3.0));
     let large = Value::Int64(i64::MAX);
     assert_eq!(large.widened(DataType::Float64), large);
@@ -85,15 +85,15 @@ fn an_integer_is_widened_only_where_it_stays_itself() {
 }
 
 #[test]
-fn a_number_gets_no_type_in_which_it_would_be_another() {
+fn lossy_conversion_returns_none() {
     assert_eq!(Value::Null.as_type(DataType::Bool), Some(Value::Null));
     let number = Value::Float64(0.1);
     assert_eq!(number.as_type(DataType::Float64), Some(number));
-    for (number, wanted) in [
+    for (number, target) in [
         (0.5, DataType::Int64),
         (2.0, DataType::Bool),
         (1.0, DataType::String),
     ] {
-        assert_eq!(Value::Float64(number).as_type(wanted), None);
+        assert_eq!(Value::Float64(number).as_type(target), None);
     }
 }

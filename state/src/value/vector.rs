@@ -16,18 +16,18 @@ pub struct Vector(#[n(0)] Box<[u8]>);
 impl Vector {
     /// The vector of these numbers; `None` if one is not finite, or if there are none or too many.
     pub fn new(numbers: &[f32]) -> Option<Self> {
-        let is_fine = (1..=usize::from(DIMENSION_MAX)).contains(&numbers.len())
+        let is_valid = (1..=usize::from(DIMENSION_MAX)).contains(&numbers.len())
             && numbers.iter().all(|number| number.is_finite());
         // Normalize -0.0, so that equal vectors have equal bytes.
         let bytes = numbers.iter().flat_map(|number| (number + 0.0).to_le_bytes());
-        is_fine.then(|| Self(bytes.collect()))
+        is_valid.then(|| Self(bytes.collect()))
     }
 
     /// Decodes the output of [`Self::as_bytes`].
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let dimension = bytes.len() / NUMBER_BYTES;
-        let is_whole = bytes.len().is_multiple_of(NUMBER_BYTES);
-        (is_whole && (1..=usize::from(DIMENSION_MAX)).contains(&dimension)).then(|| Self(bytes.into()))
+        let is_aligned = bytes.len().is_multiple_of(NUMBER_BYTES);
+        (is_aligned && (1..=usize::from(DIMENSION_MAX)).contains(&dimension)).then(|| Self(bytes.into()))
     }
 
     /// Its encoded components.
@@ -60,15 +60,15 @@ pub enum Similarity {
 
 impl Similarity {
     /// The similarity of two vectors of equal dimension, accumulated in `f64`.
-    pub fn of(self, one: &Vector, other: &Vector) -> f64 {
-        let product = |one: f64, other: f64| one * other;
+    pub fn compute(self, left: &Vector, right: &Vector) -> f64 {
+        let product = |left: f64, right: f64| left * right;
         match self {
-            Self::DotProduct => sum(one, other, product),
-            Self::Euclidean => sum(one, other, |one, other| (one - other) * (one - other)).sqrt(),
+            Self::DotProduct => sum(left, right, product),
+            Self::Euclidean => sum(left, right, |left, right| (left - right) * (left - right)).sqrt(),
             Self::Cosine => {
-                let lengths = (sum(one, one, product) * sum(other, other, product)).sqrt();
-                match lengths > 0.0 {
-                    true => sum(one, other, product) / lengths,
+                let norms = (sum(left, left, product) * sum(right, right, product)).sqrt();
+                match norms > 0.0 {
+                    true => sum(left, right, product) / norms,
                     false => 0.0,
                 }
             }
@@ -76,7 +76,7 @@ impl Similarity {
     }
 
     /// Converts a similarity to a score where higher means closer.
-    pub const fn nearness(self, similarity: f64) -> f64 {
+    pub const fn ranking_score(self, similarity: f64) -> f64 {
         match self {
             Self::Cosine | Self::DotProduct => similarity,
             Self::Euclidean => -similarity,
@@ -87,14 +87,14 @@ impl Similarity {
 /// Independent accumulators, so that the CPU can add several in parallel.
 const LANES: usize = 8;
 
-fn sum(one: &Vector, other: &Vector, term: impl Fn(f64, f64) -> f64) -> f64 {
-    let (one, _) = one.0.as_chunks::<NUMBER_BYTES>();
-    let (other, _) = other.0.as_chunks::<NUMBER_BYTES>();
+fn sum(left: &Vector, right: &Vector, term: impl Fn(f64, f64) -> f64) -> f64 {
+    let (left, _) = left.0.as_chunks::<NUMBER_BYTES>();
+    let (right, _) = right.0.as_chunks::<NUMBER_BYTES>();
     let number = |bytes: &[u8; NUMBER_BYTES]| f64::from(f32::from_le_bytes(*bytes));
     let mut lanes = [0.0; LANES];
-    for (one, other) in one.chunks(LANES).zip(other.chunks(LANES)) {
-        for ((lane, one), other) in lanes.iter_mut().zip(one).zip(other) {
-            *lane += term(number(one), number(other));
+    for (left, right) in left.chunks(LANES).zip(right.chunks(LANES)) {
+        for ((lane, left), right) in lanes.iter_mut().zip(left).zip(right) {
+            *lane += term(number(left), number(right));
         }
     }
     lanes.iter().sum()
@@ -105,27 +105,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn similarities_are_what_their_names_say() {
+    fn similarity_metrics_match_their_definitions() {
         let vector = |numbers: &[f32]| Vector::new(numbers).unwrap();
-        let (one, other) = (vector(&[3.0, 0.0]), vector(&[3.0, 4.0]));
-        assert_eq!(Similarity::DotProduct.of(&one, &other), 9.0);
-        assert_eq!(Similarity::Euclidean.of(&one, &other), 4.0);
-        assert_eq!(Similarity::Cosine.of(&one, &other), 0.6);
-        assert_eq!(Similarity::Cosine.of(&one, &vector(&[0.0, 0.0])), 0.0);
+        let (left, right) = (vector(&[3.0, 0.0]), vector(&[3.0, 4.0]));
+        assert_eq!(Similarity::DotProduct.compute(&left, &right), 9.0);
+        assert_eq!(Similarity::Euclidean.compute(&left, &right), 4.0);
+        assert_eq!(Similarity::Cosine.compute(&left, &right), 0.6);
+        assert_eq!(Similarity::Cosine.compute(&left, &vector(&[0.0, 0.0])), 0.0);
         let long: Vec<f32> = (0..100_u8).map(f32::from).collect();
         let squares: f64 = (0..100).map(|number| f64::from(number * number)).sum();
-        assert_eq!(Similarity::DotProduct.of(&vector(&long), &vector(&long)), squares);
-        assert!(Similarity::Euclidean.nearness(1.0) > Similarity::Euclidean.nearness(2.0));
+        assert_eq!(Similarity::DotProduct.compute(&vector(&long), &vector(&long)), squares);
+        assert!(Similarity::Euclidean.ranking_score(1.0) > Similarity::Euclidean.ranking_score(2.0));
     }
 
     #[test]
-    fn only_finite_numbers_make_a_vector_and_come_back() {
+    fn only_finite_vectors_are_accepted_and_they_round_trip() {
         let vector = Vector::new(&[0.1, -0.0, -3.5]).unwrap();
         assert_eq!(vector.numbers().collect::<Vec<_>>(), [0.1, 0.0, -3.5]);
         assert_eq!(vector, Vector::new(&[0.1, 0.0, -3.5]).unwrap());
         assert_eq!(Vector::from_bytes(vector.as_bytes()), Some(vector));
-        for wrong in [vec![], vec![f32::NAN], vec![0.0; usize::from(DIMENSION_MAX) + 1]] {
-            assert_eq!(Vector::new(&wrong), None);
+        for invalid in [vec![], vec![f32::NAN], vec![0.0; usize::from(DIMENSION_MAX) + 1]] {
+            assert_eq!(Vector::new(&invalid), None);
         }
         assert_eq!(Vector::from_bytes(&[0; 5]), None);
     }

@@ -40,7 +40,7 @@ pub enum Comparison {
 
 impl Comparison {
     /// The operator tokens. Longer ones come before their prefixes.
-    const WRITTEN: [(&str, Self); 6] = [
+    const OPERATORS: [(&str, Self); 6] = [
         ("!=", Self::NotEqual),
         ("<=", Self::AtMost),
         (">=", Self::AtLeast),
@@ -49,7 +49,7 @@ impl Comparison {
         (">", Self::More),
     ];
 
-    const fn holds(self, order: Ordering) -> bool {
+    const fn matches(self, order: Ordering) -> bool {
         match self {
             Self::Equal => order.is_eq(),
             Self::NotEqual => order.is_ne(),
@@ -90,45 +90,45 @@ impl Condition {
         Err(format!(
             "`{}` is {data_type}, which cannot be compared with {}",
             self.column,
-            written(&self.constant)
+            format_constant(&self.constant)
         ))
     }
 
     /// Whether a column value matches.
-    pub(crate) fn holds(&self, value: &Value) -> bool {
+    pub(crate) fn matches(&self, value: &Value) -> bool {
         let order = match (value, &self.constant) {
             (Value::Bool(value), Value::Bool(constant)) => Some(value.cmp(constant)),
             (Value::Int64(value), Value::Int64(constant)) => Some(value.cmp(constant)),
             (Value::Float64(value), Value::Float64(constant)) => value.partial_cmp(constant),
             // Validation accepts only constants that are exact as floats.
-            #[allow(clippy::cast_precision_loss)]
+            #[check_size(clippy::cast_precision_loss)]
             (Value::Float64(value), Value::Int64(constant)) => value.partial_cmp(&(*constant as f64)),
             (Value::Int32(value), Value::Int64(constant)) => Some(i64::from(*value).cmp(constant)),
             (Value::Float32(value), Value::Float64(constant)) => f64::from(*value).partial_cmp(constant),
-            #[allow(clippy::cast_precision_loss)]
+            #[check_size(clippy::cast_precision_loss)]
             (Value::Float32(value), Value::Int64(constant)) => {
                 f64::from(*value).partial_cmp(&(*constant as f64))
             }
             (Value::String(value), Value::String(constant)) => Some(value.cmp(constant)),
             _ => None,
         };
-        order.is_some_and(|order| self.comparison.holds(order))
+        order.is_some_and(|order| self.comparison.matches(order))
     }
 }
 
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut known = Comparison::WRITTEN.iter();
-        let sign = known.find(|(_, comparison)| *comparison == self.comparison);
-        let sign = sign.map_or("?", |(sign, _)| sign);
-        write!(f, "{} {sign} {}", self.column, written(&self.constant))
+        let mut operators = Comparison::OPERATORS.iter();
+        let operator = operators.find(|(_, comparison)| *comparison == self.comparison);
+        let operator = operator.map_or("?", |(operator, _)| operator);
+        write!(f, "{} {operator} {}", self.column, format_constant(&self.constant))
     }
 }
 
 /// Formats conditions in definition syntax; empty if there are none.
 pub fn to_text(conditions: &[Condition]) -> String {
-    let each: Vec<String> = conditions.iter().map(ToString::to_string).collect();
-    each.join(" and ")
+    let parts: Vec<String> = conditions.iter().map(ToString::to_string).collect();
+    parts.join(" and ")
 }
 
 /// Parses conditions; an empty string has none.
@@ -139,9 +139,9 @@ pub fn from_text(text: &str) -> Result<Vec<Condition>, String> {
         if !conditions.is_empty() {
             let next = rest.strip_prefix("and");
             let next = next.filter(|next| next.is_empty() || next.starts_with(char::is_whitespace));
-            rest = next.ok_or_else(|| unclear(rest, "`and`"))?;
+            rest = next.ok_or_else(|| syntax_error(rest, "`and`"))?;
         }
-        let (condition, after) = comparison(rest.trim_start())?;
+        let (condition, after) = parse_comparison(rest.trim_start())?;
         conditions.push(condition);
         rest = after.trim_start();
     }
@@ -149,17 +149,17 @@ pub fn from_text(text: &str) -> Result<Vec<Condition>, String> {
 }
 
 /// Parses one comparison, and returns the remaining input.
-fn comparison(text: &str) -> Result<(Condition, &str), String> {
+fn parse_comparison(text: &str) -> Result<(Condition, &str), String> {
     let end = text.find(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '-')));
     let (column, rest) = text.split_at(end.unwrap_or(text.len()));
     if column.is_empty() {
-        return Err(unclear(text, "a column"));
+        return Err(syntax_error(text, "a column"));
     }
     let rest = rest.trim_start();
-    let mut signs = Comparison::WRITTEN.iter();
-    let found = signs.find_map(|(sign, comparison)| Some((*comparison, rest.strip_prefix(sign)?)));
-    let (comparison, rest) = found.ok_or_else(|| unclear(rest, "=, !=, <, <=, > or >="))?;
-    let (constant, rest) = constant(rest.trim_start())?;
+    let mut operators = Comparison::OPERATORS.iter();
+    let found = operators.find_map(|(operator, comparison)| Some((*comparison, rest.strip_prefix(operator)?)));
+    let (comparison, rest) = found.ok_or_else(|| syntax_error(rest, "=, !=, <, <=, > or >="))?;
+    let (constant, rest) = parse_constant(rest.trim_start())?;
     let condition = Condition {
         column: column.to_owned(),
         comparison,
@@ -169,8 +169,8 @@ fn comparison(text: &str) -> Result<(Condition, &str), String> {
 }
 
 /// Parses a single-quoted string (with `''` as an escaped quote), a number, `true` or `false`.
-fn constant(text: &str) -> Result<(Value, &str), String> {
-    let wanted = "a string in single quotes, a number, true or false";
+fn parse_constant(text: &str) -> Result<(Value, &str), String> {
+    let expected = "a string in single quotes, a number, true or false";
     if let Some(quoted) = text.strip_prefix('\'') {
         let mut content = String::new();
         let mut rest = quoted;
@@ -193,24 +193,24 @@ fn constant(text: &str) -> Result<(Value, &str), String> {
     let value = match (word, word.parse()) {
         ("true", _) => Some(Value::Bool(true)),
         ("false", _) => Some(Value::Bool(false)),
-        (_, Ok(whole)) => Some(Value::Int64(whole)),
+        (_, Ok(integer)) => Some(Value::Int64(integer)),
         _ if is_number => number().map(Value::Float64),
         _ => None,
     };
     value
         .map(|value| (value, rest))
-        .ok_or_else(|| unclear(text, wanted))
+        .ok_or_else(|| syntax_error(text, expected))
 }
 
-fn unclear(text: &str, wanted: &str) -> String {
+fn syntax_error(text: &str, expected: &str) -> String {
     match text.is_empty() {
-        true => format!("unexpected end of input: expected {wanted}"),
-        false => format!("`{text}` does not begin with {wanted}"),
+        true => format!("unexpected end of input: expected {expected}"),
+        false => format!("`{text}` does not begin with {expected}"),
     }
 }
 
 /// Formats a constant in definition syntax.
-fn written(constant: &Value) -> String {
+fn format_constant(constant: &Value) -> String {
     match constant {
         Value::String(text) => format!("'{}'", text.replace('\'', "''")),
         // Keep the decimal point, so that it parses back as a float.
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_are_read_and_written() {
+    fn conditions_round_trip() {
         let text =
             "channel = 'o''clock and on' and amount >= 10 and rate < -0.5 and present != true and rate > 2.0";
         let conditions = from_text(text).unwrap();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_condition_is_refused_with_what_should_stand_there() {
+    fn syntax_errors_name_the_expected_token() {
         for (text, reason) in [
             ("amount", "unexpected end of input: expected =, !=, <, <=, > or >="),
             ("= 1", "`= 1` does not begin with a column"),
@@ -269,11 +269,11 @@ mod tests {
             Err("`x` is int64, which cannot be compared with 3.5".to_owned())
         );
         assert!(condition("x > 3").check(DataType::Timestamp).is_err());
-        assert!(condition("x >= 3").holds(&Value::Float64(3.0)));
-        assert!(!condition("x > 3").holds(&Value::Float64(3.0)));
-        assert!(condition("x < 'b'").holds(&Value::String("a".to_owned())));
+        assert!(condition("x >= 3").matches(&Value::Float64(3.0)));
+        assert!(!condition("x > 3").matches(&Value::Float64(3.0)));
+        assert!(condition("x < 'b'").matches(&Value::String("a".to_owned())));
         assert!(
-            !condition("x != 3").holds(&Value::Null),
+            !condition("x != 3").matches(&Value::Null),
             "a null meets no condition"
         );
     }

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use covey_state::access::{
     AccessCommand, AccessSettings, Action, ApiToken, Grant, Limits, Method, Object, Principal, Role, Rules,
-    TokenEnd, TokenSpec, built_in,
+    TokenEndReason, TokenSpec, built_in,
 };
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Request, Timestamp};
 
 use crate::suite::generated::access::{binding, role, token};
 use crate::suite::samples;
-use crate::suite::world::{START, World};
+use crate::suite::world::{START, TestGroup};
 
-fn world(changes: impl IntoIterator<Item = AccessCommand>) -> World {
+fn world(changes: impl IntoIterator<Item = AccessCommand>) -> TestGroup {
     let changes = changes.into_iter().map(Command::Access);
-    World::after([samples::init()].into_iter().chain(changes))
+    TestGroup::after([samples::init()].into_iter().chain(changes))
 }
 
 fn principal(method: Method, name: &str, groups: &[&str], role: Option<&str>) -> Principal {
@@ -27,46 +27,46 @@ fn principal(method: Method, name: &str, groups: &[&str], role: Option<&str>) ->
     }
 }
 
-fn decide(world: &World, who: &Principal, action: Action, object: &str) -> (bool, String) {
+fn decide(world: &TestGroup, caller: &Principal, action: Action, object: &str) -> (bool, String) {
     let rules = Rules::read(&world.map).expect("in-memory reads cannot fail");
     let object: Object = object.parse().expect("the tests name known kinds");
-    let verdict = rules.decide(who, action, &object);
+    let verdict = rules.decide(caller, action, &object);
     (verdict.is_allowed(), verdict.to_string())
 }
 
 #[test]
-fn a_decision_names_the_role_that_allows_it_or_those_that_would() {
+fn decision_names_the_allowing_role_or_the_roles_needed() {
     let world = world([
         AccessCommand::PutRole(role("asks")),
         AccessCommand::PutBinding(binding("team", "asks")),
     ]);
     let ada = principal(Method::Jwt, "ada", &[], None);
-    let told = decide(&world, &ada, Action::Predict, "deployment/fraud-live");
+    let decision = decide(&world, &ada, Action::Predict, "deployment/fraud-live");
     assert_eq!(
-        told,
+        decision,
         (
             true,
             "role `asks` allows it, through binding `team`".to_owned()
         )
     );
-    let told = decide(&world, &ada, Action::Predict, "deployment/prices");
-    let needs = "its roles do not allow it: `asks`; these would: `admin`, `engineer`, `scientist`, `service`";
-    assert_eq!(told, (false, needs.to_owned()));
+    let decision = decide(&world, &ada, Action::Predict, "deployment/prices");
+    let expected = "its roles do not allow it: `asks`; these would: `admin`, `engineer`, `scientist`, `service`";
+    assert_eq!(decision, (false, expected.to_owned()));
     // Permission to predict implies `describe`, and nothing else.
     assert!(decide(&world, &ada, Action::Describe, "deployment/fraud-live").0);
     assert!(!decide(&world, &ada, Action::Alter, "deployment/fraud-live").0);
 
     let bob = |groups: &[&str]| principal(Method::Certificate, "bob", groups, None);
     assert!(decide(&world, &bob(&["data"]), Action::Predict, "deployment/fraud-live").0);
-    let told = decide(&world, &bob(&[]), Action::Predict, "deployment/fraud-live");
+    let decision = decide(&world, &bob(&[]), Action::Predict, "deployment/fraud-live");
     assert!(
-        !told.0 && told.1.starts_with("no role is bound to it"),
-        "{told:?}"
+        !decision.0 && decision.1.starts_with("no role is bound to it"),
+        "{decision:?}"
     );
 }
 
 #[test]
-fn a_name_that_nothing_proves_and_the_name_of_a_token_have_no_bindings() {
+fn bindings_do_not_apply_to_unauthenticated_names_or_tokens() {
     let world = world([AccessCommand::PutBinding(binding("boss", "admin"))]);
     for (method, allowed) in [
         (Method::Certificate, true),
@@ -88,13 +88,13 @@ fn a_name_that_nothing_proves_and_the_name_of_a_token_have_no_bindings() {
 }
 
 #[test]
-fn the_built_in_roles_allow_what_their_descriptions_say() {
+fn built_in_roles_match_their_descriptions() {
     let world = world([]);
-    let may = |role: &str, action: Action, object: &str| {
-        let who = principal(Method::Token, "t", &[], Some(role));
-        decide(&world, &who, action, object).0
+    let is_allowed = |role: &str, action: Action, object: &str| {
+        let subject = principal(Method::Token, "t", &[], Some(role));
+        decide(&world, &subject, action, object).0
     };
-    for (action, object, who) in [
+    for (action, object, subject) in [
         (Action::Alter, "access", "admin"),
         (Action::Read, "audit", "admin"),
         (Action::Read, "column/cards__iban", "admin"),
@@ -126,15 +126,15 @@ fn the_built_in_roles_allow_what_their_descriptions_say() {
         let allowed: BTreeSet<&str> = built_in()
             .iter()
             .map(|role| role.name.as_str())
-            .filter(|role| may(role, action, object))
+            .filter(|role| is_allowed(role, action, object))
             .collect();
-        let wanted: BTreeSet<&str> = who.split(' ').collect();
-        assert_eq!(allowed, wanted, "{action} {object}");
+        let expected: BTreeSet<&str> = subject.split(' ').collect();
+        assert_eq!(allowed, expected, "{action} {object}");
     }
 }
 
 #[test]
-fn somebody_is_held_to_the_limits_of_a_role_unless_another_one_has_none() {
+fn role_limits_apply_unless_another_role_is_unlimited() {
     let limits = Limits {
         in_flight: Some(2),
         ..Limits::default()
@@ -148,97 +148,97 @@ fn somebody_is_held_to_the_limits_of_a_role_unless_another_one_has_none() {
         AccessCommand::PutBinding(binding("team", "slow")),
     ];
     let ada = principal(Method::Jwt, "ada", &[], None);
-    let of = |world: &World, who: &Principal| {
+    let limits_of = |world: &TestGroup, caller: &Principal| {
         let rules = Rules::read(&world.map).expect("in-memory reads cannot fail");
-        rules.limits(who)
+        rules.limits(caller)
     };
     let second = AccessCommand::PutBinding(binding("more", "viewer"));
-    assert_eq!(of(&world(first.clone()), &ada), limits);
-    assert!(of(&world(first.into_iter().chain([second])), &ada).is_none());
+    assert_eq!(limits_of(&world(first.clone()), &ada), limits);
+    assert!(limits_of(&world(first.into_iter().chain([second])), &ada).is_none());
 }
 
 #[test]
-fn what_is_wrong_with_a_role_is_named_by_its_path() {
+fn invalid_role_error_names_the_field_path() {
     let mut world = world([]);
-    let mut refusal = |change: &dyn Fn(&mut Role)| {
+    let mut rejection = |change: &dyn Fn(&mut Role)| {
         let mut role = role("asks");
         change(&mut role);
-        world.refusal(Command::Access(AccessCommand::PutRole(role)))
+        world.rejection(Command::Access(AccessCommand::PutRole(role)))
     };
-    let told = refusal(&|role| role.name = "admin".to_owned());
+    let error = rejection(&|role| role.name = "admin".to_owned());
     assert_eq!(
-        told,
+        error,
         "name is invalid: `admin` is a built-in role, which every cluster has as it is"
     );
-    let told = refusal(&|role| role.grants[0].names.clear());
+    let error = rejection(&|role| role.grants[0].names.clear());
     assert_eq!(
-        told,
+        error,
         "grants[0].names is invalid: a grant names at least one pattern; `*` stands for all names"
     );
-    let told = refusal(&|role| role.grants[0].names.push("a\nb".to_owned()));
+    let error = rejection(&|role| role.grants[0].names.push("a\nb".to_owned()));
     assert_eq!(
-        told,
+        error,
         "grants[0].names[1] is invalid: `a\\nb` must have at most 255 bytes and no control characters"
     );
-    let told = refusal(&|role| {
+    let error = rejection(&|role| {
         let grant: Grant = role.grants[0].clone();
         role.grants = vec![grant; 101];
     });
-    assert_eq!(told, "grants of a role would exceed its limit of 100");
-    let told = refusal(&|role| role.limits.in_flight = Some(0));
+    assert_eq!(error, "grants of a role would exceed its limit of 100");
+    let error = rejection(&|role| role.limits.in_flight = Some(0));
     assert_eq!(
-        told,
+        error,
         "limits.in_flight is invalid: 0 would let nothing in; leave it out for no limit"
     );
 }
 
 #[test]
-fn nothing_is_given_that_is_not_there_or_not_meant_for_users() {
+fn unknown_and_node_roles_cannot_be_bound() {
     let mut world = world([]);
-    let mut refusal = |command| world.refusal(Command::Access(command));
+    let mut rejection = |command| world.rejection(Command::Access(command));
     assert_eq!(
-        refusal(AccessCommand::PutBinding(binding("team", "boss"))),
+        rejection(AccessCommand::PutBinding(binding("team", "boss"))),
         "role `boss` does not exist"
     );
     assert_eq!(
-        refusal(AccessCommand::PutBinding(binding("team", "node"))),
+        rejection(AccessCommand::PutBinding(binding("team", "node"))),
         "role is invalid: `node` is the role of nodes, not of users"
     );
     assert_eq!(
-        refusal(AccessCommand::RemoveBinding("team".to_owned())),
+        rejection(AccessCommand::RemoveBinding("team".to_owned())),
         "binding `team` does not exist"
     );
-    let told = refusal(AccessCommand::Configure(AccessSettings {
+    let error = rejection(AccessCommand::Configure(AccessSettings {
         authentication: false,
         audit_kept_micros: HOUR,
     }));
     assert_eq!(
-        told,
+        error,
         "audit_kept_micros is invalid: 1h is not a time from 1d to 36500d"
     );
 }
 
 #[test]
-fn a_token_needs_an_end_a_name_and_a_secret_of_its_own() {
+fn token_needs_an_expiry_and_a_unique_name_and_secret() {
     let mut world = world([AccessCommand::CreateToken(token("ci", "viewer", 48))]);
-    let mut refusal = |spec| world.refusal(Command::Access(AccessCommand::CreateToken(spec)));
-    assert_eq!(refusal(token("ci", "viewer", 48)), "token `ci` exists already");
+    let mut rejection = |spec| world.rejection(Command::Access(AccessCommand::CreateToken(spec)));
+    assert_eq!(rejection(token("ci", "viewer", 48)), "token `ci` exists already");
     let mut copied = token("app", "viewer", 48);
     copied.secret = token("ci", "viewer", 1).secret;
     assert_eq!(
-        refusal(copied),
+        rejection(copied),
         "secret is invalid: another token has this secret; make a new one"
     );
     for hours in [-1, 3_651 * 24] {
         assert_eq!(
-            refusal(token("app", "viewer", hours)),
+            rejection(token("app", "viewer", hours)),
             "expires_at is invalid: a token ends after the moment at which it is made, and within 3650d"
         );
     }
 }
 
 /// The token with this name.
-fn stored(world: &World, name: &str) -> Option<ApiToken> {
+fn stored(world: &TestGroup, name: &str) -> Option<ApiToken> {
     match world.get(&Key::Token(name.to_owned())) {
         Some(Record::Token(token)) => Some(*token),
         None => None,
@@ -247,7 +247,7 @@ fn stored(world: &World, name: &str) -> Option<ApiToken> {
 }
 
 #[test]
-fn a_token_ends_when_it_is_revoked_used_up_or_over_and_is_listed_for_a_month() {
+fn revoked_spent_and_expired_tokens_stay_listed_for_a_month() {
     let mut world = world([
         AccessCommand::CreateToken(token("ci", "viewer", 48)),
         AccessCommand::CreateToken(token("app", "viewer", 48)),
@@ -256,35 +256,35 @@ fn a_token_ends_when_it_is_revoked_used_up_or_over_and_is_listed_for_a_month() {
         AccessCommand::SpendToken("join-1".to_owned()),
         AccessCommand::NoteUses(vec![("app".to_owned(), START), ("gone".to_owned(), START)]),
     ]);
-    let end = |world: &World, name, at: Timestamp| {
+    let end = |world: &TestGroup, name, at: Timestamp| {
         let token = stored(world, name).expect("it is listed");
         token.ended(at).map(|(_, end)| end)
     };
     let soon = START.plus_micros(HOUR);
-    assert_eq!(end(&world, "ci", soon), Some(TokenEnd::Revoked));
-    assert_eq!(end(&world, "join-1", soon), Some(TokenEnd::Spent));
+    assert_eq!(end(&world, "ci", soon), Some(TokenEndReason::Revoked));
+    assert_eq!(end(&world, "join-1", soon), Some(TokenEndReason::Spent));
     assert_eq!(end(&world, "app", soon), None);
     assert_eq!(
         end(&world, "app", START.plus_micros(48 * HOUR)),
-        Some(TokenEnd::Expired)
+        Some(TokenEndReason::Expired)
     );
     assert_eq!(stored(&world, "app").and_then(|token| token.used_at), Some(START));
 
     // Revoked and spent tokens are deleted before the expired one.
-    for (days, left) in [(29, 3), (31, 1), (33, 0)] {
+    for (days, remaining) in [(29, 3), (31, 1), (33, 0)] {
         for _ in 0..4 {
             let request = world.request(Command::Observe(Vec::new()));
             let at = START.plus_micros(days * DAY);
-            world.carry_out(&Request { at, ..request });
+            world.apply(&Request { at, ..request });
         }
         let names = ["ci", "app", "join-1"];
         let listed = names.into_iter().filter(|name| stored(&world, name).is_some());
-        assert_eq!(listed.count(), left, "after {days} days");
+        assert_eq!(listed.count(), remaining, "after {days} days");
     }
 }
 
 #[test]
-fn a_parcel_is_small_and_comes_with_the_token_of_one_node_only() {
+fn parcel_is_size_limited_and_requires_a_single_use_node_token() {
     let mut world = world([]);
     let with = |name: &str, role: &str, bytes: usize| {
         Command::Access(AccessCommand::CreateToken(TokenSpec {
@@ -293,12 +293,12 @@ fn a_parcel_is_small_and_comes_with_the_token_of_one_node_only() {
         }))
     };
     for (name, role) in [("lasting", "node"), ("join-1", "admin")] {
-        let told = world.refusal(with(name, role, 9));
-        assert!(told.starts_with("parcel is invalid"), "{told}");
+        let error = world.rejection(with(name, role, 9));
+        assert!(error.starts_with("parcel is invalid"), "{error}");
     }
     assert_eq!(
-        world.refusal(with("join-1", "node", 4_097)),
+        world.rejection(with("join-1", "node", 4_097)),
         "bytes of a parcel would exceed its limit of 4096"
     );
-    assert!(world.ask(with("join-1", "node", 4_096)).is_ok());
+    assert!(world.execute(with("join-1", "node", 4_096)).is_ok());
 }

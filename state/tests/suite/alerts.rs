@@ -2,16 +2,16 @@
 
 use proptest::prelude::*;
 
-use covey_state::alerting::{AlertBook, AlertCommand, AlertRule, RAISED_MAX, Urgency, Watch};
+use covey_state::alerting::{AlertRuleState, AlertCommand, AlertRule, ACTIVE_ALERTS_MAX, Urgency, AlertSignal};
 use covey_state::window::MINUTE;
 use covey_state::{Command, Key, Record, Timestamp};
 
-use crate::suite::world::World;
+use crate::suite::world::TestGroup;
 
 fn rule() -> AlertRule {
     AlertRule {
         name: "slow".to_owned(),
-        watch: Watch::Latency,
+        watch: AlertSignal::Latency,
         of: "fraud*".to_owned(),
         limit: 0.05,
         lasts_micros: 0,
@@ -54,25 +54,25 @@ pub(crate) fn changes() -> impl Strategy<Value = Command> {
     ]
 }
 
-fn book(world: &World) -> AlertBook {
+fn rule_state(world: &TestGroup) -> AlertRuleState {
     match world.get(&Key::AlertRule("slow".to_owned())) {
-        Some(Record::AlertRule(book)) => book,
+        Some(Record::AlertRule(state)) => state,
         other => panic!("{other:?}"),
     }
 }
 
 /// The ids of all alerts.
-fn ids(world: &World) -> Vec<String> {
-    let book = book(world);
-    let raised = book.raised.iter();
+fn ids(world: &TestGroup) -> Vec<String> {
+    let state = rule_state(world);
+    let raised = state.raised.iter();
     raised
-        .map(|(subject, raised)| book.id_of(subject, raised))
+        .map(|(subject, raised)| state.id_of(subject, raised))
         .collect()
 }
 
 #[test]
-fn an_alert_keeps_its_id_until_it_is_forgotten_and_gets_another_one_then() {
-    let mut world = World::after([put(rule()), raise("fraud"), raise("fraud")]);
+fn alert_keeps_its_id_until_deleted_and_then_gets_a_new_one() {
+    let mut world = TestGroup::after([put(rule()), raise("fraud"), raise("fraud")]);
     let first = ids(&world);
     assert_eq!(first.len(), 1);
     for command in [
@@ -81,7 +81,7 @@ fn an_alert_keeps_its_id_until_it_is_forgotten_and_gets_another_one_then() {
         raise("fraud"),
         forget("fraud"),
     ] {
-        world.ask(command).unwrap();
+        world.execute(command).unwrap();
         assert_eq!(
             ids(&world),
             first,
@@ -89,32 +89,32 @@ fn an_alert_keeps_its_id_until_it_is_forgotten_and_gets_another_one_then() {
         );
     }
     for command in [end("fraud"), forget("fraud")] {
-        world.ask(command).unwrap();
+        world.execute(command).unwrap();
     }
     assert_eq!(ids(&world), Vec::<String>::new());
-    world.ask(raise("fraud")).unwrap();
+    world.execute(raise("fraud")).unwrap();
     assert_ne!(ids(&world), first);
 }
 
 #[test]
-fn a_silence_and_the_alerts_outlast_a_change_of_the_rule() {
+fn silence_and_alerts_survive_a_rule_update() {
     let until = Timestamp::from_micros(7);
     let silence = Command::Alert(AlertCommand::Silence("slow".to_owned(), until));
     let changed = AlertRule {
         urgency: Urgency::Warning,
         ..rule()
     };
-    let world = World::after([put(rule()), raise("fraud"), silence, put(changed.clone())]);
-    let book = book(&world);
+    let world = TestGroup::after([put(rule()), raise("fraud"), silence, put(changed.clone())]);
+    let state = rule_state(&world);
     assert_eq!(
-        (book.rule, book.silent_until, book.raised.len()),
+        (state.rule, state.silent_until, state.raised.len()),
         (changed, until, 1)
     );
 }
 
 #[test]
-fn bad_rules_and_too_many_alerts_are_refused_by_field_and_value() {
-    let mut world = World::after([put(rule())]);
+fn invalid_rules_and_excess_alerts_are_rejected_with_field_and_value() {
+    let mut world = TestGroup::after([put(rule())]);
     for (rule, part) in [
         (
             AlertRule {
@@ -145,27 +145,27 @@ fn bad_rules_and_too_many_alerts_are_refused_by_field_and_value() {
             "`No`",
         ),
     ] {
-        let refused = world.refusal(put(rule));
-        assert!(refused.contains(part), "{refused}");
+        let error = world.rejection(put(rule));
+        assert!(error.contains(part), "{error}");
     }
-    for number in 0..RAISED_MAX {
-        world.ask(raise(&number.to_string())).unwrap();
+    for number in 0..ACTIVE_ALERTS_MAX {
+        world.execute(raise(&number.to_string())).unwrap();
     }
-    assert!(world.refusal(raise("one more")).contains("alerts of one rule"));
+    assert!(world.rejection(raise("one more")).contains("alerts of one rule"));
     let unknown = Command::Alert(AlertCommand::Remove("fast".to_owned()));
     assert!(
         world
-            .refusal(unknown)
+            .rejection(unknown)
             .contains("alert rule `fast` does not exist")
     );
 }
 
 #[test]
-fn a_rule_is_about_names_as_it_says() {
-    let about = |of: &str, name: &str| {
+fn rule_matches_names_by_its_pattern() {
+    let applies = |of: &str, name: &str| {
         let of = of.to_owned();
-        AlertRule { of, ..rule() }.is_about(name)
+        AlertRule { of, ..rule() }.applies_to(name)
     };
-    assert!(about("", "any") && about("fraud", "fraud") && about("fraud*", "fraud-2"));
-    assert!(!about("fraud", "fraud-2") && !about("fraud*", "risk"));
+    assert!(applies("", "any") && applies("fraud", "fraud") && applies("fraud*", "fraud-2"));
+    assert!(!applies("fraud", "fraud-2") && !applies("fraud*", "risk"));
 }

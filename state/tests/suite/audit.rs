@@ -1,31 +1,31 @@
 //! The audit log: contents, tamper detection and retention.
 
 use covey_state::access::{Action, Method, Object, ObjectKind};
-use covey_state::audit::{AuditRecord, COUNTED_MICROS, Checked, Outcome, SealedRecord, verify};
+use covey_state::audit::{AuditRecord, AGGREGATION_WINDOW_MICROS, AuditIntegrity, Outcome, SealedRecord, verify};
 use covey_state::invariants::violations;
 use covey_state::window::DAY;
 use covey_state::{Change, Command, Digest, Key, Record, Request, Timestamp};
 
 use crate::suite::generated::access::{observed, origin};
 use crate::suite::samples;
-use crate::suite::world::{START, World};
+use crate::suite::world::{START, TestGroup};
 
 /// Applies an audited command.
-fn tell(world: &mut World, at: Timestamp, command: Command) {
+fn apply_audited(world: &mut TestGroup, at: Timestamp, command: Command) {
     let request = Request {
         at,
         origin: Some(origin(2)),
         ..world.request(command)
     };
     world
-        .carry_out(&request)
+        .apply(&request)
         .outcome
         .expect("the scenario has no rejections");
     let found = violations(&world.map);
     assert!(found.is_empty(), "{found:?}");
 }
 
-fn trail(world: &World) -> Vec<(u64, SealedRecord)> {
+fn audit_records(world: &TestGroup) -> Vec<(u64, SealedRecord)> {
     let entries = world
         .map
         .entries()
@@ -37,22 +37,22 @@ fn trail(world: &World) -> Vec<(u64, SealedRecord)> {
 }
 
 /// A model with four versions, each change with its record.
-fn story() -> World {
-    let mut world = World::default();
-    tell(&mut world, START, samples::create_model());
+fn audited_model() -> TestGroup {
+    let mut world = TestGroup::default();
+    apply_audited(&mut world, START, samples::create_model());
     for _ in 0..4 {
-        tell(&mut world, START, samples::create_version());
+        apply_audited(&mut world, START, samples::create_version());
     }
     world
 }
 
 #[test]
 fn a_change_is_recorded_with_the_object_before_and_after_it() {
-    let mut world = story();
-    tell(&mut world, START, samples::set_alias(Some(1), None));
-    tell(&mut world, START, samples::set_alias(Some(2), None));
-    tell(&mut world, START, samples::set_alias(None, None));
-    let records = trail(&world);
+    let mut world = audited_model();
+    apply_audited(&mut world, START, samples::set_alias(Some(1), None));
+    apply_audited(&mut world, START, samples::set_alias(Some(2), None));
+    apply_audited(&mut world, START, samples::set_alias(None, None));
+    let records = audit_records(&world);
     let alias: Vec<AuditRecord> = records
         .into_iter()
         .skip(5)
@@ -64,48 +64,48 @@ fn a_change_is_recorded_with_the_object_before_and_after_it() {
     assert_eq!((first.before, last.after), (None, None));
     assert!(first.after.is_some() && first.after == second.before && second.after == last.before);
     assert_ne!(first.after, second.after);
-    let said = (
+    let fields = (
         first.by.as_str(),
         first.method,
         first.source.as_str(),
         first.action,
     );
-    assert_eq!(said, ("ada", Method::Certificate, "10.0.0.9", Action::Alter));
+    assert_eq!(fields, ("ada", Method::Certificate, "10.0.0.9", Action::Alter));
     assert_eq!(first.object, Object::named(ObjectKind::Model, "fraud"));
 }
 
 #[test]
-fn a_request_that_is_refused_or_repeated_or_has_no_origin_leaves_no_record() {
-    let mut world = story();
-    let told = |world: &mut World, command: Command| {
+fn rejected_duplicate_and_unaudited_requests_leave_no_record() {
+    let mut world = audited_model();
+    let apply_twice = |world: &mut TestGroup, command: Command| {
         let request = Request {
             origin: Some(origin(2)),
             ..world.request(command)
         };
-        let first = world.carry_out(&request).outcome;
-        assert_eq!(world.carry_out(&request).outcome, first);
-        (first.is_ok(), trail(world).len())
+        let first = world.apply(&request).outcome;
+        assert_eq!(world.apply(&request).outcome, first);
+        (first.is_ok(), audit_records(world).len())
     };
-    assert_eq!(told(&mut world, samples::create_model()), (false, 5));
-    assert_eq!(told(&mut world, samples::create_version()), (true, 6));
-    world.ask(samples::create_version()).expect("the model exists");
-    assert_eq!(trail(&world).len(), 6);
+    assert_eq!(apply_twice(&mut world, samples::create_model()), (false, 5));
+    assert_eq!(apply_twice(&mut world, samples::create_version()), (true, 6));
+    world.execute(samples::create_version()).expect("the model exists");
+    assert_eq!(audit_records(&world).len(), 6);
 }
 
 #[test]
-fn the_first_record_that_was_changed_or_is_missing_is_named() {
-    let world = story();
+fn verification_reports_the_first_modified_or_missing_record() {
+    let world = audited_model();
     let checked = |change: Change| {
         let mut map = world.map.clone();
         map.apply(change);
         verify(&map).expect("in-memory reads cannot fail").1
     };
     let broken = |checked| match checked {
-        Checked::Broken { number, .. } => Some(number),
-        Checked::Whole => None,
+        AuditIntegrity::Broken { number, .. } => Some(number),
+        AuditIntegrity::Intact => None,
     };
     assert_eq!(broken(verify(&world.map).expect("in-memory reads cannot fail").1), None);
-    for (number, sealed) in trail(&world) {
+    for (number, sealed) in audit_records(&world) {
         let key = || Key::Audit(number);
         let mut renamed = sealed.clone();
         renamed.record.by = "bob".to_owned();
@@ -115,28 +115,28 @@ fn the_first_record_that_was_changed_or_is_missing_is_named() {
         assert_eq!(broken(checked(Change::Put(key(), resealed.into()))), Some(number));
         assert_eq!(broken(checked(Change::Delete(key()))), Some(number));
     }
-    let mut more = trail(&world)[0].1.clone();
+    let mut more = audit_records(&world)[0].1.clone();
     more.record.by = "bob".to_owned();
     assert_eq!(broken(checked(Change::Put(Key::Audit(6), more.into()))), Some(6));
 }
 
 #[test]
-fn pushes_reads_and_denials_are_counted_and_get_one_record_afterwards() {
-    let mut world = World::after(samples::catalog());
+fn pushes_reads_and_denials_are_aggregated_into_one_record() {
+    let mut world = TestGroup::after(samples::catalog());
     let push = |seconds| samples::push(vec![samples::payment("c1", seconds, 1.0)]);
-    let soon = START.floor_to(COUNTED_MICROS).plus_micros(COUNTED_MICROS);
+    let soon = START.floor_to(AGGREGATION_WINDOW_MICROS).plus_micros(AGGREGATION_WINDOW_MICROS);
     for seconds in 0..3 {
-        tell(&mut world, soon, push(seconds));
+        apply_audited(&mut world, soon, push(seconds));
     }
-    let seen = vec![
+    let observations = vec![
         observed("bob", Outcome::Denied, 2),
         observed("bob", Outcome::Done, 1),
         observed("bob", Outcome::Denied, 5),
     ];
-    world.ask(Command::Observe(seen)).expect("it is well formed");
-    assert_eq!(trail(&world), Vec::new());
-    tell(&mut world, soon.plus_micros(COUNTED_MICROS), push(4));
-    let mut counted: Vec<_> = trail(&world)
+    world.execute(Command::Observe(observations)).expect("it is well formed");
+    assert_eq!(audit_records(&world), Vec::new());
+    apply_audited(&mut world, soon.plus_micros(AGGREGATION_WINDOW_MICROS), push(4));
+    let mut counted: Vec<_> = audit_records(&world)
         .into_iter()
         .map(|(_, sealed)| {
             (
@@ -147,54 +147,54 @@ fn pushes_reads_and_denials_are_counted_and_get_one_record_afterwards() {
         })
         .collect();
     counted.sort();
-    let wanted = [("ada", true, 3), ("bob", false, 7), ("bob", true, 1)];
+    let expected = [("ada", true, 3), ("bob", false, 7), ("bob", true, 1)];
     assert_eq!(
         counted,
-        wanted.map(|(by, done, times)| (by.to_owned(), done, times))
+        expected.map(|(by, done, times)| (by.to_owned(), done, times))
     );
 }
 
 #[test]
-fn records_go_by_days_after_their_time_and_the_rest_can_still_be_checked() {
-    let mut world = story();
+fn records_expire_by_day_and_the_rest_still_verify() {
+    let mut world = audited_model();
     for day in 1..6 {
-        tell(
+        apply_audited(
             &mut world,
             START.plus_micros(day * DAY),
             samples::create_version(),
         );
     }
-    let records = trail(&world);
+    let records = audit_records(&world);
     let oldest = &records[0];
     assert!(
         oldest.0 > 5,
         "days beyond the two-day retention are deleted: {}",
         oldest.0
     );
-    let kept = START.plus_micros(5 * DAY - 2 * DAY);
+    let cutoff = START.plus_micros(5 * DAY - 2 * DAY);
     assert!(
-        records.iter().any(|(_, sealed)| sealed.record.at == kept),
+        records.iter().any(|(_, sealed)| sealed.record.at == cutoff),
         "two days are kept"
     );
-    let (book, checked) = verify(&world.map).expect("in-memory reads cannot fail");
-    assert_eq!((book.first, book.next, checked), (oldest.0, 11, Checked::Whole));
+    let (bounds, checked) = verify(&world.map).expect("in-memory reads cannot fail");
+    assert_eq!((bounds.first, bounds.next, checked), (oldest.0, 11, AuditIntegrity::Intact));
 }
 
 #[test]
-fn what_cannot_be_written_on_one_line_is_refused() {
-    let mut world = World::default();
+fn invalid_observations_are_rejected() {
+    let mut world = TestGroup::default();
     let mut long = observed("ada", Outcome::Denied, 1);
     long.origin.object = Object::named(ObjectKind::Model, "x".repeat(256));
-    let told = world.refusal(Command::Observe(vec![observed("ada", Outcome::Done, 1), long]));
+    let error = world.rejection(Command::Observe(vec![observed("ada", Outcome::Done, 1), long]));
     assert!(
-        told.starts_with("observations[1].object.name is invalid"),
-        "{told}"
+        error.starts_with("observations[1].object.name is invalid"),
+        "{error}"
     );
-    let told = world.refusal(Command::Observe(vec![observed("a\nb", Outcome::Done, 1)]));
-    assert!(told.contains("`a\\nb`"), "{told}");
-    let told = world.refusal(Command::Observe(vec![observed("ada", Outcome::Done, 0)]));
-    assert!(told.starts_with("observations[0].times is invalid"), "{told}");
+    let error = world.rejection(Command::Observe(vec![observed("a\nb", Outcome::Done, 1)]));
+    assert!(error.contains("`a\\nb`"), "{error}");
+    let error = world.rejection(Command::Observe(vec![observed("ada", Outcome::Done, 0)]));
+    assert!(error.starts_with("observations[0].times is invalid"), "{error}");
     let many = vec![observed("ada", Outcome::Done, 1); 1_001];
-    let told = world.refusal(Command::Observe(many));
-    assert_eq!(told, "observations in one entry would exceed its limit of 1000");
+    let error = world.rejection(Command::Observe(many));
+    assert_eq!(error, "observations in one entry would exceed its limit of 1000");
 }

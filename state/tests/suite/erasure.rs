@@ -2,32 +2,32 @@
 
 use std::collections::BTreeSet;
 
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{Erasure, ServedPlace, files};
+use covey_state::erasure::{Erasure, PredictionLogPosition, files};
 use covey_state::id::NodeId;
 use covey_state::invariants::violations;
 use covey_state::monitor::FlushSource;
-use covey_state::served::{RECORD_KEPT_MICROS, ServedBatch};
+use covey_state::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch};
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Timestamp, Value};
 
-use crate::suite::world::{START, World, is_envelope};
-use crate::suite::{samples, served};
+use crate::suite::world::{START, TestGroup, is_envelope};
+use crate::suite::{samples, prediction_log};
 
 fn deployment() -> String {
     "fraud-live".to_owned()
 }
 
 /// The stored keys, excluding request bookkeeping.
-fn held(world: &World) -> BTreeSet<Key> {
+fn stored_keys(world: &TestGroup) -> BTreeSet<Key> {
     let keys = world.map.entries().map(|(key, _)| key.clone());
     keys.filter(|key| !is_envelope(key)).collect()
 }
 
-fn erase(world: &mut World, erasure: Erasure) -> u64 {
-    match world.ask(Command::Erase(erasure)) {
-        Ok(Answer::Number(erased)) => {
+fn erase(world: &mut TestGroup, erasure: Erasure) -> u64 {
+    match world.execute(Command::Erase(erasure)) {
+        Ok(CommandOutput::Number(erased)) => {
             assert_eq!(violations(&world.map), []);
             let Some(Record::Clock(clock)) = world.get(&Key::Clock) else {
                 panic!("the group has no clock");
@@ -42,7 +42,7 @@ fn erase(world: &mut World, erasure: Erasure) -> u64 {
     }
 }
 
-fn of(card: &str) -> Erasure {
+fn rows_erasure(card: &str) -> Erasure {
     Erasure::Rows {
         view: samples::VIEW,
         entity: EntityKey::text(card),
@@ -50,40 +50,40 @@ fn of(card: &str) -> Erasure {
 }
 
 #[test]
-fn a_view_holds_nothing_of_an_erased_entity_and_all_of_the_others() {
+fn erasure_removes_one_entity_and_preserves_the_others() {
     let payments = |card: &str| {
         (0..40)
             .map(|hour| samples::payment(card, -3_600 * hour, 5.0))
             .collect()
     };
-    let mut expected = World::after(samples::catalog());
+    let mut expected = TestGroup::after(samples::catalog());
     let mut world = expected.clone();
     for world in [&mut expected, &mut world] {
         // Its neighbors in key order.
-        world.ask(samples::push(payments("c1"))).expect("the push succeeds");
-        world.ask(samples::push(payments("c3"))).expect("the push succeeds");
+        world.execute(samples::push(payments("c1"))).expect("the push succeeds");
+        world.execute(samples::push(payments("c3"))).expect("the push succeeds");
     }
-    world.ask(samples::push(payments("c2"))).expect("the push succeeds");
+    world.execute(samples::push(payments("c2"))).expect("the push succeeds");
     assert!(
-        held(&world).len() > held(&expected).len() + 80,
+        stored_keys(&world).len() > stored_keys(&expected).len() + 80,
         "history and tiles"
     );
-    assert_eq!(erase(&mut world, of("c2")), 1);
-    assert_eq!(held(&world), held(&expected));
-    assert_eq!(erase(&mut world, of("c2")), 0, "erasure is idempotent");
+    assert_eq!(erase(&mut world, rows_erasure("c2")), 1);
+    assert_eq!(stored_keys(&world), stored_keys(&expected));
+    assert_eq!(erase(&mut world, rows_erasure("c2")), 0, "erasure is idempotent");
     world
-        .ask(samples::push(payments("c2")))
+        .execute(samples::push(payments("c2")))
         .expect("an erased entity can be pushed again");
     assert_eq!(violations(&world.map), []);
 }
 
 #[test]
-fn only_the_refused_rows_that_are_named_go() {
-    let mut world = World::after(samples::catalog());
+fn only_the_listed_dead_letters_are_erased() {
+    let mut world = TestGroup::after(samples::catalog());
     let mut bad = samples::payment("c1", 0, 1.0);
     bad.values[0] = Value::Null;
     world
-        .ask(samples::push(vec![bad.clone(), bad]))
+        .execute(samples::push(vec![bad.clone(), bad]))
         .expect("the push succeeds");
     let index = world.index;
     let letters = Erasure::DeadLetters {
@@ -91,15 +91,15 @@ fn only_the_refused_rows_that_are_named_go() {
         letters: [(index, 1), (index, 7)].into(),
     };
     assert_eq!(erase(&mut world, letters), 1);
-    let left: Vec<_> = held(&world)
+    let remaining: Vec<_> = stored_keys(&world)
         .into_iter()
         .filter(|key| matches!(key, Key::DeadLetter(..)))
         .collect();
-    assert_eq!(left, [Key::DeadLetter(samples::VIEW, index, 0)]);
+    assert_eq!(remaining, [Key::DeadLetter(samples::VIEW, index, 0)]);
 }
 
 #[test]
-fn predictions_go_with_their_labels_and_the_others_of_their_flush_stay() {
+fn erasing_predictions_and_labels_preserves_the_rest_of_the_flush() {
     let flush = Command::FlushDrift {
         deployment: deployment(),
         source: FlushSource {
@@ -110,8 +110,8 @@ fn predictions_go_with_their_labels_and_the_others_of_their_flush_stay() {
         windows: Vec::new(),
         predictions: Vec::new(),
         served: Some(ServedBatch {
-            kept_micros: RECORD_KEPT_MICROS,
-            rows: vec![served::rows(0..3, START)],
+            kept_micros: PREDICTION_LOG_RETENTION_MICROS,
+            rows: vec![prediction_log::rows(0..3, START)],
         }),
     };
     let label = |id: &str| Command::RecordLabels {
@@ -119,15 +119,15 @@ fn predictions_go_with_their_labels_and_the_others_of_their_flush_stay() {
         window_micros: HOUR,
         labels: vec![(id.to_owned(), 1.0)],
     };
-    let mut world = World::after([flush]);
-    let place = ServedPlace {
+    let mut world = TestGroup::after([flush]);
+    let place = PredictionLogPosition {
         deployment: deployment(),
         day: START.floor_to(DAY),
         index: world.index,
         ordinal: 0,
     };
-    world.ask(label("q0")).expect("it is joined");
-    world.ask(label("q1")).expect("it is joined");
+    world.execute(label("q0")).expect("it is joined");
+    world.execute(label("q1")).expect("it is joined");
     let window = START.floor_to(HOUR);
     let outcomes = Erasure::Outcomes {
         deployment: deployment(),
@@ -142,23 +142,23 @@ fn predictions_go_with_their_labels_and_the_others_of_their_flush_stay() {
     assert_eq!(predictions(&["q1", "q9"]), 1);
     assert_eq!(predictions(&["q1"]), 0);
     assert_eq!(predictions(&["q0", "q2"]), 2);
-    let left: Vec<_> = held(&world)
+    let remaining: Vec<_> = stored_keys(&world)
         .into_iter()
         .filter(|key| !matches!(key, Key::DriftFlush(..)))
         .collect();
     let outcome = Key::Outcome(deployment(), window, "q0".to_owned());
-    assert_eq!(left, [outcome, Key::DriftBook(deployment())]);
+    assert_eq!(remaining, [outcome, Key::DriftBook(deployment())]);
 }
 
 #[test]
-fn an_erased_training_set_keeps_its_number_and_says_when_it_went() {
-    let mut world = World::after([Command::PutDataset(samples::dataset())]);
+fn erased_training_set_keeps_its_version_and_records_the_time() {
+    let mut world = TestGroup::after([Command::PutDataset(samples::dataset())]);
     let erasure = Erasure::Dataset {
         name: "fraud-set".to_owned(),
         version: 1,
     };
     assert_eq!(erase(&mut world, erasure.clone()), 1);
-    let erased_at = |world: &World| match world.get(&Key::Dataset("fraud-set".to_owned(), 1)) {
+    let erased_at = |world: &TestGroup| match world.get(&Key::Dataset("fraud-set".to_owned(), 1)) {
         Some(Record::Dataset(manifest)) => manifest.erased_at,
         other => panic!("{other:?}"),
     };
@@ -167,88 +167,88 @@ fn an_erased_training_set_keeps_its_number_and_says_when_it_went() {
     assert_eq!(erase(&mut world, erasure), 0);
     assert_eq!(erased_at(&world), first);
     assert_eq!(
-        world.ask(Command::PutDataset(samples::dataset())),
-        Ok(Answer::Number(2))
+        world.execute(Command::PutDataset(samples::dataset())),
+        Ok(CommandOutput::Number(2))
     );
 }
 
 #[test]
-fn a_batch_prediction_lets_go_of_its_files_when_it_has_ended_and_a_training_has_none() {
+fn only_finished_batch_predictions_can_have_their_files_erased() {
     let submit = Command::SubmitJob {
         id: "scores".to_owned(),
         spec: samples::batch_job(),
     };
     let registry = [samples::create_model(), samples::create_version(), submit];
-    let mut world = World::after(samples::catalog().into_iter().chain(registry));
-    world.ask(samples::submit_job()).expect("a training");
+    let mut world = TestGroup::after(samples::catalog().into_iter().chain(registry));
+    world.execute(samples::submit_job()).expect("a training");
     let erasure = |id: &str| Erasure::Job { id: id.to_owned() };
-    let refusal = world.refusal(Command::Erase(erasure("scores")));
-    assert!(refusal.contains("at work"), "{refusal}");
-    let refusal = world.refusal(Command::Erase(erasure("job-1")));
-    assert!(refusal.contains("is a training"), "{refusal}");
+    let error = world.rejection(Command::Erase(erasure("scores")));
+    assert!(error.contains("at work"), "{error}");
+    let error = world.rejection(Command::Erase(erasure("job-1")));
+    assert!(error.contains("is a training"), "{error}");
     let id = "scores".to_owned();
-    world.ask(Command::CancelJob { id }).expect("it can be cancelled");
-    let named = |world: &World| {
+    world.execute(Command::CancelJob { id }).expect("it can be cancelled");
+    let referenced = |world: &TestGroup| {
         let record = world.get(&Key::Job("scores".to_owned())).expect("it stays");
-        files::named_by(&record).len()
+        files::referenced_by(&record).len()
     };
-    assert_eq!(named(&world), 1);
+    assert_eq!(referenced(&world), 1);
     assert_eq!(erase(&mut world, erasure("scores")), 1);
-    assert_eq!(named(&world), 0);
+    assert_eq!(referenced(&world), 0);
     assert_eq!(erase(&mut world, erasure("scores")), 0, "erasure is idempotent");
 }
 
 #[test]
-fn what_does_not_exist_and_too_many_traces_are_refused() {
-    let mut world = World::default();
-    let refusal = world.refusal(Command::Erase(of("c1")));
-    assert_eq!(refusal, format!("view `{}` does not exist", samples::VIEW));
-    let refusal = world.refusal(Command::Erase(Erasure::Dataset {
+fn missing_targets_and_oversized_erasures_are_rejected() {
+    let mut world = TestGroup::default();
+    let error = world.rejection(Command::Erase(rows_erasure("c1")));
+    assert_eq!(error, format!("view `{}` does not exist", samples::VIEW));
+    let error = world.rejection(Command::Erase(Erasure::Dataset {
         name: "fraud-set".to_owned(),
         version: 4,
     }));
-    assert_eq!(refusal, "dataset `fraud-set version 4` does not exist");
+    assert_eq!(error, "dataset `fraud-set version 4` does not exist");
     let outcomes = (0..=10_000).map(|at| (Timestamp::from_micros(at), "q".to_owned()));
-    let refusal = world.refusal(Command::Erase(Erasure::Outcomes {
+    let error = world.rejection(Command::Erase(Erasure::Outcomes {
         deployment: deployment(),
         outcomes: outcomes.collect(),
     }));
     assert_eq!(
-        refusal,
+        error,
         "outcomes that are erased at once would exceed its limit of 10000"
     );
 }
 
 #[test]
-fn every_record_that_names_a_file_is_found_by_a_scan_for_such_records() {
+fn file_scan_finds_every_record_that_references_a_file() {
     let submit = Command::SubmitJob {
         id: "scores".to_owned(),
         spec: samples::batch_job(),
     };
     let registry = [samples::create_model(), samples::create_version(), submit];
-    let mut world = World::after(samples::catalog().into_iter().chain(registry));
-    world.ask(Command::PutDataset(samples::dataset())).unwrap();
-    let named = |world: &World| {
-        let mut named = BTreeSet::new();
+    let mut world = TestGroup::after(samples::catalog().into_iter().chain(registry));
+    world.execute(Command::PutDataset(samples::dataset())).unwrap();
+    let referenced = |world: &TestGroup| {
+        let mut referenced = BTreeSet::new();
         for (key, record) in world.map.entries() {
-            let found = files::named_by(record);
-            let is_found = files::places()
+            let found = files::referenced_by(record);
+            let is_found = files::scan_start_keys()
                 .iter()
                 .any(|place| std::mem::discriminant(place) == std::mem::discriminant(key));
             assert!(found.is_empty() || is_found, "{key:?} is not scanned");
-            named.extend(found.into_iter().map(|file| file.name.clone()));
+            referenced.extend(found.into_iter().map(|file| file.name.clone()));
         }
-        named
+        referenced
     };
     let all = ["model.json", "part.parquet", "payments.parquet"].map(str::to_owned);
-    assert_eq!(named(&world), all.into());
+    assert_eq!(referenced(&world), all.into());
     let erasure = Erasure::Dataset {
         name: "fraud-set".to_owned(),
         version: 1,
     };
     erase(&mut world, erasure);
     assert!(
-        !named(&world).contains("part.parquet"),
+        !referenced(&world).contains("part.parquet"),
         "an erased manifest does not keep its file alive"
     );
 }

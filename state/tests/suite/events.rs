@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::catalog::{Column, FeatureView};
 use covey_state::entity::EntityKey;
 use covey_state::invariants::violations;
-use covey_state::read::{AsOf, Moment, WindowPlan, Windows, latest_row};
+use covey_state::read::{AsOf, ReadTime, WindowPlan, Windows, latest_row};
 use covey_state::row::IncomingRow;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
 use covey_state::{Command, DataType, Timestamp, Value};
 
 use crate::suite::samples;
-use crate::suite::world::{START, World};
+use crate::suite::world::{START, TestGroup};
 
 const FUNCTIONS: [Function; 8] = [
     Function::Count,
@@ -62,7 +62,7 @@ fn view() -> FeatureView {
 
 /// A report of an event.
 #[derive(Debug, Clone)]
-struct Telling {
+struct EventReport {
     payment: i64,
     /// Microseconds before the start.
     ago: i64,
@@ -72,7 +72,7 @@ struct Telling {
     deleted: bool,
 }
 
-fn telling() -> impl Strategy<Value = Telling> {
+fn event_report() -> impl Strategy<Value = EventReport> {
     let ago = prop::sample::select(vec![
         0,
         1,
@@ -85,7 +85,7 @@ fn telling() -> impl Strategy<Value = Telling> {
     ]);
     let late = prop::option::of(prop::sample::select(vec![1, MINUTE, 3 * HOUR, 2 * DAY]));
     (0i64..4, ago, late, 1i64..4, prop::bool::weighted(0.2)).prop_map(
-        |(payment, ago, late, amount, deleted)| Telling {
+        |(payment, ago, late, amount, deleted)| EventReport {
             payment,
             ago,
             late,
@@ -100,86 +100,86 @@ fn telling() -> impl Strategy<Value = Telling> {
 struct Version {
     event_time: Timestamp,
     created_time: Timestamp,
-    place: (u64, u32),
+    position: (u64, u32),
     amount: i64,
     deleted: bool,
 }
 
 /// All versions by payment, in the order in which they arrived.
 #[derive(Default)]
-struct Account(BTreeMap<i64, Vec<Version>>);
+struct ReferenceModel(BTreeMap<i64, Vec<Version>>);
 
-impl Account {
-    fn in_force(versions: &[Version]) -> Option<&Version> {
+impl ReferenceModel {
+    fn current(versions: &[Version]) -> Option<&Version> {
         versions
             .iter()
-            .max_by_key(|version| (version.created_time, version.place))
+            .max_by_key(|version| (version.created_time, version.position))
     }
 
-    fn tell(&mut self, telling: &Telling, row: &IncomingRow, place: (u64, u32)) -> bool {
-        let versions = self.0.entry(telling.payment).or_default();
+    fn apply(&mut self, report: &EventReport, row: &IncomingRow, position: (u64, u32)) -> bool {
+        let versions = self.0.entry(report.payment).or_default();
         let same_time =
-            |version: &Version| telling.late.is_none() || version.created_time == row.created_time;
-        let known = match telling.deleted {
-            true if telling.late.is_some() => versions
+            |version: &Version| report.late.is_none() || version.created_time == row.created_time;
+        let known = match report.deleted {
+            true if report.late.is_some() => versions
                 .iter()
                 .any(|version| version.deleted && same_time(version)),
-            true => Self::in_force(versions).is_some_and(|last| last.deleted),
+            true => Self::current(versions).is_some_and(|last| last.deleted),
             false => versions.iter().any(|version| {
                 !version.deleted
                     && version.event_time == row.event_time
-                    && version.amount == telling.amount
+                    && version.amount == report.amount
                     && same_time(version)
             }),
         };
         if known {
             return false;
         }
-        let last = Self::in_force(versions).map_or(Timestamp::MIN, |last| last.created_time);
+        let last = Self::current(versions).map_or(Timestamp::MIN, |last| last.created_time);
         versions.push(Version {
             event_time: row.event_time,
-            created_time: match telling.late {
+            created_time: match report.late {
                 Some(_) => row.created_time,
                 None => row.created_time.max(last),
             },
-            place,
-            amount: telling.amount,
-            deleted: telling.deleted,
+            position,
+            amount: report.amount,
+            deleted: report.deleted,
         });
         true
     }
 
     /// The versions that a read sees, the newest last.
     fn as_of(&self, at: Timestamp, through: Option<u64>) -> Vec<Version> {
-        let mut counting: Vec<Version> = Vec::new();
+        let mut visible: Vec<Version> = Vec::new();
         for versions in self.0.values() {
-            let knew = |version: &&Version| {
-                version.created_time < at && through.is_none_or(|through| version.place.0 <= through)
+            let is_visible = |version: &&Version| {
+                version.created_time < at && through.is_none_or(|through| version.position.0 <= through)
             };
-            let known: Vec<Version> = versions.iter().filter(knew).cloned().collect();
-            counting.extend(
-                Self::in_force(&known)
+            let known: Vec<Version> = versions.iter().filter(is_visible).cloned().collect();
+            visible.extend(
+                Self::current(&known)
                     .filter(|version| !version.deleted && version.event_time < at)
                     .cloned(),
             );
         }
-        counting.sort_by_key(|version| (version.event_time, version.created_time, version.place));
-        counting
+        visible.sort_by_key(|version| (version.event_time, version.created_time, version.position));
+        visible
     }
 }
 
-fn row(telling: &Telling) -> IncomingRow {
-    let event_time = START.plus_micros(-telling.ago);
+fn row(report: &EventReport) -> IncomingRow {
+    let event_time = START.plus_micros(-report.ago);
     IncomingRow {
         key: vec![Value::String("c1".to_owned())],
         event_time,
-        created_time: event_time.plus_micros(telling.late.unwrap_or(0)),
-        values: vec![Value::Int64(telling.payment), Value::Int64(telling.amount)],
+        created_time: event_time.plus_micros(report.late.unwrap_or(0)),
+        values: vec![Value::Int64(report.payment), Value::Int64(report.amount)],
     }
 }
 
-fn expected(counting: &[Version], function: Function, tail: Timestamp) -> Value {
-    let inside = counting.iter().filter(|version| version.event_time >= tail);
+fn expected(visible: &[Version], function: Function, tail: Timestamp) -> Value {
+    let inside = visible.iter().filter(|version| version.event_time >= tail);
     let amounts: Vec<f64> = inside.clone().map(|version| version.amount as f64).collect();
     let number = |number: Option<f64>| number.map_or(Value::Null, Value::Float64);
     match function {
@@ -202,8 +202,8 @@ fn expected(counting: &[Version], function: Function, tail: Timestamp) -> Value 
         Function::Quantile => {
             let mut sorted = amounts;
             sorted.sort_by(f64::total_cmp);
-            let place = sorted.len().div_ceil(2).checked_sub(1);
-            number(place.map(|place| sorted[place]))
+            let position = sorted.len().div_ceil(2).checked_sub(1);
+            number(position.map(|position| sorted[position]))
         }
         Function::Mean | Function::Stddev | Function::TopK | Function::LastN => {
             unreachable!("the view has no such window")
@@ -215,8 +215,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn an_event_counts_once_as_it_was_known_then(
-        tellings in prop::collection::vec(telling(), 1..25),
+    fn each_event_counts_once_in_the_version_known_at_read_time(
+        tellings in prop::collection::vec(event_report(), 1..25),
         per_command in 1usize..6,
         reads in prop::collection::vec((0i64..4 * DAY, prop::option::of(0u64..12)), 1..20),
     ) {
@@ -224,14 +224,14 @@ proptest! {
             FeatureView { future_tolerance_micros: 10 * DAY, ..view() },
             1,
         );
-        let mut world = World::after([Command::InstallSchema(installed.clone())]);
-        let mut account = Account::default();
+        let mut world = TestGroup::after([Command::InstallSchema(installed.clone())]);
+        let mut account = ReferenceModel::default();
         for part in tellings.chunks(per_command) {
             let index = world.index + 1;
             let rows: Vec<IncomingRow> = part.iter().map(row).collect();
             let mut present = 0;
             for (ordinal, (telling, row)) in (0..).zip(part.iter().zip(&rows)) {
-                present += u32::from(!account.tell(telling, row, (index, ordinal)));
+                present += u32::from(!account.apply(telling, row, (index, ordinal)));
             }
             let deleted = (0..).zip(part).filter(|(_, telling)| telling.deleted);
             let command = Command::PushRows {
@@ -243,7 +243,7 @@ proptest! {
                 deleted: deleted.map(|(ordinal, _)| ordinal).collect::<BTreeSet<u32>>(),
             };
             let accepted = u32::try_from(part.len()).unwrap_or(0) - present;
-            prop_assert_eq!(world.ask(command), Ok(Answer::Rows { accepted, refused: Vec::new(), present }));
+            prop_assert_eq!(world.execute(command), Ok(CommandOutput::Rows { accepted, refused: Vec::new(), present }));
             let violations = violations(&world.map);
             prop_assert!(violations.is_empty(), "{:?}", violations);
         }
@@ -254,14 +254,14 @@ proptest! {
         let mut readers: BTreeMap<Option<u64>, Windows<'_>> = BTreeMap::new();
         for (ahead, through) in reads {
             let at = START.plus_micros(ahead - 2 * DAY);
-            let as_of = AsOf { moment: Moment::Before(at), through };
+            let as_of = AsOf { read_time: ReadTime::Before(at), through };
             let counting = account.as_of(at, through);
             let found = latest_row(&world.map, &card, &installed, as_of).expect("in-memory reads cannot fail");
             let amount = found.map(|row| row.values[1].clone());
             prop_assert_eq!(amount, counting.last().map(|version| Value::Int64(version.amount)));
             let reader = readers.entry(through);
-            let reader = reader.or_insert_with(|| Windows::new(&world.map, &card, &plan, through).keeping());
-            let values = reader.at(&plan.cover(as_of.moment)).expect("in-memory reads cannot fail");
+            let reader = reader.or_insert_with(|| Windows::new(&world.map, &card, &plan, through).with_tile_cache());
+            let values = reader.at(&plan.cover(as_of.read_time)).expect("in-memory reads cannot fail");
             for (value, aggregate) in values.iter().zip(&installed.definition.aggregates) {
                 let expected = expected(&counting, aggregate.function, aggregate.span(at).tail);
                 prop_assert_eq!(value, &expected, "{} as of {:?}", aggregate.name(), as_of);

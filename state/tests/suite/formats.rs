@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use covey_state::answer::{decode_outcome, encode_outcome};
+use covey_state::output::{decode_outcome, encode_outcome};
 use covey_state::tracking::TrackingCommand;
 use covey_state::transformation::{Expression, Function};
 use covey_state::{ClusterVersion, Command, Record, Request, Value};
@@ -14,7 +14,7 @@ use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
 use crate::suite::generated;
-use crate::suite::world::World;
+use crate::suite::world::TestGroup;
 
 const FILE: &str = "tests/golden/formats.txt";
 
@@ -39,26 +39,26 @@ fn command_kind(command: &Command) -> String {
 }
 
 /// One value of each kind, in every format.
-fn written_now() -> Lines {
+fn current_encodings() -> Lines {
     let mut lines = Lines::new();
-    let mut keep = |what: &str, kind: String, format: &str, bytes: Vec<u8>| {
-        let place = [what, &kind, format].map(str::to_owned);
-        lines.entry(place).or_insert_with(|| hex::encode(bytes));
+    let mut keep = |category: &str, kind: String, format: &str, bytes: Vec<u8>| {
+        let key = [category, &kind, format].map(str::to_owned);
+        lines.entry(key).or_insert_with(|| hex::encode(bytes));
     };
     let mut runner = TestRunner::deterministic();
     for _ in 0..400 {
         let log = generated::log(80)
             .new_tree(&mut runner)
             .expect("logs can be generated");
-        let mut world = World::default();
+        let mut world = TestGroup::default();
         for request in &log.current() {
-            let outcome = world.carry_out(request).outcome;
+            let outcome = world.apply(request).outcome;
             for version in [ClusterVersion::V1, ClusterVersion::V2] {
                 let request = Request {
                     version,
                     ..request.clone()
                 };
-                let answered = match &outcome {
+                let outcome_kind = match &outcome {
                     Ok(answer) => kind(answer),
                     Err(rejection) => kind(rejection),
                 };
@@ -70,7 +70,7 @@ fn written_now() -> Lines {
                 );
                 keep(
                     "outcome",
-                    answered,
+                    outcome_kind,
                     &version.to_string(),
                     encode_outcome(&outcome, version),
                 );
@@ -92,17 +92,17 @@ fn written_now() -> Lines {
 
 fn parse(text: &str) -> Lines {
     let line = |line: &str| {
-        let [what, kind, format, bytes] = line.split(' ').collect::<Vec<_>>()[..] else {
+        let [category, kind, format, bytes] = line.split(' ').collect::<Vec<_>>()[..] else {
             panic!("`{line}` does not have four parts");
         };
-        ([what, kind, format].map(str::to_owned), bytes.to_owned())
+        ([category, kind, format].map(str::to_owned), bytes.to_owned())
     };
     text.lines().map(line).collect()
 }
 
 /// Decodes and re-encodes a value.
-fn again(what: &str, format: &str, bytes: &[u8]) -> Vec<u8> {
-    match (what, format) {
+fn reencode(category: &str, format: &str, bytes: &[u8]) -> Vec<u8> {
+    match (category, format) {
         ("entry", _) => Request::decode(bytes)
             .expect("old entries stay readable")
             .encode(),
@@ -126,27 +126,27 @@ fn again(what: &str, format: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_a_release_has_stored_is_read_and_means_the_same() {
+fn bytes_from_past_releases_round_trip() {
     // Tests may use the file system and the environment; the state machine under test does not.
-    #[allow(clippy::disallowed_methods)]
+    #[check_size(clippy::disallowed_methods)]
     let mut stored = parse(&std::fs::read_to_string(FILE).unwrap_or_default());
-    let now = written_now();
-    #[allow(clippy::disallowed_methods)]
+    let now = current_encodings();
+    #[check_size(clippy::disallowed_methods)]
     if std::env::var("UPDATE_GOLDEN").is_ok() {
-        for (place, bytes) in &now {
-            stored.entry(place.clone()).or_insert_with(|| bytes.clone());
+        for (key, bytes) in &now {
+            stored.entry(key.clone()).or_insert_with(|| bytes.clone());
         }
         let lines = stored
             .iter()
-            .map(|(place, bytes)| format!("{} {bytes}\n", place.join(" ")));
+            .map(|(key, bytes)| format!("{} {bytes}\n", key.join(" ")));
         std::fs::write(FILE, lines.collect::<String>()).expect("the golden directory can be written");
     }
-    for ([what, kind, format], written) in &stored {
+    for ([category, kind, format], written) in &stored {
         let bytes = hex::decode(written).expect("bytes are in hexadecimal digits");
-        let again = hex::encode(again(what, format, &bytes));
-        assert_eq!(again, *written, "{what} {kind}, format {format}");
+        let reencoded = hex::encode(reencode(category, format, &bytes));
+        assert_eq!(reencoded, *written, "{category} {kind}, format {format}");
     }
-    let missing: Vec<_> = now.keys().filter(|place| !stored.contains_key(*place)).collect();
+    let missing: Vec<_> = now.keys().filter(|key| !stored.contains_key(*key)).collect();
     assert!(missing.is_empty(), "no golden bytes for {missing:?}");
 }
 

@@ -18,13 +18,13 @@ use covey_state::monitor::{Alert, DriftReport, FeatureCounts, FlushSource, Logge
 use covey_state::namespace::Policy;
 use covey_state::registry::ProtectionStep;
 use covey_state::row::IncomingRow;
-use covey_state::served::ServedBatch;
+use covey_state::prediction_log::ServedBatch;
 use covey_state::topology::{NodeState, Placement};
 use covey_state::window::{DAY, Function, HOUR, MINUTE};
 use covey_state::{ClusterVersion, Command, Request, RequestId, Timestamp, Value};
 
 use crate::suite::world::START;
-use crate::suite::{samples, served};
+use crate::suite::{samples, prediction_log};
 
 /// The next entry of a log.
 #[derive(Debug, Clone)]
@@ -32,7 +32,7 @@ enum Entry {
     /// A new request: its command, how far its time is ahead or behind, and whether a producer numbers it.
     New(Box<Command>, i64, bool),
     /// A repeat of an earlier request.
-    Again(Index),
+    Retry(Index),
 }
 
 /// A log of up to `length` requests, with repeats.
@@ -41,7 +41,7 @@ pub(crate) fn log(length: usize) -> impl Strategy<Value = Vec<Request>> {
     let new = (command(), time, any::<bool>());
     let entry = prop_oneof![
         8 => new.prop_map(|(command, time, numbered)| Entry::New(Box::new(command), time, numbered)),
-        1 => any::<Index>().prop_map(Entry::Again),
+        1 => any::<Index>().prop_map(Entry::Retry),
     ];
     let entries = prop::collection::vec(entry, 1..length);
     (any::<bool>(), 0..length, entries).prop_map(|(prepared, raised, entries)| {
@@ -53,8 +53,8 @@ pub(crate) fn log(length: usize) -> impl Strategy<Value = Vec<Request>> {
             .map(|command| Entry::New(Box::new(command), 1, false));
         for entry in prelude.chain(entries) {
             let request = match entry {
-                Entry::Again(index) if !requests.is_empty() => index.get(&requests).clone(),
-                Entry::Again(_) => continue,
+                Entry::Retry(index) if !requests.is_empty() => index.get(&requests).clone(),
+                Entry::Retry(_) => continue,
                 Entry::New(command, time, numbered) => {
                     let at = clock.plus_micros(time);
                     clock = clock.max(at);
@@ -68,7 +68,7 @@ pub(crate) fn log(length: usize) -> impl Strategy<Value = Vec<Request>> {
                         id: id(requests.len(), numbered),
                         at,
                         by: "ada".to_owned(),
-                        command: known_at(version, *command),
+                        command: downgrade_to(version, *command),
                         version,
                         // Half of the requests are audited.
                         origin: (version >= ClusterVersion::V2 && requests.len().is_multiple_of(2))
@@ -83,7 +83,7 @@ pub(crate) fn log(length: usize) -> impl Strategy<Value = Vec<Request>> {
 }
 
 /// The command as a node proposes it at that cluster version, without fields that later versions added.
-fn known_at(version: ClusterVersion, mut command: Command) -> Command {
+fn downgrade_to(version: ClusterVersion, mut command: Command) -> Command {
     if version < ClusterVersion::V2 {
         match &mut command {
             Command::PushRows { copies, .. } => copies.clear(),
@@ -332,7 +332,7 @@ fn drift() -> impl Strategy<Value = Command> {
         }],
     });
     let served = prop::collection::btree_set(0u8..6, 0..4).prop_map(|ids| {
-        let rows = (!ids.is_empty()).then(|| served::rows(ids, START));
+        let rows = (!ids.is_empty()).then(|| prediction_log::rows(ids, START));
         rows.map(|rows| ServedBatch {
             kept_micros: DAY,
             rows: vec![rows],

@@ -22,23 +22,23 @@ use covey_state::{Change, Command, Value};
 
 use crate::suite::difference::differences;
 use crate::suite::samples;
-use crate::suite::world::{START, World, is_envelope};
+use crate::suite::world::{START, TestGroup, is_envelope};
 
 /// A scenario being recorded: its state and the trace so far.
 #[derive(Default)]
-struct Story {
-    world: World,
+struct Scenario {
+    world: TestGroup,
     trace: String,
     /// The requests' origin, if they are audited.
     origin: Option<Origin>,
 }
 
-impl Story {
+impl Scenario {
     /// Applies a command under a heading, and records the result.
-    fn tell(mut self, heading: &str, command: Command) -> Self {
+    fn step(mut self, heading: &str, command: Command) -> Self {
         let mut request = self.world.request(command);
         request.origin = self.origin.clone();
-        let decision = self.world.carry_out(&request);
+        let decision = self.world.apply(&request);
         let _ = writeln!(self.trace, "# {heading}");
         match decision.outcome {
             Ok(answer) => drop(writeln!(self.trace, "answer {answer:?}")),
@@ -62,21 +62,21 @@ impl Story {
     /// Applies commands without recording them.
     fn after(commands: impl IntoIterator<Item = Command>) -> Self {
         Self {
-            world: World::after(commands),
+            world: TestGroup::after(commands),
             ..Self::default()
         }
     }
 
     /// Compares the trace with the golden file with this name.
     #[track_caller]
-    fn ends_as(self, name: &str) {
+    fn assert_golden(self, name: &str) {
         let path = Path::new("tests/golden").join(format!("{name}.txt"));
         // Tests may use the file system and the environment; the state machine under test does not.
-        #[allow(clippy::disallowed_methods)]
+        #[check_size(clippy::disallowed_methods)]
         if std::env::var("UPDATE_GOLDEN").is_ok() {
             std::fs::write(&path, &self.trace).expect("the golden directory can be written");
         }
-        #[allow(clippy::disallowed_methods)]
+        #[check_size(clippy::disallowed_methods)]
         let golden = std::fs::read_to_string(&path).expect("the golden file exists");
         let differences = differences(&golden, &self.trace);
         assert!(
@@ -101,29 +101,29 @@ fn a_cluster_grows_and_a_node_leaves() {
         placement: placement(voters),
     };
     let state = |node, state| Command::SetNodeState(NodeId::new(node), state);
-    Story::default()
-        .tell("the first node makes the cluster", samples::init())
-        .tell("a second node joins", Command::RegisterNode(samples::node(2)))
-        .tell("a third node joins", Command::RegisterNode(samples::node(3)))
-        .tell("group 1 gets three voters", set(1, 1, &[1, 2, 3]))
-        .tell("a planner that was late is refused", set(1, 1, &[1]))
-        .tell(
+    Scenario::default()
+        .step("the first node makes the cluster", samples::init())
+        .step("a second node joins", Command::RegisterNode(samples::node(2)))
+        .step("a third node joins", Command::RegisterNode(samples::node(3)))
+        .step("group 1 gets three voters", set(1, 1, &[1, 2, 3]))
+        .step("a planner that was late is refused", set(1, 1, &[1]))
+        .step(
             "the third node cannot leave: three voters need three nodes",
             state(3, NodeState::Decommissioning),
         )
-        .tell("a fourth node joins", Command::RegisterNode(samples::node(4)))
-        .tell(
+        .step("a fourth node joins", Command::RegisterNode(samples::node(4)))
+        .step(
             "now the third node is to leave",
             state(3, NodeState::Decommissioning),
         )
-        .tell("it cannot go while it votes", state(3, NodeState::Removed))
-        .tell("group 1 falls back to one voter", set(1, 2, &[2]))
-        .tell("now it can go", state(3, NodeState::Removed))
-        .ends_as("cluster");
+        .step("it cannot go while it votes", state(3, NodeState::Removed))
+        .step("group 1 falls back to one voter", set(1, 2, &[2]))
+        .step("now it can go", state(3, NodeState::Removed))
+        .assert_golden("cluster");
 }
 
 #[test]
-fn a_namespace_gets_groups_of_its_own_and_a_home() {
+fn namespace_gets_its_own_groups_and_a_home_region() {
     let put = |policy, groups| Command::PutNamespace {
         name: "payments".to_owned(),
         policy,
@@ -140,37 +140,37 @@ fn a_namespace_gets_groups_of_its_own_and_a_home() {
         namespace: "payments".to_owned(),
         ..samples::card()
     };
-    Story::after([samples::init(), Command::RegisterNode(samples::node(2))])
-        .tell(
+    Scenario::after([samples::init(), Command::RegisterNode(samples::node(2))])
+        .step(
             "two zones are too few for a home that survives one",
             put(home(), Some(2)),
         )
-        .tell(
+        .step(
             "a third node joins, in the third zone",
             Command::RegisterNode(samples::node(3)),
         )
-        .tell("a namespace of two groups at home", put(home(), Some(2)))
-        .tell(
+        .step("a namespace of two groups at home", put(home(), Some(2)))
+        .step(
             "no entity lives in it before its groups are made",
             Command::PutEntity(entity()),
         )
-        .tell("one who is not to make a group cannot have made it", found(3, 2))
-        .tell("its first group is made", found(3, 1))
-        .tell("its maker may say so again", found(3, 1))
-        .tell("who was to make it before has not", found(3, 2))
-        .tell("its second group is made", found(4, 2))
-        .tell("now an entity may live in it", Command::PutEntity(entity()))
-        .tell(
+        .step("one who is not to make a group cannot have made it", found(3, 2))
+        .step("its first group is made", found(3, 1))
+        .step("its maker may say so again", found(3, 1))
+        .step("who was to make it before has not", found(3, 2))
+        .step("its second group is made", found(4, 2))
+        .step("now an entity may live in it", Command::PutEntity(entity()))
+        .step(
             "its view's rows live in the groups of the namespace",
             Command::PutView(samples::payments()),
         )
-        .tell("it lives there for ever", Command::PutEntity(samples::card()))
-        .tell(
+        .step("it lives there for ever", Command::PutEntity(samples::card()))
+        .step(
             "a zone that the home needs cannot leave",
             Command::SetNodeState(NodeId::new(3), NodeState::Decommissioning),
         )
-        .tell("the home can be given up", put(Policy::Anywhere, None))
-        .ends_as("namespace");
+        .step("the home can be given up", put(Policy::Anywhere, None))
+        .assert_golden("namespace");
 }
 
 #[test]
@@ -179,71 +179,71 @@ fn a_view_is_declared_installed_and_grows() {
     wider
         .aggregates
         .push(samples::aggregate("amount", Function::Max, 24 * HOUR));
-    Story::after([samples::init()])
-        .tell("the entity", Command::PutEntity(samples::card()))
-        .tell("the view", Command::PutView(samples::payments()))
-        .tell("the same view again", Command::PutView(samples::payments()))
-        .tell(
+    Scenario::after([samples::init()])
+        .step("the entity", Command::PutEntity(samples::card()))
+        .step("the view", Command::PutView(samples::payments()))
+        .step("the same view again", Command::PutView(samples::payments()))
+        .step(
             "a data group learns it",
             Command::InstallSchema(samples::installed(samples::payments(), 1)),
         )
-        .tell(
+        .step(
             "it is active",
             Command::ActivateView {
                 name: "payments".to_owned(),
                 schema_version: 1,
             },
         )
-        .tell("the service", Command::PutService(samples::service()))
-        .tell("another aggregate", Command::PutView(wider))
-        .tell(
+        .step("the service", Command::PutService(samples::service()))
+        .step("another aggregate", Command::PutView(wider))
+        .step(
             "the service goes",
             Command::Remove(Removable::Service, "fraud".to_owned()),
         )
-        .ends_as("catalog");
+        .assert_golden("catalog");
 }
 
 #[test]
-fn rows_arrive_late_twice_and_broken() {
+fn late_tied_and_invalid_rows_are_handled() {
     let install = Command::InstallSchema(samples::installed(samples::payments(), 1));
     let mut broken = samples::payment("c1", 0, 5.0);
     broken.values[0] = Value::Null;
-    Story::after([install])
-        .tell("a row", samples::push(vec![samples::payment("c1", 0, 5.0)]))
-        .tell(
+    Scenario::after([install])
+        .step("a row", samples::push(vec![samples::payment("c1", 0, 5.0)]))
+        .step(
             "a late row leaves the current one",
             samples::push(vec![samples::payment("c1", -90, 2.5)]),
         )
-        .tell(
+        .step(
             "two rows of one moment in one push: the later one wins",
             samples::push(vec![
                 samples::payment("c1", 1, 1.0),
                 samples::payment("c1", 1, 3.0),
             ]),
         )
-        .tell("a broken row", samples::push(vec![broken]))
-        .ends_as("rows");
+        .step("a broken row", samples::push(vec![broken]))
+        .assert_golden("rows");
 }
 
 #[test]
 fn a_model_is_promoted_and_rolled_back() {
-    Story::default()
-        .tell("the model", samples::create_model())
-        .tell("its first version", samples::create_version())
-        .tell("its second version", samples::create_version())
-        .tell("the first one leads", samples::set_alias(Some(1), Some(None)))
-        .tell(
+    Scenario::default()
+        .step("the model", samples::create_model())
+        .step("its first version", samples::create_version())
+        .step("its second version", samples::create_version())
+        .step("the first one leads", samples::set_alias(Some(1), Some(None)))
+        .step(
             "the second one takes over",
             samples::set_alias(Some(2), Some(Some(1))),
         )
-        .tell(
+        .step(
             "a late promotion is refused",
             samples::set_alias(Some(1), Some(Some(1))),
         )
-        .tell("the alias goes", samples::set_alias(None, None))
-        .tell("a dataset", Command::PutDataset(samples::dataset()))
-        .tell("the dataset again", Command::PutDataset(samples::dataset()))
-        .ends_as("registry");
+        .step("the alias goes", samples::set_alias(None, None))
+        .step("a dataset", Command::PutDataset(samples::dataset()))
+        .step("the dataset again", Command::PutDataset(samples::dataset()))
+        .assert_golden("registry");
 }
 
 #[test]
@@ -298,14 +298,14 @@ fn drift_is_counted_scored_and_labelled() {
         window_micros: DAY,
         labels: vec![("q1".to_owned(), 1.0), ("q2".to_owned(), 0.0)],
     };
-    Story::default()
-        .tell("a first flush", flush(1))
-        .tell("the same flush in another request", flush(1))
-        .tell("a second flush", flush(2))
-        .tell("the verdict", report(6))
-        .tell("a second verdict raises no second alert", report(6))
-        .tell("labels come", labels)
-        .ends_as("drift");
+    Scenario::default()
+        .step("a first flush", flush(1))
+        .step("the same flush in another request", flush(1))
+        .step("a second flush", flush(2))
+        .step("the verdict", report(6))
+        .step("a second verdict raises no second alert", report(6))
+        .step("labels come", labels)
+        .assert_golden("drift");
 }
 
 #[test]
@@ -316,10 +316,10 @@ fn a_pipeline_runs_and_keeps_the_champion() {
         from,
         stage,
     };
-    Story::default()
-        .tell("a run", samples::start_pipeline(0))
-        .tell("another one must wait", samples::start_pipeline(1))
-        .tell(
+    Scenario::default()
+        .step("a run", samples::start_pipeline(0))
+        .step("another one must wait", samples::start_pipeline(1))
+        .step(
             "training",
             advance(
                 0,
@@ -329,7 +329,7 @@ fn a_pipeline_runs_and_keeps_the_champion() {
                 },
             ),
         )
-        .tell(
+        .step(
             "the gate",
             advance(
                 1,
@@ -339,7 +339,7 @@ fn a_pipeline_runs_and_keeps_the_champion() {
                 },
             ),
         )
-        .tell(
+        .step(
             "an old driver",
             advance(
                 1,
@@ -348,7 +348,7 @@ fn a_pipeline_runs_and_keeps_the_champion() {
                 },
             ),
         )
-        .tell(
+        .step(
             "the champion stays",
             advance(
                 2,
@@ -358,6 +358,6 @@ fn a_pipeline_runs_and_keeps_the_champion() {
                 },
             ),
         )
-        .tell("the next run", samples::start_pipeline(60))
-        .ends_as("pipeline");
+        .step("the next run", samples::start_pipeline(60))
+        .assert_golden("pipeline");
 }

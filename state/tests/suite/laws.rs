@@ -8,7 +8,7 @@ use covey_state::invariants::violations;
 use covey_state::{Change, Decision, Key, MemoryState, Record, Rejection, Request, plan};
 
 use crate::suite::generated;
-use crate::suite::world::World;
+use crate::suite::world::TestGroup;
 
 /// The bytes of a snapshot. They distinguish values that `==` does not, such as rejected rows that hold NaN.
 fn snapshot(map: &MemoryState) -> Vec<u8> {
@@ -35,23 +35,23 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn the_same_request_in_the_same_state_comes_to_the_same_also_after_encoding_both(log in generated::log(60)) {
-        let mut world = World::default();
+    fn planning_is_deterministic_across_encoding(log in generated::log(60)) {
+        let mut world = TestGroup::default();
         for request in &log {
             let position = world.next_position();
             let decoded = Request::decode(&request.encode()).expect("what was encoded can be decoded");
             prop_assert_eq!(Request::time_of(&request.encode()).expect("the timestamp can be decoded"), request.at);
             let restored = restore(&snapshot(&world.map));
             let elsewhere = plan(&restored, position, &decoded).expect("in-memory reads cannot fail");
-            prop_assert_eq!(bytes(&elsewhere), bytes(&world.carry_out(request)));
+            prop_assert_eq!(bytes(&elsewhere), bytes(&world.apply(request)));
         }
     }
 
     #[test]
-    fn a_repeat_changes_nothing_and_gets_the_same_answer(log in generated::log(60)) {
-        let mut world = World::default();
+    fn retry_changes_nothing_and_gets_the_same_response(log in generated::log(60)) {
+        let mut world = TestGroup::default();
         for request in &log {
-            let first = world.carry_out(request);
+            let first = world.apply(request);
             let again = plan(&world.map, world.next_position(), request).expect("in-memory reads cannot fail");
             prop_assert_eq!(&again.outcome, &first.outcome);
             prop_assert_eq!(&again.changes, &Vec::new());
@@ -64,9 +64,9 @@ proptest! {
 
     #[test]
     fn every_invariant_holds_after_every_request(log in generated::log(80)) {
-        let mut world = World::default();
+        let mut world = TestGroup::default();
         for request in &log {
-            let decision = world.carry_out(request);
+            let decision = world.apply(request);
             let violations = violations(&world.map);
             prop_assert!(violations.is_empty(), "{:?}: {:?}\n{:?}", request, decision.outcome, violations);
         }
@@ -74,10 +74,10 @@ proptest! {
 
     #[test]
     fn a_decision_touches_no_key_twice(log in generated::log(60)) {
-        let mut world = World::default();
+        let mut world = TestGroup::default();
         for request in &log {
             let (mut touched, mut ranges) = (BTreeSet::new(), Vec::new());
-            for change in world.carry_out(request).changes {
+            for change in world.apply(request).changes {
                 match change {
                     Change::Put(key, _) | Change::Delete(key) => {
                         prop_assert!(touched.insert(key.clone()), "{:?} is touched twice by {:?}", key, request);
@@ -93,25 +93,25 @@ proptest! {
     }
 
     #[test]
-    fn a_restored_snapshot_is_the_state_and_the_rest_of_the_log_leads_to_the_same_end(
+    fn replaying_from_a_snapshot_reaches_the_same_state(
         log in generated::log(60),
         cut in any::<prop::sample::Index>(),
     ) {
         let cut = cut.index(log.len() + 1);
-        let mut world = World::default();
-        log[..cut].iter().for_each(|request| drop(world.carry_out(request)));
+        let mut world = TestGroup::default();
+        log[..cut].iter().for_each(|request| drop(world.apply(request)));
         let taken = snapshot(&world.map);
-        let mut restored = World { map: restore(&taken), index: world.index };
+        let mut restored = TestGroup { map: restore(&taken), index: world.index };
         prop_assert_eq!(snapshot(&restored.map), taken);
         for request in &log[cut..] {
-            prop_assert_eq!(bytes(&restored.carry_out(request)), bytes(&world.carry_out(request)));
+            prop_assert_eq!(bytes(&restored.apply(request)), bytes(&world.apply(request)));
         }
         prop_assert_eq!(snapshot(&restored.map), snapshot(&world.map));
     }
 }
 
 #[test]
-fn generated_logs_reach_most_answers() {
+fn generated_logs_cover_most_outcomes() {
     use proptest::strategy::{Strategy, ValueTree};
     use proptest::test_runner::TestRunner;
 
@@ -124,11 +124,11 @@ fn generated_logs_reach_most_answers() {
             .new_tree(&mut runner)
             .expect("logs can be generated")
             .current();
-        let mut world = World::default();
+        let mut world = TestGroup::default();
         for request in &log {
             let kind = format!("{:?}", request.command);
             let kind = kind.split([' ', '(', '{']).next().unwrap_or_default().to_owned();
-            match world.carry_out(request).outcome {
+            match world.apply(request).outcome {
                 Ok(_) => drop(accepted.insert(kind)),
                 Err(Rejection::TooOld(_)) => too_old += 1,
                 Err(_) => {}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::invariants::violations;
@@ -13,7 +13,7 @@ use covey_state::load::RETIRED_MAX;
 use covey_state::{Command, Key, Record, ViewId};
 
 use crate::suite::samples::{self, VIEW};
-use crate::suite::world::World;
+use crate::suite::world::TestGroup;
 
 const LOAD: ViewId = ViewId::new(2);
 
@@ -35,7 +35,7 @@ pub(crate) fn steps() -> impl Strategy<Value = Command> {
     step.prop_map(Command::Load)
 }
 
-fn view(world: &World) -> InstalledView {
+fn view(world: &TestGroup) -> InstalledView {
     match world.get(&Key::View(name())) {
         Some(Record::View(view)) => *view,
         other => panic!("{other:?}"),
@@ -43,9 +43,9 @@ fn view(world: &World) -> InstalledView {
 }
 
 /// An active view with an open load.
-fn loading() -> World {
-    let mut world = World::after(samples::catalog());
-    assert_eq!(world.ask(Command::Load(Begin(name()))), Ok(Answer::View(LOAD, 2)));
+fn with_open_load() -> TestGroup {
+    let mut world = TestGroup::after(samples::catalog());
+    assert_eq!(world.execute(Command::Load(Begin(name()))), Ok(CommandOutput::View(LOAD, 2)));
     world
 }
 
@@ -54,50 +54,50 @@ fn switch(load: ViewId) -> Command {
 }
 
 #[test]
-fn a_switch_is_a_new_version_under_another_id_and_may_be_repeated() {
-    let mut world = loading();
+fn switch_creates_a_version_under_a_new_id_and_is_idempotent() {
+    let mut world = with_open_load();
     assert_eq!((view(&world).id, view(&world).schema_version), (VIEW, 1));
     for _ in 0..2 {
-        assert_eq!(world.ask(switch(LOAD)), Ok(Answer::View(LOAD, 2)));
+        assert_eq!(world.execute(switch(LOAD)), Ok(CommandOutput::View(LOAD, 2)));
         assert_eq!(view(&world).ids().collect::<Vec<_>>(), [LOAD, VIEW]);
     }
-    world.ask(Command::Load(Abandon(name(), LOAD))).unwrap();
-    world.ask(Command::Load(Forget(name(), VIEW))).unwrap();
+    world.execute(Command::Load(Abandon(name(), LOAD))).unwrap();
+    world.execute(Command::Load(Forget(name(), VIEW))).unwrap();
     assert_eq!(view(&world).ids().collect::<Vec<_>>(), [LOAD]);
 }
 
 #[test]
-fn another_load_or_another_declaration_ends_a_load() {
+fn new_load_or_declaration_abandons_the_open_load() {
     let mut changed = samples::payments();
     changed.description = "other".to_owned();
     for ending in [Command::Load(Begin(name())), Command::PutView(changed)] {
-        let mut world = loading();
-        world.ask(ending).unwrap();
-        assert!(world.refusal(switch(LOAD)).contains("not open"));
+        let mut world = with_open_load();
+        world.execute(ending).unwrap();
+        assert!(world.rejection(switch(LOAD)).contains("not open"));
         assert!(view(&world).loads.retired.contains_key(&LOAD) && view(&world).id == VIEW);
     }
 }
 
 #[test]
-fn loads_wait_until_earlier_ones_are_cleared_away() {
-    let mut world = loading();
+fn loads_are_rejected_until_earlier_ones_are_cleaned_up() {
+    let mut world = with_open_load();
     for _ in 1..RETIRED_MAX {
-        world.ask(Command::Load(Begin(name()))).unwrap();
+        world.execute(Command::Load(Begin(name()))).unwrap();
     }
     assert!(
         world
-            .refusal(Command::Load(Begin(name())))
+            .rejection(Command::Load(Begin(name())))
             .contains("being cleared away")
     );
 }
 
 #[test]
-fn rows_are_cleared_away_only_once_no_more_are_taken_and_those_of_other_ids_stay() {
+fn clearing_requires_a_closed_id_and_preserves_other_ids() {
     let rows =
         || (0..40).map(|hour| samples::payment(if hour == 0 { "few" } else { "many" }, -3_600 * hour, 5.0));
-    let mut world = loading();
+    let mut world = with_open_load();
     world
-        .ask(Command::InstallSchema(view(&world).loading(LOAD).unwrap()))
+        .execute(Command::InstallSchema(view(&world).staging_view(LOAD).unwrap()))
         .unwrap();
     let mut loaded = samples::push(rows().collect());
     if let Command::PushRows {
@@ -106,8 +106,8 @@ fn rows_are_cleared_away_only_once_no_more_are_taken_and_those_of_other_ids_stay
     {
         (*view, *schema_version) = (LOAD, 2);
     }
-    world.ask(loaded).unwrap();
-    let of_rows = |world: &World| -> Vec<Key> {
+    world.execute(loaded).unwrap();
+    let row_keys = |world: &TestGroup| -> Vec<Key> {
         let keys = world.map.entries().map(|(key, _)| key.clone());
         keys.filter(|key| {
             matches!(
@@ -117,21 +117,21 @@ fn rows_are_cleared_away_only_once_no_more_are_taken_and_those_of_other_ids_stay
         })
         .collect()
     };
-    let expected = of_rows(&world);
+    let expected = row_keys(&world);
     world
-        .ask(samples::push(
+        .execute(samples::push(
             rows().chain([samples::payment("few", 0, 1e9)]).collect(),
         ))
         .unwrap();
 
     let clear = || Command::Load(Clear(VIEW, ["few", "many"].map(EntityKey::text).to_vec()));
-    assert!(world.refusal(clear()).contains("in use"));
-    world.ask(Command::Load(Close(VIEW))).unwrap();
+    assert!(world.rejection(clear()).contains("in use"));
+    world.execute(Command::Load(Close(VIEW))).unwrap();
     assert!(
         world
-            .refusal(samples::push(rows().collect()))
+            .rejection(samples::push(rows().collect()))
             .contains("a load has ended")
     );
-    world.ask(clear()).unwrap();
-    assert_eq!((of_rows(&world), violations(&world.map)), (expected, Vec::new()));
+    world.execute(clear()).unwrap();
+    assert_eq!((row_keys(&world), violations(&world.map)), (expected, Vec::new()));
 }

@@ -2,8 +2,8 @@
 
 mod accepted;
 mod clusters;
-mod stories;
-mod wanted;
+mod scenarios;
+mod properties;
 
 use std::collections::BTreeSet;
 
@@ -13,24 +13,24 @@ use covey_state::id::NodeId;
 use covey_state::placement::{is_close, moves, place};
 use covey_state::topology::{NodeState, Pins, Placement, Weight};
 
-use clusters::{Placements, grown, history, node, plain, state};
-use wanted::costs;
+use clusters::{Placements, with_extra_node, history, node, plain, state};
+use properties::costs;
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_200))]
 
     #[test]
-    fn a_placement_has_every_wanted_property(history in history()) {
+    fn placement_satisfies_every_property(history in history()) {
         let mut before = Placements::new();
         for problem in history {
             let after = place(&problem, &before);
-            wanted::all(&problem, &before, &after)?;
+            properties::check_all(&problem, &before, &after)?;
             before = after;
         }
     }
 
     #[test]
-    fn planning_again_changes_nothing_and_revisions_move_only_with_content(history in history()) {
+    fn replanning_is_idempotent_and_revisions_change_only_with_content(history in history()) {
         let mut before = Placements::new();
         for problem in history {
             let after = place(&problem, &before);
@@ -46,7 +46,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_pinned_is_calm_too(history in history(), pinned in prop::collection::vec(any::<(bool, bool)>(), 33)) {
+    fn pinned_placements_are_stable(history in history(), pinned in prop::collection::vec(any::<(bool, bool)>(), 33)) {
         let mut before = Placements::new();
         for problem in history {
             let mut after = place(&problem, &before);
@@ -95,8 +95,8 @@ proptest! {
         for _ in 0..joins {
             let costs = costs(&problem, &placements);
             let (least, most) = (costs.values().min().copied(), costs.values().max().copied());
-            prop_assert!(most <= least.map(|least| least + wanted::BASE), "{costs:?}");
-            problem = grown(problem);
+            prop_assert!(most <= least.map(|least| least + properties::BASE), "{costs:?}");
+            problem = with_extra_node(problem);
             placements = place(&problem, &placements);
         }
     }
@@ -106,7 +106,7 @@ proptest! {
         let problem = plain(count, 1 << power);
         let before = place(&problem, &Placements::new());
         let newcomer = NodeId::new(count + 1);
-        let after = place(&grown(problem), &before);
+        let after = place(&with_extra_node(problem), &before);
         for (group, placement) in &after {
             let others: BTreeSet<NodeId> = placement.voters.iter().copied().filter(|id| *id != newcomer).collect();
             prop_assert!(others.is_subset(&before[group].voters), "{} moved between old nodes", group);

@@ -6,7 +6,7 @@ use covey_state::registry::{ProtectionCommand, ProtectionStep};
 use covey_state::{Command, Key, Record, Request};
 
 use crate::suite::samples;
-use crate::suite::world::World;
+use crate::suite::world::TestGroup;
 
 pub(crate) fn step(step: ProtectionStep) -> Command {
     let (model, alias) = ("fraud".to_owned(), "champion".to_owned());
@@ -14,7 +14,7 @@ pub(crate) fn step(step: ProtectionStep) -> Command {
 }
 
 /// Whether a command from this user succeeds.
-fn says(world: &mut World, who: &str, command: Command) -> bool {
+fn succeeds_as(world: &mut TestGroup, user: &str, command: Command) -> bool {
     let origin = Origin {
         method: Method::Token,
         source: String::new(),
@@ -23,28 +23,28 @@ fn says(world: &mut World, who: &str, command: Command) -> bool {
         kept_micros: covey_state::window::DAY,
     };
     let request = Request {
-        by: who.to_owned(),
+        by: user.to_owned(),
         origin: Some(origin),
         ..world.request(command)
     };
-    world.carry_out(&request).outcome.is_ok()
+    world.apply(&request).outcome.is_ok()
 }
 
-fn protected() -> World {
+fn protected() -> TestGroup {
     let versions = [samples::create_version(), samples::create_version()];
     let model = [samples::create_model()].into_iter().chain(versions);
-    World::after(model.chain([step(ProtectionStep::Protect)]))
+    TestGroup::after(model.chain([step(ProtectionStep::Protect)]))
 }
 
 #[test]
-fn an_approval_is_good_for_one_move_to_one_version_by_somebody_else() {
+fn approval_allows_one_move_to_one_version_by_another_user() {
     let (mut world, to) = (protected(), |version| samples::set_alias(version, None));
-    assert!(!says(&mut world, "bob", to(Some(1))));
-    assert!(!says(&mut world, "eve", step(ProtectionStep::Approve(Some(3)))));
-    assert!(says(&mut world, "eve", step(ProtectionStep::Approve(Some(1)))));
-    assert!(!says(&mut world, "eve", to(Some(1))));
-    assert!(!says(&mut world, "bob", to(Some(2))));
-    assert!(says(&mut world, "bob", to(Some(1))));
+    assert!(!succeeds_as(&mut world, "bob", to(Some(1))));
+    assert!(!succeeds_as(&mut world, "eve", step(ProtectionStep::Approve(Some(3)))));
+    assert!(succeeds_as(&mut world, "eve", step(ProtectionStep::Approve(Some(1)))));
+    assert!(!succeeds_as(&mut world, "eve", to(Some(1))));
+    assert!(!succeeds_as(&mut world, "bob", to(Some(2))));
+    assert!(succeeds_as(&mut world, "bob", to(Some(1))));
     let Some(Record::AliasMove(moved)) = world.get(&Key::Alias("fraud".to_owned(), "champion".to_owned()))
     else {
         panic!("the alias is set");
@@ -53,21 +53,21 @@ fn an_approval_is_good_for_one_move_to_one_version_by_somebody_else() {
         moved.by == "bob" && moved.reason.starts_with("approved by eve"),
         "{moved:?}"
     );
-    assert!(!says(&mut world, "bob", to(None)));
-    assert!(says(&mut world, "eve", step(ProtectionStep::Approve(None))));
-    assert!(says(&mut world, "bob", to(None)));
-    assert!(!says(&mut world, "bob", to(Some(1))), "that approval is used up");
-    assert!(says(&mut world, "bob", step(ProtectionStep::Unprotect)));
-    assert!(says(&mut world, "bob", to(Some(1))));
+    assert!(!succeeds_as(&mut world, "bob", to(None)));
+    assert!(succeeds_as(&mut world, "eve", step(ProtectionStep::Approve(None))));
+    assert!(succeeds_as(&mut world, "bob", to(None)));
+    assert!(!succeeds_as(&mut world, "bob", to(Some(1))), "that approval is used up");
+    assert!(succeeds_as(&mut world, "bob", step(ProtectionStep::Unprotect)));
+    assert!(succeeds_as(&mut world, "bob", to(Some(1))));
 }
 
 #[test]
-fn a_job_or_a_pipeline_is_no_second_person() {
+fn job_or_pipeline_does_not_count_as_a_second_person() {
     let mut world = protected();
-    assert!(says(&mut world, "eve", step(ProtectionStep::Approve(Some(2)))));
-    let refused = world.refusal(samples::set_alias(Some(2), None));
+    assert!(succeeds_as(&mut world, "eve", step(ProtectionStep::Approve(Some(2)))));
+    let error = world.rejection(samples::set_alias(Some(2), None));
     assert!(
-        refused.contains("`covey model alias approve fraud champion 2`"),
-        "{refused}"
+        error.contains("`covey model alias approve fraud champion 2`"),
+        "{error}"
     );
 }

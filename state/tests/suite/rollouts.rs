@@ -2,13 +2,13 @@
 
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::rollout::{
-    Evidence, Limits, Order, Progress, Rollout, RolloutChange, STEPS_MAX, Stage, Step, WHOLE,
+    Evidence, Limits, ManualAction, Progress, Rollout, RolloutChange, STEPS_MAX, Stage, Step, PPM_SCALE,
 };
 use covey_state::window::SECOND;
 use covey_state::{Command, Key, Record};
 
 use crate::suite::samples;
-use crate::suite::world::World;
+use crate::suite::world::TestGroup;
 
 /// A shadow for two seconds, then a canary until manual promotion.
 pub(crate) fn plan() -> Rollout {
@@ -27,7 +27,7 @@ pub(crate) fn plan() -> Rollout {
     }
 }
 
-fn rolled(change: impl FnOnce(&mut Deployment)) -> Command {
+fn put_with_rollout(change: impl FnOnce(&mut Deployment)) -> Command {
     let mut deployment = Deployment {
         rollout: Some(plan()),
         ..samples::deployment(1)
@@ -40,12 +40,12 @@ fn change(change: RolloutChange) -> Command {
     Command::Rollout("fraud-live".to_owned(), change)
 }
 
-fn aim(version: u64) -> Command {
+fn set_target(version: u64) -> Command {
     let model = "fraud".to_owned();
     change(RolloutChange::Aim { model, version })
 }
 
-fn judge(number: u64, step: Option<u32>, failed: u64) -> Command {
+fn report_evidence(number: u64, step: Option<u32>, failed: u64) -> Command {
     let evidence = Evidence {
         is_loaded: true,
         asked: 10,
@@ -59,7 +59,7 @@ fn judge(number: u64, step: Option<u32>, failed: u64) -> Command {
     })
 }
 
-fn steer(order: Order) -> Command {
+fn manual_action(order: ManualAction) -> Command {
     change(RolloutChange::Steer {
         order,
         reason: "as I say".to_owned(),
@@ -67,42 +67,42 @@ fn steer(order: Order) -> Command {
     })
 }
 
-fn record(world: &World) -> DeploymentRecord {
+fn record(world: &TestGroup) -> DeploymentRecord {
     match world.get(&Key::Deployment("fraud-live".to_owned())) {
         Some(Record::Deployment(record)) => *record,
         other => panic!("{other:?}"),
     }
 }
 
-fn progress(world: &World) -> Progress {
+fn progress(world: &TestGroup) -> Progress {
     record(world).progress.expect("a rollout is declared")
 }
 
 /// A deployment of version 1 whose alias has moved to version 2, which all nodes have loaded.
-fn begun() -> World {
-    World::after([samples::init(), rolled(|_| {}), aim(1), aim(2), judge(1, None, 0)])
+fn started_rollout() -> TestGroup {
+    TestGroup::after([samples::init(), put_with_rollout(|_| {}), set_target(1), set_target(2), report_evidence(1, None, 0)])
 }
 
 /// Advances until the shadow step ends.
-fn past_the_shadow(world: &mut World) {
+fn finish_shadow(world: &mut TestGroup) {
     while progress(world)
         .current
         .as_ref()
         .is_some_and(|current| current.step == Some(0))
     {
-        world.ask(judge(1, Some(0), 0)).expect("it is the current step");
+        world.execute(report_evidence(1, Some(0), 0)).expect("it is the current step");
     }
 }
 
 #[test]
-fn a_good_version_goes_through_all_steps_and_then_answers_everything() {
-    let mut world = begun();
-    assert_eq!(record(&world).served().target, Target::Version(1));
-    past_the_shadow(&mut world);
-    world.ask(judge(1, Some(1), 0)).expect("it is the current step");
+fn healthy_version_passes_all_steps_and_is_promoted() {
+    let mut world = started_rollout();
+    assert_eq!(record(&world).effective_spec().target, Target::Version(1));
+    finish_shadow(&mut world);
+    world.execute(report_evidence(1, Some(1), 0)).expect("it is the current step");
     let current = progress(&world).current.expect("the canary awaits manual promotion");
     assert_eq!((current.version, current.step), (2, Some(1)));
-    world.ask(steer(Order::Promote)).expect("it is the last step");
+    world.execute(manual_action(ManualAction::Promote)).expect("it is the last step");
     let progress = progress(&world);
     assert_eq!((progress.stable, &progress.current), (2, &None));
     let stages: Vec<Stage> = progress.history.iter().map(|moved| moved.to).collect();
@@ -115,20 +115,20 @@ fn a_good_version_goes_through_all_steps_and_then_answers_everything() {
         ),
         (10, "ada")
     );
-    assert_eq!(record(&world).served().target, Target::Version(2));
+    assert_eq!(record(&world).effective_spec().target, Target::Version(2));
 }
 
 #[test]
-fn a_bad_version_goes_back_and_is_not_tried_again_unless_somebody_asks() {
-    let mut world = begun();
-    world.ask(judge(1, Some(0), 1)).expect("it is the current step");
+fn bad_version_rolls_back_and_is_retried_only_on_request() {
+    let mut world = started_rollout();
+    world.execute(report_evidence(1, Some(0), 1)).expect("it is the current step");
     let after = progress(&world);
-    assert_eq!((after.stable, &after.current, after.refused), (1, &None, Some(2)));
+    assert_eq!((after.stable, &after.current, after.rolled_back), (1, &None, Some(2)));
     assert!(after.history[2].reason.contains("failed 1 of 10"), "{after:?}");
-    world.ask(aim(2)).expect("the alias is still there");
+    world.execute(set_target(2)).expect("the alias is still there");
     assert_eq!(progress(&world), after, "no rollout starts");
-    world.ask(steer(Order::Retry)).expect("it was rolled back");
-    world.ask(aim(2)).expect("the alias is still there");
+    world.execute(manual_action(ManualAction::Retry)).expect("it was rolled back");
+    world.execute(set_target(2)).expect("the alias is still there");
     assert_eq!(
         (
             progress(&world).number,
@@ -140,63 +140,63 @@ fn a_bad_version_goes_back_and_is_not_tried_again_unless_somebody_asks() {
 
 #[test]
 fn evidence_of_another_step_or_rollout_changes_nothing() {
-    let mut world = begun();
-    let told = "rollout of deployment `fraud-live` has changed: expected rollout 1, loading, found rollout 1, step 1";
-    assert_eq!(world.refusal(judge(1, None, 10)), told);
+    let mut world = started_rollout();
+    let expected = "rollout of deployment `fraud-live` has changed: expected rollout 1, loading, found rollout 1, step 1";
+    assert_eq!(world.rejection(report_evidence(1, None, 10)), expected);
     assert!(
         world
-            .refusal(judge(2, Some(0), 10))
+            .rejection(report_evidence(2, Some(0), 10))
             .contains("expected rollout 2, step 1")
     );
     assert!(progress(&world).current.is_some());
 }
 
 #[test]
-fn a_version_that_is_no_longer_wanted_gives_way() {
-    let mut world = begun();
-    world.ask(aim(3)).expect("the alias may move at any time");
+fn changing_the_target_replaces_the_candidate() {
+    let mut world = started_rollout();
+    world.execute(set_target(3)).expect("the alias may move at any time");
     let later = progress(&world);
     assert_eq!(
         (later.number, later.current.map(|current| current.version)),
         (2, Some(3))
     );
-    world.ask(aim(1)).expect("the alias may move back");
+    world.execute(set_target(1)).expect("the alias may move back");
     let back = progress(&world);
-    assert_eq!((back.stable, back.current, back.refused), (1, None, None));
+    assert_eq!((back.stable, back.current, back.rolled_back), (1, None, None));
 }
 
 #[test]
-fn people_pause_and_abort_what_is_going_on_and_nothing_else() {
-    let mut world = begun();
-    world.ask(steer(Order::Pause)).expect("the rollout is active");
-    world.ask(judge(1, Some(0), 10)).expect("it is the current step");
+fn manual_actions_require_an_active_rollout() {
+    let mut world = started_rollout();
+    world.execute(manual_action(ManualAction::Pause)).expect("the rollout is active");
+    world.execute(report_evidence(1, Some(0), 10)).expect("it is the current step");
     assert!(progress(&world).current.expect("it is paused").is_paused);
-    world.ask(steer(Order::Abort)).expect("the rollout is active");
-    let told = "deployment `fraud-live` is served by version 1 alone: there is no rollout to move";
-    assert_eq!(world.refusal(steer(Order::Promote)), told);
+    world.execute(manual_action(ManualAction::Abort)).expect("the rollout is active");
+    let expected = "deployment `fraud-live` is served by version 1 alone: there is no rollout to move";
+    assert_eq!(world.rejection(manual_action(ManualAction::Promote)), expected);
 }
 
 #[test]
 fn a_declaration_with_another_model_or_without_a_rollout_ends_it() {
-    let mut world = begun();
+    let mut world = started_rollout();
     world
-        .ask(rolled(|deployment| deployment.replicas = 3))
+        .execute(put_with_rollout(|deployment| deployment.replicas = 3))
         .expect("it is valid");
     assert!(progress(&world).current.is_some(), "the rollout continues");
     world
-        .ask(rolled(|deployment| deployment.model = "other".to_owned()))
+        .execute(put_with_rollout(|deployment| deployment.model = "other".to_owned()))
         .expect("it is valid");
     assert_eq!(record(&world).progress, None);
-    let told = "model of deployment `fraud-live` has changed: expected fraud, found other";
-    assert_eq!(world.refusal(aim(2)), told);
+    let expected = "model of deployment `fraud-live` has changed: expected fraud, found other";
+    assert_eq!(world.rejection(set_target(2)), expected);
     world
-        .ask(Command::PutDeployment(samples::deployment(1)))
+        .execute(Command::PutDeployment(samples::deployment(1)))
         .expect("it is valid");
-    assert!(world.refusal(aim(2)).contains("without a rollout"));
+    assert!(world.rejection(set_target(2)).contains("without a rollout"));
 }
 
 #[test]
-fn a_rollout_that_makes_no_sense_is_refused_by_its_field() {
+fn invalid_rollout_error_names_the_field() {
     type Change = fn(&mut Rollout);
     let cases: [(Change, &str); 6] = [
         (
@@ -204,7 +204,7 @@ fn a_rollout_that_makes_no_sense_is_refused_by_its_field() {
             "rollout.steps is invalid: give at least one step",
         ),
         (
-            |plan| plan.steps[1].share = WHOLE + 1,
+            |plan| plan.steps[1].share = PPM_SCALE + 1,
             "rollout.steps[1].share is invalid: it is above 1",
         ),
         (
@@ -224,19 +224,19 @@ fn a_rollout_that_makes_no_sense_is_refused_by_its_field() {
             "rollout.steps[0].hold_micros is invalid: -1",
         ),
     ];
-    let mut world = World::after([samples::init()]);
-    for (change, told) in cases {
+    let mut world = TestGroup::after([samples::init()]);
+    for (change, expected) in cases {
         let mut plan = plan();
         change(&mut plan);
-        let refused = world.refusal(rolled(|deployment| deployment.rollout = Some(plan)));
-        assert!(refused.starts_with(told), "{refused}");
+        let error = world.rejection(put_with_rollout(|deployment| deployment.rollout = Some(plan)));
+        assert!(error.starts_with(expected), "{error}");
     }
-    let unlogged = rolled(|deployment| {
+    let unlogged = put_with_rollout(|deployment| {
         deployment.log_predictions = false;
         deployment.rollout = Some(plan()).map(|mut plan| {
             plan.limits.auc_loss = Some(1);
             plan
         });
     });
-    assert!(world.refusal(unlogged).contains("set `log_predictions`"));
+    assert!(world.rejection(unlogged).contains("set `log_predictions`"));
 }

@@ -2,12 +2,12 @@
 
 use proptest::prelude::*;
 
-use covey_state::answer::Answer;
-use covey_state::source::{Mark, Offsets, Reached, Source, SourceCommand, SourceReport};
+use covey_state::output::CommandOutput;
+use covey_state::source::{Mark, Offsets, IngestPosition, Source, SourceCommand, SourceReport};
 use covey_state::window::MINUTE;
 use covey_state::{Command, Key, Record};
 
-use crate::suite::world::World;
+use crate::suite::world::TestGroup;
 
 fn put(name: &str, from: &str) -> Command {
     Command::Source(SourceCommand::Put(Source {
@@ -20,8 +20,8 @@ fn put(name: &str, from: &str) -> Command {
     }))
 }
 
-fn reaching(until: i64) -> Mark {
-    let reached = Reached::Offsets(Offsets {
+fn mark_until(until: i64) -> Mark {
+    let reached = IngestPosition::Offsets(Offsets {
         until,
         ..Offsets::default()
     });
@@ -29,12 +29,12 @@ fn reaching(until: i64) -> Mark {
 }
 
 fn report(name: &str, revision: u64, until: i64) -> Command {
-    let news = SourceReport {
-        marks: [("0".to_owned(), Some(reaching(until)))].into(),
+    let progress = SourceReport {
+        marks: [("0".to_owned(), Some(mark_until(until)))].into(),
         rows: 7,
         ..SourceReport::default()
     };
-    Command::Source(SourceCommand::Report(name.to_owned(), revision, news))
+    Command::Source(SourceCommand::Report(name.to_owned(), revision, progress))
 }
 
 fn remove(name: &str) -> Command {
@@ -50,41 +50,41 @@ pub(crate) fn changes() -> impl Strategy<Value = Command> {
     ]
 }
 
-fn revision(world: &World, name: &str) -> u64 {
+fn revision(world: &TestGroup, name: &str) -> u64 {
     match world.get(&Key::Source(name.to_owned())) {
-        Some(Record::Source(book)) => book.revision,
+        Some(Record::Source(record)) => record.revision,
         other => panic!("{other:?}"),
     }
 }
 
-fn mark(world: &World, name: &str) -> Option<Record> {
+fn mark(world: &TestGroup, name: &str) -> Option<Record> {
     world.get(&Key::SourceMark(name.to_owned(), "0".to_owned()))
 }
 
 #[test]
-fn a_reader_that_was_replaced_cannot_cut_another_batch() {
-    let mut world = World::after([put("lake", "/lake")]);
-    let begun = revision(&world, "lake");
-    let answer = world.ask(report("lake", begun, 10));
-    assert_eq!(answer, Ok(Answer::Number(revision(&world, "lake"))));
+fn stale_reader_cannot_start_another_batch() {
+    let mut world = TestGroup::after([put("lake", "/lake")]);
+    let initial = revision(&world, "lake");
+    let output = world.execute(report("lake", initial, 10));
+    assert_eq!(output, Ok(CommandOutput::Number(revision(&world, "lake"))));
     assert!(
         world
-            .refusal(report("lake", begun, 20))
+            .rejection(report("lake", initial, 20))
             .contains("revision of source")
     );
-    assert_eq!(mark(&world, "lake"), Some(reaching(10).into()));
+    assert_eq!(mark(&world, "lake"), Some(mark_until(10).into()));
 }
 
 #[test]
-fn a_source_moves_only_by_being_removed_with_its_marks_and_no_others() {
-    let mut world = World::after([put("lake", "/lake"), put("lake-2", "/lake")]);
+fn changing_a_location_requires_removal_which_deletes_only_its_marks() {
+    let mut world = TestGroup::after([put("lake", "/lake"), put("lake-2", "/lake")]);
     for name in ["lake", "lake-2"] {
-        world.ask(report(name, revision(&world, name), 10)).unwrap();
+        world.execute(report(name, revision(&world, name), 10)).unwrap();
     }
     let before = revision(&world, "lake");
-    assert!(world.refusal(put("lake", "/sea")).contains("cannot change"));
+    assert!(world.rejection(put("lake", "/sea")).contains("cannot change"));
     for command in [remove("lake"), put("lake", "/sea")] {
-        world.ask(command).unwrap();
+        world.execute(command).unwrap();
     }
     assert_eq!(
         (mark(&world, "lake"), mark(&world, "lake-2").is_some()),
@@ -92,20 +92,20 @@ fn a_source_moves_only_by_being_removed_with_its_marks_and_no_others() {
     );
     assert!(
         world
-            .refusal(report("lake", before, 20))
+            .rejection(report("lake", before, 20))
             .contains("revision of source")
     );
 }
 
 #[test]
-fn a_topic_keeps_its_offsets_at_other_brokers() {
-    let mut world = World::after([put("lake", "kafka://a:9092/cards")]);
-    world.ask(report("lake", revision(&world, "lake"), 10)).unwrap();
-    world.ask(put("lake", "kafkas://b:9093/cards")).unwrap();
-    assert_eq!(mark(&world, "lake"), Some(reaching(10).into()));
+fn topic_keeps_its_offsets_when_brokers_change() {
+    let mut world = TestGroup::after([put("lake", "kafka://a:9092/cards")]);
+    world.execute(report("lake", revision(&world, "lake"), 10)).unwrap();
+    world.execute(put("lake", "kafkas://b:9093/cards")).unwrap();
+    assert_eq!(mark(&world, "lake"), Some(mark_until(10).into()));
     assert!(
         world
-            .refusal(put("lake", "kafkas://b:9093/wages"))
+            .rejection(put("lake", "kafkas://b:9093/wages"))
             .contains("cannot change")
     );
 }

@@ -9,29 +9,29 @@ use covey_state::{Command, Key, Record, Request, Timestamp};
 
 use crate::suite::generated::access::origin;
 use crate::suite::samples::{self, payment};
-use crate::suite::world::{START, World};
+use crate::suite::world::{START, TestGroup};
 
 /// A group with the payments view and the given retention.
-fn world(retention_micros: Option<i64>) -> World {
+fn world(retention_micros: Option<i64>) -> TestGroup {
     let view = FeatureView {
         retention_micros,
         ..samples::payments()
     };
-    World::after([Command::InstallSchema(samples::installed(view, 1))])
+    TestGroup::after([Command::InstallSchema(samples::installed(view, 1))])
 }
 
 /// Pushes rows as `ada`, authenticated by `method`, then retries the request.
-fn push(world: &mut World, method: Method, rows: Vec<IncomingRow>) {
+fn push(world: &mut TestGroup, method: Method, rows: Vec<IncomingRow>) {
     let request = Request {
         origin: Some(Origin { method, ..origin(2) }),
         ..world.request(samples::push(rows))
     };
     for _ in 0..2 {
-        world.carry_out(&request).outcome.expect("the view exists");
+        world.apply(&request).outcome.expect("the view exists");
     }
 }
 
-fn counts(world: &World) -> Vec<(&str, Timestamp, u64)> {
+fn counts(world: &TestGroup) -> Vec<(&str, Timestamp, u64)> {
     let counts = world.map.entries().filter_map(|entry| match entry {
         (Key::StoredRows(account, until), Record::Number(rows)) => Some((account.as_str(), *until, *rows)),
         _ => None,
@@ -40,7 +40,7 @@ fn counts(world: &World) -> Vec<(&str, Timestamp, u64)> {
 }
 
 #[test]
-fn rows_count_once_for_their_sender_and_a_token_is_not_the_user_of_its_name() {
+fn rows_count_once_per_caller_with_tokens_separate_from_users() {
     let mut world = world(None);
     push(&mut world, Method::Certificate, vec![payment("a", 0, 1.0)]);
     push(
@@ -57,7 +57,7 @@ fn rows_count_once_for_their_sender_and_a_token_is_not_the_user_of_its_name() {
 }
 
 #[test]
-fn rows_count_as_long_as_their_view_keeps_them_and_refused_ones_as_long_as_dead_letters_stay() {
+fn row_counts_expire_with_the_view_or_dead_letter_retention() {
     let mut world = world(Some(100 * DAY));
     push(
         &mut world,
@@ -69,15 +69,15 @@ fn rows_count_as_long_as_their_view_keeps_them_and_refused_ones_as_long_as_dead_
         counts(&world),
         [("token:ada", day(31), 1), ("token:ada", day(101), 1)]
     );
-    for (now, left) in [(30, 2), (31, 1), (100, 1), (101, 0)] {
+    for (now, remaining) in [(30, 2), (31, 1), (100, 1), (101, 0)] {
         // Each entry runs only a few due deletions.
         for _ in 0..3 {
             let request = Request {
                 at: day(now),
                 ..world.request(samples::push(Vec::new()))
             };
-            world.carry_out(&request);
+            world.apply(&request);
         }
-        assert_eq!(counts(&world).len(), left, "on day {now}");
+        assert_eq!(counts(&world).len(), remaining, "on day {now}");
     }
 }

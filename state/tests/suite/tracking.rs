@@ -4,11 +4,11 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::tracking::{
-    Attribute, Batch, Column, Comparison, Condition, DELETED_KEPT_MICROS, Lifecycle, MetricValue, Order,
-    Place, Point, RunChange, RunKind, RunSpec, Search, Test, TrackingCommand, content, files, find, history,
-    inhabited,
+    Attribute, Batch, Column, Comparison, Condition, SOFT_DELETE_RETENTION_MICROS, Lifecycle, MetricValue, Order,
+    RunSortKey, Point, RunChange, RunKind, RunSpec, Search, ValuePredicate, TrackingCommand, content, files, find, history,
+    experiments_with_runs,
 };
 use covey_state::window::DAY;
 use covey_state::{Command, Fault, Key, MemoryState, Record, Rejection, Request, StateReader, Timestamp};
@@ -16,7 +16,7 @@ use proptest::prelude::*;
 
 use crate::suite::generated::tracking::spec;
 use crate::suite::samples;
-use crate::suite::world::{START, World, is_envelope};
+use crate::suite::world::{START, TestGroup, is_envelope};
 
 /// A change to a run.
 pub(crate) fn change(run: &str, change: RunChange) -> Command {
@@ -36,18 +36,18 @@ pub(crate) fn point(metric: &str, value: f64, step: i64) -> Point {
 }
 
 /// A cluster with these runs in the default experiment.
-pub(crate) fn world_with_runs(ids: &[&str]) -> World {
+pub(crate) fn world_with_runs(ids: &[&str]) -> TestGroup {
     let runs = ids
         .iter()
         .map(|id| Command::Track(TrackingCommand::CreateRun(spec(id, 0))));
-    World::after([samples::init()].into_iter().chain(runs))
+    TestGroup::after([samples::init()].into_iter().chain(runs))
 }
 
 /// A run fixture for search tests: start time, and an optional metric and tag.
-type Made = (i64, Option<i8>, Option<u8>);
+type RunFixture = (i64, Option<i8>, Option<u8>);
 
-fn world_of(runs: &[Made]) -> World {
-    let command = |(number, (started, metric, tag)): (usize, &Made)| {
+fn world_of(runs: &[RunFixture]) -> TestGroup {
+    let command = |(number, (started, metric, tag)): (usize, &RunFixture)| {
         let logged = Batch {
             points: metric
                 .iter()
@@ -65,7 +65,7 @@ fn world_of(runs: &[Made]) -> World {
             ..spec(&format!("r{number}"), 0)
         }))
     };
-    World::after(
+    TestGroup::after(
         [samples::init()]
             .into_iter()
             .chain(runs.iter().enumerate().map(command)),
@@ -73,8 +73,8 @@ fn world_of(runs: &[Made]) -> World {
 }
 
 /// The ids of all results, read page by page.
-fn ids(world: &World, search: &Search, page: usize) -> Vec<String> {
-    let mut found: Vec<Place> = Vec::new();
+fn ids(world: &TestGroup, search: &Search, page: usize) -> Vec<String> {
+    let mut found: Vec<RunSortKey> = Vec::new();
     loop {
         let after = found.last().cloned();
         let more = find(
@@ -85,7 +85,7 @@ fn ids(world: &World, search: &Search, page: usize) -> Vec<String> {
         );
         let more = more.expect("in-memory reads cannot fail");
         if more.is_empty() {
-            return found.into_iter().map(|place| place.run).collect();
+            return found.into_iter().map(|key| key.run).collect();
         }
         found.extend(more);
     }
@@ -106,7 +106,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn a_search_finds_what_looking_at_every_run_finds(
+    fn search_matches_a_full_scan(
         runs in prop::collection::vec((0i64..20, prop::option::of(-3i8..3), prop::option::of(0u8..3)), 0..40),
         (comparison, than) in (comparison(), -3i8..3),
         team in prop::option::of(0u8..3),
@@ -114,16 +114,16 @@ proptest! {
         page in 1usize..12,
     ) {
         let auc = || Column::Metric("auc".to_owned());
-        let mut conditions = vec![Condition { column: auc(), test: Test::Number(comparison, f64::from(than)) }];
+        let mut conditions = vec![Condition { column: auc(), test: ValuePredicate::Number(comparison, f64::from(than)) }];
         conditions.extend(team.map(|team| Condition {
             column: Column::Tag("team".to_owned()),
-            test: Test::Is(format!("t{team}")),
+            test: ValuePredicate::Is(format!("t{team}")),
         }));
         let order = by_metric.map(|descending| Order { column: auc(), descending });
         let search = Search { conditions, order: order.into_iter().collect(), ..Search::default() };
-        let mut wanted: Vec<(usize, &Made)> = runs.iter().enumerate().filter(|(_, (_, metric, tag))| {
+        let mut wanted: Vec<(usize, &RunFixture)> = runs.iter().enumerate().filter(|(_, (_, metric, tag))| {
             let test = &search.conditions[0].test;
-            metric.is_some_and(|metric| test.takes_number(f64::from(metric))) && (team.is_none() || *tag == team)
+            metric.is_some_and(|metric| test.matches_number(f64::from(metric))) && (team.is_none() || *tag == team)
         }).collect();
         wanted.sort_by_key(|(number, (started, metric, _))| {
             let metric = i64::from(metric.unwrap_or(0));
@@ -140,9 +140,9 @@ proptest! {
 }
 
 /// Runs with increasing start times and shuffled metric values from 0 to 99.
-fn many_runs(count: usize) -> World {
-    let made = |number: usize| (number as i64, Some((number * 37 % 100) as i8), None);
-    world_of(&(0..count).map(made).collect::<Vec<_>>())
+fn many_runs(count: usize) -> TestGroup {
+    let fixture = |number: usize| (number as i64, Some((number * 37 % 100) as i8), None);
+    world_of(&(0..count).map(fixture).collect::<Vec<_>>())
 }
 
 fn by_auc(descending: bool) -> Vec<Order> {
@@ -158,20 +158,20 @@ fn the_best_runs_are_found_among_many_with_equal_values() {
             order: by_auc(descending),
             ..Search::default()
         };
-        let mut wanted: Vec<usize> = (0..450).collect();
-        wanted.sort_by_key(|number| {
+        let mut expected: Vec<usize> = (0..450).collect();
+        expected.sort_by_key(|number| {
             let value = (number * 37 % 100) as i64;
             (if descending { -value } else { value }, Reverse(*number))
         });
-        let wanted: Vec<String> = wanted.into_iter().map(|number| format!("r{number}")).collect();
-        assert_eq!(ids(&world, &search, 70), wanted);
+        let expected: Vec<String> = expected.into_iter().map(|number| format!("r{number}")).collect();
+        assert_eq!(ids(&world, &search, 70), expected);
     }
 }
 
 /// Counts the records read from a map.
-struct Counted<'a>(&'a MemoryState, Cell<usize>);
+struct CountingReader<'a>(&'a MemoryState, Cell<usize>);
 
-impl StateReader for Counted<'_> {
+impl StateReader for CountingReader<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
         self.1.set(self.1.get() + 1);
         self.0.get(key)
@@ -188,9 +188,9 @@ impl StateReader for Counted<'_> {
 #[test]
 fn a_search_reads_little_more_when_there_are_ten_times_as_many_runs() {
     let worlds = [many_runs(400), many_runs(4_000)];
-    let above = |than| Condition {
+    let above = |threshold| Condition {
         column: Column::Metric("auc".to_owned()),
-        test: Test::Number(Comparison::AtLeast, than),
+        test: ValuePredicate::Number(Comparison::AtLeast, threshold),
     };
     for (conditions, order) in [
         (vec![above(50.0)], Vec::new()),
@@ -205,7 +205,7 @@ fn a_search_reads_little_more_when_there_are_ten_times_as_many_runs() {
             ..Search::default()
         };
         let [few, many] = worlds.each_ref().map(|world| {
-            let counted = Counted(&world.map, Cell::new(0));
+            let counted = CountingReader(&world.map, Cell::new(0));
             let page = (None, 20);
             let found = find(&counted, &search, &[(0, Lifecycle::Active)], page);
             assert_eq!(found.expect("in-memory reads cannot fail").len(), 20);
@@ -228,9 +228,9 @@ fn runs_without_a_value_or_with_nan_come_last_in_both_directions() {
         ..Batch::default()
     };
     world
-        .ask(change("r3", RunChange::Log(batch)))
+        .execute(change("r3", RunChange::Log(batch)))
         .expect("NaN is a value");
-    for (descending, wanted) in [
+    for (descending, expected) in [
         (false, ["r1", "r2", "r3", "r0"]),
         (true, ["r2", "r1", "r3", "r0"]),
     ] {
@@ -242,7 +242,7 @@ fn runs_without_a_value_or_with_nan_come_last_in_both_directions() {
             order: vec![order],
             ..Search::default()
         };
-        assert_eq!(ids(&world, &search, 2), wanted);
+        assert_eq!(ids(&world, &search, 2), expected);
     }
 }
 
@@ -252,7 +252,7 @@ fn a_run_is_found_by_its_id_wherever_it_is_in_the_order() {
     let search = Search {
         conditions: vec![Condition {
             column: Column::Attribute(Attribute::Id),
-            test: Test::OneOf(vec!["r0".to_owned(), "r2".to_owned(), "r9".to_owned()]),
+            test: ValuePredicate::OneOf(vec!["r0".to_owned(), "r2".to_owned(), "r9".to_owned()]),
         }],
         ..Search::default()
     };
@@ -260,7 +260,7 @@ fn a_run_is_found_by_its_id_wherever_it_is_in_the_order() {
 }
 
 #[test]
-fn history_goes_on_after_the_last_point_of_a_page() {
+fn history_resumes_after_the_last_point_of_a_page() {
     let mut world = world_with_runs(&["r1"]);
     let points: Vec<Point> = (0..5).map(|step| point("loss", 0.5, step)).collect();
     let batch = Batch {
@@ -268,23 +268,23 @@ fn history_goes_on_after_the_last_point_of_a_page() {
         ..Batch::default()
     };
     world
-        .ask(change("r1", RunChange::Log(batch)))
+        .execute(change("r1", RunChange::Log(batch)))
         .expect("good points");
     let page = |after, limit| history(&world.map, ("r1", "loss"), after, limit).expect("in-memory reads cannot fail");
     assert_eq!(page(None, 2), points[..2]);
-    assert_eq!(page(Some(points[1].place()), 10), points[2..]);
-    assert_eq!(page(Some(points[4].place()), 10), []);
+    assert_eq!(page(Some(points[1].key()), 10), points[2..]);
+    assert_eq!(page(Some(points[4].key()), 10), []);
 }
 
 #[test]
-fn a_folder_lists_what_is_directly_in_it() {
+fn directory_listing_has_only_direct_children() {
     let mut world = world_with_runs(&["r1"]);
     for path in ["model/MLmodel", "model/data/a", "model/data/b", "model.txt"] {
         let put = RunChange::PutFile(path.to_owned(), samples::artifact("a"));
-        world.ask(change("r1", put)).expect("good paths");
+        world.execute(change("r1", put)).expect("good paths");
     }
-    let list = |folder: &str| {
-        let entries = files(&world.map, "r1", folder).expect("in-memory reads cannot fail");
+    let list = |directory: &str| {
+        let entries = files(&world.map, "r1", directory).expect("in-memory reads cannot fail");
         let entry = |entry: covey_state::tracking::FileEntry| (entry.path, entry.bytes.is_some());
         entries.into_iter().map(entry).collect::<Vec<_>>()
     };
@@ -300,27 +300,27 @@ fn a_folder_lists_what_is_directly_in_it() {
 #[test]
 fn experiments_with_runs_are_listed_whether_they_exist_or_not() {
     let run = |id: &str, experiment| Command::Track(TrackingCommand::CreateRun(spec(id, experiment)));
-    let world = World::after([
+    let world = TestGroup::after([
         samples::init(),
         run("r1", 0),
         run("r2", 7),
         run("r3", 7),
         run("r4", 9),
     ]);
-    let found = |kind| inhabited(&world.map, kind).expect("in-memory reads cannot fail");
+    let found = |kind| experiments_with_runs(&world.map, kind).expect("in-memory reads cannot fail");
     assert_eq!(found(RunKind::Run), [0, 7, 9]);
     assert_eq!(found(RunKind::Model), []);
 }
 
 /// Applies a command `day` days after the start.
-fn on_day(world: &mut World, day: i64, command: Command) -> Result<Answer, Rejection> {
+fn on_day(world: &mut TestGroup, day: i64, command: Command) -> Result<CommandOutput, Rejection> {
     let at = START.plus_micros(day * DAY);
     let request = world.request(command);
-    world.carry_out(&Request { at, ..request }).outcome
+    world.apply(&Request { at, ..request }).outcome
 }
 
 #[test]
-fn a_deleted_run_can_be_restored_for_a_while_and_then_goes_with_all_its_parts() {
+fn deleted_run_is_restorable_until_it_is_purged() {
     let mut world = world_with_runs(&["r1", "r2"]);
     let tags = |from: usize| {
         (from..from + 900)
@@ -333,19 +333,19 @@ fn a_deleted_run_can_be_restored_for_a_while_and_then_goes_with_all_its_parts() 
             points: vec![point("loss", 0.5, 1)],
             ..Batch::default()
         };
-        world.ask(change("r1", RunChange::Log(batch))).expect("many tags");
+        world.execute(change("r1", RunChange::Log(batch))).expect("many tags");
     }
     for run in ["r1", "r2"] {
         world
-            .ask(change(run, RunChange::Delete))
+            .execute(change(run, RunChange::Delete))
             .expect("a run can be deleted");
     }
     on_day(&mut world, 20, change("r2", RunChange::Restore)).expect("within the restore window");
-    let late = DELETED_KEPT_MICROS / DAY + 1;
-    let refused =
+    let late = SOFT_DELETE_RETENTION_MICROS / DAY + 1;
+    let error =
         on_day(&mut world, late, change("r1", RunChange::Restore)).expect_err("the purge has started");
     assert_eq!(
-        refused.to_string(),
+        error.to_string(),
         "run `r1` is deleted for good: make a new one"
     );
     for day in late + 1..late + 5 {
@@ -353,11 +353,11 @@ fn a_deleted_run_can_be_restored_for_a_while_and_then_goes_with_all_its_parts() 
     }
     assert_eq!(content(&world.map, "r1").expect("in-memory reads cannot fail"), None);
     assert!(content(&world.map, "r2").expect("in-memory reads cannot fail").is_some());
-    let left = world
+    let remaining = world
         .map
         .entries()
         .map(|(key, _)| key)
         .filter(|key| !is_envelope(key));
-    let left: Vec<_> = left.filter(|key| format!("{key:?}").contains("\"r1\"")).collect();
-    assert!(left.is_empty(), "{left:?}");
+    let remaining: Vec<_> = remaining.filter(|key| format!("{key:?}").contains("\"r1\"")).collect();
+    assert!(remaining.is_empty(), "{remaining:?}");
 }

@@ -1,23 +1,23 @@
 //! Compares row and window reads with a naive computation over all rows.
 
-mod later;
-mod summed;
-mod swept;
-mod walked;
+mod extended;
+mod cached_sums;
+mod sweep;
+mod row_scan;
 
 use proptest::prelude::*;
 
 use covey_state::catalog::{Column, FeatureView, InstalledView};
 use covey_state::entity::EntityKey;
 use covey_state::exact_sum::ExactSum;
-use covey_state::read::{AsOf, Moment, RowStatus, aggregates, latest_row, row_status};
+use covey_state::read::{AsOf, ReadTime, RowStatus, aggregates, latest_row, row_status};
 use covey_state::row::IncomingRow;
 use covey_state::row::RowVersion;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
 use covey_state::{ClusterVersion, Command, DataType, Key, Record, Request, Row, Timestamp, Value};
 
 use crate::suite::samples;
-use crate::suite::world::{START, World};
+use crate::suite::world::{START, TestGroup};
 
 const FUNCTIONS: [Function; 6] = [
     Function::Count,
@@ -107,8 +107,8 @@ fn row((card, ago, x, n, late): &Fact, position: usize) -> IncomingRow {
 }
 
 /// Pushes the facts to a new group in `order`, in batches. The first `early` commands run at version 1.
-fn taken(view: &FeatureView, facts: &[Fact], order: &[usize], (per_command, early): (usize, usize)) -> World {
-    let mut world = World::default();
+fn ingest(view: &FeatureView, facts: &[Fact], order: &[usize], (per_command, early): (usize, usize)) -> TestGroup {
+    let mut world = TestGroup::default();
     let schema = Command::InstallSchema(samples::installed(view.clone(), 1));
     let pushes = order.chunks(per_command).map(|part| {
         let rows = part
@@ -126,16 +126,16 @@ fn taken(view: &FeatureView, facts: &[Fact], order: &[usize], (per_command, earl
             version,
             ..world.request(command)
         };
-        world.carry_out(&request).outcome.expect("rows are valid");
+        world.apply(&request).outcome.expect("rows are valid");
     }
     world
 }
 
 /// Whether a row is visible at `as_of`, according to the documentation.
-fn had_come(row: &Row, as_of: AsOf) -> bool {
-    let in_time = match as_of.moment {
-        Moment::Now(at) | Moment::AsOf(at) => row.event_time <= at,
-        Moment::Before(at) => row.event_time < at && row.created_time < at,
+fn is_visible(row: &Row, as_of: AsOf) -> bool {
+    let in_time = match as_of.read_time {
+        ReadTime::Now(at) | ReadTime::AsOf(at) => row.event_time <= at,
+        ReadTime::Before(at) => row.event_time < at && row.created_time < at,
     };
     in_time && as_of.through.is_none_or(|through| row.log_index <= through)
 }
@@ -145,14 +145,14 @@ fn as_of() -> impl Strategy<Value = AsOf> {
     (ago, any::<bool>(), prop::option::of(0u64..30)).prop_map(|(ago, before, through)| {
         let at = START.plus_micros(-ago);
         let moment = match before {
-            true => Moment::Before(at),
-            false => Moment::AsOf(at),
+            true => ReadTime::Before(at),
+            false => ReadTime::AsOf(at),
         };
-        AsOf { moment, through }
+        AsOf { read_time: moment, through }
     })
 }
 
-fn rows_of(world: &World, card: &EntityKey) -> Vec<Row> {
+fn rows_of(world: &TestGroup, card: &EntityKey) -> Vec<Row> {
     let mut rows = Vec::new();
     for (key, record) in world.map.entries() {
         if let (Key::History(entity, ..), Record::Row(row)) = (key, record)
@@ -165,12 +165,12 @@ fn rows_of(world: &World, card: &EntityKey) -> Vec<Row> {
 }
 
 /// Computes the aggregate row by row.
-fn counted(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
-    let span = aggregate.span(as_of.moment.at());
+fn naive_aggregate(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
+    let span = aggregate.span(as_of.read_time.at());
     let position = usize::from(aggregate.column == "n");
     let mut numbers: Vec<(RowVersion, f64)> = rows
         .iter()
-        .filter(|row| row.event_time >= span.tail && had_come(row, as_of))
+        .filter(|row| row.event_time >= span.tail && is_visible(row, as_of))
         .filter_map(|row| Some((row.version(), row.values[position].as_number()?)))
         .collect();
     numbers.sort_by_key(|(version, _)| *version);
@@ -194,19 +194,19 @@ fn counted(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
     }
 }
 
-fn read(world: &World, view: &InstalledView, card: &EntityKey, as_of: AsOf) -> Vec<Value> {
+fn read(world: &TestGroup, view: &InstalledView, card: &EntityKey, as_of: AsOf) -> Vec<Value> {
     let wanted: Vec<usize> = (0..view.definition.aggregates.len()).collect();
     aggregates(&world.map, view, card, as_of, &wanted).expect("in-memory read")
 }
 
-fn assert_same_bits(read: &[Value], counted: &[Value], view: &FeatureView) -> Result<(), TestCaseError> {
-    for ((read, counted), aggregate) in read.iter().zip(counted).zip(&view.aggregates) {
+fn assert_same_bits(read: &[Value], expected: &[Value], view: &FeatureView) -> Result<(), TestCaseError> {
+    for ((read, expected), aggregate) in read.iter().zip(expected).zip(&view.aggregates) {
         prop_assert!(
-            read.same_bits(counted),
+            read.same_bits(expected),
             "{} is {}, not {}",
             aggregate.name(),
             read,
-            counted
+            expected
         );
     }
     Ok(())
@@ -224,29 +224,29 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn a_window_is_the_same_bits_as_its_rows_counted_one_by_one(
+    fn window_is_bit_identical_to_naive_aggregate(
         (facts, order) in facts(),
         (per_command, early) in (1usize..20, 0usize..20),
         as_of in as_of(),
     ) {
-        let world = taken(&every_window(), &facts, &order, (per_command, early));
+        let world = ingest(&every_window(), &facts, &order, (per_command, early));
         let view = samples::installed(every_window(), 1);
         let card = EntityKey::text("c0");
         let rows = rows_of(&world, &card);
         let counted: Vec<Value> =
-            view.definition.aggregates.iter().map(|aggregate| counted(&rows, aggregate, as_of)).collect();
+            view.definition.aggregates.iter().map(|aggregate| naive_aggregate(&rows, aggregate, as_of)).collect();
         assert_same_bits(&read(&world, &view, &card, as_of), &counted, &view.definition)?;
     }
 
     #[test]
-    fn the_order_in_which_rows_come_changes_no_bit_of_a_window(
+    fn window_is_independent_of_arrival_order(
         (facts, order) in facts(),
         per_command in 1usize..20,
         as_of in as_of(),
     ) {
         let in_order: Vec<usize> = (0..facts.len()).collect();
-        let one = taken(&every_window(), &facts, &in_order, (7, 0));
-        let other = taken(&every_window(), &facts, &order, (per_command, 0));
+        let one = ingest(&every_window(), &facts, &in_order, (7, 0));
+        let other = ingest(&every_window(), &facts, &order, (per_command, 0));
         let view = samples::installed(every_window(), 1);
         let (card, as_of) = (EntityKey::text("c1"), AsOf { through: None, ..as_of });
         let expected = read(&one, &view, &card, as_of);
@@ -254,16 +254,16 @@ proptest! {
     }
 
     #[test]
-    fn a_row_as_of_a_moment_and_an_index_is_the_newest_that_was_there(
+    fn point_in_time_read_returns_latest_visible_row(
         (facts, order) in facts(),
         per_command in 1usize..20,
         as_of in as_of(),
     ) {
-        let world = taken(&every_window(), &facts, &order, (per_command, 0));
+        let world = ingest(&every_window(), &facts, &order, (per_command, 0));
         let card = EntityKey::text("c0");
         let expected = rows_of(&world, &card)
             .into_iter()
-            .filter(|row| had_come(row, as_of))
+            .filter(|row| is_visible(row, as_of))
             .max_by_key(Row::version);
         let found = latest_row(&world.map, &card, &samples::installed(every_window(), 1), as_of).expect("in-memory read");
         prop_assert_eq!(found, expected);
@@ -271,10 +271,10 @@ proptest! {
 }
 
 #[test]
-fn a_column_that_is_aggregated_later_counts_the_rows_from_before() {
+fn newly_aggregated_column_includes_existing_rows() {
     let mut earlier = every_window();
     earlier.aggregates.retain(|aggregate| aggregate.column == "x");
-    let mut world = World::after([Command::InstallSchema(samples::installed(earlier, 1))]);
+    let mut world = TestGroup::after([Command::InstallSchema(samples::installed(earlier, 1))]);
     let facts: Vec<Fact> = (0..20i64)
         .map(|number| (0, number * HOUR, Some(1.5), Some(number), 0))
         .collect();
@@ -286,39 +286,39 @@ fn a_column_that_is_aggregated_later_counts_the_rows_from_before() {
             .collect::<Vec<_>>()
     };
     world
-        .ask(samples::push(rows(&facts[..12])))
+        .execute(samples::push(rows(&facts[..12])))
         .expect("rows are valid");
     let later = samples::installed(every_window(), 2);
     world
-        .ask(Command::InstallSchema(later.clone()))
+        .execute(Command::InstallSchema(later.clone()))
         .expect("tile columns can be appended");
     let card = EntityKey::text("c0");
     for _ in 0..2 {
         let as_of = AsOf {
-            moment: Moment::Before(START),
+            read_time: ReadTime::Before(START),
             through: None,
         };
         let stored = rows_of(&world, &card);
         let read = read(&world, &later, &card, as_of);
         for (value, aggregate) in read.iter().zip(&later.definition.aggregates) {
             assert!(
-                value.same_bits(&counted(&stored, aggregate, as_of)),
+                value.same_bits(&naive_aggregate(&stored, aggregate, as_of)),
                 "{} is {value}",
                 aggregate.name()
             );
         }
         world
-            .ask(samples::push(rows(&facts[8..])))
+            .execute(samples::push(rows(&facts[8..])))
             .expect("rows are valid");
     }
 }
 
 #[test]
-fn a_row_lives_through_its_last_moment() {
-    let world = taken(&every_window(), &[(0, 0, Some(1.0), None, 0)], &[0], (1, 0));
+fn ttl_is_inclusive() {
+    let world = ingest(&every_window(), &[(0, 0, Some(1.0), None, 0)], &[0], (1, 0));
     let card = EntityKey::text("c0");
     let now = AsOf {
-        moment: Moment::Before(START.plus_micros(1)),
+        read_time: ReadTime::Before(START.plus_micros(1)),
         through: None,
     };
     let row = latest_row(&world.map, &card, &samples::installed(every_window(), 1), now)

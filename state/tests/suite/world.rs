@@ -1,6 +1,6 @@
 //! An in-memory group: a map, a log index and a clock that each request advances by a second.
 
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::window::SECOND;
 use covey_state::{
     Change, ClusterVersion, Command, Decision, GroupId, Key, MemoryState, Position, Record, Rejection,
@@ -12,17 +12,17 @@ pub(crate) const START: Timestamp = Timestamp::from_micros(1_700_000_000_000_000
 
 /// An in-memory group.
 #[derive(Clone, Default)]
-pub(crate) struct World {
+pub(crate) struct TestGroup {
     pub(crate) map: MemoryState,
     pub(crate) index: u64,
 }
 
-impl World {
+impl TestGroup {
     /// Creates a group and executes `commands`, which must all succeed.
     pub(crate) fn after(commands: impl IntoIterator<Item = Command>) -> Self {
         let mut world = Self::default();
         for command in commands {
-            let outcome = world.ask(command.clone());
+            let outcome = world.execute(command.clone());
             assert!(outcome.is_ok(), "{command:?} was rejected: {outcome:?}");
         }
         world
@@ -37,7 +37,7 @@ impl World {
     }
 
     /// Plans and applies one request.
-    pub(crate) fn carry_out(&mut self, request: &Request) -> Decision {
+    pub(crate) fn apply(&mut self, request: &Request) -> Decision {
         let decision = plan(&self.map, self.next_position(), request).expect("in-memory read");
         self.index += 1;
         for change in &decision.changes {
@@ -47,11 +47,11 @@ impl World {
     }
 
     /// Executes a command one second after the previous one.
-    pub(crate) fn ask(&mut self, command: Command) -> Result<Answer, Rejection> {
-        self.carry_out(&self.request(command)).outcome
+    pub(crate) fn execute(&mut self, command: Command) -> Result<CommandOutput, Rejection> {
+        self.apply(&self.request(command)).outcome
     }
 
-    /// Wraps a command in the request that [`Self::ask`] would send.
+    /// Wraps a command in the request that [`Self::execute`] would send.
     pub(crate) fn request(&self, command: Command) -> Request {
         let next = self.index + 1;
         let at = START.plus_micros(i64::try_from(next).expect("index fits in i64") * SECOND);
@@ -66,8 +66,8 @@ impl World {
     }
 
     /// Returns why a command is rejected, and asserts that only request bookkeeping changed.
-    pub(crate) fn refusal(&mut self, command: Command) -> String {
-        let decision = self.carry_out(&self.request(command));
+    pub(crate) fn rejection(&mut self, command: Command) -> String {
+        let decision = self.apply(&self.request(command));
         for change in &decision.changes {
             let (Change::Put(key, _) | Change::Delete(key) | Change::DeleteRange(key, _)) = change;
             assert!(is_envelope(key), "rejected command changed {key:?}");

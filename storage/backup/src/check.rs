@@ -10,42 +10,42 @@ use super::Backup;
 const READ_BYTES: usize = 1 << 20;
 
 impl Backup {
-    /// Describes each missing or corrupt file. Calls `seen` with the size of each read.
-    pub fn faults(&self, seen: &dyn Fn(u64)) -> Vec<String> {
+    /// Describes each missing or corrupt file. Calls `on_progress` with the size of each read.
+    pub fn find_problems(&self, on_progress: &dyn Fn(u64)) -> Vec<String> {
         let groups = self.manifest.groups.iter();
-        let of_groups = groups.flat_map(|(group, held)| {
-            held.files.iter().filter_map(move |file| {
-                let content = self.read_of_group(*group, file);
-                let fault = fault(content, (file.bytes, &file.sha256), seen)?;
+        let group_problems = groups.flat_map(|(group, snapshot)| {
+            snapshot.files.iter().filter_map(move |file| {
+                let content = self.read_group_file(*group, file);
+                let fault = check_content(content, (file.bytes, &file.sha256), on_progress)?;
                 Some(format!("`{}` of group g{group} {fault}", file.name))
             })
         });
         let pages = self.manifest.pages().map(|page| (&page.sha256, &page.bytes));
         let files = self.manifest.files.iter().chain(pages);
-        let of_store = files.filter_map(|(sha256, bytes)| {
+        let file_problems = files.filter_map(|(sha256, bytes)| {
             let content = self.read(&self.stored_file(sha256));
-            let fault = fault(content, (*bytes, sha256), seen)?;
+            let fault = check_content(content, (*bytes, sha256), on_progress)?;
             Some(format!("file `{sha256}` {fault}"))
         });
-        of_groups.chain(of_store).collect()
+        group_problems.chain(file_problems).collect()
     }
 }
 
 /// Checks content against its expected length and SHA-256, and describes any problem.
-fn fault(
+fn check_content(
     content: io::Result<Box<dyn Read + '_>>,
     (bytes, sha256): (u64, &str),
-    seen: &dyn Fn(u64),
+    on_progress: &dyn Fn(u64),
 ) -> Option<String> {
-    match content.and_then(|content| digest(content, seen)) {
+    match content.and_then(|content| digest(content, on_progress)) {
         Ok((length, _)) if length != bytes => Some(format!("has {length} bytes instead of {bytes}")),
-        Ok((_, found)) if found != sha256 => Some(format!("hashes to {found} instead of {sha256}")),
+        Ok((_, actual)) if actual != sha256 => Some(format!("hashes to {actual} instead of {sha256}")),
         Ok(_) => None,
         Err(error) => Some(format!("cannot be read: {error}")),
     }
 }
 
-fn digest(mut content: impl Read, seen: &dyn Fn(u64)) -> io::Result<(u64, String)> {
+fn digest(mut content: impl Read, on_progress: &dyn Fn(u64)) -> io::Result<(u64, String)> {
     let (mut hasher, mut length) = (Sha256::new(), 0);
     let mut data = vec![0; READ_BYTES];
     loop {
@@ -55,7 +55,7 @@ fn digest(mut content: impl Read, seen: &dyn Fn(u64)) -> io::Result<(u64, String
         }
         hasher.update(&data[..read]);
         length += read as u64;
-        seen(read as u64);
+        on_progress(read as u64);
     }
 }
 
@@ -67,10 +67,10 @@ mod tests {
 
     use super::*;
     use crate::store::Store;
-    use crate::{FORMAT, FORMAT_FIRST, Group, GroupFile, Manifest, UNFINISHED, stored_file};
+    use crate::{FORMAT, FORMAT_MIN, Group, GroupFile, Manifest, UNFINISHED, stored_file};
 
     /// Writes an unfinished format 1 backup.
-    fn written(root: &Path, name: &str) -> Manifest {
+    fn write_unfinished(root: &Path, name: &str) -> Manifest {
         let (content, artifact) = (b"rows", b"a model");
         let file = GroupFile {
             name: "000000-records.sst".to_owned(),
@@ -81,9 +81,9 @@ mod tests {
             pieces: Vec::new(),
         };
         let sha256 = Digest::of(artifact).to_string();
-        let folder = root.join(format!("{name}{UNFINISHED}")).join("g0");
-        fs::create_dir_all(&folder).unwrap();
-        fs::write(folder.join(&file.name), content).unwrap();
+        let directory = root.join(format!("{name}{UNFINISHED}")).join("g0");
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join(&file.name), content).unwrap();
         let stored = stored_file(root, None, &sha256);
         fs::create_dir_all(stored.parent().unwrap()).unwrap();
         fs::write(stored, artifact).unwrap();
@@ -92,7 +92,7 @@ mod tests {
             ..Group::default()
         };
         Manifest {
-            format: FORMAT_FIRST,
+            format: FORMAT_MIN,
             cluster: (String::new(), "fraud".to_owned()),
             cluster_version: 2,
             begun_at: name.to_owned(),
@@ -103,9 +103,9 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_gives_its_newest_complete_backup() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path();
+    fn opening_a_directory_selects_the_newest_complete_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
         assert!(
             Backup::open(root)
                 .unwrap_err()
@@ -113,56 +113,56 @@ mod tests {
                 .contains("holds no backup")
         );
         for name in ["2026-01-02", "2026-01-01"] {
-            let manifest = written(root, name);
+            let manifest = write_unfinished(root, name);
             Store::Disk.complete(&root.join(name), &manifest).unwrap();
         }
-        written(root, "2026-01-03");
+        write_unfinished(root, "2026-01-03");
         assert_eq!(Backup::open(root).unwrap().name, "2026-01-02");
         let first = Backup::open(&root.join("2026-01-01")).unwrap();
         assert_eq!((first.name.as_str(), first.manifest.bytes()), ("2026-01-01", 11));
-        assert!(first.faults(&|_| ()).is_empty());
+        assert!(first.find_problems(&|_| ()).is_empty());
     }
 
     #[test]
-    fn a_flipped_byte_and_a_missing_file_are_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path();
+    fn flipped_byte_and_missing_file_are_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
         Store::Disk
-            .complete(&root.join("one"), &written(root, "one"))
+            .complete(&root.join("one"), &write_unfinished(root, "one"))
             .unwrap();
         let backup = Backup::open(root).unwrap();
         let group = &backup.manifest.groups[&0];
-        fs::write(backup.whole_file(0, &group.files[0]), b"sows").unwrap();
+        fs::write(backup.unchunked_path(0, &group.files[0]), b"sows").unwrap();
         let sha256 = backup.manifest.files.keys().next().unwrap();
         fs::remove_file(backup.stored_file(sha256)).unwrap();
-        let faults = backup.faults(&|_| ());
+        let problems = backup.find_problems(&|_| ());
         assert!(
-            faults[0].contains("hashes to") && faults[1].contains("cannot be read"),
-            "{faults:?}"
+            problems[0].contains("hashes to") && problems[1].contains("cannot be read"),
+            "{problems:?}"
         );
     }
 
     #[test]
-    fn a_backup_whose_folder_was_deleted_meanwhile_is_not_completed() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path();
-        let manifest = written(root, "one");
+    fn backup_cannot_complete_if_its_directory_was_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        let manifest = write_unfinished(root, "one");
         fs::remove_dir_all(root.join(format!("one{UNFINISHED}"))).unwrap();
         assert!(Store::Disk.complete(&root.join("one"), &manifest).is_err());
         assert!(Backup::all(root).unwrap().is_empty());
     }
 
     #[test]
-    fn a_backup_of_a_later_form_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
+    fn newer_backup_format_is_rejected() {
+        let directory = tempfile::tempdir().unwrap();
         let manifest = Manifest {
             format: FORMAT + 1,
-            ..written(folder.path(), "one")
+            ..write_unfinished(directory.path(), "one")
         };
         Store::Disk
-            .complete(&folder.path().join("one"), &manifest)
+            .complete(&directory.path().join("one"), &manifest)
             .unwrap();
-        let refused = Backup::open(folder.path()).unwrap_err().to_string();
-        assert!(refused.contains("its format is 3"), "{refused}");
+        let error = Backup::open(directory.path()).unwrap_err().to_string();
+        assert!(error.contains("its format is 3"), "{error}");
     }
 }

@@ -37,9 +37,9 @@ impl BackupError {
     }
 }
 
-impl From<covey_files::Fault> for BackupError {
-    fn from(fault: covey_files::Fault) -> Self {
-        Self::rejected(fault.what, fault.next)
+impl From<covey_files::FileReadError> for BackupError {
+    fn from(fault: covey_files::FileReadError) -> Self {
+        Self::rejected(fault.message, fault.hint)
     }
 }
 

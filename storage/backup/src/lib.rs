@@ -13,9 +13,9 @@
 
 mod check;
 mod error;
-mod moment;
-pub mod pieces;
-pub mod sealed;
+mod restore_point;
+pub mod chunker;
+pub mod encryption;
 pub mod shelf;
 pub mod store;
 
@@ -26,14 +26,14 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use error::{BackupError, chain};
-pub use moment::Moment;
-use sealed::Keys;
+pub use restore_point::RestorePoint;
+use encryption::Keys;
 use store::Store;
 
 /// The format version of new backups.
 pub const FORMAT: u32 = 2;
 /// The oldest supported format, in which group files are not shared between backups and nothing is encrypted.
-const FORMAT_FIRST: u32 = 1;
+const FORMAT_MIN: u32 = 1;
 /// The name suffix of an incomplete backup.
 const UNFINISHED: &str = ".unfinished";
 const MANIFEST: &str = "backup.json";
@@ -82,10 +82,10 @@ pub struct Group {
     pub files: Vec<GroupFile>,
     /// The log pages from the previous backup's snapshot to this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub log_before: Vec<Piece>,
+    pub log_before: Vec<BackupChunk>,
     /// The log pages from this snapshot to the cut.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub log_after: Vec<Piece>,
+    pub log_after: Vec<BackupChunk>,
 }
 
 /// One file of a group's snapshot.
@@ -103,12 +103,12 @@ pub struct GroupFile {
     pub sha256: String,
     /// Its chunks, in order. Empty in format 1, where the file is stored whole in the group's directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub pieces: Vec<Piece>,
+    pub pieces: Vec<BackupChunk>,
 }
 
 /// A chunk of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piece {
+pub struct BackupChunk {
     /// SHA-256 of its content, hexadecimal.
     pub sha256: String,
     /// Its length.
@@ -128,7 +128,7 @@ impl Manifest {
     }
 
     /// The pages of all logs.
-    fn pages(&self) -> impl Iterator<Item = &Piece> {
+    fn pages(&self) -> impl Iterator<Item = &BackupChunk> {
         self.groups
             .values()
             .flat_map(|group| group.log_before.iter().chain(&group.log_after))
@@ -158,8 +158,8 @@ pub struct Backup {
 impl Backup {
     /// Opens the backup at `path`, or the newest one in the directory `path`.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
-        let store = Store::of(path)?;
-        if !Self::is_in(&store, path)? {
+        let store = Store::for_path(path)?;
+        if !Self::exists_at(&store, path)? {
             let newest = Self::all_in(&store, path)?.pop();
             return newest.ok_or_else(|| {
                 BackupError::rejected(
@@ -170,7 +170,7 @@ impl Backup {
         }
         let path = store.absolute(path)?;
         let root = path.parent().unwrap_or(Path::new("/"));
-        Self::named(
+        Self::load(
             &store,
             root,
             path.file_name()
@@ -182,30 +182,30 @@ impl Backup {
 
     /// All backups in a directory, oldest first.
     pub fn all(root: &Path) -> Result<Vec<Self>, BackupError> {
-        Self::all_in(&Store::of(root)?, root)
+        Self::all_in(&Store::for_path(root)?, root)
     }
 
     fn all_in(store: &Store, root: &Path) -> Result<Vec<Self>, BackupError> {
-        let mut names = store.folders(root)?;
+        let mut names = store.directories(root)?;
         names.sort_unstable();
         let mut backups = Vec::new();
         for name in names {
-            if !name.ends_with(UNFINISHED) && Self::is_in(store, &root.join(&name))? {
-                backups.push(Self::named(store, root, name)?);
+            if !name.ends_with(UNFINISHED) && Self::exists_at(store, &root.join(&name))? {
+                backups.push(Self::load(store, root, name)?);
             }
         }
         Ok(backups)
     }
 
     /// Whether a directory holds a complete backup.
-    pub fn is_in(store: &Store, folder: &Path) -> Result<bool, BackupError> {
-        store.has(&folder.join(MANIFEST))
+    pub fn exists_at(store: &Store, directory: &Path) -> Result<bool, BackupError> {
+        store.exists(&directory.join(MANIFEST))
     }
 
-    fn named(store: &Store, root: &Path, name: String) -> Result<Self, BackupError> {
+    fn load(store: &Store, root: &Path, name: String) -> Result<Self, BackupError> {
         let path = root.join(&name).join(MANIFEST);
         let text = store.open(&path).and_then(std::io::read_to_string);
-        let text = text.map_err(|error| store.failed(&path, &error))?;
+        let text = text.map_err(|error| store.io_error(&path, &error))?;
         let unusable = |reason: String| {
             BackupError::rejected(
                 format!("`{}` cannot be read: {reason}", path.display()),
@@ -213,7 +213,7 @@ impl Backup {
             )
         };
         let manifest: Manifest = serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
-        if !(FORMAT_FIRST..=FORMAT).contains(&manifest.format) {
+        if !(FORMAT_MIN..=FORMAT).contains(&manifest.format) {
             return Err(unusable(format!(
                 "its format is {}, but this release only reads formats up to {FORMAT}",
                 manifest.format
@@ -231,7 +231,7 @@ impl Backup {
     /// Sets the decryption keys. Fails if the backup is encrypted with a key that is not among them.
     pub fn with_keys(self, keys: Keys) -> Result<Self, BackupError> {
         match &self.manifest.key {
-            Some(needed) if !keys.has(needed) => Err(BackupError::rejected(
+            Some(needed) if !keys.contains(needed) => Err(BackupError::rejected(
                 format!(
                     "backup `{}` is encrypted with the key {needed}, which was not given",
                     self.name
@@ -244,10 +244,10 @@ impl Backup {
 
     /// Opens a file of the backup, decrypting it if necessary.
     pub fn read(&self, path: &Path) -> std::io::Result<Box<dyn Read>> {
-        let named = |error: std::io::Error| {
+        let with_path = |error: std::io::Error| {
             std::io::Error::new(error.kind(), format!("`{}`: {error}", path.display()))
         };
-        let file = self.store.open(path).map_err(named)?;
+        let file = self.store.open(path).map_err(with_path)?;
         Ok(match self.manifest.key {
             Some(_) => Box::new(self.keys.open(file)?),
             None => file,
@@ -255,21 +255,21 @@ impl Backup {
     }
 
     /// Opens a group's file.
-    pub fn read_of_group<'a>(
+    pub fn read_group_file<'a>(
         &'a self,
         group: u64,
         file: &'a GroupFile,
     ) -> std::io::Result<Box<dyn Read + 'a>> {
         match file.pieces.is_empty() && file.bytes > 0 {
-            true => self.read(&self.whole_file(group, file)),
-            false => Ok(Box::new(self.joined(&file.pieces))),
+            true => self.read(&self.unchunked_path(group, file)),
+            false => Ok(Box::new(self.chunk_reader(&file.pieces))),
         }
     }
 
     /// The path of a group's file in a format 1 backup.
-    fn whole_file(&self, group: u64, file: &GroupFile) -> PathBuf {
-        let folder = self.root.join(&self.name).join(format!("g{group}"));
-        folder.join(&file.name)
+    fn unchunked_path(&self, group: u64, file: &GroupFile) -> PathBuf {
+        let directory = self.root.join(&self.name).join(format!("g{group}"));
+        directory.join(&file.name)
     }
 
     /// The path of a content-addressed file.
@@ -278,13 +278,13 @@ impl Backup {
     }
 
     /// The paths of all files that it may share with other backups.
-    pub(crate) fn shared(&self) -> impl Iterator<Item = PathBuf> {
+    pub(crate) fn shared_paths(&self) -> impl Iterator<Item = PathBuf> {
         let files = self.manifest.groups.values().flat_map(|group| &group.files);
-        let pieces = files
+        let chunks = files
             .flat_map(|file| &file.pieces)
             .chain(self.manifest.pages())
-            .map(|piece| &piece.sha256);
-        let names = pieces.chain(self.manifest.files.keys());
+            .map(|chunk| &chunk.sha256);
+        let names = chunks.chain(self.manifest.files.keys());
         names.map(|sha256| self.stored_file(sha256))
     }
 }
@@ -292,6 +292,6 @@ impl Backup {
 /// The path of a content-addressed file under `root`. `key` is the ID of its encryption key, if any.
 fn stored_file(root: &Path, key: Option<&str>, sha256: &str) -> PathBuf {
     let files = key.map_or_else(|| FILES.to_owned(), |key| format!("{FILES}-{key}"));
-    let shelf = &sha256[..2.min(sha256.len())];
-    root.join(files).join(shelf).join(sha256)
+    let prefix = &sha256[..2.min(sha256.len())];
+    root.join(files).join(prefix).join(sha256)
 }

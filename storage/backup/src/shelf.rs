@@ -8,23 +8,23 @@ use std::path::{Path, PathBuf};
 
 use covey_state::Digest;
 
-use super::sealed::{Keys, Target};
+use super::encryption::{Keys, BackupFileWriter};
 use super::store::Store;
-use super::{Backup, FILES, Piece, UNFINISHED, stored_file};
+use super::{Backup, FILES, BackupChunk, UNFINISHED, stored_file};
 use crate::BackupError;
 
 /// The blobs in a backup directory that share an encryption key, or are unencrypted.
-pub struct Shelf<'a> {
+pub struct BackupBlobs<'a> {
     store: &'a Store,
     root: &'a Path,
     keys: &'a Keys,
     key: Option<String>,
 }
 
-impl<'a> Shelf<'a> {
+impl<'a> BackupBlobs<'a> {
     /// The blob store for new backups in `root`, using the current key.
     pub fn new(store: &'a Store, root: &'a Path, keys: &'a Keys) -> Self {
-        let key = keys.present();
+        let key = keys.current_id();
         Self {
             store,
             root,
@@ -34,33 +34,33 @@ impl<'a> Shelf<'a> {
     }
 
     /// Stores a blob unless it already exists. Returns its reference and the number of bytes added.
-    pub fn put(&self, content: &[u8]) -> Result<(Piece, u64), BackupError> {
-        let piece = Piece {
+    pub fn put(&self, content: &[u8]) -> Result<(BackupChunk, u64), BackupError> {
+        let chunk = BackupChunk {
             sha256: Digest::of(content).to_string(),
             bytes: content.len() as u64,
         };
-        let Some(mut target) = self.begin(&piece.sha256)? else {
-            return Ok((piece, 0));
+        let Some(mut target) = self.begin(&chunk.sha256)? else {
+            return Ok((chunk, 0));
         };
         let written = target.write_all(content).and_then(|()| target.finish());
-        written.map_err(|error| self.failed(&piece.sha256, &error))?;
-        let new = piece.bytes;
-        Ok((piece, new))
+        written.map_err(|error| self.write_error(&chunk.sha256, &error))?;
+        let new = chunk.bytes;
+        Ok((chunk, new))
     }
 
     /// Starts writing the blob with this SHA-256. Returns `None` if it already exists.
-    pub fn begin(&self, sha256: &str) -> Result<Option<Target>, BackupError> {
+    pub fn begin(&self, sha256: &str) -> Result<Option<BackupFileWriter>, BackupError> {
         let path = self.path(sha256);
-        if self.store.has(&path)? {
+        if self.store.exists(&path)? {
             return Ok(None);
         }
         let target = self.store.create(&path).and_then(|file| self.keys.seal(file));
-        target.map(Some).map_err(|error| self.failed(sha256, &error))
+        target.map(Some).map_err(|error| self.write_error(sha256, &error))
     }
 
     /// Builds the error for a failed blob write.
-    pub fn failed(&self, sha256: &str, error: &io::Error) -> BackupError {
-        self.store.failed(&self.path(sha256), error)
+    pub fn write_error(&self, sha256: &str, error: &io::Error) -> BackupError {
+        self.store.io_error(&self.path(sha256), error)
     }
 
     fn path(&self, sha256: &str) -> PathBuf {
@@ -69,36 +69,36 @@ impl<'a> Shelf<'a> {
 }
 
 /// Reads a sequence of chunks as one stream.
-pub(super) struct Joined<'a> {
+pub(super) struct ChunkReader<'a> {
     backup: &'a Backup,
-    left: std::slice::Iter<'a, Piece>,
-    open: Option<Box<dyn Read>>,
+    remaining: std::slice::Iter<'a, BackupChunk>,
+    current: Option<Box<dyn Read>>,
 }
 
 impl Backup {
     /// Returns a reader over the concatenated chunks.
-    pub(super) fn joined<'a>(&'a self, pieces: &'a [Piece]) -> Joined<'a> {
-        Joined {
+    pub(super) fn chunk_reader<'a>(&'a self, chunks: &'a [BackupChunk]) -> ChunkReader<'a> {
+        ChunkReader {
             backup: self,
-            left: pieces.iter(),
-            open: None,
+            remaining: chunks.iter(),
+            current: None,
         }
     }
 }
 
-impl Read for Joined<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+impl Read for ChunkReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            if let Some(open) = &mut self.open {
-                let count = open.read(into)?;
-                if count > 0 || into.is_empty() {
+            if let Some(open) = &mut self.current {
+                let count = open.read(buffer)?;
+                if count > 0 || buffer.is_empty() {
                     return Ok(count);
                 }
             }
-            let Some(piece) = self.left.next() else {
+            let Some(chunk) = self.remaining.next() else {
                 return Ok(0);
             };
-            self.open = Some(self.backup.read(&self.backup.stored_file(&piece.sha256))?);
+            self.current = Some(self.backup.read(&self.backup.stored_file(&chunk.sha256))?);
         }
     }
 }
@@ -107,24 +107,24 @@ impl Read for Joined<'_> {
 /// Returns the bytes freed.
 pub fn remove(backup: &Backup) -> Result<u64, BackupError> {
     let Backup { store, root, .. } = backup;
-    let folders = store.folders(root)?;
-    for folder in folders.iter().map(|name| root.join(name)) {
-        if store.is_unfinished(&folder)? {
+    let directories = store.directories(root)?;
+    for directory in directories.iter().map(|name| root.join(name)) {
+        if store.is_unfinished(&directory)? {
             return Err(BackupError::rejected(
-                format!("`{}` is being written, or was not completed", folder.display()),
+                format!("`{}` is being written, or was not completed", directory.display()),
                 "wait for it to complete, or delete that directory if no backup is running, then retry",
             ));
         }
     }
     let others = Backup::all_in(store, root)?;
     let others = others.iter().filter(|other| other.name != backup.name);
-    let needed: BTreeSet<PathBuf> = others.flat_map(Backup::shared).collect();
+    let needed: BTreeSet<PathBuf> = others.flat_map(Backup::shared_paths).collect();
     store.remove_backup(&root.join(&backup.name))?;
     let mut freed = 0;
-    for name in folders.iter().filter(|name| name.starts_with(FILES)) {
-        let shelf = root.join(name);
-        for (path, bytes) in store.files(&shelf)? {
-            if is_content(&shelf, &path) && !needed.contains(&path) {
+    for name in directories.iter().filter(|name| name.starts_with(FILES)) {
+        let blob_dir = root.join(name);
+        for (path, bytes) in store.files(&blob_dir)? {
+            if is_blob(&blob_dir, &path) && !needed.contains(&path) {
                 store.remove(&path)?;
                 freed += bytes;
             }
@@ -134,11 +134,11 @@ pub fn remove(backup: &Backup) -> Result<u64, BackupError> {
 }
 
 /// Whether this file is a backup blob. A bucket may hold unrelated objects with the same prefix.
-fn is_content(shelf: &Path, path: &Path) -> bool {
+fn is_blob(blob_dir: &Path, path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let sha256 = name.strip_suffix(UNFINISHED).unwrap_or(&name);
     let is_hash = sha256.len() == 64 && sha256.bytes().all(|digit| digit.is_ascii_hexdigit());
-    is_hash && path == shelf.join(&sha256[..2]).join(&*name)
+    is_hash && path == blob_dir.join(&sha256[..2]).join(&*name)
 }
 
 #[cfg(test)]
@@ -150,11 +150,11 @@ mod tests {
     use crate::{FORMAT, Group, GroupFile, Manifest};
 
     /// Writes a backup with one group file made of these chunks.
-    fn written(root: &Path, name: &str, contents: &[&[u8]]) -> u64 {
-        let (keys, mut pieces, mut added) = (Keys::default(), Vec::new(), 0);
+    fn write_backup(root: &Path, name: &str, contents: &[&[u8]]) -> u64 {
+        let (keys, mut chunks, mut added) = (Keys::default(), Vec::new(), 0);
         for content in contents {
-            let (piece, new) = Shelf::new(&Store::Disk, root, &keys).put(content).unwrap();
-            pieces.push(piece);
+            let (chunk, new) = BackupBlobs::new(&Store::Disk, root, &keys).put(content).unwrap();
+            chunks.push(chunk);
             added += new;
         }
         let whole = contents.concat();
@@ -164,7 +164,7 @@ mod tests {
             keys: 1,
             bytes: whole.len() as u64,
             sha256: Digest::of(&whole).to_string(),
-            pieces,
+            pieces: chunks,
         };
         let group = Group {
             files: vec![file],
@@ -185,28 +185,28 @@ mod tests {
     }
 
     #[test]
-    fn a_second_backup_adds_what_is_new_and_either_can_go_without_the_other() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path();
-        assert_eq!(written(root, "one", &[b"rows of before", b"old"]), 17);
-        assert_eq!(written(root, "two", &[b"rows of before", b"newer"]), 5);
+    fn backups_share_blobs_and_can_be_removed_independently() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        assert_eq!(write_backup(root, "one", &[b"rows of before", b"old"]), 17);
+        assert_eq!(write_backup(root, "two", &[b"rows of before", b"newer"]), 5);
         let one = Backup::open(&root.join("one")).unwrap();
-        assert_eq!(one.faults(&|_| {}), Vec::<String>::new());
+        assert_eq!(one.find_problems(&|_| {}), Vec::<String>::new());
         let keys = Keys::default();
-        Shelf::new(&Store::Disk, root, &keys).put(b"given up").unwrap();
+        BackupBlobs::new(&Store::Disk, root, &keys).put(b"given up").unwrap();
         assert_eq!(remove(&one).unwrap(), 11);
         let two = Backup::open(root).unwrap();
-        assert_eq!((two.name.as_str(), two.faults(&|_| {})), ("two", vec![]));
+        assert_eq!((two.name.as_str(), two.find_problems(&|_| {})), ("two", vec![]));
         assert_eq!(remove(&two).unwrap(), 19);
     }
 
     #[test]
     fn nothing_is_removed_while_a_backup_is_being_written() {
-        let folder = tempfile::tempdir().unwrap();
-        written(folder.path(), "one", &[b"rows"]);
-        let one = Backup::open(folder.path()).unwrap();
-        fs::create_dir(folder.path().join(format!("two{UNFINISHED}"))).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        write_backup(directory.path(), "one", &[b"rows"]);
+        let one = Backup::open(directory.path()).unwrap();
+        fs::create_dir(directory.path().join(format!("two{UNFINISHED}"))).unwrap();
         assert!(remove(&one).unwrap_err().to_string().contains("two.unfinished"));
-        assert_eq!(one.faults(&|_| {}), Vec::<String>::new());
+        assert_eq!(one.find_problems(&|_| {}), Vec::<String>::new());
     }
 }

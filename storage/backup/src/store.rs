@@ -7,13 +7,13 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use covey_sources::{Address, Bucket, Folder, ObjectWriter};
+use covey_sources::{Address, Bucket, StorageLocation, ObjectWriter};
 
 use super::{MANIFEST, Manifest, UNFINISHED};
 use crate::error::{BackupError, chain};
 
 /// Marks a backup in progress, because object stores have no empty directories.
-const BEGUN: &str = "begun";
+const IN_PROGRESS_MARKER: &str = "begun";
 
 /// The storage backend for backup files.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub enum Store {
 }
 
 /// A file that does not have its final name yet.
-pub enum Unfinished {
+pub enum PendingFile {
     /// A temporary file and its final path.
     File(File, PathBuf),
     /// An upload to an object store.
@@ -34,24 +34,24 @@ pub enum Unfinished {
 
 impl Store {
     /// Selects the backend for a command-line path.
-    pub fn of(path: &Path) -> Result<Self, BackupError> {
+    pub fn for_path(path: &Path) -> Result<Self, BackupError> {
         let Some(text) = path.to_str().filter(|text| text.contains("://")) else {
             return Ok(Self::Disk);
         };
-        let what = match text.parse::<Address>() {
-            Ok(Address::Folder(Folder::Bucket { name, .. })) => {
+        let message = match text.parse::<Address>() {
+            Ok(Address::Directory(StorageLocation::Bucket { name, .. })) => {
                 return Ok(Self::Bucket(Bucket::open(&name)?, format!("s3://{name}").into()));
             }
             // Do not echo a URL that may contain a password.
             Err(reason) if text.contains('@') => reason,
             _ => format!("`{text}` is not a valid backup location"),
         };
-        let next = "specify a directory, or s3://BUCKET/PREFIX without `..`";
-        Err(BackupError::usage(what, next))
+        let hint = "specify a directory, or s3://BUCKET/PREFIX without `..`";
+        Err(BackupError::usage(message, hint))
     }
 
     /// Builds the error for a failed read or write.
-    pub fn failed(&self, path: &Path, error: &io::Error) -> BackupError {
+    pub fn io_error(&self, path: &Path, error: &io::Error) -> BackupError {
         match self {
             Self::Disk => BackupError::file(path, error),
             Self::Bucket(..) => BackupError::rejected(
@@ -62,12 +62,12 @@ impl Store {
     }
 
     /// Whether a file exists.
-    pub fn has(&self, path: &Path) -> Result<bool, BackupError> {
+    pub fn exists(&self, path: &Path) -> Result<bool, BackupError> {
         match self {
             Self::Disk => Ok(path.exists()),
-            Self::Bucket(bucket, top) => {
-                let found = key(top, path).and_then(|key| bucket.has(key));
-                found.map_err(|error| self.failed(path, &error))
+            Self::Bucket(bucket, root) => {
+                let found = key(root, path).and_then(|key| bucket.exists(key));
+                found.map_err(|error| self.io_error(path, &error))
             }
         }
     }
@@ -75,37 +75,37 @@ impl Store {
     /// Resolves the path so that it has a file name, even if it is relative or ends in `..`.
     pub fn absolute(&self, path: &Path) -> Result<PathBuf, BackupError> {
         match self {
-            Self::Disk => path.canonicalize().map_err(|error| self.failed(path, &error)),
+            Self::Disk => path.canonicalize().map_err(|error| self.io_error(path, &error)),
             Self::Bucket(..) => Ok(path.to_owned()),
         }
     }
 
     /// Lists subdirectory names. A prefix with none is treated as a missing directory, because it may be misspelled.
-    pub fn folders(&self, folder: &Path) -> Result<Vec<String>, BackupError> {
-        let listed = || -> io::Result<Vec<String>> {
-            let Self::Bucket(bucket, top) = self else {
-                let paths = entries(folder)?.into_iter().filter(|path| path.is_dir());
+    pub fn directories(&self, directory: &Path) -> Result<Vec<String>, BackupError> {
+        let list = || -> io::Result<Vec<String>> {
+            let Self::Bucket(bucket, root) = self else {
+                let paths = entries(directory)?.into_iter().filter(|path| path.is_dir());
                 let names = paths.filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
                 return Ok(names.collect());
             };
-            let names = bucket.folders(key(top, folder)?)?;
+            let names = bucket.list_directories(key(root, directory)?)?;
             match names.is_empty() {
                 true => Err(io::Error::new(io::ErrorKind::NotFound, "no backup found")),
                 false => Ok(names),
             }
         };
-        listed().map_err(|error| self.failed(folder, &error))
+        list().map_err(|error| self.io_error(directory, &error))
     }
 
     /// Lists the files in each subdirectory with their sizes. In a bucket, the listing is recursive.
-    pub fn files(&self, folder: &Path) -> Result<Vec<(PathBuf, u64)>, BackupError> {
-        let listed = || -> io::Result<Vec<(PathBuf, u64)>> {
-            if let Self::Bucket(bucket, top) = self {
-                let objects = bucket.below(key(top, folder)?)?.into_iter();
-                return Ok(objects.map(|(key, bytes)| (top.join(key), bytes)).collect());
+    pub fn files(&self, directory: &Path) -> Result<Vec<(PathBuf, u64)>, BackupError> {
+        let list = || -> io::Result<Vec<(PathBuf, u64)>> {
+            if let Self::Bucket(bucket, root) = self {
+                let objects = bucket.list_objects(key(root, directory)?)?.into_iter();
+                return Ok(objects.map(|(key, bytes)| (root.join(key), bytes)).collect());
             }
             let mut found = Vec::new();
-            for inner in entries(folder)?.iter().filter(|path| path.is_dir()) {
+            for inner in entries(directory)?.iter().filter(|path| path.is_dir()) {
                 for path in entries(inner)? {
                     let bytes = fs::metadata(&path)?.len();
                     found.push((path, bytes));
@@ -113,25 +113,25 @@ impl Store {
             }
             Ok(found)
         };
-        listed().map_err(|error| self.failed(folder, &error))
+        list().map_err(|error| self.io_error(directory, &error))
     }
 
     /// Opens a file for reading.
     pub fn open(&self, path: &Path) -> io::Result<Box<dyn Read>> {
         Ok(match self {
             Self::Disk => Box::new(File::open(path)?),
-            Self::Bucket(bucket, top) => Box::new(bucket.read(key(top, path)?)?),
+            Self::Bucket(bucket, root) => Box::new(bucket.read(key(root, path)?)?),
         })
     }
 
     /// Starts writing a file.
-    pub fn create(&self, path: &Path) -> io::Result<Unfinished> {
+    pub fn create(&self, path: &Path) -> io::Result<PendingFile> {
         match self {
             Self::Disk => {
-                path.parent().map(private_folder).transpose()?;
-                Ok(Unfinished::File(File::create(unfinished(path))?, path.to_owned()))
+                path.parent().map(create_private_dir).transpose()?;
+                Ok(PendingFile::File(File::create(pending_path(path))?, path.to_owned()))
             }
-            Self::Bucket(bucket, top) => Ok(Unfinished::Object(bucket.create(key(top, path)?)?)),
+            Self::Bucket(bucket, root) => Ok(PendingFile::Object(bucket.create(key(root, path)?)?)),
         }
     }
 
@@ -139,51 +139,51 @@ impl Store {
     pub fn remove(&self, path: &Path) -> Result<(), BackupError> {
         let removed = match self {
             Self::Disk => fs::remove_file(path),
-            Self::Bucket(bucket, top) => key(top, path).and_then(|key| bucket.remove(key)),
+            Self::Bucket(bucket, root) => key(root, path).and_then(|key| bucket.remove(key)),
         };
-        removed.map_err(|error| self.failed(path, &error))
+        removed.map_err(|error| self.io_error(path, &error))
     }
 
     /// Marks the backup as in progress, so that other processes do not delete its shared blobs.
     pub fn begin(&self, backup: &Path) -> Result<(), BackupError> {
-        let folder = unfinished(backup);
-        let begun = match self {
-            Self::Disk => private_folder(&folder),
-            Self::Bucket(..) => self.create(&folder.join(BEGUN)).and_then(Unfinished::finish),
+        let directory = pending_path(backup);
+        let created = match self {
+            Self::Disk => create_private_dir(&directory),
+            Self::Bucket(..) => self.create(&directory.join(IN_PROGRESS_MARKER)).and_then(PendingFile::finish),
         };
-        begun.map_err(|error| self.failed(&folder, &error))
+        created.map_err(|error| self.io_error(&directory, &error))
     }
 
     /// Whether this directory belongs to an incomplete backup. Some object stores keep listing empty prefixes.
-    pub(crate) fn is_unfinished(&self, folder: &Path) -> Result<bool, BackupError> {
+    pub(crate) fn is_unfinished(&self, directory: &Path) -> Result<bool, BackupError> {
         match self {
-            _ if !folder.to_string_lossy().ends_with(UNFINISHED) => Ok(false),
-            Self::Disk => self.has(folder),
-            Self::Bucket(..) => self.has(&folder.join(BEGUN)),
+            _ if !directory.to_string_lossy().ends_with(UNFINISHED) => Ok(false),
+            Self::Disk => self.exists(directory),
+            Self::Bucket(..) => self.exists(&directory.join(IN_PROGRESS_MARKER)),
         }
     }
 
     /// Durably writes the manifest and publishes the backup. All other files must already be durable.
     pub fn complete(&self, backup: &Path, manifest: &Manifest) -> Result<(), BackupError> {
-        let folder = unfinished(backup);
-        if !self.is_unfinished(&folder)? {
-            let what = format!(
+        let directory = pending_path(backup);
+        if !self.is_unfinished(&directory)? {
+            let message = format!(
                 "`{}` was deleted during the backup, so its files may be missing",
-                folder.display()
+                directory.display()
             );
-            return Err(BackupError::rejected(what, "retry the command"));
+            return Err(BackupError::rejected(message, "retry the command"));
         }
-        let describe = |folder: &Path| -> io::Result<()> {
-            let mut file = self.create(&folder.join(MANIFEST))?;
+        let write_manifest = |directory: &Path| -> io::Result<()> {
+            let mut file = self.create(&directory.join(MANIFEST))?;
             file.write_all(&serde_json::to_vec_pretty(manifest)?)?;
             file.finish()
         };
-        let failed = |error| self.failed(backup, &error);
+        let failed = |error| self.io_error(backup, &error);
         match self {
-            Self::Disk => describe(&folder).and_then(|()| name(backup)).map_err(failed),
+            Self::Disk => write_manifest(&directory).and_then(|()| publish(backup)).map_err(failed),
             Self::Bucket(..) => {
-                describe(backup).map_err(failed)?;
-                self.remove(&folder.join(BEGUN))
+                write_manifest(backup).map_err(failed)?;
+                self.remove(&directory.join(IN_PROGRESS_MARKER))
             }
         }
     }
@@ -192,7 +192,7 @@ impl Store {
     pub(crate) fn remove_backup(&self, backup: &Path) -> Result<(), BackupError> {
         self.remove(&backup.join(MANIFEST))?;
         match self {
-            Self::Disk => fs::remove_dir_all(backup).map_err(|error| self.failed(backup, &error)),
+            Self::Disk => fs::remove_dir_all(backup).map_err(|error| self.io_error(backup, &error)),
             Self::Bucket(..) => self
                 .files(backup)?
                 .iter()
@@ -201,17 +201,17 @@ impl Store {
     }
 }
 
-impl Unfinished {
+impl PendingFile {
     /// Makes the file durable under its final name.
     pub fn finish(self) -> io::Result<()> {
         match self {
-            Self::File(file, path) => file.sync_all().and_then(|()| name(&path)),
+            Self::File(file, path) => file.sync_all().and_then(|()| publish(&path)),
             Self::Object(object) => object.finish(),
         }
     }
 }
 
-impl Write for Unfinished {
+impl Write for PendingFile {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         match self {
             Self::File(file, _) => file.write(data),
@@ -224,32 +224,32 @@ impl Write for Unfinished {
     }
 }
 
-/// The key of a path in the bucket `top`.
-fn key<'a>(top: &Path, path: &'a Path) -> io::Result<&'a str> {
-    let key = path.strip_prefix(top).ok().and_then(Path::to_str);
-    key.ok_or_else(|| io::Error::other(format!("path is outside `{}`", top.display())))
+/// The key of a path in the bucket `root`.
+fn key<'a>(root: &Path, path: &'a Path) -> io::Result<&'a str> {
+    let key = path.strip_prefix(root).ok().and_then(Path::to_str);
+    key.ok_or_else(|| io::Error::other(format!("path is outside `{}`", root.display())))
 }
 
 /// The temporary path used while writing a file or directory.
-fn unfinished(path: &Path) -> PathBuf {
+fn pending_path(path: &Path) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(UNFINISHED);
     path.into()
 }
 
 /// Durably renames a local file or directory to its final path.
-fn name(path: &Path) -> io::Result<()> {
-    fs::rename(unfinished(path), path)?;
+fn publish(path: &Path) -> io::Result<()> {
+    fs::rename(pending_path(path), path)?;
     File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
 /// Creates a directory that only its owner can read, because backups contain personal data.
-fn private_folder(path: &Path) -> io::Result<()> {
+fn create_private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect()
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 #[cfg(test)]
@@ -257,22 +257,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_of_another_kind_does_not_become_a_folder_and_shows_no_password() {
+    fn unsupported_url_is_rejected_without_leaking_the_password() {
         for text in ["gs://lake/a", "s3://lake/a/../b", "s3://", "s3://me:secret@lake"] {
-            let refused = Store::of(Path::new(text)).unwrap_err().to_string();
+            let error = Store::for_path(Path::new(text)).unwrap_err().to_string();
             assert!(
-                refused.contains("s3://BUCKET") && !refused.contains("secret"),
-                "{refused}"
+                error.contains("s3://BUCKET") && !error.contains("secret"),
+                "{error}"
             );
         }
     }
 
     #[test]
-    fn a_key_is_what_follows_the_bucket() {
-        let top = Path::new("s3://lake");
+    fn key_is_the_path_after_the_bucket() {
+        let root = Path::new("s3://lake");
         for (path, expected) in [("s3://lake", ""), ("s3://lake/", ""), ("s3://lake/a/b/", "a/b")] {
-            assert_eq!(key(top, Path::new(path)).unwrap(), expected);
+            assert_eq!(key(root, Path::new(path)).unwrap(), expected);
         }
-        assert!(key(top, Path::new("s3://lakes/a")).is_err());
+        assert!(key(root, Path::new("s3://lakes/a")).is_err());
     }
 }

@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 
 use super::keyring::{self, Keyring};
 use super::operator_key::OperatorKey;
-use super::stream::is_marked;
+use super::stream::has_magic;
 use super::{Encryption, NewFile};
-use crate::error::{Error, Place};
+use crate::error::{Error, DataLocation};
 use crate::files;
 
 const ENCRYPTING: &str = "encrypting";
@@ -33,16 +33,16 @@ pub fn unlock(directory: &Path, stores: &[&str], keys: &[OperatorKey]) -> Result
     let (encrypting, encrypted) = (directory.join(ENCRYPTING), directory.join(ENCRYPTED));
     if encrypted.exists() {
         // The keyring is the last to be moved.
-        let place = if Keyring::is_in(directory) {
+        let keyring_dir = if Keyring::exists_in(directory) {
             directory
         } else {
             &encrypted
         };
-        Keyring::open(place, keys)?;
+        Keyring::open(keyring_dir, keys)?;
         finish(directory, &encrypted)?;
     }
-    if !Keyring::is_in(directory) {
-        refuse_orphans(directory, stores)?;
+    if !Keyring::exists_in(directory) {
+        reject_orphans(directory, stores)?;
         files::remove_dir(&encrypting)?;
         let Some(key) = keys.first() else {
             return Ok(Encryption::default());
@@ -64,9 +64,9 @@ pub fn unlock(directory: &Path, stores: &[&str], keys: &[OperatorKey]) -> Result
 }
 
 /// Lists the store directories, including any left over from a store rewrite.
-fn parts(directory: &Path, stores: &[&str]) -> Result<Vec<PathBuf>, Error> {
+fn list_store_dirs(directory: &Path, stores: &[&str]) -> Result<Vec<PathBuf>, Error> {
     let entries = fs::read_dir(directory).map_err(Error::file("list directory", directory))?;
-    let mut parts = Vec::new();
+    let mut store_dirs = Vec::new();
     for entry in entries {
         let path = entry.map_err(Error::file("list directory", directory))?.path();
         let name = path
@@ -80,29 +80,29 @@ fn parts(directory: &Path, stores: &[&str]) -> Result<Vec<PathBuf>, Error> {
                     "it is a symlink; move or mount the directory here before enabling encryption";
                 return Err(Error::file("encrypt", &path)(std::io::Error::other(reason)));
             }
-            parts.push(path);
+            store_dirs.push(path);
         }
     }
-    Ok(parts)
+    Ok(store_dirs)
 }
 
 /// Rejects encrypted databases without a keyring, which would otherwise appear corrupt. Checks only files whose content RocksDB
 /// controls, since a plaintext artifact can start with any bytes.
-fn refuse_orphans(directory: &Path, stores: &[&str]) -> Result<(), Error> {
-    let databases = parts(directory, stores)?;
+fn reject_orphans(directory: &Path, stores: &[&str]) -> Result<(), Error> {
+    let databases = list_store_dirs(directory, stores)?;
     for path in databases
         .iter()
-        .flat_map(|part| [part.join("CURRENT"), part.join("db/CURRENT")])
+        .flat_map(|store_dir| [store_dir.join("CURRENT"), store_dir.join("db/CURRENT")])
     {
-        let found = match fs::read(&path) {
+        let contents = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            found => found.map_err(Error::file("read", &path))?,
+            contents => contents.map_err(Error::file("read", &path))?,
         };
-        if is_marked(&found) {
+        if has_magic(&contents) {
             let reason = format!("it is missing, and `{}` is encrypted", path.display());
             let path = directory.join(keyring::FILE);
             return Err(Error::Corrupt {
-                place: Place::Keyring { path },
+                location: DataLocation::Keyring { path },
                 reason,
             });
         }
@@ -111,7 +111,7 @@ fn refuse_orphans(directory: &Path, stores: &[&str]) -> Result<(), Error> {
 }
 
 /// RocksDB's info log and lock file hold no data and are recreated.
-fn is_left_out(path: &Path) -> bool {
+fn is_excluded(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     name.is_some_and(|name| name == "LOCK" || name == "LOG" || name.starts_with("LOG.old."))
 }
@@ -120,14 +120,14 @@ fn is_left_out(path: &Path) -> bool {
 fn convert(directory: &Path, encrypting: &Path, stores: &[&str], key: &OperatorKey) -> Result<(), Error> {
     files::create_dir(encrypting)?;
     let encryption = Encryption::with(Keyring::create(encrypting, key)?)?;
-    let parts = parts(directory, stores)?;
-    if !parts.is_empty() {
+    let store_dirs = list_store_dirs(directory, stores)?;
+    if !store_dirs.is_empty() {
         tracing::info!(path = %directory.display(), "encrypting existing plaintext data; this takes as long as copying it");
     }
     let mut bytes = 0;
-    for part in parts {
-        let name = part.file_name().expect("directory entry has a name");
-        bytes += copy_directory(&part, &encrypting.join(name), &encryption)?;
+    for store_dir in store_dirs {
+        let name = store_dir.file_name().expect("directory entry has a name");
+        bytes += copy_directory(&store_dir, &encrypting.join(name), &encryption)?;
         fault!("encryption::copied_one_store");
     }
     files::sync_dir(encrypting)?;
@@ -143,7 +143,7 @@ fn copy_directory(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64
         let target = to.join(source.file_name().expect("directory entry has a name"));
         bytes += match source.is_dir() {
             true => copy_directory(&source, &target, encryption)?,
-            false if is_left_out(&source) => 0,
+            false if is_excluded(&source) => 0,
             false => copy_file(&source, &target, encryption)?,
         };
     }
@@ -154,7 +154,7 @@ fn copy_directory(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64
 fn copy_file(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64, Error> {
     let mut source = File::open(from).map_err(Error::file("open", from))?;
     let mut buffer = vec![0; COPY_BUFFER_BYTES];
-    let (mut target, mut at) = (None::<NewFile>, 0);
+    let (mut target, mut offset) = (None::<NewFile>, 0);
     loop {
         let count = source.read(&mut buffer).map_err(Error::file("read", from))?;
         if count == 0 {
@@ -164,9 +164,9 @@ fn copy_file(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64, Err
             Some(file) => file,
             None => target.insert(encryption.create(to).map_err(Error::file("create", to))?),
         };
-        file.write_at(at, &buffer[..count])
+        file.write_at(offset, &buffer[..count])
             .map_err(Error::file("write", to))?;
-        at += count as u64;
+        offset += count as u64;
     }
     let synced = match target {
         Some(file) => file.sync_all(),
@@ -174,12 +174,12 @@ fn copy_file(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64, Err
         None => File::create_new(to).and_then(|file| file.sync_all()),
     };
     synced.map_err(Error::file("sync", to))?;
-    Ok(at)
+    Ok(offset)
 }
 
 /// Steps 3 and 4.
 fn finish(directory: &Path, encrypted: &Path) -> Result<(), Error> {
-    let place = |name: &Path| {
+    let install = |name: &Path| {
         let (from, to) = (encrypted.join(name), directory.join(name));
         fs::rename(&from, to).map_err(Error::file("rename", &from))?;
         files::sync_dir(directory)
@@ -195,11 +195,11 @@ fn finish(directory: &Path, encrypted: &Path) -> Result<(), Error> {
     {
         files::remove_dir(&directory.join(&name))?;
         fault!("encryption::removed_a_plain_store");
-        place(name.as_ref())?;
+        install(name.as_ref())?;
         fault!("encryption::placed_one_store");
     }
-    if Keyring::is_in(encrypted) {
-        place(keyring::FILE.as_ref())?;
+    if Keyring::exists_in(encrypted) {
+        install(keyring::FILE.as_ref())?;
         fault!("encryption::placed_the_keyring");
     }
     files::remove_dir(encrypted)?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use librocksdb_sys::rocksdb_env_t;
 use rocksdb::Env;
 
-use super::keyring::{Keyring, Ring};
+use super::keyring::{Keyring, KeyringInner};
 use super::stream::{HEADER_BYTES, KeyStream};
 
 /// Mirrors `Calls` in `env.cc`.
@@ -41,13 +41,13 @@ unsafe extern "C" {
     fn covey_encrypted_env(calls: *const Calls, keyring: *const c_void) -> *mut rocksdb_env_t;
 }
 
-const fn assert_shared<T: Send + Sync>() {}
-const _: () = assert_shared::<Ring>();
-const _: () = assert_shared::<KeyStream>();
+const fn assert_send_sync<T: Send + Sync>() {}
+const _: () = assert_send_sync::<KeyringInner>();
+const _: () = assert_send_sync::<KeyStream>();
 
 /// Creates an environment that encrypts files with `keyring`. Returns `None` if the linked RocksDB does not match `env.cc`.
 pub(super) fn encrypted(keyring: &Keyring) -> Option<Env> {
-    let ring: *const Ring = Arc::into_raw(Arc::clone(keyring.shared()));
+    let ring: *const KeyringInner = Arc::into_raw(Arc::clone(keyring.shared()));
     // SAFETY: the callbacks are static, and the environment takes ownership of the keyring reference.
     let env = unsafe { covey_encrypted_env(&CALLS, ring.cast()) };
     if env.is_null() {
@@ -63,11 +63,11 @@ unsafe extern "C" fn begin(ring: *const c_void, header: *mut u8) -> bool {
     // SAFETY: the environment holds a reference to the keyring, and the header has room for `header_bytes`.
     let (ring, header) = unsafe {
         (
-            &*ring.cast::<Ring>(),
+            &*ring.cast::<KeyringInner>(),
             slice::from_raw_parts_mut(header, HEADER_BYTES),
         )
     };
-    match ring.begin() {
+    match ring.new_stream() {
         Ok((new, _)) => {
             header.copy_from_slice(&new);
             true
@@ -92,7 +92,7 @@ unsafe extern "C" fn open(
     // SAFETY: the environment holds a reference to the keyring, and both buffers are valid for their lengths.
     let (ring, header, reason) = unsafe {
         (
-            &*ring.cast::<Ring>(),
+            &*ring.cast::<KeyringInner>(),
             slice::from_raw_parts(header, size),
             slice::from_raw_parts_mut(reason.cast::<u8>(), reason_size),
         )
@@ -101,9 +101,9 @@ unsafe extern "C" fn open(
         Ok(stream) => Box::into_raw(Box::new(stream)).cast(),
         Err(error) => {
             // Preserve the trailing NUL.
-            let room = reason.len().saturating_sub(1);
+            let capacity = reason.len().saturating_sub(1);
             let text = error.to_string();
-            let length = text.len().min(room);
+            let length = text.len().min(capacity);
             reason[..length].copy_from_slice(&text.as_bytes()[..length]);
             ptr::null_mut()
         }
@@ -131,5 +131,5 @@ unsafe extern "C" fn close(stream: *mut c_void) {
 
 unsafe extern "C" fn release(ring: *const c_void) {
     // SAFETY: this is the reference that `encrypted` passed to C++.
-    drop(unsafe { Arc::from_raw(ring.cast::<Ring>()) });
+    drop(unsafe { Arc::from_raw(ring.cast::<KeyringInner>()) });
 }

@@ -9,7 +9,7 @@ use super::keyring::Keyring;
 use super::stream::{HEADER_BYTES, KeyStream};
 
 /// Bytes encrypted per write, small enough to stay in the CPU cache.
-const PIECE_BYTES: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// A file open for writing. Written bytes must never be overwritten with different data.
 pub struct NewFile {
@@ -29,7 +29,7 @@ impl NewFile {
         let Some(keyring) = keyring else {
             return Ok(Self { file, stream: None });
         };
-        let (header, stream) = keyring.begin().map_err(io::Error::other)?;
+        let (header, stream) = keyring.new_stream().map_err(io::Error::other)?;
         file.write_all_at(&header, 0)?;
         let stream = Some(stream);
         Ok(Self { file, stream })
@@ -40,14 +40,14 @@ impl NewFile {
         let Some(stream) = &self.stream else {
             return self.file.write_all_at(data, offset);
         };
-        let mut at = offset + HEADER_BYTES as u64;
-        let mut buffer = Vec::with_capacity(data.len().min(PIECE_BYTES));
-        for piece in data.chunks(PIECE_BYTES) {
+        let mut position = offset + HEADER_BYTES as u64;
+        let mut buffer = Vec::with_capacity(data.len().min(BUFFER_BYTES));
+        for chunk in data.chunks(BUFFER_BYTES) {
             buffer.clear();
-            buffer.extend_from_slice(piece);
-            stream.apply(at, &mut buffer);
-            self.file.write_all_at(&buffer, at)?;
-            at += piece.len() as u64;
+            buffer.extend_from_slice(chunk);
+            stream.apply(position, &mut buffer);
+            self.file.write_all_at(&buffer, position)?;
+            position += chunk.len() as u64;
         }
         Ok(())
     }
@@ -57,9 +57,9 @@ impl NewFile {
         let Some(stream) = &self.stream else {
             return self.file.read_exact_at(buffer, offset);
         };
-        let at = offset + HEADER_BYTES as u64;
-        self.file.read_exact_at(buffer, at)?;
-        stream.apply(at, buffer);
+        let position = offset + HEADER_BYTES as u64;
+        self.file.read_exact_at(buffer, position)?;
+        stream.apply(position, buffer);
         Ok(())
     }
 
@@ -79,35 +79,35 @@ pub struct OpenFile {
     file: File,
     stream: Option<KeyStream>,
     /// File position, including the header.
-    at: u64,
+    position: u64,
 }
 
 impl OpenFile {
     pub(super) fn open(path: &Path, offset: u64, keyring: Option<&Keyring>) -> io::Result<Self> {
         let mut file = File::open(path)?;
-        let mut at = offset;
+        let mut position = offset;
         let mut stream = None;
         if let Some(keyring) = keyring {
             let mut header = Vec::with_capacity(HEADER_BYTES);
             (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut header)?;
             // RocksDB can leave empty files, which have nothing to decrypt.
             if !header.is_empty() {
-                let found = keyring.stream(&header);
-                stream = Some(found.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?);
+                let result = keyring.stream(&header);
+                stream = Some(result.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?);
             }
-            at += HEADER_BYTES as u64;
+            position += HEADER_BYTES as u64;
         }
-        file.seek(SeekFrom::Start(at))?;
-        Ok(Self { file, stream, at })
+        file.seek(SeekFrom::Start(position))?;
+        Ok(Self { file, stream, position })
     }
 
     pub(super) fn read_all(mut self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        let at = self.at;
+        let position = self.position;
         // Decrypt in place, in one pass.
         self.file.read_to_end(&mut bytes)?;
         if let Some(stream) = &self.stream {
-            stream.apply(at, &mut bytes);
+            stream.apply(position, &mut bytes);
         }
         Ok(bytes)
     }
@@ -117,9 +117,9 @@ impl Read for OpenFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read(buffer)?;
         if let Some(stream) = &self.stream {
-            stream.apply(self.at, &mut buffer[..count]);
+            stream.apply(self.position, &mut buffer[..count]);
         }
-        self.at += count as u64;
+        self.position += count as u64;
         Ok(count)
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::operator_key::{KeyId, OperatorKey};
 use super::stream::{DataKey, HEADER_BYTES, Header, HeaderError, KeyStream, read_header};
-use crate::error::{Error, Place};
+use crate::error::{Error, DataLocation};
 use crate::files;
 
 /// The name of the file.
@@ -22,10 +22,10 @@ const FORMAT: u32 = 1;
 
 /// The data keys of a node. Clones share them.
 #[derive(Clone)]
-pub struct Keyring(Arc<Ring>);
+pub struct Keyring(Arc<KeyringInner>);
 
 /// State shared between clones.
-pub(super) struct Ring {
+pub(super) struct KeyringInner {
     path: PathBuf,
     keys: RwLock<Keys>,
 }
@@ -39,7 +39,7 @@ struct Keys {
 
 /// The file format. Later releases may add ignorable fields; other changes must bump `format`.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct KeyringFile {
     format: u32,
     wrapped_by: KeyId,
     keys: Vec<StoredKey>,
@@ -67,7 +67,7 @@ impl Keyring {
         let path = directory.join(FILE);
         store(&path, key, &keys.all)?;
         let keys = RwLock::new(keys);
-        Ok(Self(Arc::new(Ring { path, keys })))
+        Ok(Self(Arc::new(KeyringInner { path, keys })))
     }
 
     /// Opens the keyring in `directory`. `given` must include the operator key that wraps it.
@@ -84,14 +84,14 @@ impl Keyring {
             needed,
             given: given.iter().map(OperatorKey::id).collect(),
         })?;
-        let damaged = |id: KeyId| corrupt(&path, format!("data key {id} is corrupt"));
-        let opened = stored.keys.iter().map(|stored| {
+        let corrupt_key = |id: KeyId| corrupt(&path, format!("data key {id} is corrupt"));
+        let unwrapped = stored.keys.iter().map(|stored| {
             let wrapped = hex::decode(&stored.wrapped).ok();
             let secret = wrapped.and_then(|wrapped| key.unwrap(stored.id, &wrapped));
-            let secret = secret.ok_or_else(|| damaged(stored.id))?;
+            let secret = secret.ok_or_else(|| corrupt_key(stored.id))?;
             Ok(DataKey::new(stored.id, secret))
         });
-        let all: Vec<DataKey> = opened.collect::<Result<_, Error>>()?;
+        let all: Vec<DataKey> = unwrapped.collect::<Result<_, Error>>()?;
         if all.is_empty() {
             return Err(corrupt(&path, "it has no data key".to_owned()));
         }
@@ -99,11 +99,11 @@ impl Keyring {
             wrapped_by: needed,
             all,
         });
-        Ok(Self(Arc::new(Ring { path, keys })))
+        Ok(Self(Arc::new(KeyringInner { path, keys })))
     }
 
     /// Whether a directory has a keyring.
-    pub fn is_in(directory: &Path) -> bool {
+    pub fn exists_in(directory: &Path) -> bool {
         directory.join(FILE).exists()
     }
 
@@ -113,18 +113,18 @@ impl Keyring {
     }
 
     /// Total size of the files under `directory` that are encrypted with old data keys.
-    pub fn older_bytes(&self, directory: &Path) -> io::Result<u64> {
+    pub fn old_key_bytes(&self, directory: &Path) -> io::Result<u64> {
         let mut bytes = 0;
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
-            let found = match path.is_dir() {
-                true => self.older_bytes(&path),
-                false => self.0.older_length(&path),
+            let size = match path.is_dir() {
+                true => self.old_key_bytes(&path),
+                false => self.0.old_key_length(&path),
             };
-            match found {
+            match size {
                 // The databases remove files at any time.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
-                found => bytes += found?,
+                size => bytes += size?,
             }
         }
         Ok(bytes)
@@ -136,8 +136,8 @@ impl Keyring {
     }
 
     /// Whether a file is encrypted with an old data key.
-    pub(crate) fn is_older(&self, path: &Path) -> io::Result<bool> {
-        self.0.older_length(path).map(|length| length > 0)
+    pub(crate) fn uses_old_key(&self, path: &Path) -> io::Result<bool> {
+        self.0.old_key_length(path).map(|length| length > 0)
     }
 
     /// Rewraps all data keys with `key` and generates a data key for new files. The previous operator key stops working. Returns
@@ -157,12 +157,12 @@ impl Keyring {
         Ok(true)
     }
 
-    pub(super) fn shared(&self) -> &Arc<Ring> {
+    pub(super) fn shared(&self) -> &Arc<KeyringInner> {
         &self.0
     }
 
-    pub(super) fn begin(&self) -> Result<(Header, KeyStream), Error> {
-        self.0.begin()
+    pub(super) fn new_stream(&self) -> Result<(Header, KeyStream), Error> {
+        self.0.new_stream()
     }
 
     pub(super) fn stream(&self, header: &[u8]) -> Result<KeyStream, HeaderError> {
@@ -170,22 +170,22 @@ impl Keyring {
     }
 }
 
-impl Ring {
+impl KeyringInner {
     fn read(&self) -> std::sync::RwLockReadGuard<'_, Keys> {
         self.keys.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The header and the key stream of a new file.
-    pub(super) fn begin(&self) -> Result<(Header, KeyStream), Error> {
+    pub(super) fn new_stream(&self) -> Result<(Header, KeyStream), Error> {
         let keys = self.read();
         let newest = keys.all.last().expect("a keyring has a data key");
-        let header = newest.begin()?;
+        let header = newest.new_header()?;
         let stream = newest.stream(&header);
         Ok((header, stream.expect("the header was made with this key")))
     }
 
     /// The file's length if it is encrypted with an old data key, otherwise 0.
-    fn older_length(&self, path: &Path) -> io::Result<u64> {
+    fn old_key_length(&self, path: &Path) -> io::Result<u64> {
         let file = File::open(path)?;
         let length = file.metadata()?.len();
         let mut header = Vec::with_capacity(HEADER_BYTES);
@@ -204,15 +204,15 @@ impl Ring {
     }
 }
 
-fn read(path: &Path) -> Result<Stored, Error> {
+fn read(path: &Path) -> Result<KeyringFile, Error> {
     let bytes = fs::read(path).map_err(Error::file("read", path))?;
-    let stored: Stored = serde_json::from_slice(&bytes).map_err(|error| corrupt(path, error.to_string()))?;
+    let stored: KeyringFile = serde_json::from_slice(&bytes).map_err(|error| corrupt(path, error.to_string()))?;
     if stored.format > FORMAT {
-        let place = Place::Keyring {
+        let location = DataLocation::Keyring {
             path: path.to_owned(),
         };
         let reason = format!("its format is {}, but the latest supported format is {FORMAT}", stored.format);
-        return Err(Error::Newer { place, reason });
+        return Err(Error::Newer { location, reason });
     }
     Ok(stored)
 }
@@ -222,7 +222,7 @@ fn store(path: &Path, key: &OperatorKey, all: &[DataKey]) -> Result<(), Error> {
         let wrapped = hex::encode(key.wrap(data.id, &data.secret)?);
         Ok(StoredKey { id: data.id, wrapped })
     });
-    let stored = Stored {
+    let stored = KeyringFile {
         format: FORMAT,
         wrapped_by: key.id(),
         keys: keys.collect::<Result<_, Error>>()?,
@@ -232,8 +232,8 @@ fn store(path: &Path, key: &OperatorKey, all: &[DataKey]) -> Result<(), Error> {
 }
 
 fn corrupt(path: &Path, reason: String) -> Error {
-    let place = Place::Keyring {
+    let location = DataLocation::Keyring {
         path: path.to_owned(),
     };
-    Error::Corrupt { place, reason }
+    Error::Corrupt { location, reason }
 }

@@ -95,15 +95,15 @@ impl OperatorKey {
         let keys: Vec<Self> = text
             .split_ascii_whitespace()
             .enumerate()
-            .map(|(at, word)| {
-                let wrong = || {
-                    let (number, length) = (at + 1, word.len());
+            .map(|(index, word)| {
+                let invalid = || {
+                    let (number, length) = (index + 1, word.len());
                     InvalidKey(format!(
                         "key {number} has {length} characters; a key is 32 random bytes, written as 64 hexadecimal digits or in \
                          Base64; generate one with `openssl rand -hex 32`"
                     ))
                 };
-                secret(word).map(Self::new).ok_or_else(wrong)
+                parse_secret(word).map(Self::new).ok_or_else(invalid)
             })
             .collect::<Result<_, _>>()?;
         if keys.is_empty() {
@@ -157,7 +157,7 @@ impl OperatorKey {
     }
 }
 
-fn secret(word: &str) -> Option<Secret> {
+fn parse_secret(word: &str) -> Option<Secret> {
     let bytes = match word.len() {
         length if length == 2 * SECRET_BYTES => hex::decode(word).ok()?,
         _ => STANDARD.decode(word).ok()?,
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_read_in_both_notations_and_never_shown() {
+    fn key_parses_from_hex_and_base64_and_is_never_displayed() {
         let hex = "00".repeat(31) + "ff";
         let base64 = STANDARD.encode(hex::decode(&hex).unwrap());
         let keys = OperatorKey::parse_all(&format!("{hex}\n{base64}\n")).unwrap();
@@ -182,16 +182,16 @@ mod tests {
             ("secret", "key 1 has 6"),
             (&format!("{hex} {}", &hex[2..]), "key 2 has 62"),
         ] {
-            let refused = OperatorKey::parse_all(text).unwrap_err().to_string();
+            let error = OperatorKey::parse_all(text).unwrap_err().to_string();
             assert!(
-                refused.contains(reason) && !refused.contains("secret"),
-                "{refused}"
+                error.contains(reason) && !error.contains("secret"),
+                "{error}"
             );
         }
     }
 
     #[test]
-    fn a_data_key_opens_with_its_own_key_under_its_own_id_only() {
+    fn unwrap_requires_matching_key_and_id() {
         let [one, other] =
             ["11", "22"].map(|byte| OperatorKey::parse_all(&byte.repeat(32)).unwrap().remove(0));
         let [first, second] = [1, 2].map(|byte| KeyId::new([byte; 8]));
@@ -201,9 +201,9 @@ mod tests {
         assert_eq!(other.unwrap(first, &wrapped), None);
         assert_eq!(one.unwrap(first, &wrapped[..9]), None);
         for bit in 0..wrapped.len() * 8 {
-            let mut damaged = wrapped.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(one.unwrap(first, &damaged), None, "bit {bit}");
+            let mut corrupt = wrapped.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(one.unwrap(first, &corrupt), None, "bit {bit}");
         }
     }
 }

@@ -28,8 +28,8 @@ pub(super) const SECRET_BYTES: usize = 32;
 /// A key for AES-256.
 pub(super) type Secret = [u8; SECRET_BYTES];
 
-const MARK: [u8; 8] = *b"covey\0e1";
-const PROOF_BYTES: usize = 16;
+const MAGIC: [u8; 8] = *b"covey\0e1";
+const MAC_BYTES: usize = 16;
 
 /// The header of a file.
 pub(super) type Header = [u8; HEADER_BYTES];
@@ -39,16 +39,16 @@ pub(super) type Header = [u8; HEADER_BYTES];
 pub(super) enum HeaderError {
     /// The file is truncated.
     #[error("it ends after {0} bytes, within the header of an encrypted file")]
-    Short(usize),
+    Truncated(usize),
     /// The magic bytes do not match.
     #[error("it is not encrypted, or its first bytes are corrupt")]
-    Foreign,
+    BadMagic,
     /// The keyring does not have the key.
     #[error("it is encrypted with the data key {0}, which is not in the keyring")]
     UnknownKey(KeyId),
     /// The header does not match the key.
     #[error("its encryption header is corrupt")]
-    Damaged,
+    Corrupt,
 }
 
 /// The key from which per-file keys are derived.
@@ -70,14 +70,14 @@ impl DataKey {
     }
 
     /// The header of a new file.
-    pub(super) fn begin(&self) -> Result<Header, Error> {
+    pub(super) fn new_header(&self) -> Result<Header, Error> {
         let nonce: [u8; 32] = random()?;
         let mut header = [0; HEADER_BYTES];
         let parts = [
-            MARK.as_slice(),
+            MAGIC.as_slice(),
             self.id.as_bytes(),
             &nonce,
-            &self.derive(b"proof", &nonce)[..PROOF_BYTES],
+            &self.derive(b"proof", &nonce)[..MAC_BYTES],
         ];
         header.copy_from_slice(&parts.concat());
         Ok(header)
@@ -94,9 +94,9 @@ impl DataKey {
 
     /// Derives the key stream for a header that references this key.
     pub(super) fn stream(&self, header: &Header) -> Result<KeyStream, HeaderError> {
-        let (nonce, proof) = header[MARK.len() + KeyId::BYTES..].split_at(32);
-        if self.derive(b"proof", nonce)[..PROOF_BYTES] != *proof {
-            return Err(HeaderError::Damaged);
+        let (nonce, proof) = header[MAGIC.len() + KeyId::BYTES..].split_at(32);
+        if self.derive(b"proof", nonce)[..MAC_BYTES] != *proof {
+            return Err(HeaderError::Corrupt);
         }
         let key = self.derive(b"key", nonce);
         Ok(KeyStream(Aes256Enc::new(&key.into())))
@@ -104,17 +104,17 @@ impl DataKey {
 }
 
 /// Whether `bytes` starts with the magic bytes of an encrypted file.
-pub(super) fn is_marked(bytes: &[u8]) -> bool {
-    bytes.starts_with(&MARK)
+pub(super) fn has_magic(bytes: &[u8]) -> bool {
+    bytes.starts_with(&MAGIC)
 }
 
 /// Parses the header and its data key ID from the start of a file.
 pub(super) fn read_header(bytes: &[u8]) -> Result<(&Header, KeyId), HeaderError> {
-    let header: &Header = bytes.first_chunk().ok_or(HeaderError::Short(bytes.len()))?;
-    if !is_marked(header) {
-        return Err(HeaderError::Foreign);
+    let header: &Header = bytes.first_chunk().ok_or(HeaderError::Truncated(bytes.len()))?;
+    if !has_magic(header) {
+        return Err(HeaderError::BadMagic);
     }
-    let id = header[MARK.len()..]
+    let id = header[MAGIC.len()..]
         .first_chunk()
         .expect("a header is longer than an id");
     Ok((header, KeyId::new(*id)))

@@ -2,15 +2,15 @@
 
 use std::cmp::Reverse;
 
-use covey_state::due::Due;
+use covey_state::expiry::Expiry;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::registry::VersionId;
 use covey_state::row::RowVersion;
-use covey_state::tracking::{Indexed, MetricValue, PointPlace, RunKind, RunPart, TextField};
+use covey_state::tracking::{IndexValue, MetricValue, PointKey, RunKind, RunPart, TextField};
 use covey_state::window::Hop;
 use covey_state::{Digest, GroupId, Key, NodeId, RequestId, Timestamp, ViewId};
 
-use super::memcomparable::{Malformed, Reader};
+use super::memcomparable::{KeyDecodeError, Reader};
 use super::tag;
 
 /// Encoded length of a row version.
@@ -19,222 +19,222 @@ const ROW_VERSION_BYTES: usize = 28;
 const TIMESTAMP_BYTES: usize = 8;
 
 /// Decodes a key whose prefix has been stripped.
-pub fn decode(bytes: &[u8]) -> Result<Key, Malformed> {
-    let mut from = Reader::new(bytes);
-    let key = read(&mut from)?;
-    from.finish()?;
+pub fn decode(bytes: &[u8]) -> Result<Key, KeyDecodeError> {
+    let mut reader = Reader::new(bytes);
+    let key = read(&mut reader)?;
+    reader.finish()?;
     Ok(key)
 }
 
-fn read(from: &mut Reader<'_>) -> Result<Key, Malformed> {
-    Ok(match from.u8()? {
+fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
+    Ok(match reader.u8()? {
         tag::CLOCK => Key::Clock,
-        tag::REQUEST => Key::Request(request(from)?),
-        tag::REQUEST_AGE => Key::RequestAge(timestamp(from)?, request(from)?),
-        tag::PRODUCER_FLOOR => Key::ProducerFloor(from.text()?),
+        tag::REQUEST => Key::Request(request(reader)?),
+        tag::REQUEST_AGE => Key::RequestAge(timestamp(reader)?, request(reader)?),
+        tag::PRODUCER_FLOOR => Key::ProducerFloor(reader.text()?),
         tag::CLUSTER => Key::Cluster,
-        tag::NODE => Key::Node(NodeId::new(from.u64()?)),
-        tag::PLACEMENT => Key::Placement(GroupId::new(from.u64()?)),
-        tag::ENTITY => Key::Entity(from.text()?),
-        tag::VIEW => Key::View(from.text()?),
-        tag::SERVICE => Key::Service(from.text()?),
-        tag::DEPLOYMENT => Key::Deployment(from.text()?),
-        tag::MONITOR => Key::Monitor(from.text()?),
-        tag::PIPELINE => Key::Pipeline(from.text()?),
-        tag::NAMESPACE => Key::Namespace(from.text()?),
-        tag::SCHEMA => Key::Schema(view(from)?, from.u32()?),
-        tag::SCHEMA_HEAD => Key::SchemaHead(view(from)?),
-        tag::DEAD_LETTER => Key::DeadLetter(view(from)?, from.u64()?, from.u32()?),
-        tag::MODEL => Key::Model(from.text()?),
-        tag::MODEL_VERSION => Key::ModelVersion(from.text()?, from.u64()?),
-        tag::ALIAS => Key::Alias(from.text()?, from.text()?),
-        tag::ALIAS_MOVE => Key::AliasMove(from.text()?, from.text()?, from.u64()?),
-        tag::DATASET => Key::Dataset(from.text()?, from.u64()?),
-        tag::JOB => Key::Job(from.text()?),
-        tag::DRIFT_WINDOW => Key::DriftWindow(from.text()?, timestamp(from)?, version(from)?),
-        tag::DRIFT_FLUSH => Key::DriftFlush(from.text()?, NodeId::new(from.u64()?)),
-        tag::DRIFT_REPORT => Key::DriftReport(from.text()?, timestamp(from)?, version(from)?),
-        tag::ALERT => Key::Alert(from.text()?, timestamp(from)?, version(from)?),
-        tag::PREDICTION => Key::Prediction(from.text()?, from.text()?),
-        tag::OUTCOME => Key::Outcome(from.text()?, timestamp(from)?, from.text()?),
-        tag::PIPELINE_RUN => Key::PipelineRun(from.text()?, from.u64()?),
-        tag::DRIFT_BOOK => Key::DriftBook(from.text()?),
-        tag::DRIFT_OPEN => Key::DriftOpen(from.text()?, timestamp(from)?, version(from)?),
-        tag::PREDICTION_AGE => Key::PredictionAge(from.text()?, timestamp(from)?, from.text()?),
-        tag::OPEN_JOB => Key::OpenJob(from.text()?),
-        tag::OPEN_RUN => Key::OpenRun(from.text()?, from.u64()?),
-        tag::LATEST => Key::Latest(entity(from)?, view(from)?),
-        tag::HISTORY => Key::History(entity(from)?, view(from)?, newest_first(from)?),
-        tag::TILE => Key::Tile(entity(from)?, view(from)?, hop(from)?, timestamp(from)?),
-        tag::PLAIN => Key::Plain(from.bytes()?),
-        tag::ANSWER => Key::Answer(timestamp(from)?, request(from)?),
-        tag::DUE => Key::Due(timestamp(from)?, due(from)?),
-        tag::REPLACED => Key::Replaced(entity(from)?, view(from)?, newest_first(from)?),
-        tag::EVENT => Key::Event(entity(from)?, view(from)?, entity(from)?),
-        tag::REPLACEMENT => Key::Replacement(entity(from)?, view(from)?),
-        tag::SERVED => Key::Served(from.text()?, timestamp(from)?, from.u64()?, from.u32()?),
-        tag::EARLY_LABEL => Key::EarlyLabel(from.text()?, timestamp(from)?, from.text()?),
-        tag::ROLE => Key::Role(from.text()?),
-        tag::ROLE_BINDING => Key::RoleBinding(from.text()?),
-        tag::TOKEN => Key::Token(from.text()?),
+        tag::NODE => Key::Node(NodeId::new(reader.u64()?)),
+        tag::PLACEMENT => Key::Placement(GroupId::new(reader.u64()?)),
+        tag::ENTITY => Key::Entity(reader.text()?),
+        tag::VIEW => Key::View(reader.text()?),
+        tag::SERVICE => Key::Service(reader.text()?),
+        tag::DEPLOYMENT => Key::Deployment(reader.text()?),
+        tag::MONITOR => Key::Monitor(reader.text()?),
+        tag::PIPELINE => Key::Pipeline(reader.text()?),
+        tag::NAMESPACE => Key::Namespace(reader.text()?),
+        tag::SCHEMA => Key::Schema(view(reader)?, reader.u32()?),
+        tag::SCHEMA_HEAD => Key::SchemaHead(view(reader)?),
+        tag::DEAD_LETTER => Key::DeadLetter(view(reader)?, reader.u64()?, reader.u32()?),
+        tag::MODEL => Key::Model(reader.text()?),
+        tag::MODEL_VERSION => Key::ModelVersion(reader.text()?, reader.u64()?),
+        tag::ALIAS => Key::Alias(reader.text()?, reader.text()?),
+        tag::ALIAS_MOVE => Key::AliasMove(reader.text()?, reader.text()?, reader.u64()?),
+        tag::DATASET => Key::Dataset(reader.text()?, reader.u64()?),
+        tag::JOB => Key::Job(reader.text()?),
+        tag::DRIFT_WINDOW => Key::DriftWindow(reader.text()?, timestamp(reader)?, version(reader)?),
+        tag::DRIFT_FLUSH => Key::DriftFlush(reader.text()?, NodeId::new(reader.u64()?)),
+        tag::DRIFT_REPORT => Key::DriftReport(reader.text()?, timestamp(reader)?, version(reader)?),
+        tag::ALERT => Key::Alert(reader.text()?, timestamp(reader)?, version(reader)?),
+        tag::PREDICTION => Key::Prediction(reader.text()?, reader.text()?),
+        tag::OUTCOME => Key::Outcome(reader.text()?, timestamp(reader)?, reader.text()?),
+        tag::PIPELINE_RUN => Key::PipelineRun(reader.text()?, reader.u64()?),
+        tag::DRIFT_BOOK => Key::DriftBook(reader.text()?),
+        tag::DRIFT_OPEN => Key::DriftOpen(reader.text()?, timestamp(reader)?, version(reader)?),
+        tag::PREDICTION_AGE => Key::PredictionAge(reader.text()?, timestamp(reader)?, reader.text()?),
+        tag::OPEN_JOB => Key::OpenJob(reader.text()?),
+        tag::OPEN_RUN => Key::OpenRun(reader.text()?, reader.u64()?),
+        tag::LATEST => Key::Latest(entity(reader)?, view(reader)?),
+        tag::HISTORY => Key::History(entity(reader)?, view(reader)?, newest_first(reader)?),
+        tag::TILE => Key::Tile(entity(reader)?, view(reader)?, hop(reader)?, timestamp(reader)?),
+        tag::PLAIN => Key::Plain(reader.bytes()?),
+        tag::RESPONSE => Key::Answer(timestamp(reader)?, request(reader)?),
+        tag::DUE => Key::Due(timestamp(reader)?, due(reader)?),
+        tag::REPLACED => Key::Replaced(entity(reader)?, view(reader)?, newest_first(reader)?),
+        tag::EVENT => Key::Event(entity(reader)?, view(reader)?, entity(reader)?),
+        tag::REPLACEMENT => Key::Replacement(entity(reader)?, view(reader)?),
+        tag::SERVED => Key::Served(reader.text()?, timestamp(reader)?, reader.u64()?, reader.u32()?),
+        tag::EARLY_LABEL => Key::EarlyLabel(reader.text()?, timestamp(reader)?, reader.text()?),
+        tag::ROLE => Key::Role(reader.text()?),
+        tag::ROLE_BINDING => Key::RoleBinding(reader.text()?),
+        tag::TOKEN => Key::Token(reader.text()?),
         tag::ACCESS_SETTINGS => Key::AccessSettings,
-        tag::AUDIT => Key::Audit(from.u64()?),
+        tag::AUDIT => Key::Audit(reader.u64()?),
         tag::AUDIT_BOOK => Key::AuditBook,
-        tag::AUDIT_COUNT => Key::AuditCount(timestamp(from)?, digest(from)?),
-        tag @ tag::EXPERIMENT..=tag::RUN_INDEX => tracking(tag, from)?,
-        tag::NOTES => Key::Notes(from.text()?, from.u64()?),
-        tag::ALERT_RULE => Key::AlertRule(from.text()?),
-        tag::STORED_ROWS => Key::StoredRows(from.text()?, timestamp(from)?),
-        tag::DERIVED => Key::Derived(from.text()?, from.text()?),
-        tag::SOURCE => Key::Source(from.text()?),
-        tag::RETIRED => Key::Retired(view(from)?),
-        tag::SOURCE_MARK => Key::SourceMark(from.text()?, from.text()?),
-        unknown => return Err(Malformed::Tag(unknown)),
+        tag::AUDIT_COUNT => Key::AuditCount(timestamp(reader)?, digest(reader)?),
+        tag @ tag::EXPERIMENT..=tag::RUN_INDEX => tracking(tag, reader)?,
+        tag::NOTES => Key::Notes(reader.text()?, reader.u64()?),
+        tag::ALERT_RULE => Key::AlertRule(reader.text()?),
+        tag::STORED_ROWS => Key::StoredRows(reader.text()?, timestamp(reader)?),
+        tag::DERIVED => Key::Derived(reader.text()?, reader.text()?),
+        tag::SOURCE => Key::Source(reader.text()?),
+        tag::RETIRED => Key::Retired(view(reader)?),
+        tag::SOURCE_MARK => Key::SourceMark(reader.text()?, reader.text()?),
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
 
 /// The keys of experiments and runs.
-fn tracking(tag: u8, from: &mut Reader<'_>) -> Result<Key, Malformed> {
+fn tracking(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
     Ok(match tag {
-        tag::EXPERIMENT => Key::Experiment(from.u64()?),
-        tag::EXPERIMENT_NAME => Key::ExperimentName(from.text()?),
+        tag::EXPERIMENT => Key::Experiment(reader.u64()?),
+        tag::EXPERIMENT_NAME => Key::ExperimentName(reader.text()?),
         tag::NEXT_EXPERIMENT => Key::NextExperiment,
-        tag::RUN => Key::Run(from.text()?, part(from)?),
-        tag::RUN_FILE => Key::RunFile(from.text()?, from.text()?),
-        tag::RUN_POINT => Key::RunPoint(from.text()?, from.text()?, point(from)?),
-        tag::RUN_INDEX => Key::RunIndex(kind(from)?, from.u64()?, indexed(from)?, from.text()?),
-        unknown => return Err(Malformed::Tag(unknown)),
+        tag::RUN => Key::Run(reader.text()?, part(reader)?),
+        tag::RUN_FILE => Key::RunFile(reader.text()?, reader.text()?),
+        tag::RUN_POINT => Key::RunPoint(reader.text()?, reader.text()?, point(reader)?),
+        tag::RUN_INDEX => Key::RunIndex(kind(reader)?, reader.u64()?, indexed(reader)?, reader.text()?),
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
 
-fn point(from: &mut Reader<'_>) -> Result<PointPlace, Malformed> {
+fn point(reader: &mut Reader<'_>) -> Result<PointKey, KeyDecodeError> {
     Ok((
-        timestamp(from)?,
-        from.i64()?,
-        from.u64().map(MetricValue::from_bits)?,
+        timestamp(reader)?,
+        reader.i64()?,
+        reader.u64().map(MetricValue::from_bits)?,
     ))
 }
 
-fn part(from: &mut Reader<'_>) -> Result<RunPart, Malformed> {
-    Ok(match from.u8()? {
+fn part(reader: &mut Reader<'_>) -> Result<RunPart, KeyDecodeError> {
+    Ok(match reader.u8()? {
         tag::PART_HEAD => RunPart::Head,
-        tag::PART_PARAM => RunPart::Param(from.text()?),
-        tag::PART_TAG => RunPart::Tag(from.text()?),
-        tag::PART_METRIC => RunPart::Metric(from.text()?),
-        tag::PART_DATASET => RunPart::Dataset(from.text()?, from.text()?),
-        tag::PART_MODEL_INPUT => RunPart::ModelInput(from.text()?),
-        tag::PART_MODEL_OUTPUT => RunPart::ModelOutput(from.text()?),
-        unknown => return Err(Malformed::Tag(unknown)),
+        tag::PART_PARAM => RunPart::Param(reader.text()?),
+        tag::PART_TAG => RunPart::Tag(reader.text()?),
+        tag::PART_METRIC => RunPart::Metric(reader.text()?),
+        tag::PART_DATASET => RunPart::Dataset(reader.text()?, reader.text()?),
+        tag::PART_MODEL_INPUT => RunPart::ModelInput(reader.text()?),
+        tag::PART_MODEL_OUTPUT => RunPart::ModelOutput(reader.text()?),
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
 
-fn kind(from: &mut Reader<'_>) -> Result<RunKind, Malformed> {
-    match from.u8()? {
+fn kind(reader: &mut Reader<'_>) -> Result<RunKind, KeyDecodeError> {
+    match reader.u8()? {
         tag::KIND_RUN => Ok(RunKind::Run),
         tag::KIND_MODEL => Ok(RunKind::Model),
-        unknown => Err(Malformed::Tag(unknown)),
+        unknown => Err(KeyDecodeError::Tag(unknown)),
     }
 }
 
-fn indexed(from: &mut Reader<'_>) -> Result<Indexed, Malformed> {
-    Ok(match from.u8()? {
+fn indexed(reader: &mut Reader<'_>) -> Result<IndexValue, KeyDecodeError> {
+    Ok(match reader.u8()? {
         tag::INDEXED_STARTED => {
-            Indexed::Started(from.descending::<TIMESTAMP_BYTES, _>(|from| timestamp(from).map(Reverse))?)
+            IndexValue::Started(reader.descending::<TIMESTAMP_BYTES, _>(|reader| timestamp(reader).map(Reverse))?)
         }
-        tag::INDEXED_METRIC => Indexed::Metric(from.text()?, from.u64().map(MetricValue::from_bits)?),
-        tag::INDEXED_TEXT => Indexed::Text(field(from)?, from.text()?, from.text()?),
-        unknown => return Err(Malformed::Tag(unknown)),
+        tag::INDEXED_METRIC => IndexValue::Metric(reader.text()?, reader.u64().map(MetricValue::from_bits)?),
+        tag::INDEXED_TEXT => IndexValue::Text(field(reader)?, reader.text()?, reader.text()?),
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
 
-fn field(from: &mut Reader<'_>) -> Result<TextField, Malformed> {
-    match from.u8()? {
+fn field(reader: &mut Reader<'_>) -> Result<TextField, KeyDecodeError> {
+    match reader.u8()? {
         tag::FIELD_PARAM => Ok(TextField::Param),
         tag::FIELD_TAG => Ok(TextField::Tag),
         tag::FIELD_ATTRIBUTE => Ok(TextField::Attribute),
         tag::FIELD_DATASET => Ok(TextField::Dataset),
-        unknown => Err(Malformed::Tag(unknown)),
+        unknown => Err(KeyDecodeError::Tag(unknown)),
     }
 }
 
-fn timestamp(from: &mut Reader<'_>) -> Result<Timestamp, Malformed> {
-    from.i64().map(Timestamp::from_micros)
+fn timestamp(reader: &mut Reader<'_>) -> Result<Timestamp, KeyDecodeError> {
+    reader.i64().map(Timestamp::from_micros)
 }
 
-fn view(from: &mut Reader<'_>) -> Result<ViewId, Malformed> {
-    from.u32().map(ViewId::new)
+fn view(reader: &mut Reader<'_>) -> Result<ViewId, KeyDecodeError> {
+    reader.u32().map(ViewId::new)
 }
 
-fn digest(from: &mut Reader<'_>) -> Result<Digest, Malformed> {
-    let bytes = from.bytes()?.try_into();
-    bytes.map(Digest::new).map_err(|_| Malformed::Short)
+fn digest(reader: &mut Reader<'_>) -> Result<Digest, KeyDecodeError> {
+    let bytes = reader.bytes()?.try_into();
+    bytes.map(Digest::new).map_err(|_| KeyDecodeError::Truncated)
 }
 
-fn request(from: &mut Reader<'_>) -> Result<RequestId, Malformed> {
-    match from.u8()? {
-        tag::REQUEST_UNIQUE => Ok(RequestId::Unique(from.u128()?, from.u32()?)),
-        tag::REQUEST_PRODUCER => Ok(RequestId::Producer(from.text()?, from.u64()?, from.u32()?)),
-        unknown => Err(Malformed::Tag(unknown)),
+fn request(reader: &mut Reader<'_>) -> Result<RequestId, KeyDecodeError> {
+    match reader.u8()? {
+        tag::REQUEST_UNIQUE => Ok(RequestId::Unique(reader.u128()?, reader.u32()?)),
+        tag::REQUEST_PRODUCER => Ok(RequestId::Producer(reader.text()?, reader.u64()?, reader.u32()?)),
+        unknown => Err(KeyDecodeError::Tag(unknown)),
     }
 }
 
-fn due(from: &mut Reader<'_>) -> Result<Due, Malformed> {
-    Ok(match from.u8()? {
-        tag::DUE_ANSWERS => Due::Answers(timestamp(from)?),
-        tag::DUE_EARLY_ANSWERS => Due::EarlyAnswers,
-        tag::DUE_PRODUCER => Due::Producer(from.text()?),
-        tag::DUE_DEAD_LETTERS => Due::DeadLetters(view(from)?, from.u64()?),
-        tag::DUE_JOB => Due::Job(from.text()?),
-        tag::DUE_PIPELINE_RUN => Due::PipelineRun(from.text()?, from.u64()?),
-        tag::DUE_SERVED => Due::Served(from.text()?, timestamp(from)?, from.u64()?),
-        tag::DUE_EARLY_LABELS => Due::EarlyLabels(from.text()?, timestamp(from)?),
-        tag::DUE_AUDIT_COUNTS => Due::AuditCounts(timestamp(from)?),
-        tag::DUE_AUDIT => Due::Audit(from.u64()?),
-        tag::DUE_TOKEN => Due::Token(from.text()?),
-        tag::DUE_EXPERIMENT => Due::Experiment(from.u64()?, timestamp(from)?),
-        tag::DUE_RUN => Due::Run(from.text()?, timestamp(from)?),
-        tag::DUE_STORED_ROWS => Due::StoredRows(from.text()?),
-        unknown => return Err(Malformed::Tag(unknown)),
+fn due(reader: &mut Reader<'_>) -> Result<Expiry, KeyDecodeError> {
+    Ok(match reader.u8()? {
+        tag::DUE_RESPONSES => Expiry::Answers(timestamp(reader)?),
+        tag::DUE_EARLY_RESPONSES => Expiry::EarlyAnswers,
+        tag::DUE_PRODUCER => Expiry::Producer(reader.text()?),
+        tag::DUE_DEAD_LETTERS => Expiry::DeadLetters(view(reader)?, reader.u64()?),
+        tag::DUE_JOB => Expiry::Job(reader.text()?),
+        tag::DUE_PIPELINE_RUN => Expiry::PipelineRun(reader.text()?, reader.u64()?),
+        tag::DUE_SERVED => Expiry::Served(reader.text()?, timestamp(reader)?, reader.u64()?),
+        tag::DUE_EARLY_LABELS => Expiry::EarlyLabels(reader.text()?, timestamp(reader)?),
+        tag::DUE_AUDIT_COUNTS => Expiry::AuditCounts(timestamp(reader)?),
+        tag::DUE_AUDIT => Expiry::Audit(reader.u64()?),
+        tag::DUE_TOKEN => Expiry::Token(reader.text()?),
+        tag::DUE_EXPERIMENT => Expiry::Experiment(reader.u64()?, timestamp(reader)?),
+        tag::DUE_RUN => Expiry::Run(reader.text()?, timestamp(reader)?),
+        tag::DUE_STORED_ROWS => Expiry::StoredRows(reader.text()?),
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }
 
-fn version(from: &mut Reader<'_>) -> Result<VersionId, Malformed> {
+fn version(reader: &mut Reader<'_>) -> Result<VersionId, KeyDecodeError> {
     Ok(VersionId {
-        model: from.text()?,
-        number: from.u64()?,
+        model: reader.text()?,
+        number: reader.u64()?,
     })
 }
 
-fn entity(from: &mut Reader<'_>) -> Result<EntityKey, Malformed> {
+fn entity(reader: &mut Reader<'_>) -> Result<EntityKey, KeyDecodeError> {
     let mut parts = Vec::new();
     loop {
-        parts.push(match from.u8()? {
+        parts.push(match reader.u8()? {
             tag::PARTS_END => return Ok(EntityKey(parts)),
-            tag::PART_INT64 => KeyPart::Int64(from.i64()?),
-            tag::PART_STRING => KeyPart::String(from.text()?),
-            unknown => return Err(Malformed::Tag(unknown)),
+            tag::PART_INT64 => KeyPart::Int64(reader.i64()?),
+            tag::PART_STRING => KeyPart::String(reader.text()?),
+            unknown => return Err(KeyDecodeError::Tag(unknown)),
         });
     }
 }
 
-fn newest_first(from: &mut Reader<'_>) -> Result<Reverse<RowVersion>, Malformed> {
-    from.descending::<ROW_VERSION_BYTES, _>(row_version)
+fn newest_first(reader: &mut Reader<'_>) -> Result<Reverse<RowVersion>, KeyDecodeError> {
+    reader.descending::<ROW_VERSION_BYTES, _>(row_version)
 }
 
-fn row_version(from: &mut Reader<'_>) -> Result<Reverse<RowVersion>, Malformed> {
+fn row_version(reader: &mut Reader<'_>) -> Result<Reverse<RowVersion>, KeyDecodeError> {
     Ok(Reverse(RowVersion {
-        event_time: timestamp(from)?,
-        created_time: timestamp(from)?,
-        log_index: from.u64()?,
-        ordinal: from.u32()?,
+        event_time: timestamp(reader)?,
+        created_time: timestamp(reader)?,
+        log_index: reader.u64()?,
+        ordinal: reader.u32()?,
     }))
 }
 
-fn hop(from: &mut Reader<'_>) -> Result<Hop, Malformed> {
-    match from.u8()? {
+fn hop(reader: &mut Reader<'_>) -> Result<Hop, KeyDecodeError> {
+    match reader.u8()? {
         tag::HOP_FIVE_MINUTES => Ok(Hop::FiveMinutes),
         tag::HOP_HOUR => Ok(Hop::Hour),
         tag::HOP_DAY => Ok(Hop::Day),
-        unknown => Err(Malformed::Tag(unknown)),
+        unknown => Err(KeyDecodeError::Tag(unknown)),
     }
 }

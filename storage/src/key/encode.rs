@@ -1,10 +1,10 @@
 //! Key encoding.
 
-use covey_state::due::Due;
+use covey_state::expiry::Expiry;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::registry::VersionId;
 use covey_state::row::RowVersion;
-use covey_state::tracking::{Indexed, PointPlace, RunKind, RunPart, TextField};
+use covey_state::tracking::{IndexValue, PointKey, RunKind, RunPart, TextField};
 use covey_state::window::Hop;
 use covey_state::{Digest, Key, RequestId, Timestamp, ViewId};
 
@@ -13,15 +13,15 @@ use super::tag;
 
 /// Appends the encoded `key` to `prefix`. The encoding preserves order within a table.
 pub fn encode(prefix: Vec<u8>, key: &Key) -> Vec<u8> {
-    let mut out = Writer::after(prefix);
+    let mut out = Writer::with_prefix(prefix);
     write(&mut out, key);
     out.finish()
 }
 
 /// Appends the common key prefix of an entity's rows in a view to `prefix`.
-pub(crate) fn history_start(prefix: Vec<u8>, (of, view): (&EntityKey, ViewId)) -> Vec<u8> {
-    let mut out = Writer::after(prefix);
-    entity(out.u8(tag::HISTORY), of).u32(view.get());
+pub(crate) fn history_start(prefix: Vec<u8>, (key, view): (&EntityKey, ViewId)) -> Vec<u8> {
+    let mut out = Writer::with_prefix(prefix);
+    entity(out.u8(tag::HISTORY), key).u32(view.get());
     out.finish()
 }
 
@@ -57,29 +57,29 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::DriftReport(name, start, of) => window(out.u8(tag::DRIFT_REPORT), name, *start, of),
         Key::Alert(name, start, of) => window(out.u8(tag::ALERT), name, *start, of),
         Key::Prediction(name, id) => out.u8(tag::PREDICTION).text(name).text(id),
-        Key::Outcome(name, start, id) => dated(out.u8(tag::OUTCOME), name, *start).text(id),
+        Key::Outcome(name, start, id) => name_and_time(out.u8(tag::OUTCOME), name, *start).text(id),
         Key::PipelineRun(name, number) => out.u8(tag::PIPELINE_RUN).text(name).u64(*number),
         Key::DriftBook(name) => out.u8(tag::DRIFT_BOOK).text(name),
         Key::DriftOpen(name, start, of) => window(out.u8(tag::DRIFT_OPEN), name, *start, of),
-        Key::PredictionAge(name, at, id) => dated(out.u8(tag::PREDICTION_AGE), name, *at).text(id),
+        Key::PredictionAge(name, at, id) => name_and_time(out.u8(tag::PREDICTION_AGE), name, *at).text(id),
         Key::OpenJob(name) => out.u8(tag::OPEN_JOB).text(name),
         Key::OpenRun(name, number) => out.u8(tag::OPEN_RUN).text(name).u64(*number),
         Key::Latest(of, view) => entity(out.u8(tag::LATEST), of).u32(view.get()),
         Key::History(of, view, version) => row(out.u8(tag::HISTORY), of, *view, &version.0),
         Key::Tile(of, view, hop, start) => tile(out.u8(tag::TILE), of, *view, (*hop, *start)),
         Key::Plain(bytes) => out.u8(tag::PLAIN).bytes(bytes),
-        Key::Answer(span, id) => request(out.u8(tag::ANSWER).i64(span.micros()), id),
+        Key::Answer(span, id) => request(out.u8(tag::RESPONSE).i64(span.micros()), id),
         Key::Due(at, what) => due(out.u8(tag::DUE).i64(at.micros()), what),
         Key::Replaced(of, view, version) => row(out.u8(tag::REPLACED), of, *view, &version.0),
         Key::Event(of, view, event) => entity(entity(out.u8(tag::EVENT), of).u32(view.get()), event),
         Key::Replacement(of, view) => entity(out.u8(tag::REPLACEMENT), of).u32(view.get()),
-        Key::Served(name, day, index, row) => entry(dated(out.u8(tag::SERVED), name, *day), *index, *row),
-        Key::EarlyLabel(name, span, id) => dated(out.u8(tag::EARLY_LABEL), name, *span).text(id),
+        Key::Served(name, day, index, row) => entry(name_and_time(out.u8(tag::SERVED), name, *day), *index, *row),
+        Key::EarlyLabel(name, span, id) => name_and_time(out.u8(tag::EARLY_LABEL), name, *span).text(id),
         Key::Role(name) => out.u8(tag::ROLE).text(name),
         Key::RoleBinding(name) => out.u8(tag::ROLE_BINDING).text(name),
         Key::Token(name) => out.u8(tag::TOKEN).text(name),
         Key::Audit(number) => out.u8(tag::AUDIT).u64(*number),
-        Key::AuditCount(span, common) => counted(out.u8(tag::AUDIT_COUNT), *span, common),
+        Key::AuditCount(span, common) => audit_count(out.u8(tag::AUDIT_COUNT), *span, common),
         Key::Experiment(id) => out.u8(tag::EXPERIMENT).u64(*id),
         Key::ExperimentName(name) => out.u8(tag::EXPERIMENT_NAME).text(name),
         Key::Run(run, of_run) => part(out.u8(tag::RUN).text(run), of_run),
@@ -96,7 +96,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
     }
 }
 
-fn dated<'w>(out: &'w mut Writer, name: &str, at: Timestamp) -> &'w mut Writer {
+fn name_and_time<'w>(out: &'w mut Writer, name: &str, at: Timestamp) -> &'w mut Writer {
     out.text(name).i64(at.micros())
 }
 
@@ -105,11 +105,11 @@ fn entry(out: &mut Writer, index: u64, row: u32) -> &mut Writer {
     out.u64(index).u32(row)
 }
 
-fn counted<'w>(out: &'w mut Writer, span: Timestamp, common: &Digest) -> &'w mut Writer {
+fn audit_count<'w>(out: &'w mut Writer, span: Timestamp, common: &Digest) -> &'w mut Writer {
     out.i64(span.micros()).bytes(common.as_bytes())
 }
 
-fn point<'w>(out: &'w mut Writer, (at, step, value): &PointPlace) -> &'w mut Writer {
+fn point<'w>(out: &'w mut Writer, (at, step, value): &PointKey) -> &'w mut Writer {
     out.i64(at.micros()).i64(*step).u64(value.bits())
 }
 
@@ -125,14 +125,14 @@ fn part<'w>(out: &'w mut Writer, part: &RunPart) -> &'w mut Writer {
     }
 }
 
-fn indexed<'w>(out: &'w mut Writer, (kind, experiment): (RunKind, u64), by: &Indexed) -> &'w mut Writer {
+fn indexed<'w>(out: &'w mut Writer, (kind, experiment): (RunKind, u64), by: &IndexValue) -> &'w mut Writer {
     let out = out.u8(kind_number(kind)).u64(experiment);
     match by {
-        Indexed::Started(at) => out.u8(tag::INDEXED_STARTED).descending(|out| {
+        IndexValue::Started(at) => out.u8(tag::INDEXED_STARTED).descending(|out| {
             out.i64(at.0.micros());
         }),
-        Indexed::Metric(name, value) => out.u8(tag::INDEXED_METRIC).text(name).u64(value.bits()),
-        Indexed::Text(field, name, text) => {
+        IndexValue::Metric(name, value) => out.u8(tag::INDEXED_METRIC).text(name).u64(value.bits()),
+        IndexValue::Text(field, name, text) => {
             let out = out.u8(tag::INDEXED_TEXT).u8(field_number(*field));
             out.text(name).text(text)
         }
@@ -166,47 +166,47 @@ fn request<'w>(out: &'w mut Writer, id: &RequestId) -> &'w mut Writer {
     }
 }
 
-fn due<'w>(out: &'w mut Writer, what: &Due) -> &'w mut Writer {
-    match what {
-        Due::Answers(span) => out.u8(tag::DUE_ANSWERS).i64(span.micros()),
-        Due::EarlyAnswers => out.u8(tag::DUE_EARLY_ANSWERS),
-        Due::Producer(name) => out.u8(tag::DUE_PRODUCER).text(name),
-        Due::DeadLetters(view, index) => out.u8(tag::DUE_DEAD_LETTERS).u32(view.get()).u64(*index),
-        Due::Job(id) => out.u8(tag::DUE_JOB).text(id),
-        Due::PipelineRun(name, number) => out.u8(tag::DUE_PIPELINE_RUN).text(name).u64(*number),
-        Due::Served(name, day, index) => out.u8(tag::DUE_SERVED).text(name).i64(day.micros()).u64(*index),
-        Due::EarlyLabels(name, span) => out.u8(tag::DUE_EARLY_LABELS).text(name).i64(span.micros()),
-        Due::AuditCounts(span) => out.u8(tag::DUE_AUDIT_COUNTS).i64(span.micros()),
-        Due::Audit(number) => out.u8(tag::DUE_AUDIT).u64(*number),
-        Due::Token(name) => out.u8(tag::DUE_TOKEN).text(name),
-        Due::Experiment(id, since) => out.u8(tag::DUE_EXPERIMENT).u64(*id).i64(since.micros()),
-        Due::Run(id, since) => out.u8(tag::DUE_RUN).text(id).i64(since.micros()),
-        Due::StoredRows(account) => out.u8(tag::DUE_STORED_ROWS).text(account),
+fn due<'w>(out: &'w mut Writer, task: &Expiry) -> &'w mut Writer {
+    match task {
+        Expiry::Answers(span) => out.u8(tag::DUE_RESPONSES).i64(span.micros()),
+        Expiry::EarlyAnswers => out.u8(tag::DUE_EARLY_RESPONSES),
+        Expiry::Producer(name) => out.u8(tag::DUE_PRODUCER).text(name),
+        Expiry::DeadLetters(view, index) => out.u8(tag::DUE_DEAD_LETTERS).u32(view.get()).u64(*index),
+        Expiry::Job(id) => out.u8(tag::DUE_JOB).text(id),
+        Expiry::PipelineRun(name, number) => out.u8(tag::DUE_PIPELINE_RUN).text(name).u64(*number),
+        Expiry::Served(name, day, index) => out.u8(tag::DUE_SERVED).text(name).i64(day.micros()).u64(*index),
+        Expiry::EarlyLabels(name, span) => out.u8(tag::DUE_EARLY_LABELS).text(name).i64(span.micros()),
+        Expiry::AuditCounts(span) => out.u8(tag::DUE_AUDIT_COUNTS).i64(span.micros()),
+        Expiry::Audit(number) => out.u8(tag::DUE_AUDIT).u64(*number),
+        Expiry::Token(name) => out.u8(tag::DUE_TOKEN).text(name),
+        Expiry::Experiment(id, since) => out.u8(tag::DUE_EXPERIMENT).u64(*id).i64(since.micros()),
+        Expiry::Run(id, since) => out.u8(tag::DUE_RUN).text(id).i64(since.micros()),
+        Expiry::StoredRows(account) => out.u8(tag::DUE_STORED_ROWS).text(account),
     }
 }
 
 /// A drift window for a deployment and model version.
-fn window<'w>(out: &'w mut Writer, deployment: &str, start: Timestamp, of: &VersionId) -> &'w mut Writer {
+fn window<'w>(out: &'w mut Writer, deployment: &str, start: Timestamp, version: &VersionId) -> &'w mut Writer {
     out.text(deployment)
         .i64(start.micros())
-        .text(&of.model)
-        .u64(of.number)
+        .text(&version.model)
+        .u64(version.number)
 }
 
 /// A row of an entity in a view, newest first.
-fn row<'w>(out: &'w mut Writer, of: &EntityKey, view: ViewId, version: &RowVersion) -> &'w mut Writer {
-    entity(out, of)
+fn row<'w>(out: &'w mut Writer, key: &EntityKey, view: ViewId, version: &RowVersion) -> &'w mut Writer {
+    entity(out, key)
         .u32(view.get())
         .descending(|out| row_version(out, version))
 }
 
 fn tile<'w>(
     out: &'w mut Writer,
-    of: &EntityKey,
+    key: &EntityKey,
     view: ViewId,
     (hop, start): (Hop, Timestamp),
 ) -> &'w mut Writer {
-    entity(out, of)
+    entity(out, key)
         .u32(view.get())
         .u8(hop_number(hop))
         .i64(start.micros())

@@ -12,19 +12,19 @@ const SIGN_BIT: u64 = 1 << 63;
 
 /// Why bytes cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
+pub enum KeyDecodeError {
     /// The bytes end inside a field.
     #[error("key ends inside a field")]
-    Short,
+    Truncated,
     /// Bytes follow the last field.
     #[error("key has {0} bytes after its last field")]
-    Long(usize),
+    TrailingBytes(usize),
     /// An unknown variant number, or an invalid escape.
     #[error("key holds the unknown tag {0}")]
     Tag(u8),
     /// A string that is not UTF-8.
     #[error("key contains invalid UTF-8")]
-    Text,
+    InvalidUtf8,
 }
 
 /// Writes fields sequentially.
@@ -33,7 +33,7 @@ pub struct Writer(Vec<u8>);
 
 impl Writer {
     /// Creates a writer that appends to `prefix`.
-    pub const fn after(prefix: Vec<u8>) -> Self {
+    pub const fn with_prefix(prefix: Vec<u8>) -> Self {
         Self(prefix)
     }
 
@@ -110,58 +110,58 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks that everything has been read.
-    pub const fn finish(self) -> Result<(), Malformed> {
+    pub const fn finish(self) -> Result<(), KeyDecodeError> {
         match self.0.len() {
             0 => Ok(()),
-            rest => Err(Malformed::Long(rest)),
+            rest => Err(KeyDecodeError::TrailingBytes(rest)),
         }
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        let (field, rest) = self.0.split_first_chunk().ok_or(Malformed::Short)?;
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], KeyDecodeError> {
+        let (field, rest) = self.0.split_first_chunk().ok_or(KeyDecodeError::Truncated)?;
         self.0 = rest;
         Ok(*field)
     }
 
     /// See [`Writer::u8`].
-    pub fn u8(&mut self) -> Result<u8, Malformed> {
+    pub fn u8(&mut self) -> Result<u8, KeyDecodeError> {
         self.array().map(u8::from_be_bytes)
     }
 
     /// See [`Writer::u32`].
-    pub fn u32(&mut self) -> Result<u32, Malformed> {
+    pub fn u32(&mut self) -> Result<u32, KeyDecodeError> {
         self.array().map(u32::from_be_bytes)
     }
 
     /// See [`Writer::u64`].
-    pub fn u64(&mut self) -> Result<u64, Malformed> {
+    pub fn u64(&mut self) -> Result<u64, KeyDecodeError> {
         self.array().map(u64::from_be_bytes)
     }
 
     /// See [`Writer::u128`].
-    pub fn u128(&mut self) -> Result<u128, Malformed> {
+    pub fn u128(&mut self) -> Result<u128, KeyDecodeError> {
         self.array().map(u128::from_be_bytes)
     }
 
     /// See [`Writer::i64`].
-    pub fn i64(&mut self) -> Result<i64, Malformed> {
+    pub fn i64(&mut self) -> Result<i64, KeyDecodeError> {
         Ok((self.u64()? ^ SIGN_BIT).cast_signed())
     }
 
     /// See [`Writer::text`].
-    pub fn text(&mut self) -> Result<String, Malformed> {
-        String::from_utf8(self.bytes()?).map_err(|_| Malformed::Text)
+    pub fn text(&mut self) -> Result<String, KeyDecodeError> {
+        String::from_utf8(self.bytes()?).map_err(|_| KeyDecodeError::InvalidUtf8)
     }
 
     /// See [`Writer::bytes`].
-    pub fn bytes(&mut self) -> Result<Vec<u8>, Malformed> {
+    pub fn bytes(&mut self) -> Result<Vec<u8>, KeyDecodeError> {
         let mut bytes = Vec::new();
         loop {
             match self.u8()? {
                 0 => match self.u8()? {
                     TERMINATOR => return Ok(bytes),
                     ESCAPED_ZERO => bytes.push(0),
-                    other => return Err(Malformed::Tag(other)),
+                    other => return Err(KeyDecodeError::Tag(other)),
                 },
                 byte => bytes.push(byte),
             }
@@ -171,8 +171,8 @@ impl<'a> Reader<'a> {
     /// See [`Writer::descending`]: `N` bytes, read by `read`.
     pub fn descending<const N: usize, T>(
         &mut self,
-        read: impl FnOnce(&mut Reader<'_>) -> Result<T, Malformed>,
-    ) -> Result<T, Malformed> {
+        read: impl FnOnce(&mut Reader<'_>) -> Result<T, KeyDecodeError>,
+    ) -> Result<T, KeyDecodeError> {
         let ascending = self.array::<N>()?.map(|byte| !byte);
         let mut reader = Reader::new(&ascending);
         let value = read(&mut reader)?;

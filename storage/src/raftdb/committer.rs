@@ -1,7 +1,7 @@
 //! The committer: takes the waiting jobs of all groups, writes them as one batch, syncs once, then calls their callbacks in
 //! order.
 //!
-//! It runs on its own thread, unless the caller drives it through [`super::RaftDb::open_by_hand`].
+//! It runs on its own thread, unless the caller drives it through [`super::RaftDb::open_manual`].
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -28,21 +28,21 @@ impl Committer {
     }
 
     /// Writes a batch of waiting jobs; `None` if there are none.
-    pub fn write(&self) -> Option<Written> {
-        let jobs = self.0.queue.waiting_batch()?;
-        Some(Written::of(&self.0, jobs))
+    pub fn write(&self) -> Option<UnsyncedBatch> {
+        let jobs = self.0.queue.try_next_batch()?;
+        Some(UnsyncedBatch::write(&self.0, jobs))
     }
 }
 
 /// A written but unsynced batch, which may not survive power loss. Dropping it calls no callbacks.
-pub struct Written {
+pub struct UnsyncedBatch {
     shared: Arc<Shared>,
     jobs: Vec<Job>,
     outcome: Result<(), Error>,
 }
 
-impl Written {
-    fn of(shared: &Arc<Shared>, jobs: Vec<Job>) -> Self {
+impl UnsyncedBatch {
+    fn write(shared: &Arc<Shared>, jobs: Vec<Job>) -> Self {
         let outcome = match shared.queue.failure() {
             Some(stopped) => Err(stopped),
             None => write_batch(shared, &jobs),
@@ -53,8 +53,8 @@ impl Written {
             outcome,
         };
         if is_planted(Bug::AckBeforeFsync) {
-            let told = std::mem::take(&mut written.jobs);
-            finish(&written.shared, told, &written.outcome);
+            let acknowledged = std::mem::take(&mut written.jobs);
+            finish(&written.shared, acknowledged, &written.outcome);
         }
         written
     }
@@ -80,7 +80,7 @@ impl Written {
 /// Runs until the queue is closed and empty.
 pub(super) fn run(shared: &Arc<Shared>) {
     while let Some(jobs) = shared.queue.next_batch() {
-        Written::of(shared, jobs).sync();
+        UnsyncedBatch::write(shared, jobs).sync();
     }
     if let Err(error) = flush_committed(shared) {
         tracing::warn!(error = %error, "failed to store the final commit markers");
@@ -98,7 +98,7 @@ fn write_batch(shared: &Shared, jobs: &[Job]) -> Result<(), Error> {
     let entries: usize = jobs.iter().map(Job::entries).sum();
     let bytes = batch.size_in_bytes();
     shared.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-    #[allow(clippy::cast_precision_loss)] // Histograms count in floats.
+    #[check_size(clippy::cast_precision_loss)] // Histograms count in floats.
     {
         metrics.batch_jobs.observe(jobs.len() as f64);
         metrics.batch_entries.observe(entries as f64);
@@ -146,7 +146,7 @@ fn finish(shared: &Shared, jobs: Vec<Job>, outcome: &Result<(), Error>) {
     let tail_bytes_max = shared.tail_bytes_max();
     for job in jobs {
         if outcome.is_ok() {
-            job.cell.written(job.sequence, tail_bytes_max);
+            job.cell.mark_written(job.sequence, tail_bytes_max);
         }
         let outcome = outcome.clone();
         // A callback that panics must not stop the committer, which serves all groups.

@@ -13,8 +13,8 @@ use covey_state::GroupId;
 use super::job::{Job, Operation};
 use super::layout::{self, Kind};
 use super::memory::LogMemory;
-use super::{Backlog, Done, Handle, LogBounds, LogEntry, lock, recovery};
-use crate::error::{Error, Place};
+use super::{Backlog, WriteCallback, Handle, LogBounds, LogEntry, lock, recovery};
+use crate::error::{Error, DataLocation};
 use crate::files;
 use crate::planted::{Bug, is_planted};
 
@@ -34,28 +34,28 @@ impl GroupCell {
     }
 
     /// A group that was never written.
-    pub(super) fn blank(group: GroupId) -> Self {
+    pub(super) fn empty(group: GroupId) -> Self {
         Self::new(group, LogMemory::default())
     }
 
-    pub(super) fn is_blank(&self) -> bool {
-        lock(&self.memory).is_blank()
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.memory).is_empty()
     }
 
     /// Records that the committer has written a job.
-    pub(super) fn written(&self, sequence: u64, tail_bytes_max: usize) {
-        lock(&self.memory).written(sequence, tail_bytes_max);
+    pub(super) fn mark_written(&self, sequence: u64, tail_bytes_max: usize) {
+        lock(&self.memory).mark_written(sequence, tail_bytes_max);
     }
 
     /// Corruption detected when the database was opened.
-    pub(super) fn damage(&self) -> Option<Error> {
-        lock(&self.memory).damage.clone()
+    pub(super) fn corruption(&self) -> Option<Error> {
+        lock(&self.memory).corruption.clone()
     }
 
     /// The entries that were found on disk when the log was opened, as long as nothing has been written to it.
     pub(super) fn entries_on_disk(&self) -> Option<Range<u64>> {
         let memory = lock(&self.memory);
-        (memory.found_end > 0).then(|| memory.first_index()..memory.found_end)
+        (memory.recovered_end > 0).then(|| memory.first_index()..memory.recovered_end)
     }
 
     /// The approximate size of the entries.
@@ -64,10 +64,10 @@ impl GroupCell {
     }
 
     /// Locks the in-memory state, or fails if the log is corrupt.
-    fn sound(&self) -> Result<MutexGuard<'_, LogMemory>, Error> {
+    fn lock_checked(&self) -> Result<MutexGuard<'_, LogMemory>, Error> {
         let memory = lock(&self.memory);
-        match &memory.damage {
-            Some(damage) => Err(damage.clone()),
+        match &memory.corruption {
+            Some(corruption) => Err(corruption.clone()),
             None => Ok(memory),
         }
     }
@@ -105,7 +105,7 @@ impl GroupLog {
 
     /// Where the log begins and ends.
     pub fn bounds(&self) -> Result<LogBounds, Error> {
-        Ok(self.cell.sound()?.bounds())
+        Ok(self.cell.lock_checked()?.bounds())
     }
 
     /// The approximate size of the entries in bytes: never less than on disk.
@@ -114,14 +114,14 @@ impl GroupLog {
     }
 
     /// The index to purge through so that at most about `keep` bytes remain, or `None` if no purge is needed.
-    pub fn cut(&self, keep: u64) -> Option<u64> {
-        lock(&self.cell.memory).sizes.cut(keep)
+    pub fn purge_index(&self, keep: u64) -> Option<u64> {
+        lock(&self.cell.memory).sizes.purge_index(keep)
     }
 
     /// Adds entries to the end. They are readable when this returns; `done` is called when they are durable. Entries
     /// that would leave a gap are rejected with [`Error::Gap`].
-    pub fn append(&self, entries: Vec<LogEntry>, done: Done) -> Result<(), Error> {
-        let mut memory = self.cell.sound()?;
+    pub fn append(&self, entries: Vec<LogEntry>, done: WriteCallback) -> Result<(), Error> {
+        let mut memory = self.cell.lock_checked()?;
         memory.check_append(self.cell.group, &entries)?;
         let operations = entries
             .iter()
@@ -139,18 +139,18 @@ impl GroupLog {
 
     /// The result of [`GroupLog::read`] if all of it is in memory. The call never waits for the disk.
     pub fn read_memory(&self, range: Range<u64>, bytes_max: usize) -> Result<Option<Vec<LogEntry>>, Error> {
-        let plan = self.cell.sound()?.plan_read(range, bytes_max);
+        let plan = self.cell.lock_checked()?.plan_read(range, bytes_max);
         Ok(plan.on_disk.is_empty().then_some(plan.in_memory))
     }
 
     /// Reads the contiguous entries in `range` that exist when the read starts, up to `bytes_max` but at least one. Entries from
     /// disk are verified. Returns [`Error::Purged`] if the first one is purged concurrently.
     pub fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>, Error> {
-        let begun = self.cell.sound()?.first_index().max(range.start);
+        let start_index = self.cell.lock_checked()?.first_index().max(range.start);
         loop {
             let plan = {
-                let memory = self.cell.sound()?;
-                self.check_unpurged(&memory, begun)?;
+                let memory = self.cell.lock_checked()?;
+                self.check_unpurged(&memory, start_index)?;
                 memory.plan_read(range.clone(), bytes_max)
             };
             if plan.on_disk.is_empty() {
@@ -159,7 +159,7 @@ impl GroupLog {
             fail::fail_point!("raftdb::reading");
             let read = self.read_disk(plan.on_disk.clone(), bytes_max);
             // The lock was released during the read, so a concurrent removal invalidates the result.
-            if self.cell.sound()?.removals() != plan.removals {
+            if self.cell.lock_checked()?.removals() != plan.removals {
                 continue;
             }
             let mut entries = read?;
@@ -192,8 +192,8 @@ impl GroupLog {
     pub fn check(&self, from: u64, bytes_max: usize) -> Result<Option<(u64, usize)>, Error> {
         loop {
             let plan = {
-                let memory = self.cell.sound()?;
-                memory.plan_read(from..memory.found_end, 0)
+                let memory = self.cell.lock_checked()?;
+                memory.plan_read(from..memory.recovered_end, 0)
             };
             if plan.on_disk.is_empty() {
                 return Ok(None);
@@ -201,7 +201,7 @@ impl GroupLog {
             let group = self.cell.group;
             let checked = recovery::check(&self.handle.shared.db, group, plan.on_disk, bytes_max);
             // As in `read`.
-            if self.cell.sound()?.removals() == plan.removals {
+            if self.cell.lock_checked()?.removals() == plan.removals {
                 return checked.map(Some);
             }
         }
@@ -212,12 +212,12 @@ impl GroupLog {
         let group = self.cell.group;
         let mut entries = Vec::new();
         let mut budget = bytes_max;
-        for (expected, found) in
+        for (expected, result) in
             range
                 .clone()
                 .zip(recovery::entries(&self.handle.shared.db, group, range.clone()))
         {
-            let entry = found?;
+            let entry = result?;
             if entry.index != expected {
                 break;
             }
@@ -231,21 +231,21 @@ impl GroupLog {
         if next == range.end {
             Ok(entries)
         } else {
-            let place = Place::LogEntry { group, index: next };
+            let location = DataLocation::LogEntry { group, index: next };
             Err(Error::Corrupt {
-                place,
+                location,
                 reason: "it is missing".to_owned(),
             })
         }
     }
 
     /// Drops every entry with a larger index than `index`, or all of them.
-    pub fn truncate_after(&self, index: Option<u64>, done: Done) -> Result<(), Error> {
-        let mut memory = self.cell.sound()?;
+    pub fn truncate_after(&self, index: Option<u64>, done: WriteCallback) -> Result<(), Error> {
+        let mut memory = self.cell.lock_checked()?;
         let from = index.map_or(0, |index| index.saturating_add(1));
-        let kept = self.last_before(&memory, from)?;
+        let last_retained = self.last_before(&memory, from)?;
         self.submit(&mut memory, vec![Operation::RemoveEntries(from, None)], done)?;
-        memory.truncate(kept);
+        memory.truncate(last_retained);
         Ok(())
     }
 
@@ -264,8 +264,8 @@ impl GroupLog {
 
     /// Drops every entry up to `through`, which may be beyond the end, and keeps `marker` in their place. Purging
     /// less than was purged before changes nothing.
-    pub fn purge(&self, through: u64, marker: Bytes, done: Done) -> Result<(), Error> {
-        let mut memory = self.cell.sound()?;
+    pub fn purge(&self, through: u64, marker: Bytes, done: WriteCallback) -> Result<(), Error> {
+        let mut memory = self.cell.lock_checked()?;
         if memory
             .purged
             .as_ref()
@@ -286,7 +286,7 @@ impl GroupLog {
     }
 
     /// Compacts the log to physically remove purged entries.
-    pub fn scour(&self) -> Result<(), Error> {
+    pub fn compact(&self) -> Result<(), Error> {
         let (start, end) = (
             layout::group_start(self.cell.group),
             layout::group_end(self.cell.group),
@@ -294,14 +294,14 @@ impl GroupLog {
         let shared = &self.handle.shared;
         shared
             .db
-            .compact_range_opt(Some(start), Some(end), &files::rewriting());
+            .compact_range_opt(Some(start), Some(end), &files::full_compaction_options());
         // Compaction returns no error; a failure stops the database instead.
         shared.queue.failure().map_or(Ok(()), Err)
     }
 
     /// Stores the vote.
-    pub fn save_vote(&self, vote: Bytes, done: Done) -> Result<(), Error> {
-        let mut memory = self.cell.sound()?;
+    pub fn save_vote(&self, vote: Bytes, done: WriteCallback) -> Result<(), Error> {
+        let mut memory = self.cell.lock_checked()?;
         let key = layout::marker_key(self.cell.group, Kind::Vote);
         let mut operations = vec![Operation::Put(key, vote.clone())];
         if is_planted(Bug::ForgetVote) {
@@ -314,12 +314,12 @@ impl GroupLog {
 
     /// The most recently stored vote.
     pub fn vote(&self) -> Result<Option<Bytes>, Error> {
-        Ok(self.cell.sound()?.vote.clone())
+        Ok(self.cell.lock_checked()?.vote.clone())
     }
 
     /// Stores the condition that a re-created replica has to meet before it may vote.
-    pub fn save_probation(&self, probation: Bytes, done: Done) -> Result<(), Error> {
-        let mut memory = self.cell.sound()?;
+    pub fn save_probation(&self, probation: Bytes, done: WriteCallback) -> Result<(), Error> {
+        let mut memory = self.cell.lock_checked()?;
         let key = layout::marker_key(self.cell.group, Kind::Probation);
         self.submit(&mut memory, vec![Operation::Put(key, probation.clone())], done)?;
         memory.probation = Some(probation);
@@ -328,12 +328,12 @@ impl GroupLog {
 
     /// The latest value passed to [`GroupLog::save_probation`].
     pub fn probation(&self) -> Result<Option<Bytes>, Error> {
-        Ok(self.cell.sound()?.probation.clone())
+        Ok(self.cell.lock_checked()?.probation.clone())
     }
 
     /// Stores the commit marker with the next batch of any group; it costs no sync of its own and may be lost.
     pub fn save_committed(&self, committed: Bytes) -> Result<(), Error> {
-        let mut memory = self.cell.sound()?;
+        let mut memory = self.cell.lock_checked()?;
         lock(&self.handle.shared.committed).insert(self.cell.group, committed.clone());
         memory.committed = Some(committed);
         Ok(())
@@ -341,11 +341,11 @@ impl GroupLog {
 
     /// The most recently stored commit marker.
     pub fn committed(&self) -> Result<Option<Bytes>, Error> {
-        Ok(self.cell.sound()?.committed.clone())
+        Ok(self.cell.lock_checked()?.committed.clone())
     }
 
     /// See [`super::RaftDb::drop_group`]. Also clears a corrupt log.
-    pub(super) fn forget(&self, done: Done) {
+    pub(super) fn clear(&self, done: WriteCallback) {
         let mut memory = lock(&self.cell.memory);
         let job = Job::new(
             &self.cell,
@@ -353,25 +353,25 @@ impl GroupLog {
             vec![Operation::RemoveAll],
             done,
         );
-        if let Err(refused) = self.handle.shared.queue.push(job) {
+        if let Err(rejected) = self.handle.shared.queue.push(job) {
             drop(memory);
-            return refused.job.finish(Err(refused.error));
+            return rejected.job.finish(Err(rejected.error));
         }
-        memory.submitted();
+        memory.mark_submitted();
         lock(&self.handle.shared.committed).remove(&self.cell.group);
-        memory.forget();
+        memory.clear();
     }
 
-    fn submit(&self, memory: &mut LogMemory, operations: Vec<Operation>, done: Done) -> Result<(), Error> {
+    fn submit(&self, memory: &mut LogMemory, operations: Vec<Operation>, done: WriteCallback) -> Result<(), Error> {
         let job = Job::new(&self.cell, memory.next_sequence(), operations, done);
         match self.handle.shared.queue.push(job) {
             Ok(()) => {
-                memory.submitted();
+                memory.mark_submitted();
                 Ok(())
             }
-            Err(refused) => {
-                self.handle.shared.metrics.refused.inc();
-                Err(refused.error)
+            Err(rejected) => {
+                self.handle.shared.metrics.rejected.inc();
+                Err(rejected.error)
             }
         }
     }

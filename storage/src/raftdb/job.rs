@@ -7,7 +7,7 @@ use bytes::Bytes;
 use covey_state::GroupId;
 use rocksdb::WriteBatch;
 
-use super::Done;
+use super::WriteCallback;
 use super::group::GroupCell;
 use super::layout::{self, KEY_BYTES};
 use crate::checksum;
@@ -54,11 +54,11 @@ pub(super) struct Job {
     /// The size that counts against the limits.
     pub(super) size: usize,
     operations: Vec<Operation>,
-    done: Done,
+    done: WriteCallback,
 }
 
 impl Job {
-    pub(super) fn new(cell: &Arc<GroupCell>, sequence: u64, operations: Vec<Operation>, done: Done) -> Self {
+    pub(super) fn new(cell: &Arc<GroupCell>, sequence: u64, operations: Vec<Operation>, done: WriteCallback) -> Self {
         let size = operations.iter().map(Operation::size).sum();
         Self {
             cell: Arc::clone(cell),
@@ -78,11 +78,11 @@ impl Job {
 
     /// How many log entries it stores.
     pub(super) fn entries(&self) -> usize {
-        let stored = |operation: &&Operation| match operation {
+        let is_entry = |operation: &&Operation| match operation {
             Operation::Put(key, _) => layout::is_entry(key),
             Operation::RemoveEntries(..) | Operation::RemoveAll => false,
         };
-        self.operations.iter().filter(stored).count()
+        self.operations.iter().filter(is_entry).count()
     }
 
     /// Calls the callback.

@@ -19,7 +19,7 @@ pub(super) enum Kind {
     /// The condition that a re-created replica has to meet before it may vote.
     Probation = 4,
     /// The corruption error of a log that a database rewrite dropped.
-    Damage = 5,
+    Corruption = 5,
 }
 
 /// The first number after the kinds: an exclusive upper bound of all keys of a group.
@@ -34,7 +34,7 @@ impl Kind {
             Self::Committed => "commit",
             Self::Entry => "entry",
             Self::Probation => "probation",
-            Self::Damage => "corruption",
+            Self::Corruption => "corruption",
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use covey_state::GroupId;
 
-use super::sizes::{LogSizes, Step};
+use super::sizes::{LogSizes, LogSegment};
 use super::{LogBounds, LogEntry};
 use crate::error::Error;
 
@@ -16,7 +16,7 @@ use crate::error::Error;
 #[derive(Debug, Default)]
 pub(super) struct LogMemory {
     /// Corruption detected at open. Every call returns this error.
-    pub(super) damage: Option<Error>,
+    pub(super) corruption: Option<Error>,
     /// The vote.
     pub(super) vote: Option<Bytes>,
     /// The condition that a re-created replica has to meet before it may vote.
@@ -31,7 +31,7 @@ pub(super) struct LogMemory {
     /// The sizes of the entries.
     pub(super) sizes: LogSizes,
     /// The index after the last entry that was found on disk when the log was opened.
-    pub(super) found_end: u64,
+    pub(super) recovered_end: u64,
     tail: VecDeque<TailEntry>,
     tail_bytes: usize,
     /// Counts the jobs submitted.
@@ -65,29 +65,29 @@ impl LogMemory {
         purged: Option<(u64, Bytes)>,
         first: u64,
         last: Option<LogEntry>,
-        steps: Vec<Step>,
+        segments: Vec<LogSegment>,
     ) -> Self {
         Self {
             purged,
             first,
-            found_end: last.as_ref().map_or(0, |last| last.index + 1),
+            recovered_end: last.as_ref().map_or(0, |last| last.index + 1),
             last,
-            sizes: LogSizes::recovered(steps),
+            sizes: LogSizes::recovered(segments),
             ..Self::default()
         }
     }
 
     /// A log that cannot be used.
-    pub(super) fn damaged(damage: Error) -> Self {
+    pub(super) fn corrupt(corruption: Error) -> Self {
         Self {
-            damage: Some(damage),
+            corruption: Some(corruption),
             ..Self::default()
         }
     }
 
     /// Whether nothing was ever stored.
-    pub(super) fn is_blank(&self) -> bool {
-        self.damage.is_none()
+    pub(super) fn is_empty(&self) -> bool {
+        self.corruption.is_none()
             && self.vote.is_none()
             && self.probation.is_none()
             && self.committed.is_none()
@@ -130,7 +130,7 @@ impl LogMemory {
     }
 
     /// Records that a job has been submitted.
-    pub(super) fn submitted(&mut self) {
+    pub(super) fn mark_submitted(&mut self) {
         self.sequence += 1;
     }
 
@@ -168,16 +168,16 @@ impl LogMemory {
         }
     }
 
-    /// Removes every entry after `kept`.
-    pub(super) fn truncate(&mut self, kept: Option<LogEntry>) {
+    /// Removes every entry after `last_retained`.
+    pub(super) fn truncate(&mut self, last_retained: Option<LogEntry>) {
         self.removals += 1;
-        let end = kept.as_ref().map_or(0, |kept| kept.index + 1);
+        let end = last_retained.as_ref().map_or(0, |last_retained| last_retained.index + 1);
         while self.tail.back().is_some_and(|tail| tail.entry.index >= end) {
             let removed = self.tail.pop_back().expect("tail is not empty");
             self.tail_bytes -= removed.entry.bytes.len();
         }
         self.sizes.truncate(end);
-        self.last = kept;
+        self.last = last_retained;
     }
 
     /// Removes every entry up to `through`, which may be past the end of the log.
@@ -196,7 +196,7 @@ impl LogMemory {
     }
 
     /// Clears the log.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear(&mut self) {
         *self = Self {
             sequence: self.sequence,
             written: self.written,
@@ -206,7 +206,7 @@ impl LogMemory {
     }
 
     /// Marks a job as written and evicts written entries in excess of `bytes_max`.
-    pub(super) fn written(&mut self, sequence: u64, bytes_max: usize) {
+    pub(super) fn mark_written(&mut self, sequence: u64, bytes_max: usize) {
         self.written = sequence;
         while self.tail_bytes > bytes_max
             && self

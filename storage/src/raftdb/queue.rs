@@ -11,7 +11,7 @@ use crate::error::Error;
 /// Jobs waiting for the committer.
 #[derive(Debug)]
 pub(super) struct Queue {
-    waiting: Mutex<Waiting>,
+    state: Mutex<QueueState>,
     changed: Condvar,
     /// Queued bytes, readable without the lock.
     queued_bytes: AtomicUsize,
@@ -20,7 +20,7 @@ pub(super) struct Queue {
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct QueueState {
     jobs: VecDeque<Job>,
     bytes: usize,
     closed: bool,
@@ -29,7 +29,7 @@ struct Waiting {
 
 /// A rejected job and the reason.
 #[derive(Debug)]
-pub(super) struct Refused {
+pub(super) struct RejectedJob {
     pub(super) error: Error,
     pub(super) job: Job,
 }
@@ -37,7 +37,7 @@ pub(super) struct Refused {
 impl Queue {
     pub(super) fn new(bytes_max: usize, batch_bytes_max: usize) -> Self {
         Self {
-            waiting: Mutex::default(),
+            state: Mutex::default(),
             changed: Condvar::new(),
             queued_bytes: AtomicUsize::new(0),
             bytes_max,
@@ -46,56 +46,56 @@ impl Queue {
     }
 
     /// Enqueues a job, or returns it with an error.
-    pub(super) fn push(&self, job: Job) -> Result<(), Box<Refused>> {
-        let mut waiting = lock(&self.waiting);
-        if let Some(cause) = &waiting.failure {
+    pub(super) fn push(&self, job: Job) -> Result<(), Box<RejectedJob>> {
+        let mut state = lock(&self.state);
+        if let Some(cause) = &state.failure {
             let error = Error::Stopped {
                 cause: Arc::clone(cause),
             };
-            return Err(Box::new(Refused { error, job }));
+            return Err(Box::new(RejectedJob { error, job }));
         }
         // An empty queue admits an oversized job, which would otherwise never fit.
-        if !waiting.jobs.is_empty() && waiting.bytes + job.size > self.bytes_max {
+        if !state.jobs.is_empty() && state.bytes + job.size > self.bytes_max {
             let error = Error::Busy {
-                queued_bytes: waiting.bytes,
+                queued_bytes: state.bytes,
                 limit_bytes: self.bytes_max,
             };
-            return Err(Box::new(Refused { error, job }));
+            return Err(Box::new(RejectedJob { error, job }));
         }
-        waiting.bytes += job.size;
-        self.queued_bytes.store(waiting.bytes, Ordering::Relaxed);
-        waiting.jobs.push_back(job);
-        drop(waiting);
+        state.bytes += job.size;
+        self.queued_bytes.store(state.bytes, Ordering::Relaxed);
+        state.jobs.push_back(job);
+        drop(state);
         self.changed.notify_one();
         Ok(())
     }
 
     /// Waits for jobs and takes as many as fit into one batch; `None` once the queue is closed and empty.
     pub(super) fn next_batch(&self) -> Option<Vec<Job>> {
-        let waiting = lock(&self.waiting);
-        let waiting = self
+        let state = lock(&self.state);
+        let state = self
             .changed
-            .wait_while(waiting, |waiting| waiting.jobs.is_empty() && !waiting.closed)
+            .wait_while(state, |state| state.jobs.is_empty() && !state.closed)
             .unwrap_or_else(PoisonError::into_inner);
-        self.take_batch(waiting)
+        self.take_batch(state)
     }
 
     /// Like [`Queue::next_batch`], but does not wait for jobs; `None` if there are none.
-    pub(super) fn waiting_batch(&self) -> Option<Vec<Job>> {
-        self.take_batch(lock(&self.waiting))
+    pub(super) fn try_next_batch(&self) -> Option<Vec<Job>> {
+        self.take_batch(lock(&self.state))
     }
 
-    fn take_batch(&self, mut waiting: MutexGuard<'_, Waiting>) -> Option<Vec<Job>> {
-        let mut batch = vec![waiting.jobs.pop_front()?];
+    fn take_batch(&self, mut state: MutexGuard<'_, QueueState>) -> Option<Vec<Job>> {
+        let mut batch = vec![state.jobs.pop_front()?];
         let mut bytes = batch[0].size;
-        while let Some(job) = waiting.jobs.front()
+        while let Some(job) = state.jobs.front()
             && bytes + job.size <= self.batch_bytes_max
         {
             bytes += job.size;
-            batch.extend(waiting.jobs.pop_front());
+            batch.extend(state.jobs.pop_front());
         }
-        waiting.bytes -= bytes;
-        self.queued_bytes.store(waiting.bytes, Ordering::Relaxed);
+        state.bytes -= bytes;
+        self.queued_bytes.store(state.bytes, Ordering::Relaxed);
         Some(batch)
     }
 
@@ -109,19 +109,19 @@ impl Queue {
 
     /// The failure that stopped the log, if there was one.
     pub(super) fn failure(&self) -> Option<Error> {
-        lock(&self.waiting).failure.as_ref().map(|cause| Error::Stopped {
+        lock(&self.state).failure.as_ref().map(|cause| Error::Stopped {
             cause: Arc::clone(cause),
         })
     }
 
     /// Rejects all future jobs with `cause`.
     pub(super) fn fail(&self, cause: Error) {
-        lock(&self.waiting).failure.get_or_insert_with(|| Arc::new(cause));
+        lock(&self.state).failure.get_or_insert_with(|| Arc::new(cause));
     }
 
     /// Signals that no more jobs will be submitted.
     pub(super) fn close(&self) {
-        lock(&self.waiting).closed = true;
+        lock(&self.state).closed = true;
         self.changed.notify_one();
     }
 }

@@ -21,18 +21,18 @@ use super::LogEntry;
 use super::group::GroupCell;
 use super::layout::{self, Kind};
 use super::memory::LogMemory;
-use super::sizes::Step;
+use super::sizes::LogSegment;
 use crate::checksum;
-use crate::error::{Error, Place};
+use crate::error::{Error, DataLocation};
 
 /// Target size and maximum number of the log segments whose sizes are estimated separately.
-const PART_BYTES: u64 = 4 << 20;
-const PARTS_MAX: u64 = 64;
+const SEGMENT_BYTES: u64 = 4 << 20;
+const SEGMENTS_MAX: u64 = 64;
 
 /// Recovers every group from the ends of its log. Corrupt groups are kept and marked as corrupt.
 pub(super) fn recover(db: &DB, path: &Path) -> Result<BTreeMap<GroupId, Arc<GroupCell>>, Error> {
-    let damaged = |reason| Error::Corrupt {
-        place: Place::Database {
+    let corrupt = |reason| Error::Corrupt {
+        location: DataLocation::Database {
             path: path.to_owned(),
         },
         reason,
@@ -42,7 +42,7 @@ pub(super) fn recover(db: &DB, path: &Path) -> Result<BTreeMap<GroupId, Arc<Grou
     keys.seek_to_first();
     while let Some(key) = keys.key() {
         let group = layout::group_of(key).ok_or_else(|| {
-            damaged(format!(
+            corrupt(format!(
                 "a key has {} bytes, not {}",
                 key.len(),
                 layout::KEY_BYTES
@@ -50,37 +50,37 @@ pub(super) fn recover(db: &DB, path: &Path) -> Result<BTreeMap<GroupId, Arc<Grou
         })?;
         let memory = recover_group(db, group).unwrap_or_else(|error| {
             tracing::error!(group = %group, error = %error, "the log of the group is corrupt");
-            LogMemory::damaged(error)
+            LogMemory::corrupt(error)
         });
         groups.insert(group, Arc::new(GroupCell::new(group, memory)));
         keys.seek(layout::group_end(group));
     }
-    keys.status().map_err(|error| damaged(error.into_string()))?;
+    keys.status().map_err(|error| corrupt(error.into_string()))?;
     Ok(groups)
 }
 
 fn recover_group(db: &DB, group: GroupId) -> Result<LogMemory, Error> {
-    if let Some(words) = marker(db, group, Kind::Damage)? {
+    if let Some(message) = marker(db, group, Kind::Corruption)? {
         return Err(Error::Corrupt {
-            place: Place::Log { group },
-            reason: String::from_utf8_lossy(&words).into_owned(),
+            location: DataLocation::Log { group },
+            reason: String::from_utf8_lossy(&message).into_owned(),
         });
     }
     let purged = marker(db, group, Kind::Purged)?
         .map(|payload| split_purged(group, &payload))
         .transpose()?;
     let start = purged.as_ref().map(|(through, _)| through + 1);
-    let ends = ends(db, group, start.unwrap_or(0))?;
+    let ends = read_bounds(db, group, start.unwrap_or(0))?;
     if let (Some(start), Some((first, _))) = (start, &ends)
         && *first != start
     {
         return Err(missing(group, start, *first));
     }
-    let steps = ends
+    let segments = ends
         .as_ref()
-        .map_or_else(Vec::new, |(first, last)| steps(db, group, *first, last.index));
+        .map_or_else(Vec::new, |(first, last)| estimate_segments(db, group, *first, last.index));
     let (first, last) = ends.map_or((0, None), |(first, last)| (first, Some(last)));
-    let mut memory = LogMemory::recovered(purged, first, last, steps);
+    let mut memory = LogMemory::recovered(purged, first, last, segments);
     memory.vote = marker(db, group, Kind::Vote)?;
     memory.committed = marker(db, group, Kind::Committed)?;
     memory.probation = marker(db, group, Kind::Probation)?;
@@ -90,26 +90,26 @@ fn recover_group(db: &DB, group: GroupId) -> Result<LogMemory, Error> {
 /// The error for an entry that is missing although a later one exists.
 fn missing(group: GroupId, index: u64, found: u64) -> Error {
     Error::Corrupt {
-        place: Place::LogEntry { group, index },
+        location: DataLocation::LogEntry { group, index },
         reason: format!("the next stored entry is {found}"),
     }
 }
 
 /// The first index at or after `start` and the last entry, or `None` if there are no entries.
-fn ends(db: &DB, group: GroupId, start: u64) -> Result<Option<(u64, LogEntry)>, Error> {
-    let place = |index| Place::LogEntry { group, index };
+fn read_bounds(db: &DB, group: GroupId, start: u64) -> Result<Option<(u64, LogEntry)>, Error> {
+    let location = |index| DataLocation::LogEntry { group, index };
     let mut options = ReadOptions::default();
     // Purged entries stay on disk until a compaction, and the iterator would have to step over them.
     options.set_iterate_lower_bound(layout::entry_key(group, start));
     options.set_iterate_upper_bound(layout::entries_end(group));
     let mut entries = db.raw_iterator_opt(options);
     entries.seek_to_first();
-    let Some(first) = index_at(&entries, || place(start))? else {
+    let Some(first) = index_at(&entries, || location(start))? else {
         return Ok(None);
     };
     // RocksDB also reads the preceding entry, so corruption there surfaces now instead of in the check.
     entries.seek_to_last();
-    let Some(last) = index_at(&entries, || Place::Log { group })? else {
+    let Some(last) = index_at(&entries, || DataLocation::Log { group })? else {
         return Err(missing(group, first, first));
     };
     let (key, sealed) = entries.item().expect("iterator is valid");
@@ -119,23 +119,23 @@ fn ends(db: &DB, group: GroupId, start: u64) -> Result<Option<(u64, LogEntry)>, 
             Ok(Some((first, LogEntry { index: last, bytes })))
         }
         Err(reason) => Err(Error::Corrupt {
-            place: place(last),
+            location: location(last),
             reason,
         }),
     }
 }
 
 /// The index of the iterator's current entry.
-fn index_at(entries: &DBRawIterator<'_>, place: impl FnOnce() -> Place) -> Result<Option<u64>, Error> {
-    entries.status().map_err(|source| Error::reading(place, source))?;
+fn index_at(entries: &DBRawIterator<'_>, location: impl FnOnce() -> DataLocation) -> Result<Option<u64>, Error> {
+    entries.status().map_err(|source| Error::from_read(location, source))?;
     Ok(entries.key().and_then(layout::index_of))
 }
 
 /// Estimates on-disk sizes for segments with equal entry counts.
-fn steps(db: &DB, group: GroupId, first: u64, last: u64) -> Vec<Step> {
+fn estimate_segments(db: &DB, group: GroupId, first: u64, last: u64) -> Vec<LogSegment> {
     let end = layout::entries_end(group);
-    let whole = db.get_approximate_sizes(&[rocksdb::Range::new(&layout::entry_key(group, first), &end)]);
-    let parts = (whole.iter().sum::<u64>() / PART_BYTES).clamp(1, PARTS_MAX);
+    let total = db.get_approximate_sizes(&[rocksdb::Range::new(&layout::entry_key(group, first), &end)]);
+    let parts = (total.iter().sum::<u64>() / SEGMENT_BYTES).clamp(1, SEGMENTS_MAX);
     let width = (last - first + 1).div_ceil(parts);
     let starts = (0..parts).map(|part| first + part * width);
     let starts: Vec<u64> = starts.take_while(|start| *start <= last).collect();
@@ -150,8 +150,8 @@ fn steps(db: &DB, group: GroupId, first: u64, last: u64) -> Vec<Step> {
         .map(|(start, end)| rocksdb::Range::new(start, end))
         .collect();
     let sizes = db.get_approximate_sizes(&ranges);
-    let steps = starts.into_iter().zip(sizes);
-    steps.map(|(first, bytes)| Step { first, bytes }).collect()
+    let segments = starts.into_iter().zip(sizes);
+    segments.map(|(first, bytes)| LogSegment { first, bytes }).collect()
 }
 
 /// Verifies the entries of a range, which must all exist, until about `bytes_max` are read. Returns the next index and the number
@@ -187,12 +187,12 @@ fn split_purged(group: GroupId, payload: &Bytes) -> Result<(u64, Bytes), Error> 
     match payload.first_chunk() {
         Some(through) => Ok((u64::from_be_bytes(*through), payload.slice(8..))),
         None => {
-            let place = Place::LogMarker {
+            let location = DataLocation::LogMarker {
                 group,
                 kind: Kind::Purged.name(),
             };
             Err(Error::Corrupt {
-                place,
+                location,
                 reason: format!("it has {} bytes", payload.len()),
             })
         }
@@ -200,21 +200,21 @@ fn split_purged(group: GroupId, payload: &Bytes) -> Result<(u64, Bytes), Error> 
 }
 
 fn marker(db: &DB, group: GroupId, kind: Kind) -> Result<Option<Bytes>, Error> {
-    let place = || Place::LogMarker {
+    let location = || DataLocation::LogMarker {
         group,
         kind: kind.name(),
     };
     let key = layout::marker_key(group, kind);
     let Some(sealed) = db
         .get_pinned(key)
-        .map_err(|source| Error::reading(place, source))?
+        .map_err(|source| Error::from_read(location, source))?
     else {
         return Ok(None);
     };
     match checksum::unseal(&key, &sealed) {
         Ok(payload) => Ok(Some(Bytes::copy_from_slice(payload))),
         Err(reason) => Err(Error::Corrupt {
-            place: place(),
+            location: location(),
             reason,
         }),
     }
@@ -241,8 +241,8 @@ fn entries_with(
     let mut next = range.start;
     db.iterator_opt(IteratorMode::From(&start, Direction::Forward), options)
         .map(move |item| {
-            let place = |index| Place::LogEntry { group, index };
-            let (key, sealed) = item.map_err(|source| Error::reading(|| place(next), source))?;
+            let location = |index| DataLocation::LogEntry { group, index };
+            let (key, sealed) = item.map_err(|source| Error::from_read(|| location(next), source))?;
             let index = layout::index_of(&key).unwrap_or(next);
             next = index.saturating_add(1);
             match checksum::unseal(&key, &sealed) {
@@ -251,7 +251,7 @@ fn entries_with(
                     bytes: Bytes::copy_from_slice(payload),
                 }),
                 Err(reason) => Err(Error::Corrupt {
-                    place: place(index),
+                    location: location(index),
                     reason,
                 }),
             }

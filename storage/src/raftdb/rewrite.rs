@@ -10,23 +10,23 @@ use super::{RaftDbConfig, open_options, recovery};
 use crate::checksum;
 use crate::error::Error;
 use crate::rewrite::Rewrite;
-use crate::wal::{self, Unwritten};
+use crate::wal::{self, ZeroedRegion};
 
 /// Builds the new database.
-pub(super) fn make(rewrite: &Rewrite, config: &RaftDbConfig) -> Result<(), Error> {
+pub(super) fn build(rewrite: &Rewrite, config: &RaftDbConfig) -> Result<(), Error> {
     let current = &rewrite.current;
-    wal::check(current, &config.encryption, Unwritten::Whole)?;
-    let damaged = |source| Error::reading(|| wal::damaged_place(current, &config.encryption), source);
+    wal::check(current, &config.encryption, ZeroedRegion::Whole)?;
+    let read_error = |source| Error::from_read(|| wal::locate_corruption(current, &config.encryption), source);
     // A read-only database runs no compactions, which would fail on the corrupt block.
-    let old = DB::open_for_read_only(&open_options(config), current, false).map_err(damaged)?;
+    let old = DB::open_for_read_only(&open_options(config), current, false).map_err(read_error)?;
     let new = DB::open(&open_options(config), &rewrite.new).map_err(Error::database("create the new log"))?;
     for (group, cell) in recovery::recover(&old, current)? {
-        match cell.damage().or_else(|| damage_within(&old, &cell)) {
+        match cell.corruption().or_else(|| find_corruption(&old, &cell)) {
             None => copy(&old, &new, group, config.batch_bytes_max)?,
-            Some(damage) => {
-                let key = layout::marker_key(group, Kind::Damage);
-                let words = damage.to_string().into_bytes();
-                new.put(key, checksum::seal(&key, words))
+            Some(corruption) => {
+                let key = layout::marker_key(group, Kind::Corruption);
+                let message = corruption.to_string().into_bytes();
+                new.put(key, checksum::seal(&key, message))
                     .map_err(Error::database("write to the new log"))?;
             }
         }
@@ -35,7 +35,7 @@ pub(super) fn make(rewrite: &Rewrite, config: &RaftDbConfig) -> Result<(), Error
 }
 
 /// Checks the entries between the ends of a log for corruption.
-fn damage_within(old: &DB, cell: &GroupCell) -> Option<Error> {
+fn find_corruption(old: &DB, cell: &GroupCell) -> Option<Error> {
     let range = cell.entries_on_disk()?;
     recovery::check(old, cell.group, range, usize::MAX).err()
 }
@@ -48,16 +48,16 @@ fn copy(old: &DB, new: &DB, group: GroupId, batch_bytes_max: usize) -> Result<()
     };
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound(layout::group_end(group));
-    let mut stored = old.raw_iterator_opt(options);
-    stored.seek(layout::group_start(group));
+    let mut iterator = old.raw_iterator_opt(options);
+    iterator.seek(layout::group_start(group));
     let mut batch = WriteBatch::default();
-    while let Some((key, value)) = stored.item() {
+    while let Some((key, value)) = iterator.item() {
         batch.put(key, value);
         if batch.size_in_bytes() >= batch_bytes_max {
             write(&mut batch)?;
         }
-        stored.next();
+        iterator.next();
     }
-    stored.status().map_err(Error::database("read the old log"))?;
+    iterator.status().map_err(Error::database("read the old log"))?;
     write(&mut batch)
 }

@@ -6,19 +6,19 @@
 use std::collections::VecDeque;
 
 /// Size at which a new segment starts.
-const STEP_BYTES: u64 = 1 << 20;
+const SEGMENT_BYTES: u64 = 1 << 20;
 
 /// The sizes of a log's entries, by segment.
 #[derive(Debug, Default)]
 pub(super) struct LogSizes {
     /// In ascending order; each extends to the next one's first entry.
-    steps: VecDeque<Step>,
+    segments: VecDeque<LogSegment>,
     bytes: u64,
 }
 
 /// A run of consecutive entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct LogSegment {
     /// Index of the first entry.
     pub(super) first: u64,
     /// Total size.
@@ -27,10 +27,10 @@ pub(super) struct Step {
 
 impl LogSizes {
     /// The sizes of a log recovered from disk.
-    pub(super) fn recovered(steps: Vec<Step>) -> Self {
+    pub(super) fn recovered(segments: Vec<LogSegment>) -> Self {
         Self {
-            bytes: steps.iter().map(|step| step.bytes).sum(),
-            steps: steps.into(),
+            bytes: segments.iter().map(|segment| segment.bytes).sum(),
+            segments: segments.into(),
         }
     }
 
@@ -43,36 +43,36 @@ impl LogSizes {
     pub(super) fn append(&mut self, index: u64, bytes: usize) {
         let bytes = bytes as u64;
         self.bytes += bytes;
-        match self.steps.back_mut() {
-            Some(step) if step.bytes + bytes <= STEP_BYTES => step.bytes += bytes,
-            _ => self.steps.push_back(Step { first: index, bytes }),
+        match self.segments.back_mut() {
+            Some(segment) if segment.bytes + bytes <= SEGMENT_BYTES => segment.bytes += bytes,
+            _ => self.segments.push_back(LogSegment { first: index, bytes }),
         }
     }
 
     /// Removes entries at and after `end`. A partially removed segment keeps its full size.
     pub(super) fn truncate(&mut self, end: u64) {
-        while self.steps.back().is_some_and(|step| step.first >= end) {
-            self.bytes -= self.steps.pop_back().map_or(0, |step| step.bytes);
+        while self.segments.back().is_some_and(|segment| segment.first >= end) {
+            self.bytes -= self.segments.pop_back().map_or(0, |segment| segment.bytes);
         }
     }
 
     /// Removes entries up to `through`. A partially removed segment keeps its full size.
     pub(super) fn purge(&mut self, through: u64) {
         let end = through.saturating_add(1);
-        while self.steps.get(1).is_some_and(|next| next.first <= end) {
-            self.bytes -= self.steps.pop_front().map_or(0, |step| step.bytes);
+        while self.segments.get(1).is_some_and(|next| next.first <= end) {
+            self.bytes -= self.segments.pop_front().map_or(0, |segment| segment.bytes);
         }
     }
 
     /// The index to purge through so that at most `keep` bytes remain, or `None` if no purge is needed. The newest segment is
     /// always retained.
-    pub(super) fn cut(&self, keep: u64) -> Option<u64> {
-        let (mut left, mut through) = (self.bytes, None);
-        for (step, next) in self.steps.iter().zip(self.steps.iter().skip(1)) {
-            if left <= keep {
+    pub(super) fn purge_index(&self, keep: u64) -> Option<u64> {
+        let (mut remaining, mut through) = (self.bytes, None);
+        for (segment, next) in self.segments.iter().zip(self.segments.iter().skip(1)) {
+            if remaining <= keep {
                 break;
             }
-            left -= step.bytes;
+            remaining -= segment.bytes;
             through = Some(next.first - 1);
         }
         through
@@ -93,29 +93,29 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_cut_where_the_rest_keeps_the_bound() {
+    fn purge_index_keeps_log_within_limit() {
         let mut sizes = filled(10..30);
         assert_eq!(sizes.bytes(), 20 * QUARTER as u64);
-        assert_eq!(sizes.cut(20 * QUARTER as u64), None);
-        assert_eq!(sizes.cut(3 * STEP_BYTES), Some(17));
+        assert_eq!(sizes.purge_index(20 * QUARTER as u64), None);
+        assert_eq!(sizes.purge_index(3 * SEGMENT_BYTES), Some(17));
         sizes.purge(17);
-        assert_eq!(sizes.bytes(), 3 * STEP_BYTES);
-        assert_eq!(sizes.cut(0), Some(25), "the newest segment is retained");
+        assert_eq!(sizes.bytes(), 3 * SEGMENT_BYTES);
+        assert_eq!(sizes.purge_index(0), Some(25), "the newest segment is retained");
     }
 
     #[test]
-    fn no_entry_counts_for_less_than_it_takes_whatever_is_removed() {
+    fn removals_never_underestimate_size() {
         let mut sizes = filled(0..20);
         sizes.truncate(10);
         sizes.purge(4);
-        let held = 5 * QUARTER as u64;
-        assert!(sizes.bytes() >= held && sizes.bytes() <= held + 2 * STEP_BYTES);
+        let actual = 5 * QUARTER as u64;
+        assert!(sizes.bytes() >= actual && sizes.bytes() <= actual + 2 * SEGMENT_BYTES);
         for _ in 0..100 {
             sizes.append(10, QUARTER);
             sizes.truncate(10);
         }
         assert!(
-            sizes.bytes() <= held + 2 * STEP_BYTES,
+            sizes.bytes() <= actual + 2 * SEGMENT_BYTES,
             "replaced entries do not accumulate"
         );
         sizes.truncate(0);
@@ -123,9 +123,9 @@ mod tests {
     }
 
     #[test]
-    fn large_entries_have_a_step_each() {
+    fn large_entries_get_their_own_segment() {
         let mut sizes = LogSizes::default();
         (0..5).for_each(|index| sizes.append(index, 16 << 20));
-        assert_eq!(sizes.cut(32 << 20), Some(2));
+        assert_eq!(sizes.purge_index(32 << 20), Some(2));
     }
 }

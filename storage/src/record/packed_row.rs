@@ -6,7 +6,7 @@
 //! | a nibble per column: 0 null, else its type | 8 bytes per column: the value, or offset u32 and length u32 | strings and bytes
 //! ```
 //!
-//! All numbers are little-endian. The nibbles serve as both null bitmap and type tags (see [`DataType::number`]), so a row can be
+//! All numbers are little-endian. The nibbles serve as both null bitmap and type tags (see [`DataType::tag`]), so a row can be
 //! read without its schema.
 
 use covey_state::producer::ProducerId;
@@ -43,42 +43,42 @@ pub(super) fn pack(prefix: &[u8], row: &Row) -> Vec<u8> {
     out.extend_from_slice(&row.created_time.micros().to_le_bytes());
     out.extend_from_slice(&row.log_index.to_le_bytes());
     out.extend_from_slice(&row.ordinal.to_le_bytes());
-    out.extend_from_slice(&small(row.values.len()).to_le_bytes());
+    out.extend_from_slice(&to_u32(row.values.len()).to_le_bytes());
     out.extend_from_slice(producer);
     for pair in row.values.chunks(2) {
         let high = pair.get(1).map_or(NULL, type_number);
         out.push(high << 4 | type_number(&pair[0]));
     }
-    let mut texts = Vec::new();
+    let mut heap = Vec::new();
     for value in &row.values {
-        out.extend_from_slice(&slot(value, &mut texts));
+        out.extend_from_slice(&slot(value, &mut heap));
     }
-    out.extend_from_slice(&texts);
+    out.extend_from_slice(&heap);
     out
 }
 
 /// Narrows a count or offset within a row.
-fn small(count: usize) -> u32 {
+fn to_u32(count: usize) -> u32 {
     u32::try_from(count).expect("a row fits in a log entry, which is far below 4 GiB")
 }
 
 fn type_number(value: &Value) -> u8 {
-    value.data_type().map_or(NULL, DataType::number)
+    value.data_type().map_or(NULL, DataType::tag)
 }
 
-fn slot(value: &Value, texts: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
+fn slot(value: &Value, heap: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
     match value.content() {
-        Content::Nothing => [0; SLOT_BYTES],
+        Content::Null => [0; SLOT_BYTES],
         Content::Bits(bits) => bits.to_le_bytes(),
-        Content::Text(text) => long_slot(text.as_bytes(), texts),
-        Content::Bytes(bytes) => long_slot(bytes, texts),
+        Content::Text(text) => heap_slot(text.as_bytes(), heap),
+        Content::Bytes(bytes) => heap_slot(bytes, heap),
     }
 }
 
 /// Appends a variable-length value to the heap and returns a slot with its offset and length.
-fn long_slot(bytes: &[u8], texts: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
-    let (offset, length) = (small(texts.len()), small(bytes.len()));
-    texts.extend_from_slice(bytes);
+fn heap_slot(bytes: &[u8], heap: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
+    let (offset, length) = (to_u32(heap.len()), to_u32(bytes.len()));
+    heap.extend_from_slice(bytes);
     (u64::from(length) << 32 | u64::from(offset)).to_le_bytes()
 }
 
@@ -89,7 +89,7 @@ pub struct PackedRow<'a> {
     producer: Option<ProducerId>,
     types: &'a [u8],
     slots: &'a [u8],
-    texts: &'a [u8],
+    heap: &'a [u8],
 }
 
 impl<'a> PackedRow<'a> {
@@ -105,13 +105,13 @@ impl<'a> PackedRow<'a> {
                 _ => (None, rest),
             };
             let (types, rest) = rest.split_at_checked(columns.div_ceil(2))?;
-            let (slots, texts) = rest.split_at_checked(columns.checked_mul(SLOT_BYTES)?)?;
+            let (slots, heap) = rest.split_at_checked(columns.checked_mul(SLOT_BYTES)?)?;
             Some(Self {
                 header,
                 producer,
                 types,
                 slots,
-                texts,
+                heap,
             })
         };
         let row = parts().ok_or_else(|| format!("its row of {} bytes is truncated", bytes.len()))?;
@@ -121,8 +121,8 @@ impl<'a> PackedRow<'a> {
         }
     }
 
-    fn field<const N: usize>(&self, at: usize) -> [u8; N] {
-        *self.header[at..]
+    fn field<const N: usize>(&self, offset: usize) -> [u8; N] {
+        *self.header[offset..]
             .first_chunk()
             .expect("every field is inside the header")
     }
@@ -145,17 +145,17 @@ impl<'a> PackedRow<'a> {
         let slot = u64::from_le_bytes(self.slots.as_chunks().0[position]);
         match self.types[position / 2] >> (position % 2 * 4) & 0x0f {
             NULL => Ok(Value::Null),
-            number => match DataType::numbered(number).and_then(|of| Value::from_bits(of, slot)) {
-                Some(short) => Ok(short),
-                None => self.long(position, number, slot),
+            number => match DataType::from_tag(number).and_then(|data_type| Value::from_bits(data_type, slot)) {
+                Some(inline) => Ok(inline),
+                None => self.heap_value(position, number, slot),
             },
         }
     }
 
     /// Reads a variable-length value from the heap that follows the slots.
-    fn long(&self, position: usize, number: u8, slot: u64) -> Result<Value, String> {
+    fn heap_value(&self, position: usize, number: u8, slot: u64) -> Result<Value, String> {
         let (offset, length) = ((slot & u64::from(u32::MAX)) as usize, (slot >> 32) as usize);
-        self.texts
+        self.heap
             .get(offset..offset.saturating_add(length))
             .and_then(|bytes| Value::from_bytes(number, bytes))
             .ok_or_else(|| {
@@ -186,7 +186,7 @@ impl<'a> PackedRow<'a> {
         };
         match columns {
             Columns::All => row.values.iter_mut().enumerate().try_for_each(unpack),
-            Columns::Only(wanted) => wanted.iter().try_for_each(|position| {
+            Columns::Only(selected) => selected.iter().try_for_each(|position| {
                 let value = row.values.get_mut(*position);
                 value.map_or(Ok(()), |value| unpack((*position, value)))
             }),

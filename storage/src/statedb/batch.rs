@@ -15,9 +15,9 @@ use covey_state::read::WindowSums;
 use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateReader, Timestamp};
 use rocksdb::WriteBatch;
 
-use super::hot::{Writing, may_be_hot};
+use super::hot_cache::{HotWriteGuard, may_be_hot};
 use super::layout::{self, Marker};
-use super::starts::Starts;
+use super::scan_hints::ScanHints;
 use super::view::GroupView;
 use super::{Shared, family};
 use crate::error::Error;
@@ -35,21 +35,21 @@ pub struct GroupBatch {
     /// The group's erasure count when this batch's [`super::GroupState`] was created.
     erasures: u64,
     /// Stored encoded: decoded records are large, and few are read again before the commit.
-    staged: BTreeMap<Place, Staged>,
+    staged: BTreeMap<TableKey, StagedValue>,
     /// Deleted ranges: only keys that were staged afterwards exist in them.
-    cleared: Vec<Range<Place>>,
+    cleared: Vec<Range<TableKey>>,
     /// For each staged row and tile, the key of the window sums that may include it, and its last event time.
-    counted: Vec<(Vec<u8>, Timestamp)>,
+    affected_sums: Vec<(Vec<u8>, Timestamp)>,
     /// The cluster version that the group is at, which determines how records are encoded; `None` until it is needed.
     version: Option<ClusterVersion>,
-    starts: Arc<Mutex<Starts>>,
+    scan_hints: Arc<Mutex<ScanHints>>,
 }
 
 /// A stored key with its table.
-type Place = (Table, Vec<u8>);
+type TableKey = (Table, Vec<u8>);
 
 /// The pending value of a key.
-struct Staged {
+struct StagedValue {
     /// `None` if it is removed.
     value: Option<Vec<u8>>,
     may_be_hot: bool,
@@ -59,13 +59,13 @@ impl GroupBatch {
     pub(super) fn new(shared: Arc<Shared>, group: GroupId, erasures: u64) -> Self {
         Self {
             base: shared.view(group),
-            starts: shared.starts(group),
+            scan_hints: shared.scan_hints(group),
             shared,
             group,
             erasures,
             staged: BTreeMap::new(),
             cleared: Vec::new(),
-            counted: Vec::new(),
+            affected_sums: Vec::new(),
             version: None,
         }
     }
@@ -77,46 +77,46 @@ impl GroupBatch {
             Change::Delete(key) => (key, None),
             Change::DeleteRange(from, to) => return self.clear(from, to),
         };
-        if let Some((of, event_time)) = WindowSums::counting(key) {
-            self.counted
+        if let Some((of, event_time)) = WindowSums::affected_by(key) {
+            self.affected_sums
                 .push((layout::window_sums_key(self.group, of), event_time));
         }
-        let place = self.place(key);
-        let staged = Staged {
-            value: record.map(|record| record::encode(&place.1, record, self.version_with(key, record))),
+        let table_key = self.table_key(key);
+        let staged = StagedValue {
+            value: record.map(|record| record::encode(&table_key.1, record, self.version_with(key, record))),
             may_be_hot: may_be_hot(key),
         };
-        self.staged.insert(place, staged);
+        self.staged.insert(table_key, staged);
     }
 
-    fn place(&self, key: &Key) -> Place {
+    fn table_key(&self, key: &Key) -> TableKey {
         (key.table(), layout::stored_key(self.group, key))
     }
 
     /// Removes a range of one table.
     fn clear(&mut self, from: &Key, to: &Key) {
-        let range = self.place(from)..(from.table(), layout::stored_key(self.group, to));
+        let range = self.table_key(from)..(from.table(), layout::stored_key(self.group, to));
         self.staged.extract_if(range.clone(), |_, _| true).for_each(drop);
         self.cleared.push(range);
     }
 
     /// Whether a key that is not staged was removed with a range.
     fn is_cleared(&self, table: Table, stored_key: &[u8]) -> bool {
-        let covers = |Range { start, end }: &Range<Place>| {
+        let covers = |Range { start, end }: &Range<TableKey>| {
             start.0 == table && (start.1.as_slice()..end.1.as_slice()).contains(&stored_key)
         };
         self.cleared.iter().any(covers)
     }
 
     /// The key's value after this batch, or `None` if the batch does not change it.
-    fn changed(&self, place: &Place) -> Option<Option<&[u8]>> {
-        match self.staged.get(place) {
+    fn staged_value(&self, table_key: &TableKey) -> Option<Option<&[u8]>> {
+        match self.staged.get(table_key) {
             Some(staged) => Some(staged.value.as_deref()),
-            None => self.is_cleared(place.0, &place.1).then_some(None),
+            None => self.is_cleared(table_key.0, &table_key.1).then_some(None),
         }
     }
 
-    fn decode(&self, (table, stored_key): &Place, value: Option<&[u8]>) -> Result<Option<Record>, Error> {
+    fn decode(&self, (table, stored_key): &TableKey, value: Option<&[u8]>) -> Result<Option<Record>, Error> {
         let record = value.map(|value| self.base.decode(*table, stored_key, value));
         record.transpose()
     }
@@ -135,8 +135,8 @@ impl GroupBatch {
         })
     }
 
-    fn starts(&self) -> MutexGuard<'_, Starts> {
-        self.starts.lock().unwrap_or_else(PoisonError::into_inner)
+    fn scan_hints(&self) -> MutexGuard<'_, ScanHints> {
+        self.scan_hints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How many keys are staged.
@@ -152,7 +152,7 @@ impl GroupBatch {
     /// The size of the staged changes in bytes.
     pub fn bytes(&self) -> usize {
         let size =
-            |((_, key), staged): (&Place, &Staged)| key.len() + staged.value.as_ref().map_or(0, Vec::len);
+            |((_, key), staged): (&TableKey, &StagedValue)| key.len() + staged.value.as_ref().map_or(0, Vec::len);
         self.staged.iter().map(size).sum()
     }
 
@@ -181,42 +181,42 @@ impl GroupBatch {
         }
         fault!("statedb::before_commit");
         // Update hints before the write: an early hint costs a few steps, but a late one would hide a record.
-        let mut starts = self.starts();
+        let mut scan_hints = self.scan_hints();
         for (key, staged) in self.staged_from((Table::Records, Vec::new())) {
             if staged.value.is_some() {
-                starts.written(&layout::parse_key(self.group, Table::Records, key)?);
+                scan_hints.record_write(&layout::parse_key(self.group, Table::Records, key)?);
             }
         }
-        drop(starts);
-        let writing = self.outdate_hot();
+        drop(scan_hints);
+        let guard = self.invalidate_hot();
         self.write(batch)?;
-        drop(writing);
+        drop(guard);
         fault!("statedb::after_commit");
         Ok(())
     }
 
     /// The staged changes in a table, starting at a key.
-    fn staged_from(&self, from: Place) -> impl Iterator<Item = (&[u8], &Staged)> {
+    fn staged_from(&self, from: TableKey) -> impl Iterator<Item = (&[u8], &StagedValue)> {
         let table = from.0;
-        let of_table = self
+        let entries = self
             .staged
             .range(from..)
             .take_while(move |((of, _), _)| *of == table);
-        of_table.map(|((_, key), staged)| (key.as_slice(), staged))
+        entries.map(|((_, key), staged)| (key.as_slice(), staged))
     }
 
     /// Invalidates the hot records that the batch changes. Range deletes are rare, so they invalidate the whole group.
-    fn outdate_hot(&self) -> Writing<'_> {
+    fn invalidate_hot(&self) -> HotWriteGuard<'_> {
         if !self.cleared.is_empty() {
-            return self.shared.hot.changing_all(self.group);
+            return self.shared.hot.begin_write_all(self.group);
         }
         let changed = self.staged.iter().filter(|(_, staged)| staged.may_be_hot);
         let keys = changed.map(|((_, key), _)| key.as_slice());
-        let writing = self.shared.hot.changing(self.group, keys);
-        for (key, event_time) in &self.counted {
-            writing.outdate_sums(key, *event_time);
+        let guard = self.shared.hot.begin_write(self.group, keys);
+        for (key, event_time) in &self.affected_sums {
+            guard.invalidate_sums(key, *event_time);
         }
-        writing
+        guard
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), Error> {
@@ -232,65 +232,65 @@ impl GroupBatch {
 
 impl StateReader for GroupBatch {
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
-        let place = self.place(key);
-        match self.changed(&place) {
-            Some(value) => Ok(self.decode(&place, value)?),
+        let table_key = self.table_key(key);
+        match self.staged_value(&table_key) {
+            Some(value) => Ok(self.decode(&table_key, value)?),
             None => self.base.get(key),
         }
     }
 
     fn get_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Fault> {
-        let places: Vec<Place> = keys.iter().map(|key| self.place(key)).collect();
-        let changed: Vec<_> = places.iter().map(|place| self.changed(place)).collect();
-        let below = places
+        let table_keys: Vec<TableKey> = keys.iter().map(|key| self.table_key(key)).collect();
+        let changed: Vec<_> = table_keys.iter().map(|table_key| self.staged_value(table_key)).collect();
+        let from_base = table_keys
             .iter()
             .zip(&changed)
             .filter(|(_, changed)| changed.is_none());
-        let below: Vec<&Place> = below.map(|(place, _)| place).collect();
-        let mut below = self.base.read_many_stored(&below)?.into_iter();
+        let from_base: Vec<&TableKey> = from_base.map(|(table_key, _)| table_key).collect();
+        let mut from_base = self.base.read_many_stored(&from_base)?.into_iter();
         let mut records = Vec::with_capacity(keys.len());
-        for (place, changed) in places.iter().zip(changed) {
-            let stored = changed.is_none().then(|| below.next()).flatten().flatten();
-            records.push(self.decode(place, changed.unwrap_or(stored.as_deref()))?);
+        for (table_key, changed) in table_keys.iter().zip(changed) {
+            let stored = changed.is_none().then(|| from_base.next()).flatten().flatten();
+            records.push(self.decode(table_key, changed.unwrap_or(stored.as_deref()))?);
         }
         Ok(records)
     }
 
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
         let (group, table) = (self.group, from.table());
-        let mut show = |stored_key: &[u8], value: Option<&[u8]>| {
+        let mut emit = |stored_key: &[u8], value: Option<&[u8]>| {
             let Some(value) = value else {
                 return Ok::<_, Error>(ControlFlow::Continue(()));
             };
             let key = layout::parse_key(group, table, stored_key)?;
             Ok(visit(key, self.base.decode(table, stored_key, value)?))
         };
-        let mut staged = self.staged_from(self.place(from)).peekable();
+        let mut staged = self.staged_from(self.table_key(from)).peekable();
         let (mut flow, mut first) = (ControlFlow::Continue(()), None);
-        let start = layout::stored_key(group, self.starts().after(from));
+        let start = layout::stored_key(group, self.scan_hints().seek_key(from));
         self.base.scan_stored(table, &start, |key, value| {
             if first.is_none() {
                 first = Some(layout::parse_key(group, table, key)?);
             }
             while let Some((before, change)) = staged.next_if(|(staged, _)| *staged < key) {
-                flow = show(before, change.value.as_deref())?;
+                flow = emit(before, change.value.as_deref())?;
                 if flow.is_break() {
                     return Ok(flow);
                 }
             }
             flow = match staged.next_if(|(staged, _)| *staged == key) {
-                Some((_, change)) => show(key, change.value.as_deref())?,
-                None => show(key, (!self.is_cleared(table, key)).then_some(value))?,
+                Some((_, change)) => emit(key, change.value.as_deref())?,
+                None => emit(key, (!self.is_cleared(table, key)).then_some(value))?,
             };
             Ok(flow)
         })?;
         if let Some(first) = first {
-            self.starts().found(from, &first);
+            self.scan_hints().record_scan(from, &first);
         }
         while flow.is_continue()
             && let Some((key, change)) = staged.next()
         {
-            flow = show(key, change.value.as_deref())?;
+            flow = emit(key, change.value.as_deref())?;
         }
         Ok(())
     }

@@ -56,23 +56,23 @@ pub struct Export {
     options: Options,
     encryption: Encryption,
     file_bytes_max: u64,
-    into: PathBuf,
+    directory: PathBuf,
     /// The table in [`TABLES`] and the stored key at which the next file begins.
     next: (usize, Vec<u8>),
     files: Vec<SnapshotFile>,
 }
 
 impl Export {
-    /// Starts exporting `view` to `into`, which is created if missing.
-    pub(super) fn begin(shared: &Shared, view: GroupView, into: &Path) -> Result<Self, Error> {
-        files::create_dir(into)?;
+    /// Starts exporting `view` to `directory`, which is created if missing.
+    pub(super) fn begin(shared: &Shared, view: GroupView, directory: &Path) -> Result<Self, Error> {
+        files::create_dir(directory)?;
         Ok(Self {
             next: (0, layout::group_bounds(view.group()).0),
             view,
             options: table_options(&shared.config),
             encryption: shared.config.encryption.clone(),
             file_bytes_max: shared.config.export_file_bytes,
-            into: into.to_owned(),
+            directory: directory.to_owned(),
             files: Vec::new(),
         })
     }
@@ -81,8 +81,8 @@ impl Export {
     /// verified. After an error the same file may be retried.
     pub fn step(&mut self) -> Result<Option<u64>, Error> {
         while let Some(table) = TABLES.get(self.next.0) {
-            let (file, rest) = self.write_file(*table)?;
-            self.next = match rest {
+            let (file, resume_key) = self.write_file(*table)?;
+            self.next = match resume_key {
                 Some(key) => (self.next.0, key),
                 None => (self.next.0 + 1, layout::group_bounds(self.view.group()).0),
             };
@@ -108,7 +108,7 @@ impl Export {
     /// Writes the remaining files, and returns the manifest of the snapshot. After an error it may be retried.
     pub fn finish(&mut self) -> Result<SnapshotManifest, Error> {
         while self.step()?.is_some() {}
-        files::sync_dir(&self.into)?;
+        files::sync_dir(&self.directory)?;
         fault!("export::synced");
         Ok(SnapshotManifest {
             group: self.view.group(),
@@ -119,15 +119,15 @@ impl Export {
 
     /// Writes one file of a table, if any of its keys are left, and returns the key at which the file after it begins.
     fn write_file(&self, table: Table) -> Result<(Option<SnapshotFile>, Option<Vec<u8>>), Error> {
-        let (mut open, mut rest) = (None::<OpenFile<'_>>, None);
+        let (mut open, mut resume_key) = (None::<OpenFile<'_>>, None);
         self.view.scan_stored(table, &self.next.1, |key, value| {
             let full = |open: &OpenFile<'_>| open.writer.file_size() >= self.file_bytes_max;
             if open.as_ref().is_some_and(full) {
-                rest = Some(key.to_vec());
+                resume_key = Some(key.to_vec());
                 return Ok(ControlFlow::Break(()));
             }
             self.view.verify(table, key, value)?;
-            if is_planted(Bug::SnapshotWithoutDedup) && is_answer(&self.view, table, key)? {
+            if is_planted(Bug::SnapshotWithoutDedup) && is_dedup_key(&self.view, table, key)? {
                 return Ok(ControlFlow::Continue(()));
             }
             let file = match &mut open {
@@ -141,14 +141,14 @@ impl Export {
             Ok(ControlFlow::Continue(()))
         })?;
         let file = open.map(|open| self.finish_file(table, open)).transpose()?;
-        Ok((file, rest))
+        Ok((file, resume_key))
     }
 
     fn open_file(&self, table: Table) -> Result<OpenFile<'_>, Error> {
         let name = format!("{:06}-{}.sst", self.files.len(), table_name(table));
         let writer = SstFileWriter::create(&self.options);
         writer
-            .open(self.into.join(&name))
+            .open(self.directory.join(&name))
             .map_err(Error::database("create a snapshot file"))?;
         Ok(OpenFile {
             name,
@@ -161,7 +161,7 @@ impl Export {
         open.writer
             .finish()
             .map_err(Error::database("finish a snapshot file"))?;
-        let (bytes, sha256) = files::digest_file(&self.into.join(&open.name), &self.encryption)?;
+        let (bytes, sha256) = files::digest_file(&self.directory.join(&open.name), &self.encryption)?;
         fault!("export::finished_one_file");
         Ok(SnapshotFile {
             name: open.name,
@@ -180,7 +180,7 @@ struct OpenFile<'a> {
 }
 
 /// Whether a stored key belongs to request deduplication.
-fn is_answer(view: &GroupView, table: Table, key: &[u8]) -> Result<bool, Error> {
+fn is_dedup_key(view: &GroupView, table: Table, key: &[u8]) -> Result<bool, Error> {
     let key = layout::parse_key(view.group(), table, key)?;
     Ok(matches!(
         key,

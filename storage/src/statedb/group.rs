@@ -10,7 +10,7 @@ use covey_state::GroupId;
 use super::batch::GroupBatch;
 use super::export::{Export, SnapshotManifest};
 use super::view::GroupView;
-use super::{Shared, install, scour};
+use super::{Shared, install, compaction};
 use crate::error::Error;
 
 /// The state of one group. Clones share it. Only one caller at a time may write: batches and installs of the same group must not
@@ -83,28 +83,28 @@ impl GroupState {
     /// must not be modified afterwards; `from` may be removed. An interrupted install is finished at the next start or superseded
     /// by the next install. Until then, reads of this group fail. Other groups are unaffected.
     pub fn install(&self, manifest: &SnapshotManifest, from: &Path) -> Result<(), Error> {
-        let _writing = self.shared.hot.changing_all(self.group);
+        let _guard = self.shared.hot.begin_write_all(self.group);
         let installed = install::install(&self.shared, (self.group, self.erasures), manifest, from);
-        self.shared.replaced(self.group);
+        self.shared.reset_scan_hints(self.group);
         installed
     }
 
     /// The log index through which erased data has been compacted away, or 0 if none has.
-    pub fn scoured(&self) -> Result<u64, Error> {
-        scour::scoured(&self.shared, self.group)
+    pub fn compacted_through(&self) -> Result<u64, Error> {
+        compaction::compacted_through(&self.shared, self.group)
     }
 
     /// Compacts the group's files to physically remove deleted and replaced data, and records `through` as the compacted index.
-    /// Data visible to an older view remains; see [`super::StateDb::is_seen_from_before`].
-    pub fn scour(&self, through: u64) -> Result<(), Error> {
-        scour::scour(&self.shared, (self.group, self.erasures), through)
+    /// Data visible to an older view remains; see [`super::StateDb::has_view_before`].
+    pub fn compact(&self, through: u64) -> Result<(), Error> {
+        compaction::compact(&self.shared, (self.group, self.erasures), through)
     }
 
     /// Erases all data of the group, durably. To write to the group afterwards, get its state from the database again.
     pub fn clear(&self) -> Result<(), Error> {
-        let _writing = self.shared.hot.changing_all(self.group);
+        let _guard = self.shared.hot.begin_write_all(self.group);
         let cleared = install::clear(&self.shared, self.group);
-        self.shared.replaced(self.group);
+        self.shared.reset_scan_hints(self.group);
         cleared
     }
 }

@@ -17,22 +17,22 @@ pub struct HotReader<'a>(pub(super) &'a GroupView);
 /// The requested record is not in memory.
 #[derive(Debug, thiserror::Error)]
 #[error("record is not cached")]
-struct Cold;
+struct CacheMiss;
 
-fn cold() -> Fault {
-    Fault(Box::new(Cold))
+fn cache_miss() -> Fault {
+    Fault(Box::new(CacheMiss))
 }
 
 impl StateReader for HotReader<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
         let stored_key = layout::stored_key(self.0.group(), key);
-        let value = self.0.hot_finder()?(&stored_key).ok_or_else(cold)?;
+        let value = self.0.hot_finder()?(&stored_key).ok_or_else(cache_miss)?;
         let record = value.map(|value| self.0.decode(key.table(), &stored_key, &value));
         Ok(record.transpose()?)
     }
 
     fn scan(&self, _: &Key, _: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
-        Err(cold())
+        Err(cache_miss())
     }
 
     fn newest_rows(
@@ -42,13 +42,13 @@ impl StateReader for HotReader<'_> {
         visit: VisitNewest<'_>,
     ) -> Result<(), Fault> {
         let (find, mut row) = (self.0.hot_finder()?, Row::default());
-        for (place, entity) in entities.iter().enumerate() {
+        for (index, entity) in entities.iter().enumerate() {
             let key = layout::stored_key(self.0.group(), &Key::Latest((*entity).clone(), view));
-            let value = find(&key).ok_or_else(cold)?;
+            let value = find(&key).ok_or_else(cache_miss)?;
             if let Some(value) = &value {
                 self.0.read_row((Table::Latest, &key), value, columns, &mut row)?;
             }
-            visit(place, value.map(|_| &row))?;
+            visit(index, value.map(|_| &row))?;
         }
         Ok(())
     }

@@ -24,23 +24,23 @@ use serde::{Deserialize, Serialize};
 use super::export::{SnapshotFile, SnapshotManifest};
 use super::layout::{self, Marker, TABLES, table_name};
 use super::{Shared, family};
-use crate::error::{Error, Place};
+use crate::error::{Error, DataLocation};
 use crate::files;
 
 /// Payload of the installing marker.
 #[derive(Debug, Serialize, Deserialize)]
-struct Installing {
+struct PendingInstall {
     /// The directory with the verified copies, inside the staging directory.
     directory: String,
     manifest: SnapshotManifest,
 }
 
 /// Maximum files per ingest call. All writers stall while RocksDB registers and opens each file, about a millisecond.
-const FILES_AT_ONCE: usize = 4;
+const INGEST_FILES_MAX: usize = 4;
 /// Maximum level-0 files per table. RocksDB throttles all writers at 20.
-const FILES_ON_TOP_MAX: u64 = 8;
+const LEVEL0_FILES_MAX: u64 = 8;
 /// The directory of the links that RocksDB takes over and then removes.
-const GIVEN: &str = "given";
+const INGEST_DIR: &str = "given";
 
 /// See [`super::GroupState::install`].
 pub(super) fn install(
@@ -55,9 +55,9 @@ pub(super) fn install(
             found: manifest.group,
         });
     }
-    let _turn = shared.turns.take(group);
-    let installing = Installing {
-        directory: free_directory(&shared.staging, group),
+    let _guard = shared.group_locks.acquire(group);
+    let installing = PendingInstall {
+        directory: unused_directory(&shared.staging, group),
         manifest: manifest.clone(),
     };
     stage(shared, &installing, from)?;
@@ -71,14 +71,14 @@ pub(super) fn install(
 }
 
 /// An earlier install may have left a directory that its marker still names, so each one gets its own.
-fn free_directory(staging: &Path, group: GroupId) -> String {
+fn unused_directory(staging: &Path, group: GroupId) -> String {
     (0u64..)
         .map(|number| format!("{group}-{number}"))
         .find(|name| !staging.join(name).exists())
         .expect("a directory holds fewer than 2^64 names")
 }
 
-fn stage(shared: &Shared, installing: &Installing, from: &Path) -> Result<(), Error> {
+fn stage(shared: &Shared, installing: &PendingInstall, from: &Path) -> Result<(), Error> {
     let directory = shared.staging.join(&installing.directory);
     files::create_dir(&directory)?;
     for file in &installing.manifest.files {
@@ -102,11 +102,11 @@ fn check(
     (bytes, sha256): (u64, covey_state::Digest),
 ) -> Result<(), Error> {
     let corrupt = |reason| {
-        let place = Place::SnapshotFile {
+        let location = DataLocation::SnapshotFile {
             group: manifest.group,
             path: path.to_owned(),
         };
-        Err(Error::Corrupt { place, reason })
+        Err(Error::Corrupt { location, reason })
     };
     if !TABLES.iter().any(|table| table_name(*table) == file.table) {
         corrupt(format!("it belongs to the unknown table `{}`", file.table))
@@ -122,7 +122,7 @@ fn check(
     }
 }
 
-fn mark(shared: &Shared, installing: &Installing, erasures: u64) -> Result<(), Error> {
+fn mark(shared: &Shared, installing: &PendingInstall, erasures: u64) -> Result<(), Error> {
     let payload =
         postcard::to_stdvec(installing).expect("a manifest holds only types that postcard can write");
     let mut batch = WriteBatch::default();
@@ -134,7 +134,7 @@ fn mark(shared: &Shared, installing: &Installing, erasures: u64) -> Result<(), E
     );
     {
         let gate = shared.read_gate();
-        gate.check_life(installing.manifest.group, erasures)?;
+        gate.check_not_erased(installing.manifest.group, erasures)?;
         write(shared, batch)?;
     }
     sync(shared)?;
@@ -151,18 +151,18 @@ fn write(shared: &Shared, batch: WriteBatch) -> Result<(), Error> {
 fn sync(shared: &Shared) -> Result<(), Error> {
     let synced = shared.db.flush_wal(true);
     synced.map_err(|source| shared.write_failed(source))?;
-    shared.synced();
+    shared.record_sync();
     Ok(())
 }
 
 /// Steps 3 to 6, unless the group is erased first. If a step fails, reads of the group fail until the install is repeated.
-fn replace(shared: &Shared, installing: &Installing, erasures: u64) -> Result<(), Error> {
+fn replace(shared: &Shared, installing: &PendingInstall, erasures: u64) -> Result<(), Error> {
     let group = installing.manifest.group;
     let directory = shared.staging.join(&installing.directory);
-    let mut in_the_way = Vec::new();
+    let mut overlapping = Vec::new();
     {
         let mut gate = shared.write_gate();
-        gate.check_life(group, erasures)?;
+        gate.check_not_erased(group, erasures)?;
         gate.unfinished.insert(group);
     }
     // Usually the group is new on this node and has no old keys. Its files then go directly to the bottom level and need no
@@ -172,13 +172,13 @@ fn replace(shared: &Shared, installing: &Installing, erasures: u64) -> Result<()
         // If corruption prevents the check, assume there are old keys.
         if erasures > 0 || layout::has_any(&shared.db, group, table).unwrap_or(true) {
             layout::remove_table(&shared.db, group, table, &mut removal);
-            in_the_way.push(table);
+            overlapping.push(table);
         }
     }
     write(shared, removal)?;
     fault!("install::removed");
-    for table in in_the_way {
-        make_room(shared, &installing.manifest, table)?;
+    for table in overlapping {
+        prepare_ingest(shared, &installing.manifest, table)?;
     }
     fault!("install::flushed");
     for table in TABLES {
@@ -193,7 +193,7 @@ fn replace(shared: &Shared, installing: &Installing, erasures: u64) -> Result<()
     layout::remove_marker(group, Marker::Installing, &mut last);
     {
         let mut gate = shared.write_gate();
-        gate.check_life(group, erasures)?;
+        gate.check_not_erased(group, erasures)?;
         write(shared, last)?;
         gate.unfinished.remove(&group);
     }
@@ -205,17 +205,17 @@ fn replace(shared: &Shared, installing: &Installing, erasures: u64) -> Result<()
 
 /// Flushes a table's memtable without blocking other groups; ingesting files that overlap it would stall all writers. Before a
 /// large ingest, also compacts away the group's old keys.
-fn make_room(shared: &Shared, manifest: &SnapshotManifest, table: Table) -> Result<(), Error> {
+fn prepare_ingest(shared: &Shared, manifest: &SnapshotManifest, table: Table) -> Result<(), Error> {
     let flushed = shared.db.flush_cf(family(&shared.db, table));
     flushed.map_err(|source| shared.write_failed(source))?;
-    if files_of(manifest, table).count() as u64 > FILES_ON_TOP_MAX {
-        move_down(shared, manifest.group, table);
+    if files_of(manifest, table).count() as u64 > LEVEL0_FILES_MAX {
+        compact_group(shared, manifest.group, table);
     }
     Ok(())
 }
 
 /// Compacts the keys of a group in a table down to the lowest level, and drops the removed ones.
-fn move_down(shared: &Shared, group: GroupId, table: Table) {
+fn compact_group(shared: &Shared, group: GroupId, table: Table) {
     let (start, end) = layout::group_bounds(group);
     let mut options = CompactOptions::default();
     // Other compactions may run at the same time.
@@ -227,12 +227,12 @@ fn move_down(shared: &Shared, group: GroupId, table: Table) {
 }
 
 /// The number of files of a table at level 0.
-fn files_on_top(shared: &Shared, table: Table) -> u64 {
+fn level0_files(shared: &Shared, table: Table) -> u64 {
     let family = family(&shared.db, table);
-    let counted = shared
+    let count = shared
         .db
         .property_int_value_cf(family, "rocksdb.num-files-at-level0");
-    counted.ok().flatten().unwrap_or(0)
+    count.ok().flatten().unwrap_or(0)
 }
 
 /// The names of a table's files.
@@ -242,26 +242,26 @@ fn files_of(manifest: &SnapshotManifest, table: Table) -> impl Iterator<Item = &
     files.map(|file| file.name.as_str())
 }
 
-fn ingest(shared: &Shared, installing: &Installing, table: Table, erasures: u64) -> Result<(), Error> {
+fn ingest(shared: &Shared, installing: &PendingInstall, table: Table, erasures: u64) -> Result<(), Error> {
     let directory = shared.staging.join(&installing.directory);
     // RocksDB links each file into the database and unlinks the source. A repeated install needs the staged link.
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
     let names: Vec<&str> = files_of(&installing.manifest, table).collect();
-    for names in names.chunks(FILES_AT_ONCE) {
+    for names in names.chunks(INGEST_FILES_MAX) {
         let group = installing.manifest.group;
-        shared.read_gate().check_life(group, erasures)?;
+        shared.read_gate().check_not_erased(group, erasures)?;
         // Files stay at level 0 if a view of the old data is still open, because its removed keys could not be dropped.
-        if files_on_top(shared, table) > FILES_ON_TOP_MAX {
-            move_down(shared, group, table);
+        if level0_files(shared, table) > LEVEL0_FILES_MAX {
+            compact_group(shared, group, table);
         }
-        let given = directory.join(GIVEN);
-        files::remove_dir(&given)?;
-        files::create_dir(&given)?;
+        let ingest_dir = directory.join(INGEST_DIR);
+        files::remove_dir(&ingest_dir)?;
+        files::create_dir(&ingest_dir)?;
         for name in names {
-            files::link(&directory.join(name), &given.join(name))?;
+            files::link(&directory.join(name), &ingest_dir.join(name))?;
         }
-        let paths: Vec<_> = names.iter().map(|name| given.join(name)).collect();
+        let paths: Vec<_> = names.iter().map(|name| ingest_dir.join(name)).collect();
         shared
             .db
             .ingest_external_file_cf_opts(family(&shared.db, table), &options, paths)
@@ -273,7 +273,7 @@ fn ingest(shared: &Shared, installing: &Installing, table: Table, erasures: u64)
     Ok(())
 }
 
-fn staged_is_whole(shared: &Shared, installing: &Installing) -> Result<(), Error> {
+fn verify_staged(shared: &Shared, installing: &PendingInstall) -> Result<(), Error> {
     let directory = shared.staging.join(&installing.directory);
     installing.manifest.files.iter().try_for_each(|file| {
         let path = directory.join(&file.name);
@@ -285,15 +285,15 @@ fn staged_is_whole(shared: &Shared, installing: &Installing) -> Result<(), Error
 /// Repeats installs interrupted by a crash and deletes leftovers from others.
 pub(super) fn finish_interrupted(shared: &Shared) -> Result<(), Error> {
     for (group, payload) in layout::markers(&shared.db, Marker::Installing)? {
-        let installing: Installing = postcard::from_bytes(&payload).map_err(|error| Error::Corrupt {
-            place: Place::State {
+        let installing: PendingInstall = postcard::from_bytes(&payload).map_err(|error| Error::Corrupt {
+            location: DataLocation::State {
                 group,
                 table: "markers",
                 key: "installing marker".to_owned(),
             },
             reason: error.to_string(),
         })?;
-        match staged_is_whole(shared, &installing) {
+        match verify_staged(shared, &installing) {
             Ok(()) => {
                 tracing::warn!(%group, "finishing an interrupted snapshot install");
                 replace(shared, &installing, shared.erasures(group))?;
@@ -305,8 +305,8 @@ pub(super) fn finish_interrupted(shared: &Shared) -> Result<(), Error> {
             }
         }
     }
-    let left = fs::read_dir(&shared.staging).map_err(Error::file("list directory", &shared.staging))?;
-    for entry in left {
+    let leftovers = fs::read_dir(&shared.staging).map_err(Error::file("list directory", &shared.staging))?;
+    for entry in leftovers {
         let entry = entry.map_err(Error::file("list directory", &shared.staging))?;
         files::remove_dir(&entry.path())?;
     }
@@ -317,16 +317,16 @@ pub(super) fn finish_interrupted(shared: &Shared) -> Result<(), Error> {
 pub(super) fn clear(shared: &Shared, group: GroupId) -> Result<(), Error> {
     // Do this first, to reject earlier batches and abort any running install.
     *shared.write_gate().erasures.entry(group).or_default() += 1;
-    let _turn = shared.turns.take(group);
+    let _guard = shared.group_locks.acquire(group);
     let mut batch = WriteBatch::default();
     layout::remove_tables(&shared.db, group, &mut batch);
     layout::remove_marker(group, Marker::Applied, &mut batch);
     layout::remove_marker(group, Marker::Installing, &mut batch);
     // A re-created replica may start with entries whose effects were erased long ago.
-    layout::remove_marker(group, Marker::Scoured, &mut batch);
+    layout::remove_marker(group, Marker::Compacted, &mut batch);
     // The sequence number distinguishes this erasure from later ones.
-    let moment = shared.db.latest_sequence_number().to_be_bytes();
-    layout::put_marker(group, Marker::Left, &moment, &mut batch);
+    let sequence = shared.db.latest_sequence_number().to_be_bytes();
+    layout::put_marker(group, Marker::Erased, &sequence, &mut batch);
     {
         let mut gate = shared.write_gate();
         write(shared, batch)?;

@@ -9,7 +9,7 @@ use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 
 use super::family;
 use crate::checksum;
-use crate::error::{Error, Place};
+use crate::error::{Error, DataLocation};
 use crate::key;
 
 /// Every table, in the order in which a snapshot holds them.
@@ -21,7 +21,7 @@ const KEYS_END: u8 = 0xff;
 /// The length of a group's prefix.
 pub(super) const PREFIX_BYTES: usize = 8;
 /// Initial buffer capacity, enough for most keys.
-const KEY_BYTES_USUAL: usize = 64;
+const KEY_CAPACITY: usize = 64;
 
 /// Per-group metadata. The numbers are on disk and never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,9 +31,9 @@ pub(super) enum Marker {
     /// The manifest of the snapshot being installed.
     Installing = 1,
     /// The log index through which erased data has been compacted away.
-    Scoured = 2,
+    Compacted = 2,
     /// The group was erased here, and files may still hold its data.
-    Left = 3,
+    Erased = 3,
 }
 
 impl Marker {
@@ -41,8 +41,8 @@ impl Marker {
         match self {
             Self::Applied => "applied marker",
             Self::Installing => "installing marker",
-            Self::Scoured => "compaction marker",
-            Self::Left => "erasure marker",
+            Self::Compacted => "compaction marker",
+            Self::Erased => "erasure marker",
         }
     }
 }
@@ -59,16 +59,16 @@ pub(super) const fn table_name(table: Table) -> &'static str {
 
 /// The bytes under which a key of a group is stored.
 pub(super) fn stored_key(group: GroupId, key: &Key) -> Vec<u8> {
-    key::encode(begun_key(group), key)
+    key::encode(group_prefix(group), key)
 }
 
 /// The cache key of an entity's window sums. It never collides with a stored key.
 pub(super) fn window_sums_key(group: GroupId, of: (&EntityKey, ViewId)) -> Vec<u8> {
-    key::history_start(begun_key(group), of)
+    key::history_start(group_prefix(group), of)
 }
 
-fn begun_key(group: GroupId) -> Vec<u8> {
-    let mut prefix = Vec::with_capacity(KEY_BYTES_USUAL);
+fn group_prefix(group: GroupId) -> Vec<u8> {
+    let mut prefix = Vec::with_capacity(KEY_CAPACITY);
     prefix.extend_from_slice(&group.get().to_be_bytes());
     prefix
 }
@@ -76,16 +76,16 @@ fn begun_key(group: GroupId) -> Vec<u8> {
 /// Decodes a stored key. The error includes its location.
 pub(super) fn parse_key(group: GroupId, table: Table, stored: &[u8]) -> Result<Key, Error> {
     key::decode(stored.get(PREFIX_BYTES..).unwrap_or_default()).map_err(|error| Error::Corrupt {
-        place: place(group, table, stored),
+        location: locate(group, table, stored),
         reason: error.to_string(),
     })
 }
 
 /// Describes a stored key for error messages.
-pub(super) fn place(group: GroupId, table: Table, stored: &[u8]) -> Place {
+pub(super) fn locate(group: GroupId, table: Table, stored: &[u8]) -> DataLocation {
     let body = stored.get(PREFIX_BYTES..).unwrap_or_default();
     let key = key::decode(body).map_or_else(|_| format!("{body:02x?}"), |key| format!("{key:?}"));
-    Place::State {
+    DataLocation::State {
         group,
         table: table_name(table),
         key,
@@ -122,7 +122,7 @@ pub(super) fn has_any(db: &DB, group: GroupId, table: Table) -> Result<bool, Err
     stored.seek(&start);
     stored
         .status()
-        .map_err(|source| Error::reading(|| place(group, table, &start), source))?;
+        .map_err(|source| Error::from_read(|| locate(group, table, &start), source))?;
     Ok(stored.valid())
 }
 
@@ -159,7 +159,7 @@ pub(super) fn read_marker(
     let key = marker_key(group, marker);
     let stored = db
         .get_pinned_opt(&key, options)
-        .map_err(|source| Error::reading(|| marker_place(group, marker), source))?;
+        .map_err(|source| Error::from_read(|| marker_location(group, marker), source))?;
     stored
         .map(|stored| open_marker(group, marker, &key, &stored))
         .transpose()
@@ -169,10 +169,10 @@ pub(super) fn read_marker(
 pub(super) fn markers(db: &DB, marker: Marker) -> Result<Vec<(GroupId, Bytes)>, Error> {
     let mut found = Vec::new();
     for item in db.iterator(IteratorMode::From(&[marker as u8], Direction::Forward)) {
-        let place = || Place::Database {
+        let location = || DataLocation::Database {
             path: db.path().to_owned(),
         };
-        let (key, stored) = item.map_err(|source| Error::reading(place, source))?;
+        let (key, stored) = item.map_err(|source| Error::from_read(location, source))?;
         let Some(group) = key
             .strip_prefix(&[marker as u8])
             .and_then(|rest| rest.first_chunk())
@@ -189,14 +189,14 @@ fn open_marker(group: GroupId, marker: Marker, key: &[u8], stored: &[u8]) -> Res
     match checksum::unseal(key, stored) {
         Ok(payload) => Ok(Bytes::copy_from_slice(payload)),
         Err(reason) => Err(Error::Corrupt {
-            place: marker_place(group, marker),
+            location: marker_location(group, marker),
             reason,
         }),
     }
 }
 
-fn marker_place(group: GroupId, marker: Marker) -> Place {
-    Place::State {
+fn marker_location(group: GroupId, marker: Marker) -> DataLocation {
+    DataLocation::State {
         group,
         table: "markers",
         key: marker.name().to_owned(),

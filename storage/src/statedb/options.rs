@@ -12,12 +12,12 @@ const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 
 /// Database-wide options.
 ///
-/// With `chains_logs`, each WAL records where its predecessor ends. Otherwise RocksDB cannot detect that a WAL lost whole
+/// With `verify_wal_chain`, each WAL records where its predecessor ends. Otherwise RocksDB cannot detect that a WAL lost whole
 /// records, and continues with the next one.
-pub(super) fn database_options(config: &StateDbConfig, chains_logs: bool) -> Options {
+pub(super) fn database_options(config: &StateDbConfig, verify_wal_chain: bool) -> Options {
     // The binding has no setter for this option. It comes first, because the copy that is made here would not keep an environment alive.
     let mut options = Options::default()
-        .get_options_from_string(format!("track_and_verify_wals={chains_logs}"))
+        .get_options_from_string(format!("track_and_verify_wals={verify_wal_chain}"))
         .expect("valid RocksDB option");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -28,7 +28,7 @@ pub(super) fn database_options(config: &StateDbConfig, chains_logs: bool) -> Opt
     options.set_max_total_wal_size(8 * config.memtable_bytes as u64);
     options.set_db_write_buffer_size(4 * config.memtable_bytes);
     options.set_max_background_jobs(2);
-    files::write_steadily(&mut options);
+    files::enable_incremental_sync(&mut options);
     options.set_keep_log_file_num(4);
     options.set_max_open_files(footprint::open_files(config.open_files_max));
     config.encryption.apply_to(&mut options);
@@ -52,7 +52,7 @@ pub(super) fn table_options(config: &StateDbConfig) -> Options {
     blocks.set_format_version(5);
     let mut options = Options::default();
     options.set_block_based_table_factory(&blocks);
-    files::compress_settled(&mut options);
+    files::compress_after_level0(&mut options);
     options.set_write_buffer_size(config.memtable_bytes);
     options.set_max_write_buffer_number(3);
     // Most lookups during apply miss, since they are for new events, requests and predictions.

@@ -24,27 +24,27 @@ use crate::error::Error;
 use crate::record;
 
 /// The earliest retained event time of each view with a retention period.
-pub(super) type KeptSince = BTreeMap<ViewId, Timestamp>;
+pub(super) type RetentionCutoffs = BTreeMap<ViewId, Timestamp>;
 
 /// The cutoffs that compactions apply, by group.
 #[derive(Debug, Default)]
-pub(super) struct Expired(RwLock<BTreeMap<GroupId, KeptSince>>);
+pub(super) struct RetentionFilter(RwLock<BTreeMap<GroupId, RetentionCutoffs>>);
 
-impl Expired {
+impl RetentionFilter {
     /// Updates a group's retention cutoffs.
-    pub(super) fn note(&self, group: GroupId, kept: KeptSince) {
+    pub(super) fn update(&self, group: GroupId, cutoffs: RetentionCutoffs) {
         let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if kept.is_empty() {
+        if cutoffs.is_empty() {
             groups.remove(&group);
         } else {
-            let with_grace = kept
+            let with_grace = cutoffs
                 .into_iter()
                 .map(|(view, since)| (view, since.plus_micros(-DAY)));
             groups.insert(group, with_grace.collect());
         }
     }
 
-    fn holds(&self, stored_key: &[u8], value: &[u8]) -> bool {
+    fn should_drop(&self, stored_key: &[u8], value: &[u8]) -> bool {
         let groups = self.0.read().unwrap_or_else(PoisonError::into_inner);
         if groups.is_empty() {
             return false;
@@ -52,20 +52,20 @@ impl Expired {
         let group = stored_key
             .first_chunk()
             .map(|group| GroupId::new(u64::from_be_bytes(*group)));
-        let kept = group.and_then(|group| groups.get(&group).map(|kept| (group, kept)));
-        kept.is_some_and(|(group, kept)| {
+        let cutoffs = group.and_then(|group| groups.get(&group).map(|cutoffs| (group, cutoffs)));
+        cutoffs.is_some_and(|(group, cutoffs)| {
             // Keep corrupt keys, so that a reader reports them.
             layout::parse_key(group, Table::History, stored_key)
-                .is_ok_and(|key| is_expired(kept, &key, (stored_key, value)))
+                .is_ok_and(|key| is_expired(cutoffs, &key, (stored_key, value)))
         })
     }
 }
 
 /// Whether everything under a key is older than the retention of its view.
-pub(super) fn is_expired(kept: &KeptSince, key: &Key, (stored_key, value): (&[u8], &[u8])) -> bool {
+pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, (stored_key, value): (&[u8], &[u8])) -> bool {
     let (view, newest) = match key {
         Key::History(_, view, version) | Key::Replaced(_, view, version) => (view, version.0.event_time),
-        Key::Event(_, view, _) if kept.contains_key(view) => {
+        Key::Event(_, view, _) if cutoffs.contains_key(view) => {
             // Keep corrupt records, so that a reader reports them.
             let Ok(Record::Event(event)) = record::decode(stored_key, value) else {
                 return false;
@@ -76,14 +76,14 @@ pub(super) fn is_expired(kept: &KeptSince, key: &Key, (stored_key, value): (&[u8
         Key::Tile(_, view, hop, start) => (view, start.plus_micros(hop.micros() - 1)),
         _ => return false,
     };
-    kept.get(view).is_some_and(|since| newest < *since)
+    cutoffs.get(view).is_some_and(|since| newest < *since)
 }
 
 /// Installs the compaction filter that drops expired records.
-pub(super) fn leave_out(table: Table, expired: &Arc<Expired>, options: &mut Options) {
+pub(super) fn install_filter(table: Table, expired: &Arc<RetentionFilter>, options: &mut Options) {
     if matches!(table, Table::History | Table::Tiles) {
         let expired = Arc::clone(expired);
-        let decide = move |_: u32, key: &[u8], value: &[u8]| match expired.holds(key, value) {
+        let decide = move |_: u32, key: &[u8], value: &[u8]| match expired.should_drop(key, value) {
             true => Decision::Remove,
             false => Decision::Keep,
         };
@@ -93,7 +93,7 @@ pub(super) fn leave_out(table: Table, expired: &Arc<Expired>, options: &mut Opti
 
 impl GroupView {
     /// The retention cutoffs of the group's views, according to the group's clock.
-    pub(super) fn kept_since(&self) -> Result<KeptSince, Error> {
+    pub(super) fn retention_cutoffs(&self) -> Result<RetentionCutoffs, Error> {
         let clock = self.read_one(&Key::Clock, &self.read_options())?;
         let clock = clock.and_then(|record| GroupClock::try_from(record).ok());
         let now = clock.map_or(Timestamp::MIN, |clock| clock.now);
@@ -112,7 +112,7 @@ impl GroupView {
         let schemas = self.read_many(&newest)?.into_iter().flatten();
         let schemas = schemas.filter_map(|record| InstalledView::try_from(record).ok());
         Ok(schemas
-            .filter_map(|schema| Some((schema.id, schema.kept_since(now)?)))
+            .filter_map(|schema| Some((schema.id, schema.retained_since(now)?)))
             .collect())
     }
 }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_rows_go_with_compactions_and_replicas_still_compare_as_equal() {
+    fn compaction_drops_expired_rows_without_changing_checksums() {
         let directory = tempfile::tempdir().unwrap();
         let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
         let group = db.group(GROUP);
@@ -214,9 +214,9 @@ mod tests {
             bytes: u64::MAX,
             ranges: 100,
         };
-        let sums = |db: &StateDb| db.group(GROUP).read().sums(&Position::default(), &split).unwrap();
-        let whole = sums(&db);
-        db.let_expire().unwrap();
+        let sums = |db: &StateDb| db.group(GROUP).read().checksums(&Position::default(), &split).unwrap();
+        let original = sums(&db);
+        db.refresh_retention().unwrap();
         let mut everything = CompactOptions::default();
         everything.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
         let table = family(&db.0.db, Table::History);
@@ -228,6 +228,6 @@ mod tests {
             [29, 20, 19],
             "expired rows have a one-day grace period"
         );
-        assert_eq!(sums(&db), whole);
+        assert_eq!(sums(&db), original);
     }
 }

@@ -12,7 +12,7 @@ use crate::files;
 use crate::rewrite::Rewrite;
 
 /// Builds the new database from all intact groups. `staging` is the directory of interrupted installs.
-pub(super) fn make(rewrite: &Rewrite, config: &StateDbConfig, staging: &Path) -> Result<(), Error> {
+pub(super) fn build(rewrite: &Rewrite, config: &StateDbConfig, staging: &Path) -> Result<(), Error> {
     let open = |database: &Path, staging: &Path| {
         files::create_dir(staging)?;
         let expired = Arc::default();

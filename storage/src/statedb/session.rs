@@ -18,12 +18,12 @@ use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, ViewId};
 use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::view::GroupView;
-use super::{hot, layout};
+use super::{hot_cache, layout};
 use crate::error::Error;
 use crate::{key, record};
 
 /// Latest rows per batched read. Whole rows stay in memory during the read, even if few columns are selected.
-const ROUND_ROWS: usize = 32;
+const BATCH_ROWS: usize = 32;
 
 /// A single-threaded reader that reuses its iterators.
 pub struct Session<'a> {
@@ -34,7 +34,7 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn over(view: &'a GroupView) -> Self {
+    pub(super) fn new(view: &'a GroupView) -> Self {
         Self {
             view,
             options: view.read_options(),
@@ -65,7 +65,7 @@ impl<'a> Session<'a> {
         }
         iterator
             .status()
-            .map_err(|source| Error::reading(|| layout::place(self.view.group(), table, &last), source))?;
+            .map_err(|source| Error::from_read(|| layout::locate(self.view.group(), table, &last), source))?;
         self.idle.borrow_mut().push((table, iterator));
         Ok(())
     }
@@ -82,7 +82,7 @@ impl<'a> Session<'a> {
     }
 
     /// Reads one batch for [`StateReader::newest_rows`]. `first` is the index of its first entity.
-    fn round(
+    fn read_batch(
         &self,
         (first, entities, view): (usize, &[&EntityKey], ViewId),
         (columns, row): (Columns<'_>, &mut Row),
@@ -100,14 +100,14 @@ impl<'a> Session<'a> {
             false => db.batched_multi_get_cf_opt(super::family(db, table), cold, false, &self.options),
         }
         .into_iter();
-        for (place, (key, hot)) in keys.iter().zip(&hot).enumerate() {
+        for (index, (key, hot)) in keys.iter().zip(&hot).enumerate() {
             let pinned;
             let value = match hot {
                 Some(value) => value.as_deref(),
                 None => {
                     let next = read.next().expect("one result per uncached key");
                     pinned =
-                        next.map_err(|source| Error::reading(|| layout::place(group, table, key), source))?;
+                        next.map_err(|source| Error::from_read(|| layout::locate(group, table, key), source))?;
                     pinned.as_deref()
                 }
             };
@@ -115,9 +115,9 @@ impl<'a> Session<'a> {
                 self.view.read_row((table, key), value, columns, row)?;
             }
             if hot.is_none() {
-                self.view.keep_hot(key, value);
+                self.view.cache_record(key, value);
             }
-            visit(first + place, value.map(|_| &*row))?;
+            visit(first + index, value.map(|_| &*row))?;
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ impl<'a> Session<'a> {
 
 impl StateReader for Session<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
-        if !hot::may_be_hot(key) {
+        if !hot_cache::may_be_hot(key) {
             return Ok(self.view.read_one(key, &self.options)?);
         }
         let (table, stored_key) = (key.table(), layout::stored_key(self.view.group(), key));
@@ -135,7 +135,7 @@ impl StateReader for Session<'_> {
         }
         let value = self.view.read_stored(table, &stored_key, &self.options)?;
         let record = value.as_deref().map(decode).transpose()?;
-        self.view.keep_hot(&stored_key, value.as_deref());
+        self.view.cache_record(&stored_key, value.as_deref());
         Ok(record)
     }
 
@@ -160,8 +160,8 @@ impl StateReader for Session<'_> {
         visit: VisitNewest<'_>,
     ) -> Result<(), Fault> {
         let mut row = Row::default();
-        for (round, entities) in entities.chunks(ROUND_ROWS).enumerate() {
-            self.round((round * ROUND_ROWS, entities, view), (columns, &mut row), visit)?;
+        for (round, entities) in entities.chunks(BATCH_ROWS).enumerate() {
+            self.read_batch((round * BATCH_ROWS, entities, view), (columns, &mut row), visit)?;
         }
         Ok(())
     }
@@ -199,11 +199,11 @@ impl StateReader for Session<'_> {
         let (start, end) = (at(begin.start), at(begin.end));
         let mut outcome = Ok(());
         self.scan_stored(table, &start, |key, value| {
-            let Some(begins) = key::last_time(key).filter(|_| key < end.as_slice()) else {
+            let Some(tile_start) = key::last_time(key).filter(|_| key < end.as_slice()) else {
                 return Ok(ControlFlow::Break(()));
             };
-            outcome = record::read_tile(key, value, |tile| visit(begins, tile))
-                .map_err(|reason| self.view.unreadable(table, key, reason))?;
+            outcome = record::read_tile(key, value, |tile| visit(tile_start, tile))
+                .map_err(|reason| self.view.decode_error(table, key, reason))?;
             Ok(match outcome {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(_) => ControlFlow::Break(()),
@@ -217,6 +217,6 @@ impl StateReader for Session<'_> {
     }
 
     fn keep_window_sums(&self, of: (&EntityKey, ViewId), sums: WindowSums) {
-        self.view.keep_hot_sums(of, sums);
+        self.view.cache_sums(of, sums);
     }
 }

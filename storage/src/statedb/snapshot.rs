@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use covey_state::GroupId;
 
-use super::hot::Seen;
+use super::hot_cache::HotCacheView;
 use super::owned_snapshot::OwnedSnapshot;
 use super::view::GroupView;
 use crate::error::Error;
@@ -16,18 +16,18 @@ use crate::error::Error;
 /// One consistent view over all groups. Clones share it; it is `Send`, `Sync` and borrows nothing.
 #[derive(Clone)]
 pub struct StateSnapshot {
-    moment: (Arc<OwnedSnapshot>, Seen),
+    inner: (Arc<OwnedSnapshot>, HotCacheView),
     unfinished: BTreeSet<GroupId>,
 }
 
 impl StateSnapshot {
-    pub(super) fn new(moment: (Arc<OwnedSnapshot>, Seen), unfinished: BTreeSet<GroupId>) -> Self {
-        Self { moment, unfinished }
+    pub(super) fn new(inner: (Arc<OwnedSnapshot>, HotCacheView), unfinished: BTreeSet<GroupId>) -> Self {
+        Self { inner, unfinished }
     }
 
     /// A view of one group in this snapshot.
     pub fn group(&self, group: GroupId) -> GroupView {
-        GroupView::new(self.moment.clone(), group, self.unfinished.contains(&group))
+        GroupView::new(self.inner.clone(), group, self.unfinished.contains(&group))
     }
 
     /// The group's applied marker in this snapshot.

@@ -11,13 +11,13 @@ use covey_state::row::Columns;
 use covey_state::{Fault, GroupId, Key, Record, Row, StateReader, ViewId};
 use rocksdb::{DB, DBPinnableSlice, ReadOptions};
 
-use super::hot::{Seen, Stored};
+use super::hot_cache::{HotCacheView, CachedRecord};
 use super::hot_reader::HotReader;
 use super::layout;
 use super::owned_snapshot::OwnedSnapshot;
 use super::session::Session;
 use crate::error::Error;
-use crate::record::{self, Unreadable};
+use crate::record::{self, RecordDecodeError};
 
 /// Values per batched read. Each pins its block in the cache until it is copied.
 const PINNED_MAX: usize = 256;
@@ -26,14 +26,14 @@ const PINNED_MAX: usize = 256;
 #[derive(Clone)]
 pub struct GroupView {
     snapshot: Arc<OwnedSnapshot>,
-    hot: Seen,
+    hot: HotCacheView,
     group: GroupId,
     /// Whether an install was unfinished when the view was created. If so, all reads fail.
     unfinished: bool,
 }
 
 impl GroupView {
-    pub(super) fn new((snapshot, hot): (Arc<OwnedSnapshot>, Seen), group: GroupId, unfinished: bool) -> Self {
+    pub(super) fn new((snapshot, hot): (Arc<OwnedSnapshot>, HotCacheView), group: GroupId, unfinished: bool) -> Self {
         Self {
             snapshot,
             hot,
@@ -44,7 +44,7 @@ impl GroupView {
 
     /// A reader for repeated scans of this view.
     pub fn session(&self) -> Session<'_> {
-        Session::over(self)
+        Session::new(self)
     }
 
     /// A cache-only reader.
@@ -53,14 +53,14 @@ impl GroupView {
     }
 
     /// Looks up hot records by their stored keys.
-    pub(super) fn hot_finder(&self) -> Result<impl Fn(&[u8]) -> Option<Stored>, Error> {
+    pub(super) fn hot_finder(&self) -> Result<impl Fn(&[u8]) -> Option<CachedRecord>, Error> {
         self.check()?;
         Ok(self.hot.finder(self.group))
     }
 
     /// Adds a value read from this view to the hot cache.
-    pub(super) fn keep_hot(&self, stored_key: &[u8], value: Option<&[u8]>) {
-        self.hot.keep(self.group, stored_key, value);
+    pub(super) fn cache_record(&self, stored_key: &[u8], value: Option<&[u8]>) {
+        self.hot.insert(self.group, stored_key, value);
     }
 
     /// The hot window sums of an entity in a view.
@@ -72,9 +72,9 @@ impl GroupView {
     }
 
     /// Caches window sums computed from this view.
-    pub(super) fn keep_hot_sums(&self, of: (&EntityKey, ViewId), sums: WindowSums) {
+    pub(super) fn cache_sums(&self, of: (&EntityKey, ViewId), sums: WindowSums) {
         self.hot
-            .keep_sums(self.group, &layout::window_sums_key(self.group, of), sums);
+            .insert_sums(self.group, &layout::window_sums_key(self.group, of), sums);
     }
 
     /// The group ID.
@@ -107,7 +107,7 @@ impl GroupView {
     }
 
     pub(super) fn decode(&self, table: Table, stored_key: &[u8], value: &[u8]) -> Result<Record, Error> {
-        record::decode(stored_key, value).map_err(|reason| self.unreadable(table, stored_key, reason))
+        record::decode(stored_key, value).map_err(|reason| self.decode_error(table, stored_key, reason))
     }
 
     /// Decodes a stored value into `row`. Unselected columns are null.
@@ -119,15 +119,15 @@ impl GroupView {
         row: &mut Row,
     ) -> Result<(), Error> {
         let read = record::read_row(stored_key, value, columns, row);
-        read.map_err(|reason| self.unreadable(table, stored_key, reason))
+        read.map_err(|reason| self.decode_error(table, stored_key, reason))
     }
 
     /// The error for a stored value that cannot be read.
-    pub(super) fn unreadable(&self, table: Table, stored_key: &[u8], reason: Unreadable) -> Error {
-        let place = layout::place(self.group, table, stored_key);
+    pub(super) fn decode_error(&self, table: Table, stored_key: &[u8], reason: RecordDecodeError) -> Error {
+        let location = layout::locate(self.group, table, stored_key);
         match reason {
-            Unreadable::Damaged(reason) => Error::Corrupt { place, reason },
-            Unreadable::Newer(reason) => Error::Newer { place, reason },
+            RecordDecodeError::Corrupt(reason) => Error::Corrupt { location, reason },
+            RecordDecodeError::Newer(reason) => Error::Newer { location, reason },
         }
     }
 
@@ -150,15 +150,15 @@ impl GroupView {
         self.check()?;
         self.db()
             .get_pinned_cf_opt(super::family(self.db(), table), stored_key, options)
-            .map_err(|source| Error::reading(|| layout::place(self.group, table, stored_key), source))
+            .map_err(|source| Error::from_read(|| layout::locate(self.group, table, stored_key), source))
     }
 
     pub(super) fn read_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Error> {
-        let place = |key: &Key| (key.table(), layout::stored_key(self.group, key));
-        let places: Vec<_> = keys.iter().map(place).collect();
-        let values = places
+        let table_key = |key: &Key| (key.table(), layout::stored_key(self.group, key));
+        let table_keys: Vec<_> = keys.iter().map(table_key).collect();
+        let values = table_keys
             .iter()
-            .zip(self.read_many_stored(&Vec::from_iter(&places))?);
+            .zip(self.read_many_stored(&Vec::from_iter(&table_keys))?);
         values
             .map(|((table, key), value)| value.map(|value| self.decode(*table, key, &value)).transpose())
             .collect()
@@ -167,18 +167,18 @@ impl GroupView {
     /// The bytes under stored keys of any tables.
     pub(super) fn read_many_stored(
         &self,
-        places: &[&(Table, Vec<u8>)],
+        table_keys: &[&(Table, Vec<u8>)],
     ) -> Result<Vec<Option<Vec<u8>>>, Error> {
         self.check()?;
         let (db, options) = (self.db(), self.read_options());
-        let mut values = Vec::with_capacity(places.len());
-        let runs = places.chunk_by(|one, next| one.0 == next.0);
+        let mut values = Vec::with_capacity(table_keys.len());
+        let runs = table_keys.chunk_by(|one, next| one.0 == next.0);
         for run in runs.flat_map(|run| run.chunks(PINNED_MAX)) {
             let (table, keys) = (run[0].0, run.iter().map(|(_, key)| key));
             let read = db.batched_multi_get_cf_opt(super::family(db, table), keys.clone(), false, &options);
             for (key, value) in keys.zip(read) {
-                let place = || layout::place(self.group, table, key);
-                let value = value.map_err(|source| Error::reading(place, source))?;
+                let location = || layout::locate(self.group, table, key);
+                let value = value.map_err(|source| Error::from_read(location, source))?;
                 values.push(value.map(|value| value.to_vec()));
             }
         }
@@ -192,7 +192,7 @@ impl GroupView {
         start: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        Session::over(self).scan_stored(table, start, visit)
+        Session::new(self).scan_stored(table, start, visit)
     }
 
     /// Verifies the integrity of a stored key and value.
@@ -212,6 +212,6 @@ impl StateReader for GroupView {
     }
 
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
-        Session::over(self).scan(from, visit)
+        Session::new(self).scan(from, visit)
     }
 }

@@ -17,7 +17,7 @@ const POINTS: [&str; 4] = [
 ];
 
 #[test]
-fn after_a_failed_write_or_sync_the_log_stops_for_good() {
+fn failed_write_or_sync_stops_the_log() {
     if passed_in_subprocess() {
         return;
     }
@@ -34,15 +34,15 @@ fn after_a_failed_write_or_sync_the_log_stops_for_good() {
             "{failure:?}"
         );
         // The fail point fires once, but that failure makes every group reject later writes.
-        let (gone, outcome) = done();
-        db.drop_group(two.id(), gone);
-        for refusal in [
+        let (on_dropped, outcome) = done();
+        db.drop_group(two.id(), on_dropped);
+        for error in [
             durably(|done| one.append(log_entries(one.id(), 6..7), done)),
             durably(|done| two.save_vote(Bytes::new(), done)),
             outcome.recv().unwrap(),
         ] {
-            let Err(Error::Stopped { cause }) = refusal else {
-                panic!("{point}: {refusal:?}")
+            let Err(Error::Stopped { cause }) = error else {
+                panic!("{point}: {error:?}")
             };
             assert!(matches!(*cause, Error::Injected(at) if at == point), "{cause:?}");
         }
@@ -51,21 +51,21 @@ fn after_a_failed_write_or_sync_the_log_stops_for_good() {
         let log = RaftDb::open(directory.path(), RaftDbConfig::default())
             .unwrap()
             .group(GroupId::new(1));
-        let kept = log.read(0..9, usize::MAX).unwrap();
+        let recovered = log.read(0..9, usize::MAX).unwrap();
         assert_eq!(
-            kept[..3],
+            recovered[..3],
             log_entries(log.id(), 0..3),
             "{point}: acknowledged entries survive"
         );
         assert!(
-            kept.len() == 3 || kept.len() == 6,
+            recovered.len() == 3 || recovered.len() == 6,
             "{point}: jobs are atomic"
         );
     }
 }
 
 #[test]
-fn jobs_that_waited_behind_a_failure_fail_with_it() {
+fn jobs_queued_behind_a_failure_also_fail() {
     if passed_in_subprocess() {
         return;
     }
@@ -103,7 +103,7 @@ fn jobs_that_waited_behind_a_failure_fail_with_it() {
 }
 
 #[test]
-fn a_disk_that_is_behind_shows_in_the_backlog_and_at_last_in_a_refusal() {
+fn slow_disk_grows_backlog_then_rejects_writes() {
     if passed_in_subprocess() {
         return;
     }
@@ -118,12 +118,12 @@ fn a_disk_that_is_behind_shows_in_the_backlog_and_at_last_in_a_refusal() {
     fail::cfg("raftdb::before_write", "pause").unwrap();
     let mut outcomes = Vec::new();
     let (mut next, mut was_long) = (0, false);
-    let refusal = loop {
+    let error = loop {
         let (done, outcome) = done();
         let entries = log_entries(log.id(), next..next + 1);
         match log.append(entries, done) {
             Ok(()) => outcomes.push(outcome),
-            Err(refusal) => break refusal,
+            Err(error) => break error,
         }
         was_long |= log.backlog().is_long();
         next += 1;
@@ -132,13 +132,13 @@ fn a_disk_that_is_behind_shows_in_the_backlog_and_at_last_in_a_refusal() {
     assert!(was_long, "the backlog is long before anything is rejected");
     assert!(
         matches!(
-            refusal,
+            error,
             Error::Busy {
                 limit_bytes: 2_000,
                 ..
             }
         ),
-        "{refusal:?}"
+        "{error:?}"
     );
     fail::remove("raftdb::before_write");
     for outcome in outcomes {
@@ -174,7 +174,7 @@ fn a_state_batch_that_fails_before_its_write_leaves_nothing() {
 }
 
 #[test]
-fn an_artifact_that_was_never_finished_is_not_there_and_is_swept() {
+fn unfinished_artifact_is_invisible_and_cleaned_up() {
     if passed_in_subprocess() {
         return;
     }
@@ -199,7 +199,7 @@ fn an_artifact_that_was_never_finished_is_not_there_and_is_swept() {
 }
 
 #[test]
-fn a_chunk_that_another_writer_has_renamed_and_not_synced_does_not_count_as_stored() {
+fn put_syncs_directory_even_if_chunk_exists() {
     if passed_in_subprocess() {
         return;
     }
@@ -220,7 +220,7 @@ fn a_chunk_that_another_writer_has_renamed_and_not_synced_does_not_count_as_stor
 }
 
 #[test]
-fn a_purge_that_overtakes_a_read_is_an_error_and_not_a_gap() {
+fn purge_during_read_returns_error_not_gap() {
     if passed_in_subprocess() {
         return;
     }
@@ -241,17 +241,17 @@ fn a_purge_that_overtakes_a_read_is_an_error_and_not_a_gap() {
         }
     })
     .unwrap();
-    let refused = log.read(2..10, usize::MAX);
+    let result = log.read(2..10, usize::MAX);
     assert!(
         matches!(
-            refused,
+            result,
             Err(Error::Purged {
                 index: 2,
                 first: 5,
                 ..
             })
         ),
-        "{refused:?}"
+        "{result:?}"
     );
     let rest = log.read(5..10, usize::MAX).unwrap();
     assert_eq!(rest, log_entries(log.id(), 5..10));

@@ -7,11 +7,11 @@ use crate::faults::isolation::passed_in_subprocess;
 use crate::storage::data_dir::{DataDir, key};
 
 #[test]
-fn encrypting_a_directory_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_start() {
+fn interrupted_encryption_loses_nothing_and_completes_on_restart() {
     if passed_in_subprocess() {
         return;
     }
-    for (point, passed_first, is_decided) in [
+    for (point, skips, is_committed) in [
         ("encryption::copied_one_store", 0, false),
         ("encryption::copied_one_store", 3, false),
         ("encryption::decided", 0, true),
@@ -21,26 +21,26 @@ fn encrypting_a_directory_that_is_cut_off_at_any_step_loses_nothing_and_is_done_
         ("encryption::placed_one_store", 3, true),
         ("encryption::placed_the_keyring", 0, true),
     ] {
-        let home = DataDir::new();
-        home.fill(&Encryption::default());
+        let data_dir = DataDir::new();
+        data_dir.fill(&Encryption::default());
         let scenario = FailScenario::setup();
-        fail::cfg(point, &format!("{passed_first}*off->1*return->off")).unwrap();
-        let failure = home.unlock(&[key(1)]).err();
+        fail::cfg(point, &format!("{skips}*off->1*return->off")).unwrap();
+        let failure = data_dir.unlock(&[key(1)]).err();
         assert!(
             matches!(failure, Some(Error::Injected(at)) if at == point),
             "{point}: {failure:?}"
         );
         scenario.teardown();
-        match home.unlock(&[]) {
-            Ok(plain) if !is_decided => home.assert_whole(&plain),
-            Err(Error::Locked { .. }) if is_decided => {}
+        match data_dir.unlock(&[]) {
+            Ok(plain) if !is_committed => data_dir.assert_intact(&plain),
+            Err(Error::Locked { .. }) if is_committed => {}
             other => panic!("{point}: {other:?}"),
         }
-        let encryption = home.unlock(&[key(1)]).unwrap();
-        home.assert_whole(&encryption);
-        assert_eq!(home.readable(), [""; 0], "{point}");
-        for rest in ["encrypting", "encrypted"] {
-            assert!(!home.path(rest).exists(), "{point}: {rest}");
+        let encryption = data_dir.unlock(&[key(1)]).unwrap();
+        data_dir.assert_intact(&encryption);
+        assert_eq!(data_dir.plaintext_values(), [""; 0], "{point}");
+        for leftover in ["encrypting", "encrypted"] {
+            assert!(!data_dir.path(leftover).exists(), "{point}: {leftover}");
         }
     }
 }

@@ -13,19 +13,19 @@ const ID: GroupId = GroupId::new(5);
 const NEIGHBOUR: GroupId = GroupId::new(6);
 
 /// The step after which the install fails, and the data that the group has after the next start.
-const STEPS: [(&str, Whole); 8] = [
-    ("install::copied_one_file", Whole::Old),
-    ("install::staged", Whole::Old),
-    ("install::marked", Whole::New),
-    ("install::removed", Whole::New),
-    ("install::flushed", Whole::New),
-    ("install::ingested_one_table", Whole::New),
-    ("install::ingested", Whole::New),
-    ("install::finished", Whole::New),
+const STEPS: [(&str, ExpectedData); 8] = [
+    ("install::copied_one_file", ExpectedData::Old),
+    ("install::staged", ExpectedData::Old),
+    ("install::marked", ExpectedData::New),
+    ("install::removed", ExpectedData::New),
+    ("install::flushed", ExpectedData::New),
+    ("install::ingested_one_table", ExpectedData::New),
+    ("install::ingested", ExpectedData::New),
+    ("install::finished", ExpectedData::New),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Whole {
+enum ExpectedData {
     Old,
     New,
 }
@@ -35,7 +35,7 @@ fn open(directory: &TempDir) -> StateDb {
 }
 
 /// Exports a snapshot of the new data to its own directory.
-fn exported(files: &TempDir) -> SnapshotManifest {
+fn export_new_data(files: &TempDir) -> SnapshotManifest {
     let source = TempDir::new().unwrap();
     let group = open(&source).group(ID);
     apply(&group, puts(1, 50), "new");
@@ -49,17 +49,17 @@ fn with_old_data(directory: &TempDir) -> StateDb {
     db
 }
 
-fn assert_whole(db: &StateDb, which: Whole, point: &str) {
-    let (applied, changes) = match which {
-        Whole::Old => ("old", puts(2, 70)),
-        Whole::New => ("new", puts(1, 50)),
+fn assert_intact(db: &StateDb, expected: ExpectedData, point: &str) {
+    let (applied, changes) = match expected {
+        ExpectedData::Old => ("old", puts(2, 70)),
+        ExpectedData::New => ("new", puts(1, 50)),
     };
     assert_eq!(db.group(ID).applied().unwrap().unwrap(), applied, "{point}");
-    let found = contents(&db.group(ID).read()).unwrap();
-    assert_eq!(found.len(), changes.len(), "{point}");
+    let actual = contents(&db.group(ID).read()).unwrap();
+    assert_eq!(actual.len(), changes.len(), "{point}");
     for change in changes {
         if let covey_state::Change::Put(key, record) = change {
-            assert_eq!(found.get(&key), Some(&record), "{point}");
+            assert_eq!(actual.get(&key), Some(&record), "{point}");
         }
     }
     assert_eq!(
@@ -76,14 +76,14 @@ fn staged_directories(directory: &TempDir) -> usize {
 }
 
 #[test]
-fn an_install_interrupted_at_any_step_leaves_a_whole_group() {
+fn interrupted_install_is_atomic() {
     if passed_in_subprocess() {
         return;
     }
     for (point, expected) in STEPS {
         let scenario = FailScenario::setup();
         let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let manifest = exported(&files);
+        let manifest = export_new_data(&files);
         let db = with_old_data(&directory);
         fail::cfg(point, "1*return").unwrap();
         assert!(
@@ -97,7 +97,7 @@ fn an_install_interrupted_at_any_step_leaves_a_whole_group() {
         // The sender's files are not needed again.
         drop(files);
         let db = open(&directory);
-        assert_whole(&db, expected, point);
+        assert_intact(&db, expected, point);
         assert_eq!(staged_directories(&directory), 0, "{point}");
         scenario.teardown();
     }
@@ -111,7 +111,7 @@ fn finishing_an_install_may_be_interrupted_too() {
     for (point, _) in &STEPS[3..7] {
         let scenario = FailScenario::setup();
         let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let manifest = exported(&files);
+        let manifest = export_new_data(&files);
         let db = with_old_data(&directory);
         fail::cfg(*point, "3*return").unwrap();
         assert!(db.group(ID).install(&manifest, files.path()).is_err());
@@ -122,19 +122,19 @@ fn finishing_an_install_may_be_interrupted_too() {
                 "{point}"
             );
         }
-        assert_whole(&open(&directory), Whole::New, point);
+        assert_intact(&open(&directory), ExpectedData::New, point);
         scenario.teardown();
     }
 }
 
 #[test]
-fn a_damaged_file_of_an_interrupted_install_costs_its_group_and_not_the_node() {
+fn corrupt_file_in_interrupted_install_affects_only_its_group() {
     if passed_in_subprocess() {
         return;
     }
     let scenario = FailScenario::setup();
     let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let manifest = exported(&files);
+    let manifest = export_new_data(&files);
     let db = with_old_data(&directory);
     fail::cfg("install::removed", "1*return").unwrap();
     assert!(db.group(ID).install(&manifest, files.path()).is_err());
@@ -156,16 +156,16 @@ fn a_damaged_file_of_an_interrupted_install_costs_its_group_and_not_the_node() {
 }
 
 #[test]
-fn no_other_group_waits_while_a_snapshot_is_taken_in() {
+fn install_does_not_block_other_groups() {
     if passed_in_subprocess() {
         return;
     }
     for (point, _) in &STEPS[2..7] {
         let scenario = FailScenario::setup();
         let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-        let manifest = exported(&files);
+        let manifest = export_new_data(&files);
         let db = with_old_data(&directory);
-        let (told, heard) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         let others = db.clone();
         // Any shared lock held at this point would block the other thread.
         fail::cfg_callback(*point, move || {
@@ -174,30 +174,30 @@ fn no_other_group_waits_while_a_snapshot_is_taken_in() {
                 let neighbour = others.group(NEIGHBOUR);
                 apply(&neighbour, puts(4, 5), "meanwhile");
                 let read = contents(&neighbour.read()).unwrap().len();
-                let refused = contents(&others.group(ID).read()).is_err();
-                done.0.send((read, refused)).unwrap();
+                let rejected = contents(&others.group(ID).read()).is_err();
+                done.0.send((read, rejected)).unwrap();
             });
-            told.send(done.1.recv_timeout(std::time::Duration::from_secs(20)))
+            sender.send(done.1.recv_timeout(std::time::Duration::from_secs(20)))
                 .unwrap();
         })
         .unwrap();
         db.group(ID).install(&manifest, files.path()).unwrap();
-        let (read, refused) = heard
+        let (read, rejected) = receiver
             .recv()
             .unwrap()
             .unwrap_or_else(|_| panic!("{point}: other groups are blocked"));
         assert!(read > puts(3, 5).len(), "{point}");
         assert_eq!(
-            refused,
+            rejected,
             *point != "install::marked",
             "{point}: only the installing group rejects reads"
         );
-        assert_whole_new(&db, point);
+        assert_has_new_data(&db, point);
         scenario.teardown();
     }
 }
 
-fn assert_whole_new(db: &StateDb, point: &str) {
+fn assert_has_new_data(db: &StateDb, point: &str) {
     assert_eq!(db.group(ID).applied().unwrap().unwrap(), "new", "{point}");
     assert_eq!(
         contents(&db.group(ID).read()).unwrap().len(),
@@ -207,13 +207,13 @@ fn assert_whole_new(db: &StateDb, point: &str) {
 }
 
 #[test]
-fn a_group_in_the_midst_of_a_failed_install_answers_nothing_until_it_is_whole() {
+fn group_is_unavailable_until_failed_install_is_retried() {
     if passed_in_subprocess() {
         return;
     }
     let scenario = FailScenario::setup();
     let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let manifest = exported(&files);
+    let manifest = export_new_data(&files);
     let db = with_old_data(&directory);
     let before = db.group(ID).read();
     fail::cfg("install::ingested_one_table", "1*return").unwrap();
@@ -239,11 +239,11 @@ fn a_group_in_the_midst_of_a_failed_install_answers_nothing_until_it_is_whole() 
     assert!(contents(&db.group(NEIGHBOUR).read()).is_ok());
     // A second attempt needs no restart.
     db.group(ID).install(&manifest, files.path()).unwrap();
-    assert_whole(&db, Whole::New, "second attempt");
+    assert_intact(&db, ExpectedData::New, "second attempt");
     drop(before);
     drop(db);
     let db = open(&directory);
-    assert_whole(&db, Whole::New, "after a restart");
+    assert_intact(&db, ExpectedData::New, "after a restart");
     assert_eq!(staged_directories(&directory), 0);
     scenario.teardown();
 }

@@ -20,7 +20,7 @@ const DIRECTORY: &str = "COVEY_KILL_DIRECTORY";
 const POINT: &str = "COVEY_KILL_POINT";
 
 /// How many times a fail point is skipped before it kills.
-const PASSED_FIRST: u64 = 3;
+const SKIPS: u64 = 3;
 
 const ID: GroupId = GroupId::new(5);
 const NEIGHBOUR: GroupId = GroupId::new(6);
@@ -43,11 +43,11 @@ fn child_that_is_killed_at_a_durable_step() {
     scenario.teardown();
 }
 
-/// Kills this process at the fail point, after skipping it `passed_first` times.
-fn die_at(point: &str, passed_first: u64) {
+/// Kills this process at the fail point, after skipping it `skips` times.
+fn die_at(point: &str, skips: u64) {
     let passed = AtomicU64::new(0);
     fail::cfg_callback(point, move || {
-        if passed.fetch_add(1, Ordering::SeqCst) < passed_first {
+        if passed.fetch_add(1, Ordering::SeqCst) < skips {
             return;
         }
         let id = std::process::id().to_string();
@@ -60,8 +60,8 @@ fn die_at(point: &str, passed_first: u64) {
     .unwrap();
 }
 
-fn say(what: &str, number: u64) {
-    writeln!(std::io::stdout().lock(), "{what} {number}").unwrap();
+fn report(label: &str, number: u64) {
+    writeln!(std::io::stdout().lock(), "{label} {number}").unwrap();
 }
 
 /// Runs the child until it has died, and returns the last number that it printed for each name.
@@ -81,19 +81,19 @@ fn run(task: &str, directory: &Path, point: &str) -> BTreeMap<String, u64> {
         .unwrap();
     let signal = std::os::unix::process::ExitStatusExt::signal(&output.status);
     assert_eq!(signal, Some(9), "{point}: the child must die at the point");
-    let said = String::from_utf8(output.stdout).unwrap();
+    let reported = String::from_utf8(output.stdout).unwrap();
     // The test's own name may precede the first of them on its line.
-    let numbers = said.lines().filter_map(|line| {
+    let numbers = reported.lines().filter_map(|line| {
         let (before, number) = line.rsplit_once(' ')?;
-        let what = before.rsplit(' ').next()?;
-        Some((what.to_owned(), number.parse().ok()?))
+        let label = before.rsplit(' ').next()?;
+        Some((label.to_owned(), number.parse().ok()?))
     });
     numbers.collect()
 }
 
 /// Enables encryption if the directory has a keyring.
 fn encryption_of(directory: &Path) -> Encryption {
-    match Keyring::is_in(directory) {
+    match Keyring::exists_in(directory) {
         true => Encryption::with(Keyring::open(directory, &[key(1)]).unwrap()).unwrap(),
         false => Encryption::default(),
     }
@@ -124,15 +124,15 @@ fn plain_and_encrypted() -> [TempDir; 2] {
 
 fn append_until_killed(directory: &Path, point: &str) {
     let db = open_log(directory);
-    die_at(point, PASSED_FIRST);
+    die_at(point, SKIPS);
     let log = db.group(ID);
     for index in 0.. {
         durably(|done| log.append(log_entries(ID, index..index + 1), done)).unwrap();
         durably(|done| log.save_vote(Bytes::from(index.to_string()), done)).unwrap();
-        say("durable", index);
+        report("durable", index);
         if index % 4 == 3 {
             durably(|done| log.purge(index - 2, Bytes::from_static(b"purged"), done)).unwrap();
-            say("purged", index - 2);
+            report("purged", index - 2);
         }
     }
 }
@@ -147,12 +147,12 @@ fn a_committer_killed_at_any_step_keeps_every_acknowledged_entry_and_vote() {
     ];
     for (point, directory) in points
         .iter()
-        .flat_map(|point| plain_and_encrypted().map(|home| (point, home)))
+        .flat_map(|point| plain_and_encrypted().map(|dir| (point, dir)))
     {
-        let said = run("log", directory.path(), point);
+        let reported = run("log", directory.path(), point);
         let log = open_log(directory.path()).group(ID);
         let bounds = log.bounds().unwrap();
-        let Some(durable) = said.get("durable") else {
+        let Some(durable) = reported.get("durable") else {
             panic!("{point}: nothing was acknowledged before the kill");
         };
         let last = bounds.last.unwrap().index;
@@ -165,29 +165,29 @@ fn a_committer_killed_at_any_step_keeps_every_acknowledged_entry_and_vote() {
             .parse()
             .unwrap();
         assert!(vote >= *durable, "{point}: vote {durable} is lost");
-        let kept = log.read(bounds.first_index..last + 1, usize::MAX).unwrap();
-        assert_eq!(kept, log_entries(ID, bounds.first_index..last + 1), "{point}");
+        let recovered = log.read(bounds.first_index..last + 1, usize::MAX).unwrap();
+        assert_eq!(recovered, log_entries(ID, bounds.first_index..last + 1), "{point}");
     }
 }
 
 fn apply_until_killed(directory: &Path, point: &str) {
     let db = open_state(directory);
     let group = db.group(ID);
-    die_at(point, PASSED_FIRST);
+    die_at(point, SKIPS);
     for round in 1.. {
         let mut batch = group.batch();
         for change in puts(round, 5) {
             batch.stage(change);
         }
         batch.commit(Bytes::from(round.to_string())).unwrap();
-        say("applied", round);
+        report("applied", round);
         db.flush().unwrap();
-        say("flushed", round);
+        report("flushed", round);
     }
 }
 
 #[test]
-fn a_state_killed_at_any_step_holds_whole_batches_and_everything_flushed() {
+fn killed_state_keeps_complete_batches_and_flushed_data() {
     let points = [
         "statedb::before_commit",
         "statedb::after_commit",
@@ -196,23 +196,23 @@ fn a_state_killed_at_any_step_holds_whole_batches_and_everything_flushed() {
     ];
     for (point, directory) in points
         .iter()
-        .flat_map(|point| plain_and_encrypted().map(|home| (point, home)))
+        .flat_map(|point| plain_and_encrypted().map(|dir| (point, dir)))
     {
-        let said = run("state", directory.path(), point);
+        let reported = run("state", directory.path(), point);
         let group = open_state(directory.path()).group(ID);
         let applied = group.applied().unwrap().unwrap();
         let applied: u64 = std::str::from_utf8(&applied).unwrap().parse().unwrap();
-        assert!(applied >= said["flushed"], "{point}: {applied} of {said:?}");
+        assert!(applied >= reported["flushed"], "{point}: {applied} of {reported:?}");
         let reference = TempDir::new().unwrap();
-        let same = StateDb::open(reference.path(), StateDbConfig::default())
+        let expected = StateDb::open(reference.path(), StateDbConfig::default())
             .unwrap()
             .group(ID);
         for round in 1..=applied {
-            apply(&same, puts(round, 5), "reference");
+            apply(&expected, puts(round, 5), "reference");
         }
         assert_eq!(
             contents(&group.read()).unwrap(),
-            contents(&same.read()).unwrap(),
+            contents(&expected.read()).unwrap(),
             "{point}: marker and state agree"
         );
     }
@@ -234,7 +234,7 @@ fn export_until_killed(directory: &Path, point: &str) {
 }
 
 #[test]
-fn an_export_killed_at_any_step_leaves_the_group_as_it_was_and_can_be_repeated() {
+fn killed_export_changes_nothing_and_can_be_retried() {
     for point in ["export::finished_one_file", "export::synced"] {
         let directory = TempDir::new().unwrap();
         run("export", directory.path(), point);
@@ -261,7 +261,7 @@ fn an_export_killed_at_any_step_leaves_the_group_as_it_was_and_can_be_repeated()
 }
 
 /// A snapshot of the new data.
-fn exported(files: &Path) -> SnapshotManifest {
+fn export_new_data(files: &Path) -> SnapshotManifest {
     let source = TempDir::new().unwrap();
     let group = StateDb::open(source.path(), StateDbConfig::default())
         .unwrap()
@@ -271,7 +271,7 @@ fn exported(files: &Path) -> SnapshotManifest {
 }
 
 fn install_until_killed(directory: &Path, point: &str) {
-    let manifest = exported(&directory.join("files"));
+    let manifest = export_new_data(&directory.join("files"));
     let db = with_old_data(&directory.join("db"));
     db.flush().unwrap();
     die_at(point, 0);
@@ -279,7 +279,7 @@ fn install_until_killed(directory: &Path, point: &str) {
 }
 
 #[test]
-fn an_install_killed_at_any_step_leaves_the_old_or_the_new_group_and_its_neighbour() {
+fn killed_install_is_atomic_and_spares_other_groups() {
     for (point, applied, records) in [
         ("install::copied_one_file", "old", puts(2, 70)),
         ("install::staged", "old", puts(2, 70)),
@@ -302,7 +302,7 @@ fn an_install_killed_at_any_step_leaves_the_old_or_the_new_group_and_its_neighbo
         );
         let neighbour = contents(&db.group(NEIGHBOUR).read()).unwrap();
         assert_eq!(neighbour.len(), puts(3, 5).len(), "{point}");
-        let left = std::fs::read_dir(path.join("installing")).unwrap().count();
-        assert_eq!(left, 0, "{point}: no staged files remain");
+        let leftovers = std::fs::read_dir(path.join("installing")).unwrap().count();
+        assert_eq!(leftovers, 0, "{point}: no staged files remain");
     }
 }

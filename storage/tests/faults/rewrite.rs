@@ -18,7 +18,7 @@ fn open(directory: &TempDir) -> Result<StateDb, Error> {
 }
 
 #[test]
-fn a_rewrite_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_start() {
+fn interrupted_state_rewrite_loses_nothing_and_completes_on_restart() {
     if passed_in_subprocess() {
         return;
     }
@@ -41,10 +41,10 @@ fn a_rewrite_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_s
         );
         fail::remove(point);
         let db = open(&directory).unwrap();
-        let found = GROUPS.map(|group| contents(&db.group(group).read()).unwrap());
-        assert!(found == expected, "{point}");
-        for rest in ["db.rewrite", "db.rewriting", "db.new", "db.old"] {
-            assert!(!directory.path().join(rest).exists(), "{point}: {rest}");
+        let actual = GROUPS.map(|group| contents(&db.group(group).read()).unwrap());
+        assert!(actual == expected, "{point}");
+        for leftover in ["db.rewrite", "db.rewriting", "db.new", "db.old"] {
+            assert!(!directory.path().join(leftover).exists(), "{point}: {leftover}");
         }
         // Hold the scenario until here, because the other test uses the same fail points.
         scenario.teardown();
@@ -52,13 +52,13 @@ fn a_rewrite_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_s
 }
 
 #[test]
-fn a_rewrite_of_the_logs_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_start() {
+fn interrupted_log_rewrite_loses_nothing_and_completes_on_restart() {
     if passed_in_subprocess() {
         return;
     }
     for point in STEPS {
-        let home = TempDir::new().unwrap();
-        let open = || RaftDb::open(&home.path().join("raft"), RaftDbConfig::default());
+        let directory = TempDir::new().unwrap();
+        let open = || RaftDb::open(&directory.path().join("raft"), RaftDbConfig::default());
         let entries: Vec<LogEntry> = (0..30)
             .map(|index| LogEntry {
                 index,
@@ -87,8 +87,8 @@ fn a_rewrite_of_the_logs_that_is_cut_off_at_any_step_loses_nothing_and_is_done_b
             assert_eq!(log.read(0..u64::MAX, usize::MAX).unwrap(), entries, "{point}");
             assert_eq!(log.vote().unwrap().as_deref(), Some(&b"vote"[..]), "{point}");
         }
-        for rest in ["raft.rewrite", "raft.new", "raft.old"] {
-            assert!(!home.path().join(rest).exists(), "{point}: {rest}");
+        for leftover in ["raft.rewrite", "raft.new", "raft.old"] {
+            assert!(!directory.path().join(leftover).exists(), "{point}: {leftover}");
         }
         scenario.teardown();
     }

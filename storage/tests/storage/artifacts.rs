@@ -8,7 +8,7 @@ use covey_storage::{ArtifactStore, Error};
 use tempfile::TempDir;
 
 #[test]
-fn a_chunk_comes_back_under_its_digest() {
+fn chunk_round_trips_by_digest() {
     let directory = TempDir::new().unwrap();
     let store = ArtifactStore::open(directory.path()).unwrap();
     let digest = store.put(b"weights").unwrap();
@@ -22,8 +22,8 @@ fn a_chunk_comes_back_under_its_digest() {
     assert_eq!(reopened.get(digest).unwrap(), "weights");
     assert!(reopened.contains(digest));
     let first = digest.as_bytes()[0];
-    assert_eq!(reopened.beginning_with(first).unwrap(), [digest]);
-    assert_eq!(reopened.beginning_with(first.wrapping_add(1)).unwrap(), []);
+    assert_eq!(reopened.list_prefix(first).unwrap(), [digest]);
+    assert_eq!(reopened.list_prefix(first.wrapping_add(1)).unwrap(), []);
     let put_at = reopened.put_at(digest).unwrap();
     reopened.remove(digest, put_at).unwrap();
     reopened.remove(digest, put_at).unwrap();
@@ -32,7 +32,7 @@ fn a_chunk_comes_back_under_its_digest() {
 }
 
 #[test]
-fn a_chunk_that_is_put_again_is_told_from_one_that_nobody_has_wanted_since() {
+fn repeated_put_updates_put_time() {
     let directory = TempDir::new().unwrap();
     let store = ArtifactStore::open(directory.path()).unwrap();
     let digest = store.put(b"weights").unwrap();
@@ -49,19 +49,19 @@ fn a_chunk_that_is_put_again_is_told_from_one_that_nobody_has_wanted_since() {
 }
 
 #[test]
-fn a_chunk_that_is_put_again_while_its_removal_is_decided_stays() {
+fn repeated_put_cancels_pending_removal() {
     let directory = TempDir::new().unwrap();
     let store = ArtifactStore::open(directory.path()).unwrap();
     let digest = store.put(b"weights").unwrap();
-    let judged = store.put_at(digest).unwrap();
+    let put_at = store.put_at(digest).unwrap();
     // Another writer stores the same chunk and gets an acknowledgment.
     store.put(b"weights").unwrap();
-    store.remove(digest, judged).unwrap();
+    store.remove(digest, put_at).unwrap();
     assert_eq!(store.get(digest).unwrap(), "weights");
 }
 
 #[test]
-fn a_chunk_that_is_removed_while_it_is_put_again_is_there_when_put_returns() {
+fn chunk_survives_put_racing_with_removal() {
     let directory = TempDir::new().unwrap();
     let store = ArtifactStore::open(directory.path()).unwrap();
     std::thread::scope(|threads| {
@@ -82,13 +82,13 @@ fn a_chunk_that_is_removed_while_it_is_put_again_is_there_when_put_returns() {
 fn a_chunk_that_was_only_fetched_does_not_count_as_put() {
     let directory = TempDir::new().unwrap();
     let store = ArtifactStore::open(directory.path()).unwrap();
-    let digest = store.keep(b"weights").unwrap();
+    let digest = store.cache(b"weights").unwrap();
     assert_eq!(store.put_at(digest), Some(UNIX_EPOCH));
     store.put(b"weights").unwrap();
     let put_at = store.put_at(digest);
     assert!(put_at > Some(UNIX_EPOCH));
     // It is fetched again, for instance because its file was corrupt.
-    store.keep(b"weights").unwrap();
+    store.cache(b"weights").unwrap();
     assert_eq!(
         (store.put_at(digest), store.get(digest).unwrap()),
         (put_at, "weights".into())
@@ -96,7 +96,7 @@ fn a_chunk_that_was_only_fetched_does_not_count_as_put() {
 }
 
 #[test]
-fn an_artifact_is_split_at_one_mebibyte_and_joins_again() {
+fn artifact_splits_into_mebibyte_chunks_and_reassembles() {
     let artifact: Vec<u8> = (0..CHUNK_BYTES * 2 + 5).map(|at| (at % 251) as u8).collect();
     let lengths: Vec<usize> = chunks(&artifact).map(<[u8]>::len).collect();
     assert_eq!(lengths, [CHUNK_BYTES, CHUNK_BYTES, 5]);

@@ -16,12 +16,12 @@ const NEIGHBOUR: GroupId = GroupId::new(3);
 /// Larger than a table block, so that every value has a block to itself.
 const LARGE: usize = 20_000;
 
-pub(crate) fn files_ending(directory: &Path, ending: &str) -> Vec<PathBuf> {
+pub(crate) fn files_with_suffix(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
     files
-        .filter(|path| path.to_string_lossy().ends_with(ending))
+        .filter(|path| path.to_string_lossy().ends_with(suffix))
         .collect()
 }
 
@@ -30,13 +30,13 @@ pub(crate) fn flip_where(files: &[PathBuf], needle: &[u8]) {
     let mut flipped = 0;
     for path in files {
         let mut bytes = fs::read(path).unwrap();
-        let places: Vec<usize> = bytes
+        let offsets: Vec<usize> = bytes
             .windows(needle.len())
             .enumerate()
             .filter(|(_, window)| *window == needle)
             .map(|(at, _)| at)
             .collect();
-        for at in places {
+        for at in offsets {
             bytes[at + needle.len() / 2] ^= 0x10;
             fs::write(path, &bytes).unwrap();
             flipped += 1;
@@ -82,7 +82,7 @@ fn write_large_rows(directory: &TempDir) {
 }
 
 /// Asserts that every read of the corrupt row fails, other rows are served, and exports fail.
-fn assert_row_3_is_refused(directory: &TempDir) {
+fn assert_row_3_is_corrupt(directory: &TempDir) {
     let group = open_state(directory).group(ID);
     let view = group.read();
     for fault in [
@@ -103,30 +103,30 @@ fn assert_row_3_is_refused(directory: &TempDir) {
     let files = TempDir::new().unwrap();
     assert!(group.export(files.path()).unwrap_err().is_corruption());
     let whole = Split::At(vec![Position::end()]);
-    let error = view.sums(&Position::default(), &whole).unwrap_err();
+    let error = view.checksums(&Position::default(), &whole).unwrap_err();
     assert!(error.is_corruption(), "{error}");
-    let said = error.to_string();
+    let message = error.to_string();
     assert!(
-        said.contains("table latest, key Latest(") && said.contains(".sst"),
-        "{said}"
+        message.contains("table latest, key Latest(") && message.contains(".sst"),
+        "{message}"
     );
 }
 
 #[test]
-fn a_flipped_bit_in_a_table_of_the_state_is_refused_and_named() {
+fn bit_flip_in_state_table_is_reported() {
     let directory = TempDir::new().unwrap();
     write_large_rows(&directory);
     drop(open_state(&directory));
     let Value::String(text) = &large_row(3).values[0] else {
         unreachable!("the row holds a string")
     };
-    let tables = files_ending(&directory.path().join("db"), ".sst");
+    let tables = files_with_suffix(&directory.path().join("db"), ".sst");
     flip_where(&tables, &text.as_bytes()[100..140]);
-    assert_row_3_is_refused(&directory);
+    assert_row_3_is_corrupt(&directory);
 }
 
 #[test]
-fn a_flipped_bit_in_the_markers_of_the_groups_is_named_when_the_state_is_opened() {
+fn bit_flip_in_group_marker_is_reported_on_open() {
     let directory = TempDir::new().unwrap();
     {
         let db = open_state(&directory);
@@ -137,7 +137,7 @@ fn a_flipped_bit_in_the_markers_of_the_groups_is_named_when_the_state_is_opened(
         );
     }
     drop(open_state(&directory));
-    let tables = files_ending(&directory.path().join("db"), ".sst");
+    let tables = files_with_suffix(&directory.path().join("db"), ".sst");
     flip_where(&tables, b"a marker that stands in one place");
     let opened = StateDb::open(directory.path(), StateDbConfig::default());
     let error = opened.map(drop).unwrap_err();
@@ -145,7 +145,7 @@ fn a_flipped_bit_in_the_markers_of_the_groups_is_named_when_the_state_is_opened(
 }
 
 #[test]
-fn a_record_that_was_damaged_before_it_was_stored_is_found_by_its_own_checksum() {
+fn record_checksum_detects_corruption_before_write() {
     let directory = TempDir::new().unwrap();
     write_large_rows(&directory);
     let tables = ["default", "records", "latest", "history", "tiles"];
@@ -162,11 +162,11 @@ fn a_record_that_was_damaged_before_it_was_stored_is_found_by_its_own_checksum()
         raw.get_cf(latest, &key).unwrap().unwrap(),
     );
     drop(raw);
-    assert_row_3_is_refused(&directory);
+    assert_row_3_is_corrupt(&directory);
 }
 
 #[test]
-fn a_damaged_block_of_an_erased_group_is_gone_after_a_rewrite_and_everything_else_is_there() {
+fn rewrite_removes_corrupt_block_of_erased_group() {
     let directory = TempDir::new().unwrap();
     write_large_rows(&directory);
     {
@@ -181,7 +181,7 @@ fn a_damaged_block_of_an_erased_group_is_gone_after_a_rewrite_and_everything_els
     let Value::String(text) = &large_row(3).values[0] else {
         unreachable!("the row holds a string")
     };
-    let tables = || files_ending(&directory.path().join("db"), ".sst");
+    let tables = || files_with_suffix(&directory.path().join("db"), ".sst");
     flip_where(&tables(), &text.as_bytes()[100..140]);
     let db = open_state(&directory);
     let expected = contents(&db.group(NEIGHBOUR).read()).unwrap();
@@ -196,7 +196,7 @@ fn a_damaged_block_of_an_erased_group_is_gone_after_a_rewrite_and_everything_els
     );
     assert_eq!(db.groups().unwrap(), [NEIGHBOUR]);
     drop(db);
-    let damaged = tables()
+    let corrupt_files = tables()
         .iter()
         .filter(|path| {
             let bytes = fs::read(path).unwrap();
@@ -205,7 +205,7 @@ fn a_damaged_block_of_an_erased_group_is_gone_after_a_rewrite_and_everything_els
                 .any(|window| *window == text.as_bytes()[200..240])
         })
         .count();
-    assert_eq!(damaged, 0, "no file contains the corrupt block");
+    assert_eq!(corrupt_files, 0, "no file contains the corrupt block");
     assert!(
         !directory.path().join("db.rewrite").exists(),
         "it is not rewritten again"
@@ -213,7 +213,7 @@ fn a_damaged_block_of_an_erased_group_is_gone_after_a_rewrite_and_everything_els
 }
 
 #[test]
-fn a_group_that_is_damaged_when_the_database_is_rewritten_is_left_out_and_the_others_are_kept() {
+fn rewrite_drops_only_the_corrupt_group() {
     let directory = TempDir::new().unwrap();
     write_large_rows(&directory);
     apply(
@@ -226,7 +226,7 @@ fn a_group_that_is_damaged_when_the_database_is_rewritten_is_left_out_and_the_ot
         unreachable!("the row holds a string")
     };
     flip_where(
-        &files_ending(&directory.path().join("db"), ".sst"),
+        &files_with_suffix(&directory.path().join("db"), ".sst"),
         &text.as_bytes()[100..140],
     );
     open_state(&directory).rewrite_at_next_start().unwrap();
@@ -234,13 +234,13 @@ fn a_group_that_is_damaged_when_the_database_is_rewritten_is_left_out_and_the_ot
 }
 
 #[test]
-fn a_flipped_bit_in_an_artifact_is_refused_and_healed_by_storing_it_again() {
+fn bit_flip_in_artifact_is_reported_and_repaired_by_put() {
     let directory = TempDir::new().unwrap();
     let store = ArtifactStore::open(directory.path()).unwrap();
     let chunk = noise(ID, 1, 5_000);
     let digest = store.put(&chunk).unwrap();
-    let shelf = directory.path().join(&digest.to_string()[..2]);
-    flip_where(&files_ending(&shelf, &digest.to_string()), &chunk[100..140]);
+    let bucket = directory.path().join(&digest.to_string()[..2]);
+    flip_where(&files_with_suffix(&bucket, &digest.to_string()), &chunk[100..140]);
     let error = store.get(digest).unwrap_err();
     assert!(error.is_corruption(), "{error}");
     assert!(

@@ -70,7 +70,7 @@ impl DataDir {
     }
 
     /// Asserts that all data is present. Opening the databases also flushes their WALs to tables.
-    pub(crate) fn assert_whole(&self, encryption: &Encryption) {
+    pub(crate) fn assert_intact(&self, encryption: &Encryption) {
         let log = self.raftdb(encryption).unwrap().group(GROUP);
         assert_eq!(log.vote().unwrap().as_deref(), Some(&b"vote"[..]));
         assert_eq!(log.read(0..20, usize::MAX).unwrap(), log_entries(GROUP, 0..20));
@@ -84,7 +84,7 @@ impl DataDir {
     }
 
     /// The sample values that appear on disk in plaintext.
-    pub(crate) fn readable(&self) -> Vec<&'static str> {
+    pub(crate) fn plaintext_values(&self) -> Vec<&'static str> {
         let values = [
             ("log entry", noise(GROUP, 5, 100)),
             ("vote", Bytes::from_static(b"vote")),

@@ -12,42 +12,42 @@ use tempfile::TempDir;
 use crate::storage::data_dir::{DataDir, files_below, key};
 
 fn encrypted() -> (DataDir, Encryption) {
-    let home = DataDir::new();
-    let encryption = home.unlock(&[key(1)]).unwrap();
-    home.fill(&encryption);
-    (home, encryption)
+    let data_dir = DataDir::new();
+    let encryption = data_dir.unlock(&[key(1)]).unwrap();
+    data_dir.fill(&encryption);
+    (data_dir, encryption)
 }
 
 #[test]
-fn what_is_written_cannot_be_read_without_the_key_in_any_file_of_any_store() {
+fn no_store_writes_plaintext() {
     let plain = DataDir::new();
     plain.fill(&Encryption::default());
     let all = ["log entry", "vote", "row", "name", "artifact"];
-    assert_eq!(plain.readable(), all, "the search finds plaintext");
+    assert_eq!(plain.plaintext_values(), all, "the search finds plaintext");
 
-    let (home, encryption) = encrypted();
-    assert_eq!(home.readable(), [""; 0]);
+    let (data_dir, encryption) = encrypted();
+    assert_eq!(data_dir.plaintext_values(), [""; 0]);
     // Check again after flushes and compactions.
-    home.assert_whole(&encryption);
-    home.assert_whole(&encryption);
-    let logs = home.raftdb(&encryption).unwrap();
+    data_dir.assert_intact(&encryption);
+    data_dir.assert_intact(&encryption);
+    let logs = data_dir.raftdb(&encryption).unwrap();
     logs.rewrite_at_next_start().unwrap();
     drop(logs);
-    home.assert_whole(&encryption);
-    assert_eq!(home.readable(), [""; 0]);
+    data_dir.assert_intact(&encryption);
+    assert_eq!(data_dir.plaintext_values(), [""; 0]);
 }
 
 #[test]
-fn what_was_written_without_a_key_is_encrypted_at_the_first_start_with_one() {
-    let home = DataDir::new();
-    let plain = home.unlock(&[]).unwrap();
-    assert!(!plain.is_on());
-    home.fill(&plain);
-    let encryption = home.unlock(&[key(1)]).unwrap();
-    assert!(encryption.is_on());
-    assert_eq!(home.readable(), [""; 0]);
-    home.assert_whole(&encryption);
-    let snapshot = home.path("snapshots/4/0");
+fn plaintext_directory_is_encrypted_on_first_start_with_key() {
+    let data_dir = DataDir::new();
+    let plain = data_dir.unlock(&[]).unwrap();
+    assert!(!plain.is_enabled());
+    data_dir.fill(&plain);
+    let encryption = data_dir.unlock(&[key(1)]).unwrap();
+    assert!(encryption.is_enabled());
+    assert_eq!(data_dir.plaintext_values(), [""; 0]);
+    data_dir.assert_intact(&encryption);
+    let snapshot = data_dir.path("snapshots/4/0");
     let largest = files_below(&snapshot)
         .into_iter()
         .max_by_key(|path| fs::metadata(path).unwrap().len());
@@ -56,28 +56,28 @@ fn what_was_written_without_a_key_is_encrypted_at_the_first_start_with_one() {
 }
 
 #[test]
-fn without_its_key_a_directory_is_refused_and_left_as_it_is() {
-    let (home, _) = encrypted();
+fn unlock_without_matching_key_fails_and_changes_nothing() {
+    let (data_dir, _) = encrypted();
     let state = || {
-        let files = files_below(&home.path(""));
+        let files = files_below(&data_dir.path(""));
         let read = files
             .into_iter()
             .map(|path| (path.clone(), fs::read(path).unwrap()));
         read.collect::<Vec<(PathBuf, Vec<u8>)>>()
     };
     let before = state();
-    for (given, said) in [
+    for (given, expected) in [
         (vec![], "and no key was given"),
         (vec![key(7), key(8)], " was given"),
     ] {
-        let refused = home.unlock(&given).unwrap_err();
+        let error = data_dir.unlock(&given).unwrap_err();
         assert!(
-            matches!(&refused, Error::Locked { needed, .. } if *needed == key(1).id()),
-            "{refused}"
+            matches!(&error, Error::Locked { needed, .. } if *needed == key(1).id()),
+            "{error}"
         );
-        let text = refused.to_string();
+        let text = error.to_string();
         assert!(
-            text.contains(&key(1).id().to_string()) && text.contains(said),
+            text.contains(&key(1).id().to_string()) && text.contains(expected),
             "{text}"
         );
         assert!(
@@ -89,60 +89,60 @@ fn without_its_key_a_directory_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn a_new_key_opens_everything_and_the_former_one_nothing_any_more() {
-    let (home, _) = encrypted();
+fn rotation_invalidates_the_previous_key() {
+    let (data_dir, _) = encrypted();
     // At startup, the previous key must be listed after the new one.
-    let encryption = home.unlock(&[key(2), key(1)]).unwrap();
-    let older = || encryption.keyring().unwrap().older_bytes(&home.path("")).unwrap();
-    assert!(older() > 150_000, "includes the artifact");
-    assert!(matches!(home.unlock(&[key(1)]), Err(Error::Locked { .. })));
-    home.assert_whole(&encryption);
+    let encryption = data_dir.unlock(&[key(2), key(1)]).unwrap();
+    let old_key_bytes = || encryption.keyring().unwrap().old_key_bytes(&data_dir.path("")).unwrap();
+    assert!(old_key_bytes() > 150_000, "includes the artifact");
+    assert!(matches!(data_dir.unlock(&[key(1)]), Err(Error::Locked { .. })));
+    data_dir.assert_intact(&encryption);
     // A running node already has the data keys, so open and new files keep working.
-    let raftdb = home.raftdb(&encryption).unwrap();
+    let raftdb = data_dir.raftdb(&encryption).unwrap();
     let keyring = encryption.keyring().unwrap();
     assert!(keyring.rotate(&key(3)).unwrap());
     assert!(!keyring.rotate(&key(3)).unwrap());
     assert_eq!(keyring.wrapped_by(), key(3).id());
     drop(raftdb);
-    let before = older();
-    home.artifacts(&encryption).put(&[1; 5_000]).unwrap();
-    assert_eq!(older(), before, "new files get the new data key");
-    home.assert_whole(&encryption);
-    home.assert_whole(&home.unlock(&[key(3)]).unwrap());
+    let before = old_key_bytes();
+    data_dir.artifacts(&encryption).put(&[1; 5_000]).unwrap();
+    assert_eq!(old_key_bytes(), before, "new files get the new data key");
+    data_dir.assert_intact(&encryption);
+    data_dir.assert_intact(&data_dir.unlock(&[key(3)]).unwrap());
 }
 
 #[test]
-fn what_was_written_before_a_new_key_can_be_written_anew_with_a_new_data_key() {
-    let (home, _) = encrypted();
-    home.assert_whole(&home.unlock(&[key(1)]).unwrap());
-    let encryption = home.unlock(&[key(2), key(1)]).unwrap();
-    let older = |store: &str| {
+fn existing_files_can_be_reencrypted_after_rotation() {
+    let (data_dir, _) = encrypted();
+    data_dir.assert_intact(&data_dir.unlock(&[key(1)]).unwrap());
+    let encryption = data_dir.unlock(&[key(2), key(1)]).unwrap();
+    let old_key_bytes = |store: &str| {
         let keyring = encryption.keyring().unwrap();
-        keyring.older_bytes(&home.path(store)).unwrap()
+        keyring.old_key_bytes(&data_dir.path(store)).unwrap()
     };
-    assert!(older("artifacts") > 0 && older("raft") > 1_000 && older("state") > 1_000);
+    assert!(old_key_bytes("artifacts") > 0 && old_key_bytes("raft") > 1_000 && old_key_bytes("state") > 1_000);
     let (logs, state) = (
-        home.raftdb(&encryption).unwrap(),
-        home.statedb(&encryption).unwrap(),
+        data_dir.raftdb(&encryption).unwrap(),
+        data_dir.statedb(&encryption).unwrap(),
     );
-    logs.renew_keys(&|| true).unwrap();
-    state.renew_keys(&|| true).unwrap();
-    let artifacts = home.artifacts(&encryption);
+    logs.reencrypt(&|| true).unwrap();
+    state.reencrypt(&|| true).unwrap();
+    let artifacts = data_dir.artifacts(&encryption);
     for first in 0..=u8::MAX {
-        for digest in artifacts.beginning_with(first).unwrap() {
-            artifacts.renew_key(digest).unwrap();
+        for digest in artifacts.list_prefix(first).unwrap() {
+            artifacts.reencrypt(digest).unwrap();
         }
     }
     drop((logs, state));
-    home.assert_whole(&encryption);
-    assert_eq!(older("artifacts"), 0);
+    data_dir.assert_intact(&encryption);
+    assert_eq!(old_key_bytes("artifacts"), 0);
     // RocksDB also keeps small options and identity files. User data is in the tables.
     let tables = ["raft", "state/db"]
-        .map(|store| files_below(&home.path(store)))
+        .map(|store| files_below(&data_dir.path(store)))
         .concat();
     let tables = tables
         .iter()
-        .filter(|path| path.extension().is_some_and(|ending| ending == "sst"));
+        .filter(|path| path.extension().is_some_and(|suffix| suffix == "sst"));
     let newest = encryption.keyring().unwrap().newest().unwrap().to_string();
     for path in tables.clone() {
         // The data key ID follows the magic bytes.
@@ -157,92 +157,92 @@ fn what_was_written_before_a_new_key_can_be_written_anew_with_a_new_data_key() {
 }
 
 #[test]
-fn encrypted_stores_without_their_keyring_are_not_taken_for_plain_ones() {
-    let (home, _) = encrypted();
-    fs::remove_file(home.path("keyring.json")).unwrap();
+fn encrypted_stores_without_keyring_are_not_treated_as_plaintext() {
+    let (data_dir, _) = encrypted();
+    fs::remove_file(data_dir.path("keyring.json")).unwrap();
     for keys in [vec![], vec![key(1)]] {
-        let refused = home.unlock(&keys).unwrap_err();
-        assert!(refused.is_corruption(), "{refused}");
+        let error = data_dir.unlock(&keys).unwrap_err();
+        assert!(error.is_corruption(), "{error}");
         assert!(
-            refused
+            error
                 .to_string()
                 .contains("keyring.json` is corrupt: it is missing"),
-            "{refused}"
+            "{error}"
         );
     }
 }
 
 #[test]
-fn a_damaged_keyring_is_named() {
-    let (home, _) = encrypted();
-    let path = home.path("keyring.json");
+fn corrupt_keyring_is_reported() {
+    let (data_dir, _) = encrypted();
+    let path = data_dir.path("keyring.json");
     let text = fs::read_to_string(&path).unwrap();
     let wrapped = text.find("\"wrapped\": \"").unwrap() + 30;
     let digit = if &text[wrapped..=wrapped] == "0" { "1" } else { "0" };
-    let mut damaged = text.clone();
-    damaged.replace_range(wrapped..=wrapped, digit);
+    let mut corrupt = text.clone();
+    corrupt.replace_range(wrapped..=wrapped, digit);
     for (written, reason) in [
-        (damaged.as_str(), "corrupt: data key"),
+        (corrupt.as_str(), "corrupt: data key"),
         (&text[..20], "EOF"),
         (&text.replace("\"format\": 1", "\"format\": 2"), "newer release"),
     ] {
         fs::write(&path, written).unwrap();
-        let refused = home.unlock(&[key(1)]).unwrap_err().to_string();
+        let error = data_dir.unlock(&[key(1)]).unwrap_err().to_string();
         assert!(
-            refused.contains("keyring.json") && refused.contains(reason),
-            "{refused}"
+            error.contains("keyring.json") && error.contains(reason),
+            "{error}"
         );
     }
 }
 
 /// Flips a bit of a file.
-fn flip(path: &PathBuf, at: usize) {
+fn flip(path: &PathBuf, offset: usize) {
     let mut bytes = fs::read(path).unwrap();
-    bytes[at] ^= 4;
+    bytes[offset] ^= 4;
     fs::write(path, bytes).unwrap();
 }
 
-fn largest(directory: PathBuf, ending: &str) -> PathBuf {
+fn largest(directory: PathBuf, suffix: &str) -> PathBuf {
     let files = files_below(&directory).into_iter();
-    let files = files.filter(|path| path.to_string_lossy().ends_with(ending));
+    let files = files.filter(|path| path.to_string_lossy().ends_with(suffix));
     files
         .max_by_key(|path| fs::metadata(path).unwrap().len())
         .unwrap()
 }
 
 #[test]
-fn one_flipped_bit_is_named_in_the_header_of_a_file_and_behind_it() {
+fn bit_flip_in_header_or_body_is_reported() {
     // Offsets in the magic bytes, key ID, nonce, MAC and a log record.
-    for at in [3, 12, 20, 60, 64 + 700] {
-        let (home, encryption) = encrypted();
-        let log = largest(home.path("raft"), ".log");
-        flip(&log, at);
-        let refused = home.raftdb(&encryption).err().unwrap();
-        assert!(refused.is_corruption(), "{at}: {refused}");
+    for offset in [3, 12, 20, 60, 64 + 700] {
+        let (data_dir, encryption) = encrypted();
+        let log = largest(data_dir.path("raft"), ".log");
+        flip(&log, offset);
+        let error = data_dir.raftdb(&encryption).err().unwrap();
+        assert!(error.is_corruption(), "{offset}: {error}");
         assert!(
-            refused.to_string().contains(&*log.to_string_lossy()),
-            "{at}: {refused}"
+            error.to_string().contains(&*log.to_string_lossy()),
+            "{offset}: {error}"
         );
     }
-    for at in [3, 12, 20, 60, 64, 100_000] {
-        let (home, encryption) = encrypted();
-        let chunk = largest(home.path("artifacts"), "");
+    for offset in [3, 12, 20, 60, 64, 100_000] {
+        let (data_dir, encryption) = encrypted();
+        let chunk = largest(data_dir.path("artifacts"), "");
         let digest: Digest = chunk.file_name().unwrap().to_str().unwrap().parse().unwrap();
-        flip(&chunk, at);
-        let refused = home.artifacts(&encryption).get(digest).unwrap_err();
-        assert!(refused.is_corruption(), "{at}: {refused}");
+        flip(&chunk, offset);
+        let error = data_dir.artifacts(&encryption).get(digest).unwrap_err();
+        assert!(error.is_corruption(), "{offset}: {error}");
     }
 }
 
 #[test]
-fn a_flipped_bit_in_a_table_is_named() {
-    let (home, encryption) = encrypted();
-    home.assert_whole(&encryption);
-    let table = largest(home.path("state/db"), ".sst");
+fn bit_flip_in_table_is_reported() {
+    let (data_dir, encryption) = encrypted();
+    data_dir.assert_intact(&encryption);
+    let table = largest(data_dir.path("state/db"), ".sst");
     let middle = fs::metadata(&table).unwrap().len() / 3;
     flip(&table, usize::try_from(middle).unwrap());
     let group = covey_state::GroupId::new(4);
-    let read = home
+    let read = data_dir
         .statedb(&encryption)
         .map(|state| crate::storage::sample::contents(&state.group(group).read()));
     let error = match read {
@@ -253,38 +253,38 @@ fn a_flipped_bit_in_a_table_is_named() {
 }
 
 #[test]
-fn a_file_that_is_cut_off_in_its_header_or_was_never_encrypted_is_refused_with_the_reason() {
+fn truncated_header_or_plaintext_file_is_rejected() {
     for (file, bytes, reason) in [
         ("raft/CURRENT", &b"MANIFEST-000005\n"[..], "within the header"),
         ("raft/CURRENT", &[b'x'; 100], "it is not encrypted"),
     ] {
-        let (home, encryption) = encrypted();
-        fs::write(home.path(file), bytes).unwrap();
-        let refused = home.raftdb(&encryption).err().unwrap();
-        assert!(refused.is_corruption(), "{refused}");
-        assert!(refused.to_string().contains(reason), "{refused}");
+        let (data_dir, encryption) = encrypted();
+        fs::write(data_dir.path(file), bytes).unwrap();
+        let error = data_dir.raftdb(&encryption).err().unwrap();
+        assert!(error.is_corruption(), "{error}");
+        assert!(error.to_string().contains(reason), "{error}");
     }
 }
 
 #[test]
-fn a_log_whose_header_a_power_loss_has_taken_counts_as_empty() {
-    let (home, encryption) = encrypted();
-    fs::write(home.path("raft/000999.log"), [0; 5_000]).unwrap();
+fn wal_that_lost_its_header_in_power_failure_is_treated_as_empty() {
+    let (data_dir, encryption) = encrypted();
+    fs::write(data_dir.path("raft/000999.log"), [0; 5_000]).unwrap();
     let mut torn = vec![0; 5_000];
     torn[4_096..].fill(7);
-    fs::write(home.path("state/db/000999.log"), &torn).unwrap();
-    home.assert_whole(&encryption);
+    fs::write(data_dir.path("state/db/000999.log"), &torn).unwrap();
+    data_dir.assert_intact(&encryption);
     // The Raft WAL is synced with its header, so there this is corruption.
-    fs::write(home.path("raft/009999.log"), &torn).unwrap();
-    assert!(home.raftdb(&encryption).err().unwrap().is_corruption());
+    fs::write(data_dir.path("raft/009999.log"), &torn).unwrap();
+    assert!(data_dir.raftdb(&encryption).err().unwrap().is_corruption());
 }
 
 #[test]
-fn equal_files_look_different() {
-    let folder = TempDir::new().unwrap();
-    let encryption = Encryption::with(Keyring::create(folder.path(), &key(1)).unwrap()).unwrap();
+fn identical_files_have_different_ciphertexts() {
+    let directory = TempDir::new().unwrap();
+    let encryption = Encryption::with(Keyring::create(directory.path(), &key(1)).unwrap()).unwrap();
     let written = ["a", "b"].map(|name| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         encryption
             .create(&path)
             .unwrap()
@@ -300,7 +300,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn any_part_reads_as_in_a_plain_file(
+    fn random_reads_match_plaintext(
         content in prop::collection::vec(any::<u8>(), 0..200_000),
         cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..5),
         reads in prop::collection::vec((any::<prop::sample::Index>(), 0_usize..70_000), 1..10),

@@ -49,7 +49,7 @@ fn newest(reader: &dyn StateReader) -> Result<Vec<Option<Row>>, Fault> {
 }
 
 /// Compares cached reads with the view's own reads, which bypass the cache.
-fn assert_true_to_the_database(view: &GroupView) {
+fn assert_matches_database(view: &GroupView) {
     let stored = newest(view).unwrap();
     if let Ok(hot) = newest(&view.hot()) {
         assert_eq!(hot, stored);
@@ -62,19 +62,19 @@ fn assert_true_to_the_database(view: &GroupView) {
 fn the_row_of_an_erased_entity_does_not_stay_in_memory() {
     let (_directory, state) = open();
     let (erased, other) = (state.group(GROUP), state.group(GroupId::new(2)));
-    let kept = newest(&other.read().session()).unwrap();
-    let of_other = state.memory().hot;
+    let cached = newest(&other.read().session()).unwrap();
+    let other_bytes = state.memory().hot;
     put(&erased, 0, 1);
     newest(&erased.read().session()).unwrap();
     apply(&erased, vec![Change::DeleteRange(key(0), key(1))], "applied");
-    assert!(state.memory().hot > of_other, "invalidated but not yet evicted");
-    erased.scour(1).unwrap();
-    assert_eq!(state.memory().hot, of_other);
-    assert_eq!(newest(&other.read().hot()).unwrap(), kept);
+    assert!(state.memory().hot > other_bytes, "invalidated but not yet evicted");
+    erased.compact(1).unwrap();
+    assert_eq!(state.memory().hot, other_bytes);
+    assert_eq!(newest(&other.read().hot()).unwrap(), cached);
 }
 
 #[test]
-fn what_a_session_has_read_is_hot_until_it_is_changed() {
+fn session_reads_are_cached_until_changed() {
     let (_directory, state) = open();
     let group = state.group(GROUP);
     put(&group, 0, 1);
@@ -92,26 +92,26 @@ fn what_a_session_has_read_is_hot_until_it_is_changed() {
 }
 
 #[test]
-fn a_snapshot_that_is_installed_outdates_hot_records() {
+fn snapshot_install_invalidates_hot_records() {
     let (directory, state) = open();
     let (group, files) = (state.group(GROUP), directory.path().join("snapshot"));
     put(&group, 0, 1);
     let manifest = group.export(&files).unwrap();
     put(&group, 0, 2);
-    assert_true_to_the_database(&group.read());
+    assert_matches_database(&group.read());
     group.install(&manifest, &files).unwrap();
     assert_eq!(newest(&group.read().session()).unwrap()[0], Some(row(1)));
 }
 
 #[test]
-fn readers_beside_a_writer_never_get_the_row_of_another_moment() {
+fn concurrent_readers_see_consistent_rows() {
     let (_directory, state) = open();
     let (group, is_written) = (state.group(GROUP), AtomicBool::new(false));
     std::thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {
                 while !is_written.load(Ordering::Relaxed) {
-                    assert_true_to_the_database(&state.snapshot().group(GROUP));
+                    assert_matches_database(&state.snapshot().group(GROUP));
                 }
             });
         }
@@ -121,7 +121,7 @@ fn readers_beside_a_writer_never_get_the_row_of_another_moment() {
             .for_each(|(entity, number)| put(&group, entity, number));
         is_written.store(true, Ordering::Relaxed);
     });
-    assert_true_to_the_database(&group.read());
+    assert_matches_database(&group.read());
 }
 
 #[derive(Debug, Clone)]
@@ -149,7 +149,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
-    fn old_and_new_views_in_any_order_read_what_the_database_has(steps in prop::collection::vec(step(), 200)) {
+    fn interleaved_views_match_database(steps in prop::collection::vec(step(), 200)) {
         let (_directory, state) = open();
         let mut views = vec![state.group(GROUP).read()];
         for (number, step) in (0..).zip(steps) {
@@ -160,7 +160,7 @@ proptest! {
                 Step::DeleteFrom(entity) => apply(&group, vec![Change::DeleteRange(key(entity), key(ENTITIES))], "applied"),
                 Step::Erase => group.clear().unwrap(),
                 Step::TakeView => views.push(group.read()),
-                Step::Read(which) => assert_true_to_the_database(which.get(&views[views.len().saturating_sub(3)..])),
+                Step::Read(which) => assert_matches_database(which.get(&views[views.len().saturating_sub(3)..])),
             }
         }
     }

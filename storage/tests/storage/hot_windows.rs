@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use covey_state::catalog::{Column, FeatureView, InstalledView, JoinKey, Phase};
 use covey_state::entity::EntityKey;
 use covey_state::erasure::Erasure;
-use covey_state::read::{AsOf, Moment, WindowPlan, Windows, aggregates};
+use covey_state::read::{AsOf, ReadTime, WindowPlan, Windows, aggregates};
 use covey_state::row::IncomingRow;
 use covey_state::slot::Span;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, Hop, MINUTE};
@@ -101,11 +101,11 @@ impl Replica {
     }
 
     /// Pushes a payment with its event time, created time and amount. `None` deletes it.
-    fn tell(&mut self, payment: i64, (happened, known): (i64, i64), amount: Option<i64>) {
+    fn push(&mut self, payment: i64, (event_offset, created_offset): (i64, i64), amount: Option<i64>) {
         let row = IncomingRow {
             key: vec![Value::Int64(1)],
-            event_time: at(happened),
-            created_time: at(known),
+            event_time: at(event_offset),
+            created_time: at(created_offset),
             values: vec![Value::Int64(payment), Value::Int64(amount.unwrap_or(0))],
         };
         self.apply(Command::PushRows {
@@ -128,7 +128,7 @@ impl Replica {
 /// Reads windows at a point in time, asserting that cached and uncached results match.
 fn read(view: &GroupView, wanted: &[usize], after: i64) -> Vec<Value> {
     let as_of = AsOf {
-        moment: Moment::Before(at(after)),
+        read_time: ReadTime::Before(at(after)),
         through: None,
     };
     let through = |reader: &dyn StateReader| {
@@ -140,24 +140,24 @@ fn read(view: &GroupView, wanted: &[usize], after: i64) -> Vec<Value> {
 }
 
 #[test]
-fn a_row_that_comes_on_time_leaves_the_sums_and_a_late_one_removes_them() {
+fn only_late_rows_invalidate_sums() {
     let mut replica = Replica::new();
     let sums = |replica: &Replica| read(&replica.group.read(), &[0, 1], MINUTE);
-    replica.tell(1, (-DAY, -HOUR), Some(1));
+    replica.push(1, (-DAY, -HOUR), Some(1));
     assert!(!replica.has_sums());
     assert_eq!(sums(&replica), [0.0, 1.0].map(Value::Float64));
-    replica.tell(2, (0, 1), Some(10));
+    replica.push(2, (0, 1), Some(10));
     assert!(replica.has_sums());
     assert_eq!(sums(&replica), [10.0, 11.0].map(Value::Float64));
-    replica.tell(3, (-1, 1), Some(100));
+    replica.push(3, (-1, 1), Some(100));
     assert!(!replica.has_sums());
     assert_eq!(sums(&replica), [110.0, 111.0].map(Value::Float64));
 }
 
 #[test]
-fn sums_go_with_a_tile_that_they_count() {
+fn deleting_a_tile_invalidates_sums() {
     let mut replica = Replica::new();
-    replica.tell(1, (-1, 0), Some(1));
+    replica.push(1, (-1, 0), Some(1));
     read(&replica.group.read(), &[0], MINUTE);
     assert!(replica.has_sums());
     let tile = Key::Tile(EntityKey::integer(1), VIEW, Hop::FiveMinutes, at(-5 * MINUTE));
@@ -168,7 +168,7 @@ fn sums_go_with_a_tile_that_they_count() {
 #[test]
 fn an_erased_entity_leaves_no_sums() {
     let mut replica = Replica::new();
-    replica.tell(1, (-DAY, -HOUR), Some(1));
+    replica.push(1, (-DAY, -HOUR), Some(1));
     assert_eq!(read(&replica.group.read(), &[1], MINUTE), [Value::Float64(1.0)]);
     assert!(replica.has_sums());
     replica.apply(Command::Erase(Erasure::Rows {
@@ -180,35 +180,35 @@ fn an_erased_entity_leaves_no_sums() {
 }
 
 #[test]
-fn a_replay_of_the_past_leaves_the_sums_of_the_present() {
+fn historical_read_keeps_current_sums() {
     let mut replica = Replica::new();
-    replica.tell(1, (-2 * DAY, -2 * DAY), Some(1));
+    replica.push(1, (-2 * DAY, -2 * DAY), Some(1));
     let (view, payments, card) = (replica.group.read(), payments(), EntityKey::integer(1));
     read(&view, &[1], MINUTE);
     let session = view.session();
     let present = session.window_sums((&card, VIEW)).unwrap().unwrap();
     let plan = WindowPlan::new(&session, &payments, &[1], &[]).unwrap();
-    let mut windows = Windows::new(&session, &card, &plan, None).unshared();
-    let past = windows.at(&plan.cover(Moment::Before(at(-DAY)))).unwrap();
+    let mut windows = Windows::new(&session, &card, &plan, None).without_shared_cache();
+    let past = windows.at(&plan.cover(ReadTime::Before(at(-DAY)))).unwrap();
     assert_eq!(past, [Value::Float64(1.0)]);
     assert_eq!(session.window_sums((&card, VIEW)).unwrap(), Some(present));
 }
 
 #[derive(Debug, Clone)]
 enum Step {
-    Tell(i64, (i64, i64), Option<i64>),
+    Push(i64, (i64, i64), Option<i64>),
     TakeView,
     Read(prop::sample::Index, Vec<usize>, i64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let happened = prop::sample::select(vec![-3 * DAY, -2 * HOUR, -20 * MINUTE, -1, 0, 5, MINUTE]);
+    let event_offset = prop::sample::select(vec![-3 * DAY, -2 * HOUR, -20 * MINUTE, -1, 0, 5, MINUTE]);
     let times =
-        (happened, 1..3 * MINUTE).prop_map(|(happened, late)| (happened, happened.max(-MINUTE) + late));
+        (event_offset, 1..3 * MINUTE).prop_map(|(event_offset, late)| (event_offset, event_offset.max(-MINUTE) + late));
     let wanted = prop::sample::subsequence(vec![0, 1], 1..=2);
     let after = prop_oneof![1 => Just(0), 6 => 0..5 * MINUTE, 1 => 5 * MINUTE..6 * MINUTE];
     prop_oneof![
-        2 => (0i64..8, times, prop::option::weighted(0.8, 1i64..1_000)).prop_map(|(payment, times, amount)| Step::Tell(payment, times, amount)),
+        2 => (0i64..8, times, prop::option::weighted(0.8, 1i64..1_000)).prop_map(|(payment, times, amount)| Step::Push(payment, times, amount)),
         3 => Just(Step::TakeView),
         9 => (any::<prop::sample::Index>(), wanted, after).prop_map(|(which, wanted, after)| Step::Read(which, wanted, after)),
     ]
@@ -218,12 +218,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn old_and_new_views_read_what_the_database_has_between_late_rows_and_corrections(steps in prop::collection::vec(step(), 300)) {
+    fn views_match_database_with_late_rows_and_updates(steps in prop::collection::vec(step(), 300)) {
         let mut replica = Replica::new();
         let mut views = vec![replica.group.read()];
         for step in steps {
             match step {
-                Step::Tell(payment, times, amount) => replica.tell(payment, times, amount),
+                Step::Push(payment, times, amount) => replica.push(payment, times, amount),
                 Step::TakeView => views.push(replica.group.read()),
                 Step::Read(which, wanted, after) => drop(read(which.get(&views[views.len().saturating_sub(3)..]), &wanted, after)),
             }

@@ -44,7 +44,7 @@ fn tile(number: i64) -> Tile {
 }
 
 /// Reads an entity's history and a summary of its tiles.
-fn seen(
+fn read_entity(
     group: &dyn StateReader,
     entity: &EntityKey,
     columns: Columns<'_>,
@@ -71,7 +71,7 @@ fn seen(
 }
 
 #[test]
-fn what_is_read_where_it_lies_is_what_the_records_hold() {
+fn in_place_reads_match_records() {
     let directory = tempfile::tempdir().unwrap();
     let state = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
     let group = state.group(GroupId::new(1));
@@ -101,10 +101,10 @@ fn what_is_read_where_it_lies_is_what_the_records_hold() {
     let records = Records(&session);
     let entity = EntityKey::integer(7);
     assert_eq!(
-        seen(&session, &entity, Columns::All),
-        seen(&records, &entity, Columns::All)
+        read_entity(&session, &entity, Columns::All),
+        read_entity(&records, &entity, Columns::All)
     );
-    let (rows, starts, _) = seen(&session, &entity, Columns::Only(&[2, 9]));
+    let (rows, starts, _) = read_entity(&session, &entity, Columns::Only(&[2, 9]));
     assert_eq!((rows.len(), starts.len()), (9, 8));
     assert_eq!(
         rows[0].values,
@@ -116,12 +116,12 @@ fn what_is_read_where_it_lies_is_what_the_records_hold() {
         .map(|number| EntityKey::integer(number * 7 % 100))
         .collect();
     let keys: Vec<&EntityKey> = keys.iter().collect();
-    let mut found = Vec::new();
-    let read = session.newest_rows((&keys, VIEW), Columns::Only(&[0]), &mut |place, row| {
-        found.push((place, row.map(|row| row.values[0].clone())));
+    let mut actual = Vec::new();
+    let read = session.newest_rows((&keys, VIEW), Columns::Only(&[0]), &mut |index, row| {
+        actual.push((index, row.map(|row| row.values[0].clone())));
         Ok(())
     });
     read.unwrap();
-    let expected = (0..100).map(|place| (place, (place * 7 % 100 != 41).then_some(Value::Int64(9))));
-    assert_eq!(found, expected.collect::<Vec<_>>());
+    let expected = (0..100).map(|index| (index, (index * 7 % 100 != 41).then_some(Value::Int64(9))));
+    assert_eq!(actual, expected.collect::<Vec<_>>());
 }

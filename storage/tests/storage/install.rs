@@ -23,13 +23,13 @@ fn open(directory: &TempDir) -> StateDb {
 }
 
 #[test]
-fn a_group_arrives_key_by_key_and_replaces_what_was_there() {
-    let (here, there, files) = (
+fn install_replaces_existing_data() {
+    let (source_dir, target_dir, files) = (
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
     );
-    let source = open(&here);
+    let source = open(&source_dir);
     apply(&source.group(ID), puts(1, 300), "at 300");
     apply(&source.group(GroupId::new(6)), puts(9, 3), "not exported");
     let manifest = source.group(ID).export(files.path()).unwrap();
@@ -37,7 +37,7 @@ fn a_group_arrives_key_by_key_and_replaces_what_was_there() {
     assert!(manifest.files.len() > 3, "{} files", manifest.files.len());
     assert_eq!(manifest.files.iter().map(|file| file.keys).sum::<u64>(), 901);
 
-    let target = open(&there);
+    let target = open(&target_dir);
     for neighbour in [4, 6] {
         apply(
             &target.group(GroupId::new(neighbour)),
@@ -51,16 +51,16 @@ fn a_group_arrives_key_by_key_and_replaces_what_was_there() {
     target.group(ID).install(&manifest, files.path()).unwrap();
 
     let mut expected = contents(&source.group(ID).read()).unwrap();
-    let arrived = contents(&target.group(ID).read()).unwrap();
+    let installed = contents(&target.group(ID).read()).unwrap();
     for change in puts(2, 3) {
         if let covey_state::Change::Put(key, _) = change {
             expected.remove(&key);
         }
     }
-    let mut unchanged = arrived.clone();
+    let mut unchanged = installed.clone();
     unchanged.retain(|key, _| expected.contains_key(key));
     assert_eq!(unchanged, expected);
-    assert_eq!(arrived.len(), 901);
+    assert_eq!(installed.len(), 901);
     assert_eq!(target.group(ID).applied().unwrap().unwrap(), "at 300");
     assert_eq!(
         contents(&old).unwrap().len(),
@@ -69,8 +69,8 @@ fn a_group_arrives_key_by_key_and_replaces_what_was_there() {
     );
 
     drop((old, target));
-    let target = open(&there);
-    assert_eq!(contents(&target.group(ID).read()).unwrap(), arrived);
+    let target = open(&target_dir);
+    assert_eq!(contents(&target.group(ID).read()).unwrap(), installed);
     assert_eq!(
         [4, 6].map(|id| contents(&target.group(GroupId::new(id)).read()).unwrap()),
         neighbours
@@ -78,37 +78,37 @@ fn a_group_arrives_key_by_key_and_replaces_what_was_there() {
 }
 
 #[test]
-fn an_install_that_outlives_the_erasure_of_its_group_brings_nothing_back() {
-    let (here, there, files) = (
+fn install_through_stale_handle_does_not_restore_erased_group() {
+    let (source_dir, target_dir, files) = (
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
     );
-    let source = open(&here).group(ID);
+    let source = open(&source_dir).group(ID);
     apply(&source, puts(1, 20), "source");
     let manifest = source.export(files.path()).unwrap();
-    let db = open(&there);
-    let late = db.group(ID);
+    let db = open(&target_dir);
+    let stale = db.group(ID);
     db.group(ID).clear().unwrap();
-    let refused = late.install(&manifest, files.path());
-    assert!(matches!(refused, Err(Error::Erased { .. })), "{refused:?}");
+    let result = stale.install(&manifest, files.path());
+    assert!(matches!(result, Err(Error::Erased { .. })), "{result:?}");
     assert!(contents(&db.group(ID).read()).unwrap().is_empty());
-    drop((late, db));
-    let db = open(&there);
+    drop((stale, db));
+    let db = open(&target_dir);
     assert_eq!(db.groups().unwrap(), []);
-    assert_eq!(fs::read_dir(there.path().join("installing")).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(target_dir.path().join("installing")).unwrap().count(), 0);
 }
 
 #[test]
-fn a_group_without_anything_exports_and_installs_too() {
-    let (here, there, files) = (
+fn empty_group_exports_and_installs() {
+    let (source_dir, target_dir, files) = (
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
     );
-    let manifest = open(&here).group(ID).export(files.path()).unwrap();
+    let manifest = open(&source_dir).group(ID).export(files.path()).unwrap();
     assert_eq!((manifest.applied.clone(), manifest.bytes()), (None, 0));
-    let target = open(&there).group(ID);
+    let target = open(&target_dir).group(ID);
     apply(&target, puts(1, 2), "old");
     target.install(&manifest, files.path()).unwrap();
     assert!(contents(&target.read()).unwrap().is_empty());
@@ -116,9 +116,9 @@ fn a_group_without_anything_exports_and_installs_too() {
 }
 
 #[test]
-fn a_group_goes_on_after_an_install_and_takes_further_ones() {
-    let (here, there) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (source, target) = (open(&here).group(ID), open(&there).group(ID));
+fn group_accepts_writes_and_installs_after_install() {
+    let (source_dir, target_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (source, target) = (open(&source_dir).group(ID), open(&target_dir).group(ID));
     for round in 0..3 {
         let files = TempDir::new().unwrap();
         apply(&source, puts(round, 20), "source");
@@ -134,14 +134,14 @@ fn a_group_goes_on_after_an_install_and_takes_further_ones() {
 }
 
 #[test]
-fn a_snapshot_of_another_group_or_with_damage_changes_nothing() {
-    let (here, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let db = open(&here);
+fn corrupt_or_mismatched_snapshot_changes_nothing() {
+    let (source_dir, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let db = open(&source_dir);
     apply(&db.group(ID), puts(1, 100), "applied");
     let manifest = db.group(ID).export(files.path()).unwrap();
     let before = contents(&db.group(ID).read()).unwrap();
-    let refusal = db.group(GroupId::new(6)).install(&manifest, files.path());
-    assert!(matches!(refusal, Err(Error::WrongGroup { .. })), "{refusal:?}");
+    let error = db.group(GroupId::new(6)).install(&manifest, files.path());
+    assert!(matches!(error, Err(Error::WrongGroup { .. })), "{error:?}");
 
     let name = &manifest.files.last().unwrap().name;
     let path = files.path().join(name);
@@ -149,27 +149,27 @@ fn a_snapshot_of_another_group_or_with_damage_changes_nothing() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 4;
     fs::write(&path, bytes).unwrap();
-    let refusal = db.group(ID).install(&manifest, files.path()).unwrap_err();
-    assert!(refusal.is_corruption(), "{refusal}");
-    assert!(refusal.to_string().contains(name), "{refusal}");
+    let error = db.group(ID).install(&manifest, files.path()).unwrap_err();
+    assert!(error.is_corruption(), "{error}");
+    assert!(error.to_string().contains(name), "{error}");
 
     fs::remove_file(&path).unwrap();
-    let refusal = db.group(ID).install(&manifest, files.path());
-    assert!(matches!(refusal, Err(Error::File { .. })), "{refusal:?}");
+    let error = db.group(ID).install(&manifest, files.path());
+    assert!(matches!(error, Err(Error::File { .. })), "{error:?}");
     assert_eq!(contents(&db.group(ID).read()).unwrap(), before);
     drop(db);
-    assert_eq!(contents(&open(&here).group(ID).read()).unwrap(), before);
+    assert_eq!(contents(&open(&source_dir).group(ID).read()).unwrap(), before);
 }
 
 #[test]
-fn the_files_of_a_snapshot_are_written_once_and_become_part_of_the_database_as_they_are() {
+fn snapshot_files_are_ingested_without_copying() {
     use std::os::unix::fs::MetadataExt as _;
-    let (here, there, files) = (
+    let (source_dir, target_dir, files) = (
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
     );
-    let source = open(&here).group(ID);
+    let source = open(&source_dir).group(ID);
     apply(&source, puts(1, 300), "source");
     let manifest = source.export(files.path()).unwrap();
     let inode = |path: &std::path::Path| fs::metadata(path).unwrap().ino();
@@ -178,28 +178,28 @@ fn the_files_of_a_snapshot_are_written_once_and_become_part_of_the_database_as_t
         .iter()
         .map(|file| inode(&files.path().join(&file.name)))
         .collect();
-    let db = open(&there);
+    let db = open(&target_dir);
     db.group(ID).install(&manifest, files.path()).unwrap();
-    let tables = fs::read_dir(there.path().join("db")).unwrap();
-    let held = tables.map(|entry| inode(&entry.unwrap().path()));
-    assert_eq!(held.filter(|held| sent.contains(held)).count(), sent.len());
+    let tables = fs::read_dir(target_dir.path().join("db")).unwrap();
+    let inodes = tables.map(|entry| inode(&entry.unwrap().path()));
+    assert_eq!(inodes.filter(|inodes| sent.contains(inodes)).count(), sent.len());
     // The receiver may delete the files after the install.
     drop(files);
     drop(db);
     assert_eq!(
-        contents(&open(&there).group(ID).read()).unwrap(),
+        contents(&open(&target_dir).group(ID).read()).unwrap(),
         contents(&source.read()).unwrap()
     );
 }
 
 #[test]
-fn a_large_group_replaces_a_large_one_while_somebody_still_reads_the_old_one() {
-    let (here, there, files) = (
+fn large_install_succeeds_while_old_view_is_open() {
+    let (source_dir, target_dir, files) = (
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
         TempDir::new().unwrap(),
     );
-    let (source, target) = (open(&here).group(ID), open(&there).group(ID));
+    let (source, target) = (open(&source_dir).group(ID), open(&target_dir).group(ID));
     apply(&source, puts(1, 2_000), "source");
     apply(&target, puts(7, 2_500), "old");
     let old = target.read();

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use covey_state::due::Due;
+use covey_state::expiry::Expiry;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::registry::VersionId;
 use covey_state::row::RowVersion;
@@ -50,20 +50,20 @@ fn request() -> impl Strategy<Value = RequestId> {
     ]
 }
 
-fn due() -> impl Strategy<Value = Due> {
+fn due() -> impl Strategy<Value = Expiry> {
     prop_oneof![
-        time().prop_map(Due::Answers),
-        Just(Due::EarlyAnswers),
-        text().prop_map(Due::Producer),
-        (view(), number()).prop_map(|(view, index)| Due::DeadLetters(view, index)),
-        text().prop_map(Due::Job),
-        (text(), number()).prop_map(|(name, number)| Due::PipelineRun(name, number)),
-        (text(), time(), number()).prop_map(|(name, day, index)| Due::Served(name, day, index)),
-        (text(), time()).prop_map(|(name, span)| Due::EarlyLabels(name, span)),
-        time().prop_map(Due::AuditCounts),
-        number().prop_map(Due::Audit),
-        text().prop_map(Due::Token),
-        text().prop_map(Due::StoredRows),
+        time().prop_map(Expiry::Answers),
+        Just(Expiry::EarlyAnswers),
+        text().prop_map(Expiry::Producer),
+        (view(), number()).prop_map(|(view, index)| Expiry::DeadLetters(view, index)),
+        text().prop_map(Expiry::Job),
+        (text(), number()).prop_map(|(name, number)| Expiry::PipelineRun(name, number)),
+        (text(), time(), number()).prop_map(|(name, day, index)| Expiry::Served(name, day, index)),
+        (text(), time()).prop_map(|(name, span)| Expiry::EarlyLabels(name, span)),
+        time().prop_map(Expiry::AuditCounts),
+        number().prop_map(Expiry::Audit),
+        text().prop_map(Expiry::Token),
+        text().prop_map(Expiry::StoredRows),
     ]
 }
 
@@ -192,24 +192,24 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4096))]
 
     #[test]
-    fn a_key_comes_back(key in any_key()) {
+    fn key_round_trips(key in any_key()) {
         prop_assert_eq!(decode(&encode(Vec::new(), &key)), Ok(key));
     }
 
     #[test]
-    fn bytes_sort_as_keys_do((one, two) in two_keys()) {
+    fn encoding_preserves_order((one, two) in two_keys()) {
         let (a, b) = (encode(Vec::new(), &one), encode(Vec::new(), &two));
         prop_assert_eq!(a.cmp(&b), one.cmp(&two));
     }
 
     #[test]
-    fn no_key_is_the_beginning_of_another((one, two) in two_keys()) {
+    fn encoding_is_prefix_free((one, two) in two_keys()) {
         prop_assume!(one != two);
         prop_assert!(!encode(Vec::new(), &two).starts_with(&encode(Vec::new(), &one)));
     }
 
     #[test]
-    fn all_history_of_an_entity_shares_a_prefix_that_nothing_else_has(
+    fn entity_history_has_a_unique_prefix(
         (one, two) in (entity(), entity()),
         view in view(),
         versions in (row_version(), row_version()),
@@ -230,7 +230,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_keys_are_refused_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn corrupt_keys_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         if let Ok(key) = decode(&bytes) {
             prop_assert_eq!(encode(Vec::new(), &key), bytes);
         }

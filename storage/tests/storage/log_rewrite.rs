@@ -8,7 +8,7 @@ use covey_state::GroupId;
 use covey_storage::{LogEntry, RaftDb, RaftDbConfig};
 use tempfile::TempDir;
 
-use crate::storage::corruption::{files_ending, flip_where};
+use crate::storage::corruption::{files_with_suffix, flip_where};
 use crate::storage::sample::{durably, noise};
 
 const ID: GroupId = GroupId::new(2);
@@ -17,8 +17,8 @@ const NEIGHBOUR: GroupId = GroupId::new(3);
 const LARGE: usize = 20_000;
 
 /// Logs of two groups in tables, one of them corrupt. Small memtables, so that tables are soon compacted.
-fn damaged_log(home: &TempDir) -> (PathBuf, RaftDbConfig) {
-    let path = home.path().join("raft");
+fn corrupt_log(directory: &TempDir) -> (PathBuf, RaftDbConfig) {
+    let path = directory.path().join("raft");
     let config = RaftDbConfig {
         memtable_bytes: 64 << 10,
         ..RaftDbConfig::default()
@@ -36,23 +36,23 @@ fn damaged_log(home: &TempDir) -> (PathBuf, RaftDbConfig) {
     }
     // Opening flushes the WAL to a table.
     drop(RaftDb::open(&path, config.clone()).unwrap());
-    flip_where(&files_ending(&path, ".sst"), &noise(ID, 2, LARGE)[100..140]);
+    flip_where(&files_with_suffix(&path, ".sst"), &noise(ID, 2, LARGE)[100..140]);
     (path, config)
 }
 
 /// Whether any file still contains part of the corrupt entry.
-fn has_damage(path: &Path) -> bool {
+fn has_corrupt_entry(path: &Path) -> bool {
     let needle = noise(ID, 2, LARGE)[200..240].to_vec();
-    files_ending(path, ".sst").iter().any(|table| {
+    files_with_suffix(path, ".sst").iter().any(|table| {
         let bytes = fs::read(table).unwrap();
         bytes.windows(needle.len()).any(|window| *window == needle[..])
     })
 }
 
 #[test]
-fn a_damaged_block_that_a_compaction_meets_stops_the_log_and_the_next_start_writes_it_anew() {
-    let home = TempDir::new().unwrap();
-    let (path, config) = damaged_log(&home);
+fn corrupt_block_in_compaction_stops_log_and_restart_rewrites_it() {
+    let directory = TempDir::new().unwrap();
+    let (path, config) = corrupt_log(&directory);
     let mut written = 5;
     {
         let db = RaftDb::open(&path, config.clone()).unwrap();
@@ -72,35 +72,35 @@ fn a_damaged_block_that_a_compaction_meets_stops_the_log_and_the_next_start_writ
         assert!(failure.unwrap().is_corruption());
         assert!(db.failure().unwrap().is_corruption());
     }
-    assert!(has_damage(&path));
+    assert!(has_corrupt_entry(&path));
     let db = RaftDb::open(&path, config).unwrap();
-    assert!(!has_damage(&path), "no file contains the corrupt block");
+    assert!(!has_corrupt_entry(&path), "no file contains the corrupt block");
     assert!(db.failure().is_none());
     assert_eq!(db.groups().unwrap(), [NEIGHBOUR]);
-    let kept = db.group(NEIGHBOUR);
-    assert_eq!(kept.vote().unwrap().as_deref(), Some(&b"vote"[..]));
-    let entries = kept.read(0..u64::MAX, usize::MAX).unwrap();
+    let log = db.group(NEIGHBOUR);
+    assert_eq!(log.vote().unwrap().as_deref(), Some(&b"vote"[..]));
+    let entries = log.read(0..u64::MAX, usize::MAX).unwrap();
     assert!(entries.len() as u64 >= written, "{} of {written}", entries.len());
     for entry in entries {
         assert_eq!(entry.bytes, noise(NEIGHBOUR, entry.index, LARGE));
     }
     assert!(
-        !home.path().join("raft.rewrite").exists(),
+        !directory.path().join("raft.rewrite").exists(),
         "it is not rewritten again"
     );
 }
 
 #[test]
-fn a_log_that_is_damaged_when_the_database_is_rewritten_does_not_pass_for_one_that_never_voted() {
-    let home = TempDir::new().unwrap();
-    let (path, config) = damaged_log(&home);
+fn rewritten_corrupt_log_is_not_mistaken_for_one_that_never_voted() {
+    let directory = TempDir::new().unwrap();
+    let (path, config) = corrupt_log(&directory);
     RaftDb::open(&path, config.clone())
         .unwrap()
         .rewrite_at_next_start()
         .unwrap();
     for _ in 0..2 {
         let db = RaftDb::open(&path, config.clone()).unwrap();
-        assert!(!has_damage(&path));
+        assert!(!has_corrupt_entry(&path));
         assert_eq!(db.groups().unwrap(), [ID, NEIGHBOUR]);
         let error = db.group(ID).vote().unwrap_err();
         assert!(error.is_corruption(), "{error}");

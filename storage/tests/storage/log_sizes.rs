@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::storage::sample::{durably, noise};
 
 #[test]
-fn a_log_tells_where_to_cut_it_before_and_after_it_was_closed() {
+fn purge_index_is_available_before_and_after_reopen() {
     const MEBIBYTE: u64 = 1 << 20;
     let directory = TempDir::new().unwrap();
     let id = GroupId::new(1);
@@ -30,8 +30,8 @@ fn a_log_tells_where_to_cut_it_before_and_after_it_was_closed() {
             "{}",
             log.bytes()
         );
-        assert_eq!(log.cut(u64::MAX), None);
-        let through = log.cut(10 * MEBIBYTE).unwrap();
+        assert_eq!(log.purge_index(u64::MAX), None);
+        let through = log.purge_index(10 * MEBIBYTE).unwrap();
         // A recovered log has coarser segments.
         assert!((13..=17).contains(&through), "{through}");
         assert_eq!(db.sizes(), [(id, log.bytes())]);

@@ -83,7 +83,7 @@ fn block_committer(db: &RaftDb) -> mpsc::Sender<()> {
 }
 
 #[test]
-fn what_waits_of_many_groups_shares_one_fsync() {
+fn queued_jobs_of_many_groups_share_one_fsync() {
     let directory = TempDir::new().unwrap();
     let db = open(&directory);
     let release = block_committer(&db);
@@ -108,7 +108,7 @@ fn what_waits_of_many_groups_shares_one_fsync() {
 }
 
 #[test]
-fn callbacks_come_in_the_order_of_submission() {
+fn callbacks_run_in_submission_order() {
     let directory = TempDir::new().unwrap();
     let db = open(&directory);
     let (sender, order) = mpsc::channel();
@@ -122,7 +122,7 @@ fn callbacks_come_in_the_order_of_submission() {
 }
 
 #[test]
-fn a_full_queue_refuses_and_changes_nothing() {
+fn full_queue_rejects_without_side_effects() {
     let directory = TempDir::new().unwrap();
     let config = RaftDbConfig {
         queue_bytes_max: 1000,
@@ -134,19 +134,19 @@ fn a_full_queue_refuses_and_changes_nothing() {
     let (first, outcome) = done();
     log.append(log_entries(log.id(), 0..5), first).unwrap();
     let bounds = log.bounds().unwrap();
-    let refusal = log.append(log_entries(log.id(), 5..10), done().0);
+    let result = log.append(log_entries(log.id(), 5..10), done().0);
     assert!(
         matches!(
-            refusal,
+            result,
             Err(Error::Busy {
                 queued_bytes: 585,
                 limit_bytes: 1000
             })
         ),
-        "{refusal:?}"
+        "{result:?}"
     );
     assert_eq!(log.bounds().unwrap(), bounds);
-    assert_eq!(db.metrics().refused.get(), 1);
+    assert_eq!(db.metrics().rejected.get(), 1);
     release.send(()).unwrap();
     outcome.recv().unwrap().unwrap();
     append(&log, 5..10);
@@ -154,35 +154,35 @@ fn a_full_queue_refuses_and_changes_nothing() {
 }
 
 #[test]
-fn a_gap_is_refused() {
+fn gap_is_rejected() {
     let directory = TempDir::new().unwrap();
     let log = open(&directory).group(group(1));
     append(&log, 0..3);
-    let refusal = log.append(log_entries(log.id(), 4..6), done().0);
+    let result = log.append(log_entries(log.id(), 4..6), done().0);
     assert!(
         matches!(
-            refusal,
+            result,
             Err(Error::Gap {
                 expected: 3,
                 found: 4,
                 ..
             })
         ),
-        "{refusal:?}"
+        "{result:?}"
     );
-    let mut holed = log_entries(log.id(), 3..4);
-    holed.extend(log_entries(log.id(), 5..6));
-    let refusal = log.append(holed, done().0);
+    let mut with_gap = log_entries(log.id(), 3..4);
+    with_gap.extend(log_entries(log.id(), 5..6));
+    let result = log.append(with_gap, done().0);
     assert!(
         matches!(
-            refusal,
+            result,
             Err(Error::Gap {
                 expected: 4,
                 found: 5,
                 ..
             })
         ),
-        "{refusal:?}"
+        "{result:?}"
     );
     assert_eq!(read_all(&log), log_entries(log.id(), 0..3));
 }
@@ -233,7 +233,7 @@ fn many_groups_share_the_memory_for_recent_entries() {
 }
 
 #[test]
-fn truncation_drops_the_end_and_the_log_goes_on_from_there() {
+fn appends_continue_after_truncation() {
     for reopen in [false, true] {
         let directory = TempDir::new().unwrap();
         let id = group(1);
@@ -262,7 +262,7 @@ fn truncation_drops_the_end_and_the_log_goes_on_from_there() {
 }
 
 #[test]
-fn a_purge_beyond_the_end_moves_the_beginning() {
+fn purge_past_the_end_advances_first_index() {
     let directory = TempDir::new().unwrap();
     let id = group(1);
     let log = open(&directory).group(id);
@@ -286,7 +286,7 @@ fn a_purge_beyond_the_end_moves_the_beginning() {
 }
 
 #[test]
-fn groups_do_not_see_each_other() {
+fn groups_are_isolated() {
     let directory = TempDir::new().unwrap();
     let db = open(&directory);
     let ids = [group(0), group(1), group(255), group(256), group(u64::MAX)];
@@ -311,14 +311,14 @@ fn groups_do_not_see_each_other() {
 }
 
 #[test]
-fn a_dropped_group_may_be_written_anew() {
+fn dropped_group_can_be_recreated() {
     let directory = TempDir::new().unwrap();
     let db = open(&directory);
     let log = db.group(group(1));
     append(&log, 0..5);
     log.save_committed(Bytes::from_static(b"old")).unwrap();
-    let (gone, outcome) = done();
-    db.drop_group(log.id(), gone);
+    let (on_dropped, outcome) = done();
+    db.drop_group(log.id(), on_dropped);
     log.append(log_entries(log.id(), 2..4), done().0).unwrap();
     outcome.recv().unwrap().unwrap();
     drop((log, db));
@@ -328,7 +328,7 @@ fn a_dropped_group_may_be_written_anew() {
 }
 
 #[test]
-fn readers_never_see_a_hole_or_a_mixture_while_the_log_is_rewritten_and_purged() {
+fn reads_are_consistent_during_truncation_and_purge() {
     const ROUNDS: u64 = 60;
     let directory = TempDir::new().unwrap();
     // Nothing durable stays in memory, so that readers join entries on disk with entries that are not written yet.

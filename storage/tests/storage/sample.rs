@@ -7,10 +7,10 @@ use std::sync::mpsc;
 use bytes::Bytes;
 use covey_state::entity::EntityKey;
 use covey_state::{Change, Fault, GroupId, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
-use covey_storage::{Done, Error, GroupState, GroupView, LogEntry};
+use covey_storage::{WriteCallback, Error, GroupState, GroupView, LogEntry};
 
 /// A callback and a receiver for its result.
-pub(crate) fn done() -> (Done, mpsc::Receiver<Result<(), Error>>) {
+pub(crate) fn done() -> (WriteCallback, mpsc::Receiver<Result<(), Error>>) {
     let (sender, receiver) = mpsc::channel();
     (
         Box::new(move |outcome| sender.send(outcome).unwrap_or_default()),
@@ -19,7 +19,7 @@ pub(crate) fn done() -> (Done, mpsc::Receiver<Result<(), Error>>) {
 }
 
 /// Submits a log job and waits until it is durable.
-pub(crate) fn durably(submit: impl FnOnce(Done) -> Result<(), Error>) -> Result<(), Error> {
+pub(crate) fn durably(submit: impl FnOnce(WriteCallback) -> Result<(), Error>) -> Result<(), Error> {
     let (done, outcome) = done();
     submit(done)?;
     outcome.recv().expect("the committer completes every accepted job")
@@ -96,7 +96,7 @@ pub(crate) fn apply(group: &GroupState, changes: Vec<Change>, applied: &'static 
 
 /// All records in a view, across tables.
 pub(crate) fn contents(view: &GroupView) -> Result<BTreeMap<Key, Record>, Fault> {
-    let nobody = || EntityKey(Vec::new());
+    let empty_key = || EntityKey(Vec::new());
     let newest = covey_state::row::RowVersion {
         event_time: Timestamp::MAX,
         created_time: Timestamp::MAX,
@@ -105,23 +105,23 @@ pub(crate) fn contents(view: &GroupView) -> Result<BTreeMap<Key, Record>, Fault>
     };
     let starts = [
         Key::Clock,
-        Key::Latest(nobody(), ViewId::new(0)),
-        Key::History(nobody(), ViewId::new(0), std::cmp::Reverse(newest)),
+        Key::Latest(empty_key(), ViewId::new(0)),
+        Key::History(empty_key(), ViewId::new(0), std::cmp::Reverse(newest)),
         Key::Tile(
-            nobody(),
+            empty_key(),
             ViewId::new(0),
             covey_state::window::Hop::FiveMinutes,
             Timestamp::MIN,
         ),
     ];
-    let mut found = BTreeMap::new();
+    let mut records = BTreeMap::new();
     for start in starts {
         view.scan(&start, &mut |key, record| {
-            found.insert(key, record);
+            records.insert(key, record);
             ControlFlow::Continue(())
         })?;
     }
-    Ok(found)
+    Ok(records)
 }
 
 /// The storage error behind a fault.

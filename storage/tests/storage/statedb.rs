@@ -41,7 +41,7 @@ fn changes_and_the_applied_marker_survive_closing_together() {
 }
 
 #[test]
-fn a_batch_reads_its_own_changes_and_nobody_else_does() {
+fn staged_changes_are_visible_only_to_their_batch() {
     let directory = TempDir::new().unwrap();
     let db = open(&directory);
     let group = db.group(GroupId::new(1));
@@ -81,7 +81,7 @@ fn a_dropped_batch_leaves_nothing() {
 }
 
 #[test]
-fn a_snapshot_shows_one_moment_of_all_groups() {
+fn snapshot_is_consistent_across_groups() {
     fn shareable<T: Send + Sync + Clone + 'static>() {}
     shareable::<GroupView>();
     shareable::<StateSnapshot>();
@@ -96,14 +96,14 @@ fn a_snapshot_shows_one_moment_of_all_groups() {
     two.clear().unwrap();
     // The snapshot keeps the database open.
     drop(db);
-    let seen = std::thread::spawn(move || {
+    let entries = std::thread::spawn(move || {
         let applied = (
             snapshot.applied(GroupId::new(1)).unwrap(),
             snapshot.applied(GroupId::new(2)).unwrap(),
         );
         (applied, contents(&snapshot.group(GroupId::new(1))).unwrap())
     });
-    let (applied, seen) = seen.join().unwrap();
+    let (applied, entries) = entries.join().unwrap();
     assert_eq!(applied, (Some(Bytes::from_static(b"one")), None));
     let expected: BTreeMap<_, _> = puts(1, 2)
         .into_iter()
@@ -112,44 +112,44 @@ fn a_snapshot_shows_one_moment_of_all_groups() {
             Change::Delete(_) | Change::DeleteRange(..) => None,
         })
         .collect();
-    assert_eq!(seen, expected);
+    assert_eq!(entries, expected);
 }
 
 #[test]
-fn a_batch_that_was_begun_before_its_group_was_erased_is_not_written_after() {
+fn batch_started_before_erasure_is_rejected() {
     let directory = TempDir::new().unwrap();
     let group = open(&directory).group(GroupId::new(1));
     apply(&group, puts(1, 2), "first");
-    let mut late = group.batch();
-    late.stage(Change::Put(model(7), Record::Marker));
+    let mut stale = group.batch();
+    stale.stage(Change::Put(model(7), Record::Marker));
     group.clear().unwrap();
-    let refused = late.commit(Bytes::from_static(b"late"));
-    assert!(matches!(refused, Err(Error::Erased { .. })), "{refused:?}");
+    let result = stale.commit(Bytes::from_static(b"late"));
+    assert!(matches!(result, Err(Error::Erased { .. })), "{result:?}");
     assert_eq!(group.applied().unwrap(), None);
     assert!(contents(&group.read()).unwrap().is_empty());
 }
 
 #[test]
-fn whoever_has_a_groups_state_from_before_its_erasure_writes_nothing_into_its_next_life() {
+fn stale_handle_cannot_write_to_recreated_group() {
     let directory = TempDir::new().unwrap();
     let db = open(&directory);
     let worker = db.group(GroupId::new(1));
     apply(&worker, puts(1, 2), "first");
     db.group(GroupId::new(1)).clear().unwrap();
     // The worker continues with the next entries of the log, which is about to be erased too.
-    let mut late = worker.batch();
-    late.stage(Change::Put(model(7), Record::Marker));
-    let refused = late.commit(Bytes::from_static(b"late"));
-    assert!(matches!(refused, Err(Error::Erased { .. })), "{refused:?}");
-    let anew = db.group(GroupId::new(1));
-    assert_eq!(anew.applied().unwrap(), None);
-    assert!(contents(&anew.read()).unwrap().is_empty());
-    apply(&anew, puts(2, 2), "anew");
-    assert_eq!(anew.applied().unwrap().unwrap(), "anew");
+    let mut stale = worker.batch();
+    stale.stage(Change::Put(model(7), Record::Marker));
+    let result = stale.commit(Bytes::from_static(b"late"));
+    assert!(matches!(result, Err(Error::Erased { .. })), "{result:?}");
+    let recreated = db.group(GroupId::new(1));
+    assert_eq!(recreated.applied().unwrap(), None);
+    assert!(contents(&recreated.read()).unwrap().is_empty());
+    apply(&recreated, puts(2, 2), "anew");
+    assert_eq!(recreated.applied().unwrap().unwrap(), "anew");
 }
 
 #[test]
-fn groups_do_not_see_each_other_and_clear_alone() {
+fn groups_are_isolated_and_cleared_independently() {
     let directory = TempDir::new().unwrap();
     let db = open(&directory);
     let ids = [0, 1, 255, 256, u64::MAX].map(GroupId::new);
@@ -207,24 +207,24 @@ fn change() -> impl Strategy<Value = Change> {
 
 /// Scans at most `limit` entries starting at `from`.
 fn scan(view: &dyn StateReader, from: &Key, limit: usize) -> Vec<(Key, Record)> {
-    let mut seen = Vec::new();
+    let mut entries = Vec::new();
     view.scan(from, &mut |key, record| {
-        seen.push((key, record));
-        if seen.len() < limit {
+        entries.push((key, record));
+        if entries.len() < limit {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())
         }
     })
     .unwrap();
-    seen
+    entries
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn batches_and_views_equal_the_map_in_memory(
+    fn batches_and_views_match_in_memory_map(
         batches in prop::collection::vec(prop::collection::vec(change(), 0..12), 1..6),
         probes in prop::collection::vec(key(), 1..8),
         limit in 1..20usize,
@@ -257,7 +257,7 @@ proptest! {
 }
 
 #[test]
-fn a_time_record_keeps_its_time() {
+fn time_record_round_trips() {
     let directory = TempDir::new().unwrap();
     let group = open(&directory).group(GroupId::CONTROL);
     let record = Record::Time(Timestamp::from_micros(-5));

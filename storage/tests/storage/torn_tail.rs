@@ -19,7 +19,7 @@ fn write_ahead_logs(directory: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
-        .filter(|path| path.extension().is_some_and(|ending| ending == "log"))
+        .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
         .collect();
     files.sort();
     files
@@ -33,14 +33,14 @@ fn write_ahead_log(directory: &Path) -> PathBuf {
 }
 
 /// Cuts bytes off the end of a file.
-fn cut(path: &Path, bytes: u64) {
+fn truncate_by(path: &Path, bytes: u64) {
     let file = OpenOptions::new().write(true).open(path).unwrap();
     let length = file.metadata().unwrap().len();
     file.set_len(length.saturating_sub(bytes)).unwrap();
 }
 
 #[test]
-fn a_torn_record_at_the_end_of_the_log_is_dropped_as_a_whole() {
+fn torn_final_record_is_dropped_entirely() {
     // A job is a little over 600 bytes: the cuts hit its end, its middle, and the job before it.
     for bytes in [1, 3, 100, 400, 700, 1000] {
         let directory = TempDir::new().unwrap();
@@ -52,7 +52,7 @@ fn a_torn_record_at_the_end_of_the_log_is_dropped_as_a_whole() {
                 durably(|done| log.append(log_entries(ID, job * 5..job * 5 + 5), done)).unwrap();
             }
         }
-        cut(&write_ahead_log(directory.path()), bytes);
+        truncate_by(&write_ahead_log(directory.path()), bytes);
         let log = RaftDb::open(directory.path(), RaftDbConfig::default())
             .unwrap()
             .group(ID);
@@ -91,21 +91,21 @@ fn batches_in(directory: &Path, config: StateDbConfig) -> u64 {
     (1..=applied)
         .flat_map(changes)
         .for_each(|change| expected.apply(change));
-    let found = contents(&group.read()).unwrap();
-    assert!(found.iter().eq(expected.entries()), "with {applied} batches");
+    let actual = contents(&group.read()).unwrap();
+    assert!(actual.iter().eq(expected.entries()), "with {applied} batches");
     let counter = group.read().get(&Key::Job("counter".to_owned())).unwrap();
     assert_eq!(counter, (applied > 0).then_some(Record::Number(applied)));
     applied
 }
 
 #[test]
-fn whatever_a_power_loss_takes_the_state_is_the_one_its_marker_names() {
+fn state_matches_applied_marker_after_power_loss() {
     for bytes in (0..4000).step_by(173) {
         let directory = TempDir::new().unwrap();
         let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
         (1..=JOBS).for_each(|number| commit(&db, number));
         drop(db);
-        cut(&write_ahead_log(&directory.path().join("db")), bytes);
+        truncate_by(&write_ahead_log(&directory.path().join("db")), bytes);
         let applied = batches_in(directory.path(), StateDbConfig::default());
         assert!(
             applied <= JOBS && (bytes > 0 || applied == JOBS),
@@ -142,25 +142,25 @@ fn commit_until_next_log(db: &StateDb, files: &Path, done: u64) -> (u64, PathBuf
 }
 
 #[test]
-fn a_log_that_has_lost_whole_records_is_not_continued_by_the_next_one() {
+fn recovery_stops_at_wal_with_missing_records() {
     for config in small_memtables() {
-        for kept in [0, 5] {
-            let (running, left) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-            let (files, left_files) = (running.path().join("db"), left.path().join("db"));
+        for persisted in [0, 5] {
+            let (running, crashed) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+            let (files, crashed_files) = (running.path().join("db"), crashed.path().join("db"));
             let db = StateDb::open(running.path(), config.clone()).unwrap();
-            (1..=kept).for_each(|number| commit(&db, number));
+            (1..=persisted).for_each(|number| commit(&db, number));
             for file in fs::read_dir(&files).unwrap() {
-                copy(&file.unwrap().path(), &left_files);
+                copy(&file.unwrap().path(), &crashed_files);
             }
             // The next WAL reaches the disk, but the rest of the first does not.
-            copy(&commit_until_next_log(&db, &files, kept).1, &left_files);
-            assert_eq!(batches_in(left.path(), config.clone()), kept);
+            copy(&commit_until_next_log(&db, &files, persisted).1, &crashed_files);
+            assert_eq!(batches_in(crashed.path(), config.clone()), persisted);
         }
     }
 }
 
 #[test]
-fn whole_logs_are_all_read_though_snapshots_were_installed_between_their_records() {
+fn intact_wals_are_replayed_across_snapshot_installs() {
     for config in small_memtables() {
         let (directory, mut done) = (TempDir::new().unwrap(), 0);
         for _start in 0..3 {
@@ -179,7 +179,7 @@ fn whole_logs_are_all_read_though_snapshots_were_installed_between_their_records
 }
 
 #[test]
-fn a_state_opens_if_a_crash_came_before_its_first_log_was_made() {
+fn state_opens_after_crash_before_first_wal() {
     let directory = TempDir::new().unwrap();
     drop(StateDb::open(directory.path(), StateDbConfig::default()).unwrap());
     fs::remove_file(write_ahead_log(&directory.path().join("db"))).unwrap();

@@ -15,64 +15,64 @@ use indicatif::ProgressBar;
 
 use super::percentile;
 use node::{AgingNode, Clock};
-use writers::{Limit, Seen};
+use writers::{Limit, WriteStats};
 
 /// The ages at which the node is measured, in days.
 const AGES: [u32; 4] = [0, 2, 30, 400];
 /// Measurements of the aged node, and of a fresh one, at each age.
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 /// The length of a measurement: the warm-up, then the measured part.
 const WARM_UP: Duration = Duration::from_secs(1);
 const MEASURED: Duration = Duration::from_secs(5);
 /// Requests on the first day, and on each day between two measurements.
-const FIRST_DAY: usize = 100_000;
-const OTHER_DAY: usize = 1_000;
+const FIRST_DAY_REQUESTS: usize = 100_000;
+const DAILY_REQUESTS: usize = 1_000;
 /// Time limits for filling the first day and any other day. A slow node gets fewer requests.
-const FIRST_DAY_WITHIN: Duration = Duration::from_secs(60);
-const OTHER_DAY_WITHIN: Duration = Duration::from_secs(1);
+const FIRST_DAY_TIMEOUT: Duration = Duration::from_secs(60);
+const DAILY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The measurements at one age.
 #[derive(Debug, Default)]
-struct AtAge {
-    aged: Vec<Seen>,
-    fresh: Vec<Seen>,
+struct AgeComparison {
+    aged: Vec<WriteStats>,
+    fresh: Vec<WriteStats>,
 }
 
 /// Measures nodes that run `binary`, or the current executable, and returns the results by name.
 pub(super) async fn measure(binary: Option<PathBuf>) -> Result<Vec<(String, f64)>> {
     let binary = binary.map_or_else(std::env::current_exe, Ok)?;
-    let folder = tempfile::tempdir()?;
-    let mut node = AgingNode::make(&binary, &folder.path().join("aged")).await?;
-    let (mut figures, mut requests, mut day) = (Vec::new(), 0, 0);
+    let directory = tempfile::tempdir()?;
+    let mut node = AgingNode::create(&binary, &directory.path().join("aged")).await?;
+    let (mut results, mut requests, mut day) = (Vec::new(), 0, 0);
     for age in AGES {
-        let before = requests + live(&mut node, day, age).await?;
-        let measured = compare(&mut node, &binary, folder.path(), age).await;
+        let before = requests + simulate_days(&mut node, day, age).await?;
+        let measured = compare(&mut node, &binary, directory.path(), age).await;
         let measured = measured.with_context(|| format!("on day {age}"))?;
         // A request is more than a day old only on the next day.
-        let past = if age == 0 { 0 } else { before };
-        let of_age = measured.figures(age, past);
-        for (name, value) in &of_age {
+        let expired = if age == 0 { 0 } else { before };
+        let age_results = measured.results(age, expired);
+        for (name, value) in &age_results {
             println!("{name} {value:.1}");
         }
-        figures.extend(of_age);
-        requests = before + measured.aged.iter().map(Seen::requests).sum::<usize>();
+        results.extend(age_results);
+        requests = before + measured.aged.iter().map(WriteStats::requests).sum::<usize>();
         day = age + 1;
     }
-    Ok(figures)
+    Ok(results)
 }
 
 /// Runs the node from day `from` to the day before `until`, with requests on each day. Returns the number of completed requests.
-async fn live(node: &mut AgingNode, from: u32, until: u32) -> Result<usize> {
-    let first = (from == 0).then_some((0, FIRST_DAY, FIRST_DAY_WITHIN));
-    let others = (from.max(1)..until).map(|day| (day, OTHER_DAY, OTHER_DAY_WITHIN));
+async fn simulate_days(node: &mut AgingNode, from: u32, until: u32) -> Result<usize> {
+    let first = (from == 0).then_some((0, FIRST_DAY_REQUESTS, FIRST_DAY_TIMEOUT));
+    let others = (from.max(1)..until).map(|day| (day, DAILY_REQUESTS, DAILY_TIMEOUT));
     let days: Vec<_> = first.into_iter().chain(others).collect();
     let bar = ProgressBar::new(days.len() as u64);
-    node.start(from, Clock::Moves).await?;
+    node.start(from, Clock::Adjustable).await?;
     let mut requests = 0;
-    for (day, count, within) in days {
+    for (day, count, timeout) in days {
         node.set_day(day)?;
-        let seen = writers::run(&node.endpoint(), Limit::count(count, within)).await;
-        requests += seen.with_context(|| format!("filling day {day}"))?.requests();
+        let stats = writers::run(&node.endpoint(), Limit::count(count, timeout)).await;
+        requests += stats.with_context(|| format!("filling day {day}"))?.requests();
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -81,50 +81,50 @@ async fn live(node: &mut AgingNode, from: u32, until: u32) -> Result<usize> {
 }
 
 /// Measures the aged node and fresh nodes alternately.
-async fn compare(node: &mut AgingNode, binary: &Path, root: &Path, age: u32) -> Result<AtAge> {
-    let mut measured = AtAge::default();
+async fn compare(node: &mut AgingNode, binary: &Path, root: &Path, age: u32) -> Result<AgeComparison> {
+    let mut measured = AgeComparison::default();
     let limit = || Limit::span(WARM_UP, MEASURED);
-    for turn in 0..TURNS {
-        node.start(age, Clock::Stays).await?;
+    for round in 0..ROUNDS {
+        node.start(age, Clock::Fixed).await?;
         measured.aged.push(writers::run(&node.endpoint(), limit()).await?);
         node.stop().await?;
-        let folder = root.join(format!("fresh-{age}-{turn}"));
-        let mut fresh = AgingNode::make(binary, &folder).await?;
-        fresh.start(age, Clock::Stays).await?;
+        let directory = root.join(format!("fresh-{age}-{round}"));
+        let mut fresh = AgingNode::create(binary, &directory).await?;
+        fresh.start(age, Clock::Fixed).await?;
         measured
             .fresh
             .push(writers::run(&fresh.endpoint(), limit()).await?);
         fresh.stop().await?;
-        std::fs::remove_dir_all(folder)?;
+        std::fs::remove_dir_all(directory)?;
     }
     Ok(measured)
 }
 
-impl AtAge {
-    fn figures(&self, age: u32, past: usize) -> Vec<(String, f64)> {
-        let rate = |seen: &Seen| seen.per_second(MEASURED);
-        let slowest = |seen: &Seen| seen.percentile(0.99);
+impl AgeComparison {
+    fn results(&self, age: u32, expired: usize) -> Vec<(String, f64)> {
+        let rate = |stats: &WriteStats| stats.per_second(MEASURED);
+        let tail_latency = |stats: &WriteStats| stats.percentile(0.99);
         let (writes, fresh_writes) = (median(&self.aged, rate), median(&self.fresh, rate));
-        let (p99, fresh_p99) = (median(&self.aged, slowest), median(&self.fresh, slowest));
-        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
-        let past = past as f64;
-        let figures = [
+        let (p99, fresh_p99) = (median(&self.aged, tail_latency), median(&self.fresh, tail_latency));
+        #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+        let expired = expired as f64;
+        let results = [
             ("writes_per_second", writes),
             ("p99_ms", p99),
             ("fresh_writes_per_second", fresh_writes),
             ("fresh_p99_ms", fresh_p99),
             ("writes_ratio", writes / fresh_writes),
             ("p99_ratio", p99 / fresh_p99),
-            ("requests_past", past),
+            ("requests_past", expired),
         ];
-        figures
+        results
             .map(|(name, value)| (format!("{name}_day_{age}"), value))
             .into()
     }
 }
 
-fn median(runs: &[Seen], of: impl Fn(&Seen) -> f64) -> f64 {
-    let mut values: Vec<f64> = runs.iter().map(of).collect();
+fn median(runs: &[WriteStats], metric: impl Fn(&WriteStats) -> f64) -> f64 {
+    let mut values: Vec<f64> = runs.iter().map(metric).collect();
     values.sort_by(f64::total_cmp);
     percentile(&values, 0.5)
 }

@@ -19,13 +19,13 @@ use covey_demo::{DemoCluster, Security};
 use indicatif::ProgressBar;
 
 use super::failover::load::{declare, item, rows};
-use super::security::{Side, cost};
-use super::{Figures, named};
-use load::{Clients, Operation, Rate, Span};
+use super::security::{ClusterClients, measure_overhead};
+use super::{Measurements, with_owned_names};
+use load::{Clients, Operation, RunStats, RunDuration};
 use servers::{NODES, Servers, System};
 
 /// Runs per system.
-const TURNS: usize = 2;
+const ROUNDS: usize = 2;
 /// Numbers of concurrent clients.
 const CLIENTS: [usize; 3] = [1, 64, 256];
 /// The number of groups used for the ratios: the default of `covey init`.
@@ -40,7 +40,7 @@ const SYSTEMS: [System; 4] = [
     System::Covey { groups: 64 },
 ];
 /// The duration of one cell.
-const SPAN: Span = Span {
+const SPAN: RunDuration = RunDuration {
     warm_up: Duration::from_secs(1),
     measured: Duration::from_secs(5),
 };
@@ -49,12 +49,12 @@ const SPAN: Span = Span {
 type Cell = (System, &'static str, usize);
 
 /// Selects one value of a cell.
-type Figure = fn(&Sums) -> f64;
+type CellMetric = fn(&CellTotals) -> f64;
 
 /// The measurements of one cell, summed over the rounds.
 #[derive(Debug, Clone, Copy, Default)]
-struct Sums {
-    turns: f64,
+struct CellTotals {
+    rounds: f64,
     per_second: f64,
     p50_ms: f64,
     p99_ms: f64,
@@ -64,29 +64,29 @@ struct Sums {
 
 /// Runs the benchmark and returns the results by name.
 pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
-    let mut cells: BTreeMap<Cell, Sums> = BTreeMap::new();
-    let bar = ProgressBar::new((TURNS * SYSTEMS.len()) as u64);
-    for _ in 0..TURNS {
+    let mut cells: BTreeMap<Cell, CellTotals> = BTreeMap::new();
+    let bar = ProgressBar::new((ROUNDS * SYSTEMS.len()) as u64);
+    for _ in 0..ROUNDS {
         for system in SYSTEMS {
-            let turn = turn(system, &mut cells).await;
-            turn.with_context(|| format!("measuring {}", system.name()))?;
+            let result = run_round(system, &mut cells).await;
+            result.with_context(|| format!("measuring {}", system.name()))?;
             bar.inc(1);
         }
     }
     bar.finish_and_clear();
     println!("{}", table(&cells));
-    let mut figures = figures(&cells);
-    figures.extend(named(secured().await.context("with TLS and tokens")?));
-    Ok(figures)
+    let mut results = summarize(&cells);
+    results.extend(with_owned_names(measure_security_overhead().await.context("with TLS and tokens")?));
+    Ok(results)
 }
 
 /// Measures the overhead of TLS, tokens and the audit log on single-row writes.
-async fn secured() -> Result<Figures> {
-    let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
-    let security = Security::make(folders[1].path())?;
-    let open = DemoCluster::form(folders[0].path()).await?;
-    let guarded = DemoCluster::form_secured(folders[1].path(), &security).await?;
-    for cluster in [&open, &guarded] {
+async fn measure_security_overhead() -> Result<Measurements> {
+    let directories = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let security = Security::create(directories[1].path())?;
+    let open = DemoCluster::form(directories[0].path()).await?;
+    let secure = DemoCluster::form_secured(directories[1].path(), &security).await?;
+    for cluster in [&open, &secure] {
         declare(&cluster.fleet).await?;
     }
     let write = |client: Client, number: usize| async move {
@@ -98,39 +98,39 @@ async fn secured() -> Result<Figures> {
         );
         Ok(())
     };
-    let sides = (Side::open(&open)?, Side::secured(&guarded, &security).await?);
-    let measured = cost(&sides.0, &sides.1, write).await;
+    let sides = (ClusterClients::open(&open)?, ClusterClients::secured(&secure, &security).await?);
+    let measured = measure_overhead(&sides.0, &sides.1, write).await;
     open.stop().await?;
-    guarded.stop().await?;
+    secure.stop().await?;
     measured
 }
 
 /// Measures all cells of a system once.
-async fn turn(system: System, cells: &mut BTreeMap<Cell, Sums>) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut servers = Servers::start(system, folder.path())?;
-    let clients = Clients::of(&servers.clients)?;
+async fn run_round(system: System, cells: &mut BTreeMap<Cell, CellTotals>) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let mut servers = Servers::start(system, directory.path())?;
+    let clients = Clients::new(&servers.clients)?;
     clients.fill().await?;
     for count in CLIENTS {
         for (name, operation) in [("put", Operation::Put), ("get", Operation::Get)] {
-            let before = Spent::until_now(system, &servers).await?;
+            let before = ServerUsage::sample(system, &servers).await?;
             let rate = clients.run(count, operation, SPAN).await?;
-            let after = Spent::until_now(system, &servers).await?;
-            let sums = cells.entry((system, name, count)).or_default();
-            sums.add(&rate, &before, &after);
+            let after = ServerUsage::sample(system, &servers).await?;
+            let totals = cells.entry((system, name, count)).or_default();
+            totals.add(&rate, &before, &after);
         }
     }
     servers.stop().await
 }
 
 /// Resources that the servers have used since they started.
-struct Spent {
+struct ServerUsage {
     cpu_seconds: f64,
     fsyncs: f64,
 }
 
-impl Spent {
-    async fn until_now(system: System, servers: &Servers) -> Result<Self> {
+impl ServerUsage {
+    async fn sample(system: System, servers: &Servers) -> Result<Self> {
         let fsyncs = match system {
             System::Etcd => f64::NAN,
             System::Covey { .. } => servers.counter("covey_raftdb_syncs_total").await?,
@@ -142,9 +142,9 @@ impl Spent {
     }
 }
 
-impl Sums {
-    fn add(&mut self, rate: &Rate, before: &Spent, after: &Spent) {
-        self.turns += 1.0;
+impl CellTotals {
+    fn add(&mut self, rate: &RunStats, before: &ServerUsage, after: &ServerUsage) {
+        self.rounds += 1.0;
         self.per_second += rate.per_second;
         self.p50_ms += rate.percentile(0.50);
         self.p99_ms += rate.percentile(0.99);
@@ -156,53 +156,53 @@ impl Sums {
     }
 }
 
-fn figures(cells: &BTreeMap<Cell, Sums>) -> Vec<(String, f64)> {
-    let mean = |system, name, count, of: Figure| {
+fn summarize(cells: &BTreeMap<Cell, CellTotals>) -> Vec<(String, f64)> {
+    let mean = |system, name, count, metric: CellMetric| {
         let cell = cells.get(&(system, name, count));
-        cell.map_or(f64::NAN, |sums| of(sums) / sums.turns)
+        cell.map_or(f64::NAN, |totals| metric(totals) / totals.rounds)
     };
-    let ours = System::Covey { groups: GROUPS };
-    let compared: [(&str, Figure); 2] = [
-        ("ratio", |sums| sums.per_second),
-        ("p99_ratio", |sums| sums.p99_ms),
+    let covey = System::Covey { groups: GROUPS };
+    let compared: [(&str, CellMetric); 2] = [
+        ("ratio", |totals| totals.per_second),
+        ("p99_ratio", |totals| totals.p99_ms),
     ];
-    let mut figures = Vec::new();
-    for (what, of) in compared {
+    let mut results = Vec::new();
+    for (suffix, metric) in compared {
         for name in ["put", "get"] {
             for count in CLIENTS {
-                let ratio = mean(ours, name, count, of) / mean(System::Etcd, name, count, of);
-                figures.push((format!("{name}_{what}_c{count}"), ratio));
+                let ratio = mean(covey, name, count, metric) / mean(System::Etcd, name, count, metric);
+                results.push((format!("{name}_{suffix}_c{count}"), ratio));
             }
         }
     }
     let busiest = CLIENTS[CLIENTS.len() - 1];
     for count in CLIENTS {
-        let per_fsync = mean(ours, "put", count, |sums| sums.writes_per_fsync);
-        figures.push((format!("writes_per_fsync_c{count}"), per_fsync));
+        let per_fsync = mean(covey, "put", count, |totals| totals.writes_per_fsync);
+        results.push((format!("writes_per_fsync_c{count}"), per_fsync));
     }
-    figures.push((
+    results.push((
         "cpu_us_per_put".to_owned(),
-        mean(ours, "put", busiest, |sums| sums.cpu_us),
+        mean(covey, "put", busiest, |totals| totals.cpu_us),
     ));
-    figures.push((
+    results.push((
         "etcd_cpu_us_per_put".to_owned(),
-        mean(System::Etcd, "put", busiest, |sums| sums.cpu_us),
+        mean(System::Etcd, "put", busiest, |totals| totals.cpu_us),
     ));
-    for ((system, name, count), sums) in cells {
+    for ((system, name, count), totals) in cells {
         let system = system.name().replace(", ", "_").replace(' ', "_");
-        figures.push((
+        results.push((
             format!("{system}_{name}_per_second_c{count}"),
-            sums.per_second / sums.turns,
+            totals.per_second / totals.rounds,
         ));
-        figures.push((
+        results.push((
             format!("{system}_{name}_p99_ms_c{count}"),
-            sums.p99_ms / sums.turns,
+            totals.p99_ms / totals.rounds,
         ));
     }
-    figures
+    results
 }
 
-fn table(cells: &BTreeMap<Cell, Sums>) -> Table {
+fn table(cells: &BTreeMap<Cell, CellTotals>) -> Table {
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::UTF8_FULL_CONDENSED);
     table.set_header([
@@ -215,16 +215,16 @@ fn table(cells: &BTreeMap<Cell, Sums>) -> Table {
         "server CPU µs",
         "writes per fsync",
     ]);
-    for ((system, name, count), sums) in cells {
+    for ((system, name, count), totals) in cells {
         table.add_row([
             system.name(),
             count.to_string(),
             (*name).to_owned(),
-            format!("{:.0}", sums.per_second / sums.turns),
-            format!("{:.2}", sums.p50_ms / sums.turns),
-            format!("{:.2}", sums.p99_ms / sums.turns),
-            format!("{:.0}", sums.cpu_us / sums.turns),
-            format!("{:.1}", sums.writes_per_fsync / sums.turns),
+            format!("{:.0}", totals.per_second / totals.rounds),
+            format!("{:.2}", totals.p50_ms / totals.rounds),
+            format!("{:.2}", totals.p99_ms / totals.rounds),
+            format!("{:.0}", totals.cpu_us / totals.rounds),
+            format!("{:.1}", totals.writes_per_fsync / totals.rounds),
         ]);
     }
     table

@@ -13,8 +13,8 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::process::{connect, use_of};
-use super::{Figures, percentile};
+use super::process::{connect, read_usage};
+use super::{Measurements, percentile};
 
 /// The node's memory limit.
 const MEMORY: &str = "1GiB";
@@ -30,42 +30,42 @@ const PUSHES: usize = 8;
 /// Measured requests, both for one entity and for a hundred.
 const READS: usize = 3_000;
 /// Time limit for the node's first response.
-const START_WITHIN: Duration = Duration::from_secs(120);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// 2013-06-01T12:00:00Z, the event time of every row.
 const NOON: i64 = 1_370_088_000_000_000;
 
 /// Runs the benchmark and returns the results by name.
-pub(super) async fn measure(entities: usize) -> Result<Figures> {
-    let folder = tempfile::tempdir()?;
-    let mut node = NodeProcess::new(folder.path(), 1)?;
-    node.option(&["--memory", MEMORY]);
+pub(super) async fn measure(entities: usize) -> Result<Measurements> {
+    let directory = tempfile::tempdir()?;
+    let mut node = NodeProcess::new(directory.path(), 1)?;
+    node.add_args(&["--memory", MEMORY]);
     node.init("bench", GROUPS).await?;
     node.start(None)?;
-    let measured = all(&mut node, entities).await;
+    let measured = measure_node(&mut node, entities).await;
     node.stop().await?;
     measured
 }
 
-#[allow(clippy::cast_precision_loss)]
-async fn all(node: &mut NodeProcess, entities: usize) -> Result<Figures> {
+#[check_size(clippy::cast_precision_loss)]
+async fn measure_node(node: &mut NodeProcess, entities: usize) -> Result<Measurements> {
     ensure!(entities >= ROWS, "at least {ROWS} entities are needed");
-    let mut features = ready(node).await?;
-    let begun = Instant::now();
+    let mut features = wait_until_ready(node).await?;
+    let started = Instant::now();
     stream::iter((0..entities).step_by(ROWS))
         .map(|start| write(features.clone(), start..(start + ROWS).min(entities)))
         .buffer_unordered(PUSHES)
         .try_collect::<()>()
         .await?;
-    let write_s = begun.elapsed().as_secs_f64();
+    let write_s = started.elapsed().as_secs_f64();
     let process = node.process_id().context("the node has exited")?;
-    let written = use_of(process)?;
+    let written = read_usage(process)?;
     node.stop().await?;
-    let bytes = bytes_below(&node.dir().join("state"))? as f64;
-    let begun = Instant::now();
+    let bytes = directory_size(&node.dir().join("state"))? as f64;
+    let started = Instant::now();
     node.start(None)?;
-    features = ready(node).await?;
-    let start_s = begun.elapsed().as_secs_f64();
+    features = wait_until_ready(node).await?;
+    let start_s = started.elapsed().as_secs_f64();
     let one = read(&mut features, entities, 1).await?;
     let hundred = read(&mut features, entities, 100).await?;
     let process = node.process_id().context("the node has exited")?;
@@ -79,26 +79,26 @@ async fn all(node: &mut NodeProcess, entities: usize) -> Result<Figures> {
         ("read_1_p99_ms", percentile(&one, 0.99)),
         ("read_100_p50_ms", percentile(&hundred, 0.5)),
         ("read_100_p99_ms", percentile(&hundred, 0.99)),
-        ("read_peak_mib", use_of(process)?.peak_mib),
+        ("read_peak_mib", read_usage(process)?.peak_mib),
     ])
 }
 
 /// Waits until the view exists, and declares it if it does not.
-async fn ready(node: &NodeProcess) -> Result<FeaturesClient<Transport>> {
-    let begun = Instant::now();
+async fn wait_until_ready(node: &NodeProcess) -> Result<FeaturesClient<Transport>> {
+    let started = Instant::now();
     loop {
-        let asked = async {
+        let attempt = async {
             let mut features = connect(&node.endpoint()).await?.features();
             features.apply_catalog(catalog()).await?;
             Ok::<_, anyhow::Error>(features)
         };
-        match asked.await {
+        match attempt.await {
             Ok(features) => return Ok(features),
-            Err(error) if begun.elapsed() > START_WITHIN => {
+            Err(error) if started.elapsed() > STARTUP_TIMEOUT => {
                 return Err(error.context("the node did not come up"));
             }
             // sleep: the node is starting; polling more often would slow it down.
-            Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -138,8 +138,8 @@ fn catalog() -> v1::ApplyCatalogRequest {
 }
 
 /// A pseudo-random value that depends only on the entity and the column.
-#[allow(clippy::cast_precision_loss)]
-fn number(entity: usize, column: usize) -> f64 {
+#[check_size(clippy::cast_precision_loss)]
+fn feature_value(entity: usize, column: usize) -> f64 {
     (entity.wrapping_mul(0x9e37_79b9).wrapping_add(column * 7_919) % 1_000_003) as f64 / 7.0
 }
 
@@ -160,7 +160,7 @@ async fn write(mut features: FeaturesClient<Transport>, entities: std::ops::Rang
     for column in 0..COLUMNS {
         table = table.numbers(
             &format!("f{column}"),
-            entities.clone().map(|entity| Some(number(entity, column))),
+            entities.clone().map(|entity| Some(feature_value(entity, column))),
         );
     }
     let mut rows = table.build();
@@ -181,7 +181,7 @@ async fn write(mut features: FeaturesClient<Transport>, entities: std::ops::Rang
             }
             Err(status) if status.code() == tonic::Code::ResourceExhausted => {
                 // sleep: the node rejected the push as busy.
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Err(status) => return Err(status).context("writing"),
         }
@@ -190,10 +190,10 @@ async fn write(mut features: FeaturesClient<Transport>, entities: std::ops::Rang
 
 /// Reads `rows` random entities in each request and returns the latencies in milliseconds, sorted.
 async fn read(features: &mut FeaturesClient<Transport>, entities: usize, rows: usize) -> Result<Vec<f64>> {
-    let mut random = StdRng::seed_from_u64(rows as u64);
+    let mut rng = StdRng::seed_from_u64(rows as u64);
     let mut times = Vec::with_capacity(READS);
     for _ in 0..READS {
-        let chosen: Vec<usize> = (0..rows).map(|_| random.gen_range(0..entities)).collect();
+        let chosen: Vec<usize> = (0..rows).map(|_| rng.gen_range(0..entities)).collect();
         let request = v1::GetOnlineFeaturesRequest {
             service: NAME.to_owned(),
             entities: Some(v1::Table {
@@ -202,11 +202,11 @@ async fn read(features: &mut FeaturesClient<Transport>, entities: usize, rows: u
             }),
             ..v1::GetOnlineFeaturesRequest::default()
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         let reply = features.get_online_features(request).await.context("reading")?;
-        times.push(begun.elapsed().as_secs_f64() * 1e3);
+        times.push(started.elapsed().as_secs_f64() * 1e3);
         let found = reply.into_inner().features.context("the response has no features")?;
-        let expected = v1::value::Kind::Float64Value(number(chosen[0], 0));
+        let expected = v1::value::Kind::Float64Value(feature_value(chosen[0], 0));
         let first = found.columns.first().and_then(|column| column.values.first());
         ensure!(
             first.and_then(|value| value.kind.clone()) == Some(expected),
@@ -218,15 +218,15 @@ async fn read(features: &mut FeaturesClient<Transport>, entities: usize, rows: u
 }
 
 /// The total size of all files under a directory, in bytes.
-fn bytes_below(folder: &Path) -> Result<u64> {
+fn directory_size(directory: &Path) -> Result<u64> {
     let mut bytes = 0;
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
-        let known = entry.metadata()?;
-        bytes += if known.is_dir() {
-            bytes_below(&entry.path())?
+        let metadata = entry.metadata()?;
+        bytes += if metadata.is_dir() {
+            directory_size(&entry.path())?
         } else {
-            known.len()
+            metadata.len()
         };
     }
     Ok(bytes)

@@ -4,12 +4,12 @@
 //! acknowledged write.
 
 pub(super) mod load;
-mod moving;
+mod rebalance;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use covey_demo::{DemoCluster, settled};
+use covey_demo::{DemoCluster, wait_until_settled};
 use covey_proto::v1;
 use indicatif::ProgressBar;
 
@@ -21,36 +21,36 @@ const KILLS: usize = 50;
 /// The size of the cluster. After each step all nodes are active again.
 const NODES: usize = 3;
 /// How long the writers run before and after a change to a node.
-const CALM: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Time limit for a drain.
-const DRAIN_WITHIN: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the state of the drained node is read.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the benchmark and returns the results by name.
 pub(super) async fn measure() -> Result<Vec<(&'static str, f64)>> {
-    let folder = tempfile::tempdir()?;
-    let mut cluster = DemoCluster::form(folder.path()).await?;
-    let measured = everything(&mut cluster, folder.path()).await;
+    let directory = tempfile::tempdir()?;
+    let mut cluster = DemoCluster::form(directory.path()).await?;
+    let measured = measure_cluster(&mut cluster, directory.path()).await;
     cluster.stop().await?;
     measured
 }
 
-async fn everything(cluster: &mut DemoCluster, root: &std::path::Path) -> Result<Vec<(&'static str, f64)>> {
+async fn measure_cluster(cluster: &mut DemoCluster, root: &std::path::Path) -> Result<Vec<(&'static str, f64)>> {
     declare(&cluster.fleet).await?;
-    let mut figures = kills(cluster).await.context("killing leaders")?;
-    figures.extend(drains(cluster).await.context("draining nodes")?);
-    figures.extend(moving::replace(cluster, root).await.context("replacing a node")?);
-    figures.extend(
-        moving::gibibyte(cluster, root)
+    let mut results = measure_kills(cluster).await.context("killing leaders")?;
+    results.extend(measure_drains(cluster).await.context("draining nodes")?);
+    results.extend(rebalance::replace(cluster, root).await.context("replacing a node")?);
+    results.extend(
+        rebalance::move_gibibyte(cluster, root)
             .await
             .context("moving a gibibyte")?,
     );
-    Ok(figures)
+    Ok(results)
 }
 
 /// Kills the leader of the busiest group repeatedly, and measures each time how long writes to that group fail.
-async fn kills(cluster: &mut DemoCluster) -> Result<Vec<(&'static str, f64)>> {
+async fn measure_kills(cluster: &mut DemoCluster) -> Result<Vec<(&'static str, f64)>> {
     let bar = ProgressBar::new(KILLS as u64);
     let mut outages = Vec::with_capacity(KILLS);
     let groups = DemoCluster::status(&cluster.fleet).await?.groups;
@@ -61,7 +61,7 @@ async fn kills(cluster: &mut DemoCluster) -> Result<Vec<(&'static str, f64)>> {
         push_one(&cluster.fleet, &entity, &format!("kill {kill}")).await?;
         outages.push(killed.elapsed().as_secs_f64() * 1e3);
         cluster.restart(victim).await?;
-        settled(&cluster.fleet, NODES).await?;
+        wait_until_settled(&cluster.fleet, NODES).await?;
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -73,54 +73,54 @@ async fn kills(cluster: &mut DemoCluster) -> Result<Vec<(&'static str, f64)>> {
 }
 
 /// Drains each node in turn while clients write through all of them.
-async fn drains(cluster: &DemoCluster) -> Result<Vec<(&'static str, f64)>> {
-    let (mut waits, mut errors) = (Vec::new(), 0);
+async fn measure_drains(cluster: &DemoCluster) -> Result<Vec<(&'static str, f64)>> {
+    let (mut latencies, mut errors) = (Vec::new(), 0);
     let nodes = DemoCluster::status(&cluster.fleet).await?.nodes;
     for node in nodes {
-        let load = Load::start(&cluster.endpoints(), groups_of(cluster).await?)?;
+        let load = Load::start(&cluster.endpoints(), group_count(cluster).await?)?;
         // sleep: the writers run undisturbed for a while.
-        tokio::time::sleep(CALM).await;
+        tokio::time::sleep(SETTLE_TIME).await;
         cluster.set_state(&node.id, v1::NodeState::Draining).await?;
-        given_up_leading(cluster, &node.id).await?;
+        wait_for_leadership_transfer(cluster, &node.id).await?;
         // sleep: late effects of the drain need time to appear.
-        tokio::time::sleep(CALM).await;
-        let seen = load.stop().await?;
-        errors += seen.errors;
-        waits.extend(seen.latencies_ms);
+        tokio::time::sleep(SETTLE_TIME).await;
+        let stats = load.stop().await?;
+        errors += stats.errors;
+        latencies.extend(stats.latencies_ms);
         cluster.set_state(&node.id, v1::NodeState::Active).await?;
-        settled(&cluster.fleet, NODES).await?;
+        wait_until_settled(&cluster.fleet, NODES).await?;
     }
-    waits.sort_by(f64::total_cmp);
-    #[allow(clippy::cast_precision_loss)] // A handful at most.
+    latencies.sort_by(f64::total_cmp);
+    #[check_size(clippy::cast_precision_loss)] // A handful at most.
     let errors = errors as f64;
     Ok(vec![
-        ("drain_wait_ms_p99", percentile(&waits, 0.99)),
-        ("drain_wait_ms_max", percentile(&waits, 1.0)),
+        ("drain_wait_ms_p99", percentile(&latencies, 0.99)),
+        ("drain_wait_ms_max", percentile(&latencies, 1.0)),
         ("drain_errors", errors),
     ])
 }
 
-async fn groups_of(cluster: &DemoCluster) -> Result<u64> {
+async fn group_count(cluster: &DemoCluster) -> Result<u64> {
     Ok(DemoCluster::status(&cluster.fleet).await?.groups)
 }
 
-async fn given_up_leading(cluster: &DemoCluster, node: &str) -> Result<()> {
+async fn wait_for_leadership_transfer(cluster: &DemoCluster, node: &str) -> Result<()> {
     let started = Instant::now();
     loop {
         let status = DemoCluster::status(&cluster.fleet).await?;
         let leads = status
             .nodes
             .iter()
-            .find(|known| known.id == node)
-            .map_or(0, |known| known.leaders);
+            .find(|member| member.id == node)
+            .map_or(0, |member| member.leaders);
         if leads == 0 {
             return Ok(());
         }
         anyhow::ensure!(
-            started.elapsed() < DRAIN_WITHIN,
-            "{node} still leads {leads} groups after {DRAIN_WITHIN:?}"
+            started.elapsed() < DRAIN_TIMEOUT,
+            "{node} still leads {leads} groups after {DRAIN_TIMEOUT:?}"
         );
         // sleep: the transfer of leadership takes a moment; polling more often would not speed it up.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -9,7 +9,7 @@ mod feast;
 mod growth;
 mod join;
 mod load;
-mod numbers;
+mod values;
 mod redis;
 mod store;
 mod transformations;
@@ -27,15 +27,15 @@ use redis::Redis;
 use store::Store;
 
 /// Runs per scenario.
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 /// Enough clients to saturate a server.
-const BUSY: usize = 16;
+const SATURATING_CLIENTS: usize = 16;
 /// Entities per batch request.
-const MANY: usize = 100;
+const BATCH_ENTITIES: usize = 100;
 
 /// A system and the kind of request sent to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum Workload {
     /// Reads stored features from Covey.
     Covey,
     /// Requests predictions with window features from Covey.
@@ -48,7 +48,7 @@ enum Asked {
     Feast,
 }
 
-impl Asked {
+impl Workload {
     const fn name(self) -> &'static str {
         match self {
             Self::Covey => "covey",
@@ -61,8 +61,8 @@ impl Asked {
 }
 
 /// One result row: a workload, request size and client count.
-struct Line {
-    asked: Asked,
+struct Scenario {
+    workload: Workload,
     entities: usize,
     clients: usize,
     cell: Cell,
@@ -77,34 +77,34 @@ struct Systems {
 
 /// Runs the benchmark and returns the results by name.
 pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
-    let folder = tempfile::tempdir()?;
-    let systems = Systems::start(folder.path()).await?;
-    let measured = all(&systems, folder.path()).await;
+    let directory = tempfile::tempdir()?;
+    let systems = Systems::start(directory.path()).await?;
+    let measured = measure_systems(&systems, directory.path()).await;
     systems.stop().await?;
-    let mut figures = measured?;
-    figures.extend(join::measure(folder.path()).await.context("joining")?);
-    figures.push(transformations::measure()?);
-    Ok(figures)
+    let mut results = measured?;
+    results.extend(join::measure(directory.path()).await.context("joining")?);
+    results.push(transformations::measure()?);
+    Ok(results)
 }
 
-async fn all(systems: &Systems, root: &Path) -> Result<Vec<(String, f64)>> {
-    let mut lines = systems.lines();
-    for _ in 0..TURNS {
-        for line in &mut lines {
+async fn measure_systems(systems: &Systems, root: &Path) -> Result<Vec<(String, f64)>> {
+    let mut scenarios = systems.scenarios();
+    for _ in 0..ROUNDS {
+        for scenario in &mut scenarios {
             let mut sessions = Vec::new();
-            for _ in 0..line.clients {
-                sessions.push(systems.connect(line.asked).await?);
+            for _ in 0..scenario.clients {
+                sessions.push(systems.connect(scenario.workload).await?);
             }
-            let processes = systems.processes(line.asked)?;
-            let measured = line.cell.measure(sessions, line.entities, &processes).await;
-            measured.with_context(|| format!("querying {}", line.asked.name()))?;
+            let processes = systems.processes(scenario.workload)?;
+            let measured = scenario.cell.measure(sessions, scenario.entities, &processes).await;
+            measured.with_context(|| format!("querying {}", scenario.workload.name()))?;
         }
     }
-    println!("{}", table(&lines));
-    let mut figures = figures(&lines);
-    figures.extend(writes::measure(&systems.store, root).await?);
-    figures.extend(growth::measure(&systems.store, root).await.context("measuring growth")?);
-    Ok(figures)
+    println!("{}", table(&scenarios));
+    let mut results = summarize(&scenarios);
+    results.extend(writes::measure(&systems.store, root).await?);
+    results.extend(growth::measure(&systems.store, root).await.context("measuring growth")?);
+    Ok(results)
 }
 
 impl Systems {
@@ -126,14 +126,14 @@ impl Systems {
         self.store.stop().await
     }
 
-    async fn connect(&self, asked: Asked) -> Result<Session> {
+    async fn connect(&self, workload: Workload) -> Result<Session> {
         let redis = self.redis.as_ref().context("Redis is not running");
-        Ok(match asked {
-            Asked::Covey => Session::Covey(self.store.reader()?),
-            Asked::Predict => Session::Predict(self.store.predictor()?),
-            Asked::Redis => Session::Redis(redis?.connect().await?),
-            Asked::RedisPacked => Session::RedisPacked(redis?.connect().await?),
-            Asked::Feast => {
+        Ok(match workload {
+            Workload::Covey => Session::Covey(self.store.reader()?),
+            Workload::Predict => Session::Predict(self.store.predictor()?),
+            Workload::Redis => Session::Redis(redis?.connect().await?),
+            Workload::RedisPacked => Session::RedisPacked(redis?.connect().await?),
+            Workload::Feast => {
                 let feast = self.feast.as_ref().context("the Feast server is not running")?;
                 Session::Feast(FeastClient::connect(feast).await?)
             }
@@ -141,13 +141,13 @@ impl Systems {
     }
 
     /// The processes whose CPU time is counted.
-    fn processes(&self, asked: Asked) -> Result<Vec<u32>> {
-        Ok(match asked {
-            Asked::Covey | Asked::Predict => self.store.process_ids(),
-            Asked::Redis | Asked::RedisPacked => {
+    fn processes(&self, workload: Workload) -> Result<Vec<u32>> {
+        Ok(match workload {
+            Workload::Covey | Workload::Predict => self.store.process_ids(),
+            Workload::Redis | Workload::RedisPacked => {
                 vec![self.redis.as_ref().context("Redis is not running")?.id()?]
             }
-            Asked::Feast => self
+            Workload::Feast => self
                 .feast
                 .as_ref()
                 .context("the Feast server is not running")?
@@ -155,84 +155,84 @@ impl Systems {
         })
     }
 
-    fn lines(&self) -> Vec<Line> {
-        let mut asked = vec![Asked::Covey, Asked::Predict];
+    fn scenarios(&self) -> Vec<Scenario> {
+        let mut workload = vec![Workload::Covey, Workload::Predict];
         if self.redis.is_some() {
-            asked.extend([Asked::Redis, Asked::RedisPacked]);
+            workload.extend([Workload::Redis, Workload::RedisPacked]);
         }
         if self.feast.is_some() {
-            asked.push(Asked::Feast);
+            workload.push(Workload::Feast);
         }
-        let cells = [(1, 1), (MANY, 1), (1, BUSY), (MANY, BUSY)];
-        let lines = cells.iter().flat_map(|(entities, clients)| {
-            asked.iter().map(|asked| Line {
-                asked: *asked,
+        let cells = [(1, 1), (BATCH_ENTITIES, 1), (1, SATURATING_CLIENTS), (BATCH_ENTITIES, SATURATING_CLIENTS)];
+        let scenarios = cells.iter().flat_map(|(entities, clients)| {
+            workload.iter().map(|workload| Scenario {
+                workload: *workload,
                 entities: *entities,
                 clients: *clients,
                 cell: Cell::default(),
             })
         });
-        lines.collect()
+        scenarios.collect()
     }
 }
 
 /// The ratios (the other system's time or cost divided by Covey's), followed by each scenario's measurements.
-fn figures(lines: &[Line]) -> Vec<(String, f64)> {
-    let of = |asked, entities, clients| {
-        let mut lines = lines.iter();
-        let line = lines.find(|line| (line.asked, line.entities, line.clients) == (asked, entities, clients));
-        line.map(|line| &line.cell)
+fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
+    let find_cell = |workload, entities, clients| {
+        let mut scenarios = scenarios.iter();
+        let scenario = scenarios.find(|scenario| (scenario.workload, scenario.entities, scenario.clients) == (workload, entities, clients));
+        scenario.map(|scenario| &scenario.cell)
     };
     let ratio = |one: Option<f64>, other: Option<f64>| Some(one? / other?);
-    let p99 = |asked, entities| of(asked, entities, 1).map(|cell| cell.latency(0.99));
-    let cost = |asked| of(asked, MANY, 1).map(Cell::cpu_ms);
-    let rate = |asked, entities| of(asked, entities, BUSY).map(Cell::per_second);
+    let p99 = |workload, entities| find_cell(workload, entities, 1).map(|cell| cell.latency(0.99));
+    let cost = |workload| find_cell(workload, BATCH_ENTITIES, 1).map(Cell::cpu_ms);
+    let rate = |workload, entities| find_cell(workload, entities, SATURATING_CLIENTS).map(Cell::per_second);
     let ratios = [
         (
             "redis_1x50_p99_ratio",
-            ratio(p99(Asked::Redis, 1), p99(Asked::Covey, 1)),
+            ratio(p99(Workload::Redis, 1), p99(Workload::Covey, 1)),
         ),
         (
             "redis_100x50_p99_ratio",
-            ratio(p99(Asked::Redis, MANY), p99(Asked::Covey, MANY)),
+            ratio(p99(Workload::Redis, BATCH_ENTITIES), p99(Workload::Covey, BATCH_ENTITIES)),
         ),
         (
             "redis_100x50_cpu_ratio",
-            ratio(cost(Asked::Redis), cost(Asked::Covey)),
+            ratio(cost(Workload::Redis), cost(Workload::Covey)),
         ),
         (
             "redis_predict_100_p99_ratio",
-            ratio(p99(Asked::Redis, MANY), p99(Asked::Predict, MANY)),
+            ratio(p99(Workload::Redis, BATCH_ENTITIES), p99(Workload::Predict, BATCH_ENTITIES)),
         ),
         (
             "redis_packed_100x50_p99_ratio",
-            ratio(p99(Asked::RedisPacked, MANY), p99(Asked::Covey, MANY)),
+            ratio(p99(Workload::RedisPacked, BATCH_ENTITIES), p99(Workload::Covey, BATCH_ENTITIES)),
         ),
         (
             "feast_throughput_ratio",
-            ratio(rate(Asked::Covey, MANY), rate(Asked::Feast, MANY)),
+            ratio(rate(Workload::Covey, BATCH_ENTITIES), rate(Workload::Feast, BATCH_ENTITIES)),
         ),
         (
             "feast_1x50_throughput_ratio",
-            ratio(rate(Asked::Covey, 1), rate(Asked::Feast, 1)),
+            ratio(rate(Workload::Covey, 1), rate(Workload::Feast, 1)),
         ),
     ];
     let ratios = ratios
         .into_iter()
         .filter_map(|(name, ratio)| Some((name.to_owned(), ratio?)));
-    let measured = lines.iter().flat_map(|line| {
-        let name = format!("{}_{}x50_c{}", line.asked.name(), line.entities, line.clients);
+    let measured = scenarios.iter().flat_map(|scenario| {
+        let name = format!("{}_{}x50_c{}", scenario.workload.name(), scenario.entities, scenario.clients);
         [
-            (format!("{name}_per_second"), line.cell.per_second()),
-            (format!("{name}_p50_ms"), line.cell.latency(0.5)),
-            (format!("{name}_p99_ms"), line.cell.latency(0.99)),
-            (format!("{name}_cpu_ms"), line.cell.cpu_ms()),
+            (format!("{name}_per_second"), scenario.cell.per_second()),
+            (format!("{name}_p50_ms"), scenario.cell.latency(0.5)),
+            (format!("{name}_p99_ms"), scenario.cell.latency(0.99)),
+            (format!("{name}_cpu_ms"), scenario.cell.cpu_ms()),
         ]
     });
     ratios.chain(measured).collect()
 }
 
-fn table(lines: &[Line]) -> Table {
+fn table(scenarios: &[Scenario]) -> Table {
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::UTF8_FULL_CONDENSED);
     table.set_header([
@@ -244,15 +244,15 @@ fn table(lines: &[Line]) -> Table {
         "p99 ms",
         "server CPU ms",
     ]);
-    for line in lines {
+    for scenario in scenarios {
         table.add_row([
-            line.asked.name().to_owned(),
-            line.entities.to_string(),
-            line.clients.to_string(),
-            format!("{:.0}", line.cell.per_second()),
-            format!("{:.3}", line.cell.latency(0.5)),
-            format!("{:.3}", line.cell.latency(0.99)),
-            format!("{:.3}", line.cell.cpu_ms()),
+            scenario.workload.name().to_owned(),
+            scenario.entities.to_string(),
+            scenario.clients.to_string(),
+            format!("{:.0}", scenario.cell.per_second()),
+            format!("{:.3}", scenario.cell.latency(0.5)),
+            format!("{:.3}", scenario.cell.latency(0.99)),
+            format!("{:.3}", scenario.cell.cpu_ms()),
         ]);
     }
     table
@@ -260,7 +260,7 @@ fn table(lines: &[Line]) -> Table {
 
 /// Verifies that a response has the stored values, so that all systems do the same work.
 fn check(system: &str, entity: u64, found: &[f64]) -> Result<()> {
-    let stored = numbers::of(entity);
+    let stored = values::entity_values(entity);
     ensure!(
         found == stored,
         "{system} returned {found:?} for entity {entity}, expected {stored:?}"

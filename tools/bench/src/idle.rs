@@ -7,20 +7,20 @@ use anyhow::{Context, Result, bail};
 use covey_demo::DemoCluster;
 use covey_proto::v1;
 
-use super::process::{ProcessUse, use_of};
+use super::process::{ProcessUsage, read_usage};
 
 /// The numbers of data groups, with one cluster for each.
 const GROUPS: [u64; 4] = [1, 64, 256, 1_024];
 /// Time limit for a cluster to form. Groups get their members a few at a time.
-const FORM_WITHIN: Duration = Duration::from_secs(900);
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long activity continues after a cluster has formed.
-const CALM: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// How long CPU use is measured.
-const WATCH: Duration = Duration::from_secs(20);
+const SAMPLE_DURATION: Duration = Duration::from_secs(20);
 /// The number of the node that is killed and restarted.
-const RESTARTED: usize = 2;
+const RESTARTED_NODE: usize = 2;
 /// How often a starting node is polled.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The results of one cluster.
 #[derive(Debug, Clone, Copy)]
@@ -37,81 +37,81 @@ struct Idle {
 pub(super) async fn measure() -> Result<Vec<(&'static str, f64)>> {
     let mut measured = Vec::new();
     for groups in GROUPS {
-        let figures = one(groups)
+        let result = measure_cluster(groups)
             .await
             .with_context(|| format!("with {groups} groups"))?;
-        println!("{groups} idle groups: {figures:?}");
-        measured.push(figures);
+        println!("{groups} idle groups: {result:?}");
+        measured.push(result);
     }
-    let [one, some, many, most] = measured.as_slice() else {
+    let [g1, g64, g256, g1024] = measured.as_slice() else {
         bail!("not every cluster was measured");
     };
-    let per_group = |of: fn(&Idle) -> f64| (of(most) - of(one)) / 1_023.0;
+    let per_group = |metric: fn(&Idle) -> f64| (metric(g1024) - metric(g1)) / 1_023.0;
     Ok(vec![
-        ("cpu_percent_g1", one.cpu_percent),
-        ("cpu_percent_g64", some.cpu_percent),
-        ("cpu_percent_g256", many.cpu_percent),
-        ("cpu_percent_g1024", most.cpu_percent),
+        ("cpu_percent_g1", g1.cpu_percent),
+        ("cpu_percent_g64", g64.cpu_percent),
+        ("cpu_percent_g256", g256.cpu_percent),
+        ("cpu_percent_g1024", g1024.cpu_percent),
         ("cpu_percent_per_group", per_group(|idle| idle.cpu_percent)),
-        ("rss_mib_g1", one.rss_mib),
-        ("rss_mib_g64", some.rss_mib),
-        ("rss_mib_g256", many.rss_mib),
-        ("rss_mib_g1024", most.rss_mib),
+        ("rss_mib_g1", g1.rss_mib),
+        ("rss_mib_g64", g64.rss_mib),
+        ("rss_mib_g256", g256.rss_mib),
+        ("rss_mib_g1024", g1024.rss_mib),
         ("rss_kib_per_group", 1_024.0 * per_group(|idle| idle.rss_mib)),
-        ("form_s_g1024", most.formed_s),
-        ("start_s_g1", one.start_s),
-        ("start_s_g1024", most.start_s),
+        ("form_s_g1024", g1024.formed_s),
+        ("start_s_g1", g1.start_s),
+        ("start_s_g1024", g1024.start_s),
     ])
 }
 
-async fn one(groups: u64) -> Result<Idle> {
-    let folder = tempfile::tempdir()?;
-    let begun = Instant::now();
-    let mut cluster = DemoCluster::form_with(folder.path(), groups, FORM_WITHIN).await?;
-    let formed_s = begun.elapsed().as_secs_f64();
+async fn measure_cluster(groups: u64) -> Result<Idle> {
+    let directory = tempfile::tempdir()?;
+    let formation_started = Instant::now();
+    let mut cluster = DemoCluster::form_with(directory.path(), groups, FORMATION_TIMEOUT).await?;
+    let formed_s = formation_started.elapsed().as_secs_f64();
     // sleep: the cluster must become idle, and no event reports that.
-    tokio::time::sleep(CALM).await;
-    let before = uses(&cluster)?;
+    tokio::time::sleep(SETTLE_TIME).await;
+    let before = sample_usage(&cluster)?;
     let started = Instant::now();
     // sleep: this is the measured interval.
-    tokio::time::sleep(WATCH).await;
-    let watched = started.elapsed().as_secs_f64();
-    let after = uses(&cluster)?;
-    let cpu = |uses: &[ProcessUse]| uses.iter().map(|used| used.cpu_seconds).sum::<f64>();
+    tokio::time::sleep(SAMPLE_DURATION).await;
+    let elapsed = started.elapsed().as_secs_f64();
+    let after = sample_usage(&cluster)?;
+    let cpu = |uses: &[ProcessUsage]| uses.iter().map(|used| used.cpu_seconds).sum::<f64>();
     let rss: f64 = after.iter().map(|used| used.rss_mib).sum();
     let start_s = restart(&mut cluster, groups).await?;
     cluster.stop().await?;
     Ok(Idle {
         formed_s,
-        cpu_percent: 100.0 * (cpu(&after) - cpu(&before)) / watched,
+        cpu_percent: 100.0 * (cpu(&after) - cpu(&before)) / elapsed,
         rss_mib: rss / 3.0,
         start_s,
     })
 }
 
-fn uses(cluster: &DemoCluster) -> Result<Vec<ProcessUse>> {
-    cluster.process_ids().into_iter().map(use_of).collect()
+fn sample_usage(cluster: &DemoCluster) -> Result<Vec<ProcessUsage>> {
+    cluster.process_ids().into_iter().map(read_usage).collect()
 }
 
 /// Kills a node and restarts it. Returns the seconds until the node reports a leader for every group.
 async fn restart(cluster: &mut DemoCluster, groups: u64) -> Result<f64> {
-    cluster.kill(RESTARTED).await?;
+    cluster.kill(RESTARTED_NODE).await?;
     let started = Instant::now();
-    cluster.start_again(RESTARTED)?;
-    let connection = cluster.connection_to(RESTARTED)?;
-    while started.elapsed() < FORM_WITHIN {
+    cluster.respawn(RESTARTED_NODE)?;
+    let connection = cluster.connection_to(RESTARTED_NODE)?;
+    while started.elapsed() < FORMATION_TIMEOUT {
         let request = v1::ListGroupsRequest { all_nodes: false };
         if let Ok(reply) = connection.cluster().list_groups(request).await {
             let replicas = reply.into_inner().replicas;
-            let whole = |replica: &&v1::list_groups_reply::Replica| {
+            let is_healthy = |replica: &&v1::list_groups_reply::Replica| {
                 replica.fault.is_empty() && !replica.leader.is_empty() && replica.role != "candidate"
             };
-            if replicas.iter().filter(whole).count() as u64 > groups {
+            if replicas.iter().filter(is_healthy).count() as u64 > groups {
                 return Ok(started.elapsed().as_secs_f64());
             }
         }
         // sleep: the node is starting; polling more often would slow it down.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    bail!("the restarted node did not recover its groups within {FORM_WITHIN:?}")
+    bail!("the restarted node did not recover its groups within {FORMATION_TIMEOUT:?}")
 }

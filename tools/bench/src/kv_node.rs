@@ -27,10 +27,10 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 /// The timeout of a request.
-const DEADLINE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often the simulated slow disk checks for new entries.
-const IDLE: Duration = Duration::from_millis(1);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// What one node is started with.
 #[derive(Debug, Clone, clap::Args)]
@@ -60,21 +60,21 @@ pub struct KvNodeOptions {
 
 /// Runs a node until it receives a signal to stop. Its client port also serves `/metrics`.
 pub async fn run(options: KvNodeOptions) -> Result<()> {
-    let place = usize::try_from(options.node).unwrap_or(0).wrapping_sub(1);
+    let index = usize::try_from(options.node).unwrap_or(0).wrapping_sub(1);
     ensure!(
-        options.peers.len() == options.clients.len() && place < options.peers.len(),
+        options.peers.len() == options.clients.len() && index < options.peers.len(),
         "--node {} is out of range for {} peers and {} clients",
         options.node,
         options.peers.len(),
         options.clients.len()
     );
-    let peer_port = TcpListener::bind(&options.peers[place]).await?;
-    let client_port = TcpListener::bind(&options.clients[place]).await?;
+    let peer_port = TcpListener::bind(&options.peers[index]).await?;
+    let client_port = TcpListener::bind(&options.clients[index]).await?;
     let registry = Registry::new();
     let (host, statedb) = open(&options, &registry).await?;
     let stop = CancellationToken::new();
     let peers = Routes::new(host.peer_service());
-    let served = tokio::spawn(serve((peer_port, None), Audience::Peers, peers, stop.clone()));
+    let peer_server = tokio::spawn(serve((peer_port, None), Audience::Peers, peers, stop.clone()));
     open_groups(&host, &options).await?;
     let service = KvService {
         host: host.clone(),
@@ -85,17 +85,17 @@ pub async fn run(options: KvNodeOptions) -> Result<()> {
     let clients = Routes::new(KvServer::new(service))
         .into_axum_router()
         .merge(pages);
-    let answered = tokio::spawn(serve(
+    let client_server = tokio::spawn(serve(
         (client_port, None),
         Audience::Clients,
         Routes::from(clients),
         stop.clone(),
     ));
-    let mut told = signal(SignalKind::terminate())?;
+    let mut sigterm = signal(SignalKind::terminate())?;
     tokio::select! {
-        _ = told.recv() => {}
-        ended = served => ended??,
-        ended = answered => ended??,
+        _ = sigterm.recv() => {}
+        result = peer_server => result??,
+        result = client_server => result??,
     }
     host.shutdown().await;
     stop.cancel();
@@ -127,25 +127,25 @@ async fn open(options: &KvNodeOptions, registry: &Registry) -> Result<(Host, Sta
         statedb: statedb.clone(),
         snapshot_dir: dir.join("snapshots"),
     };
-    let host = Host::start(config, identity, stores, Arc::new(Pairs)).await?;
+    let host = Host::start(config, identity, stores, Arc::new(KvStateMachine)).await?;
     for peer in members(options) {
-        host.knows(peer)?;
+        host.upsert_peer(peer)?;
     }
     Ok((host, statedb))
 }
 
 /// Opens the log; with a delay, on a simulated disk whose syncs take that long.
-fn open_log(path: &Path, sync_takes: Duration) -> Result<RaftDb> {
-    if sync_takes.is_zero() {
+fn open_log(path: &Path, sync_delay: Duration) -> Result<RaftDb> {
+    if sync_delay.is_zero() {
         return Ok(RaftDb::open(path, RaftDbConfig::default())?);
     }
-    let (raftdb, committer) = RaftDb::open_by_hand(path, RaftDbConfig::default())?;
+    let (raftdb, committer) = RaftDb::open_manual(path, RaftDbConfig::default())?;
     std::thread::spawn(move || {
         loop {
             let written = committer.write();
-            #[allow(clippy::disallowed_methods, reason = "runs on a dedicated thread")]
+            #[check_size(clippy::disallowed_methods, reason = "runs on a dedicated thread")]
             // sleep: simulates the slow disk.
-            std::thread::sleep(if written.is_some() { sync_takes } else { IDLE });
+            std::thread::sleep(if written.is_some() { sync_delay } else { IDLE_POLL_INTERVAL });
             if let Some(written) = written {
                 written.sync();
             }
@@ -180,12 +180,12 @@ fn members(options: &KvNodeOptions) -> Vec<Peer> {
 
 /// The state machine. An entry consists of the key's length, the key and the value. Writing the same pair twice has no further
 /// effect, so entries need no request id.
-struct Pairs;
+struct KvStateMachine;
 
-impl StateMachine for Pairs {
+impl StateMachine for KvStateMachine {
     fn apply(&self, at: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, storage::Error> {
         let (key, value) = parse(entry).ok_or_else(|| storage::Error::Corrupt {
-            place: storage::Place::LogEntry {
+            location: storage::DataLocation::LogEntry {
                 group: at.group,
                 index: at.index,
             },
@@ -227,9 +227,9 @@ impl Kv for KvService {
         let written = self.host.propose(
             self.group_of(&key),
             entry(&key, &value),
-            Instant::now() + DEADLINE,
+            Instant::now() + REQUEST_TIMEOUT,
         );
-        written.await.map_err(|error| refused(&error))?;
+        written.await.map_err(|error| to_status(&error))?;
         Ok(Response::new(PutResponse::default()))
     }
 
@@ -241,8 +241,8 @@ impl Kv for KvService {
             Consistency::Linearizable
         };
         let group = self.group_of(&key);
-        let read = self.host.read(group, consistency, Instant::now() + DEADLINE);
-        read.await.map_err(|error| refused(&error))?;
+        let read = self.host.read(group, consistency, Instant::now() + REQUEST_TIMEOUT);
+        read.await.map_err(|error| to_status(&error))?;
         let view = self.statedb.group(group).read();
         let found = view
             .get(&Key::Plain(key.to_vec()))
@@ -263,7 +263,7 @@ impl Kv for KvService {
     }
 }
 
-fn refused(error: &covey_cluster::Error) -> Status {
+fn to_status(error: &covey_cluster::Error) -> Status {
     match error {
         covey_cluster::Error::Overloaded { .. } => Status::resource_exhausted(error.to_string()),
         _ => Status::unavailable(error.to_string()),
@@ -275,9 +275,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pair_comes_back_from_its_entry_and_a_torn_one_is_none() {
-        let whole = entry(b"key", b"value");
-        assert_eq!(parse(&whole), Some((&b"key"[..], &b"value"[..])));
-        assert_eq!(parse(&whole[..6]), None);
+    fn entry_round_trips_and_truncated_entry_is_rejected() {
+        let encoded = entry(b"key", b"value");
+        assert_eq!(parse(&encoded), Some((&b"key"[..], &b"value"[..])));
+        assert_eq!(parse(&encoded[..6]), None);
     }
 }

@@ -6,7 +6,7 @@ mod distance;
 mod entities;
 mod failover;
 mod features;
-mod filling;
+mod populate;
 mod idle;
 pub mod kv_node;
 mod large_group;
@@ -22,7 +22,7 @@ mod serving;
 mod tracking;
 mod training;
 mod trees;
-pub mod verb;
+pub mod command;
 
 use std::path::PathBuf;
 
@@ -73,14 +73,14 @@ const NAMES: [&str; 18] = [
 ];
 
 /// The results of a benchmark, by name.
-type Figures = Vec<(&'static str, f64)>;
+type Measurements = Vec<(&'static str, f64)>;
 
 /// Runs one benchmark, or all of them. A failure does not stop the remaining benchmarks.
 pub async fn run(options: BenchOptions) -> Result<()> {
     let Some(name) = &options.name else {
         let mut failed = Vec::new();
         for name in NAMES {
-            if let Err(error) = write_one(name, &options).await {
+            if let Err(error) = run_one(name, &options).await {
                 eprintln!("benchmark {name} failed: {error:#}\n");
                 failed.push(name);
             }
@@ -91,17 +91,17 @@ pub async fn run(options: BenchOptions) -> Result<()> {
     if name == training::PROCESS {
         return training::serve();
     }
-    write_one(name, &options).await
+    run_one(name, &options).await
 }
 
 /// Runs a benchmark, shows its results and writes them to a file.
-async fn write_one(name: &str, options: &BenchOptions) -> Result<()> {
+async fn run_one(name: &str, options: &BenchOptions) -> Result<()> {
     std::fs::create_dir_all(&options.output_dir)
         .with_context(|| format!("cannot create {}", options.output_dir.display()))?;
-    let figures = measure(name, options).await?;
-    show(name, &figures);
+    let results = measure(name, options).await?;
+    print_table(name, &results);
     let file = options.output_dir.join(format!("{name}.json"));
-    let json: serde_json::Map<String, serde_json::Value> = figures
+    let json: serde_json::Map<String, serde_json::Value> = results
         .into_iter()
         .map(|(key, value)| (key, value.into()))
         .collect();
@@ -112,7 +112,7 @@ async fn write_one(name: &str, options: &BenchOptions) -> Result<()> {
 
 async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)>> {
     Ok(match name {
-        "predict" => named(predict::measure().await?),
+        "predict" => with_owned_names(predict::measure().await?),
         "serving" => serving::measure().await?,
         "scaling" => scaling::measure().await?,
         "features" => features::measure().await?,
@@ -121,15 +121,15 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
         "training-job" => training::job::measure(options.training_rows).await?,
         "tracking" => tracking::measure().await?,
         "consensus" => consensus::measure().await?,
-        "failover" => named(failover::measure().await?),
-        "idle" => named(idle::measure().await?),
-        "overload" => named(overload::measure().await?),
-        "memory" => named(memory::measure().await?),
+        "failover" => with_owned_names(failover::measure().await?),
+        "idle" => with_owned_names(idle::measure().await?),
+        "overload" => with_owned_names(overload::measure().await?),
+        "memory" => with_owned_names(memory::measure().await?),
         "age" => age::measure(options.binary.clone()).await?,
         "distance" => distance::measure(options.binary.clone()).await?,
-        "restart" => named(restart::measure(options.small_entries, options.large_entries).await?),
-        "groups" => named(large_group::measure(options.group_mib).await?),
-        "entities" => named(entities::measure(options.entities).await?),
+        "restart" => with_owned_names(restart::measure(options.small_entries, options.large_entries).await?),
+        "groups" => with_owned_names(large_group::measure(options.group_mib).await?),
+        "entities" => with_owned_names(entities::measure(options.entities).await?),
         unknown => bail!(
             "unknown benchmark `{unknown}`; expected one of: {}",
             NAMES.join(", ")
@@ -137,36 +137,36 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
     })
 }
 
-fn show(name: &str, figures: &[(String, f64)]) {
+fn print_table(name: &str, results: &[(String, f64)]) {
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::UTF8_FULL_CONDENSED);
     table.set_header([name, "value"]);
-    for (key, value) in figures {
+    for (key, value) in results {
         table.add_row([key.clone(), format!("{value:.3}")]);
     }
     println!("{table}");
 }
 
 /// Prints results as soon as they are known, because the next part may take minutes.
-fn told(figures: Figures) -> Figures {
-    for (name, value) in &figures {
+fn print_partial(results: Measurements) -> Measurements {
+    for (name, value) in &results {
         println!("{name} {value:.1}");
     }
-    figures
+    results
 }
 
-fn named(figures: Figures) -> Vec<(String, f64)> {
+fn with_owned_names(results: Measurements) -> Vec<(String, f64)> {
     let owned = |(name, value): (&str, f64)| (name.to_owned(), value);
-    figures.into_iter().map(owned).collect()
+    results.into_iter().map(owned).collect()
 }
 
 /// The value at this quantile (0 to 1) of sorted values.
-#[allow(
+#[check_size(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_precision_loss
 )]
-fn percentile(sorted: &[f64], share: f64) -> f64 {
-    let rank = (share * sorted.len().saturating_sub(1) as f64).round() as usize;
+fn percentile(sorted: &[f64], quantile: f64) -> f64 {
+    let rank = (quantile * sorted.len().saturating_sub(1) as f64).round() as usize;
     sorted.get(rank).copied().unwrap_or(f64::NAN)
 }

@@ -13,28 +13,28 @@ pub(super) struct Outcomes(BTreeMap<String, (u32, String)>);
 
 /// The two expected outcomes.
 const ACKNOWLEDGED: &str = "acknowledged";
-const REFUSED_BUSY: &str = "rejected as busy";
+const REJECTED_BUSY: &str = "rejected as busy";
 
 impl Outcomes {
     /// Records a result and returns whether the request was rejected as busy.
-    pub(super) fn add<T>(&mut self, answer: Result<Result<Response<T>, Status>, Elapsed>) -> bool {
-        let (name, told) = match answer {
+    pub(super) fn add<T>(&mut self, result: Result<Result<Response<T>, Status>, Elapsed>) -> bool {
+        let (name, message) = match result {
             Ok(Ok(_)) => (ACKNOWLEDGED.to_owned(), String::new()),
             Ok(Err(status)) if status.code() == Code::ResourceExhausted => {
-                (REFUSED_BUSY.to_owned(), status.message().to_owned())
+                (REJECTED_BUSY.to_owned(), status.message().to_owned())
             }
             Ok(Err(status)) => (format!("{:?}", status.code()), chain(&status)),
-            Err(late) => ("timed out".to_owned(), late.to_string()),
+            Err(elapsed) => ("timed out".to_owned(), elapsed.to_string()),
         };
-        let busy = name == REFUSED_BUSY;
-        self.0.entry(name).or_insert((0, told)).0 += 1;
+        let busy = name == REJECTED_BUSY;
+        self.0.entry(name).or_insert((0, message)).0 += 1;
         busy
     }
 
     /// Merges another set of counts into this one.
-    pub(super) fn add_all(&mut self, others: Self) {
-        for (name, (count, told)) in others.0 {
-            self.0.entry(name).or_insert((0, told)).0 += count;
+    pub(super) fn merge(&mut self, others: Self) {
+        for (name, (count, message)) in others.0 {
+            self.0.entry(name).or_insert((0, message)).0 += count;
         }
     }
 
@@ -42,14 +42,14 @@ impl Outcomes {
         self.count(ACKNOWLEDGED)
     }
 
-    pub(super) fn refused_busy(&self) -> f64 {
-        self.count(REFUSED_BUSY)
+    pub(super) fn rejected_busy(&self) -> f64 {
+        self.count(REJECTED_BUSY)
     }
 
     /// The number of requests with any other outcome.
-    pub(super) fn otherwise(&self) -> f64 {
+    pub(super) fn unexpected(&self) -> f64 {
         let all: f64 = self.0.values().map(|(count, _)| f64::from(*count)).sum();
-        all - self.acknowledged() - self.refused_busy()
+        all - self.acknowledged() - self.rejected_busy()
     }
 
     fn count(&self, name: &str) -> f64 {
@@ -59,8 +59,8 @@ impl Outcomes {
 
 impl fmt::Display for Outcomes {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (name, (count, told)) in &self.0 {
-            writeln!(formatter, "{count} {name}, for instance: {told}")?;
+        for (name, (count, message)) in &self.0 {
+            writeln!(formatter, "{count} {name}, for instance: {message}")?;
         }
         Ok(())
     }

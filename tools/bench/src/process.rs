@@ -9,18 +9,18 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Resource usage of a process.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ProcessUse {
+pub(super) struct ProcessUsage {
     /// Total user and kernel CPU time, in seconds.
     pub(super) cpu_seconds: f64,
     /// Current resident memory.
     pub(super) rss_mib: f64,
-    /// Peak resident memory since the process started, or since [`forget_peak`].
+    /// Peak resident memory since the process started, or since [`reset_peak`].
     pub(super) peak_mib: f64,
 }
 
 /// Resets the kernel's memory peaks of all nodes.
-pub(super) fn forget_peaks(cluster: &DemoCluster) -> Result<()> {
-    cluster.process_ids().into_iter().try_for_each(forget_peak)
+pub(super) fn reset_peaks(cluster: &DemoCluster) -> Result<()> {
+    cluster.process_ids().into_iter().try_for_each(reset_peak)
 }
 
 /// The largest memory peak among the nodes, in MiB.
@@ -28,7 +28,7 @@ pub(super) fn peak(cluster: &DemoCluster) -> Result<f64> {
     let mut peaks = cluster
         .process_ids()
         .into_iter()
-        .map(|id| Ok(use_of(id)?.peak_mib));
+        .map(|id| Ok(read_usage(id)?.peak_mib));
     peaks.try_fold(0.0, |most, peak: Result<f64>| Ok(f64::max(most, peak?)))
 }
 
@@ -39,13 +39,13 @@ pub(super) async fn connect(endpoint: &str) -> Result<Client> {
 }
 
 /// Resets the kernel's memory peak of a process.
-pub(super) fn forget_peak(id: u32) -> Result<()> {
+pub(super) fn reset_peak(id: u32) -> Result<()> {
     let path = format!("/proc/{id}/clear_refs");
     std::fs::write(&path, "5").with_context(|| format!("cannot write {path}"))
 }
 
 /// Reads the values from `/proc`.
-pub(super) fn use_of(id: u32) -> Result<ProcessUse> {
+pub(super) fn read_usage(id: u32) -> Result<ProcessUsage> {
     let read = |file: &str| {
         let path = format!("/proc/{id}/{file}");
         std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))
@@ -54,7 +54,7 @@ pub(super) fn use_of(id: u32) -> Result<ProcessUse> {
     let status = read("status")?;
     let memory =
         |field: &str| mebibytes(&status, field).with_context(|| format!("/proc/<id>/status has no {field}"));
-    Ok(ProcessUse {
+    Ok(ProcessUsage {
         cpu_seconds,
         rss_mib: memory("VmRSS:")?,
         peak_mib: memory("VmHWM:")?,
@@ -63,7 +63,7 @@ pub(super) fn use_of(id: u32) -> Result<ProcessUse> {
 
 /// The CPU time in seconds that a process and its descendants have used.
 pub(super) fn tree_cpu_seconds(id: u32) -> Result<f64> {
-    let mut seconds = use_of(id)?.cpu_seconds;
+    let mut seconds = read_usage(id)?.cpu_seconds;
     let tasks = format!("/proc/{id}/task");
     for task in std::fs::read_dir(&tasks).with_context(|| format!("cannot read {tasks}"))? {
         // The thread may have just exited, in which case it has no children.
@@ -105,14 +105,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_times_are_found_behind_a_name_with_a_parenthesis() {
+    fn cpu_time_is_parsed_when_the_name_contains_a_parenthesis() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 150 50 0 0 20 0 4 0 100 1 1";
         assert_eq!(cpu_seconds(stat), Some(2.0));
     }
 
     #[test]
     fn this_process_uses_memory() {
-        let used = use_of(std::process::id()).unwrap();
+        let used = read_usage(std::process::id()).unwrap();
         assert!(used.rss_mib > 1.0 && used.peak_mib >= used.rss_mib);
     }
 }

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use covey_cli_core::waiting::{Look, wait_for};
-use covey_demo::{Prepared, Vectors};
+use covey_cli_core::waiting::{PollOutcome, wait_for};
+use covey_demo::{FlightsFixture, Vectors};
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
 use futures::future::try_join_all;
@@ -25,72 +25,72 @@ const SCALING: v1::Scaling = v1::Scaling {
     calm_micros: Some(5_000_000),
 };
 /// Timeout for scaling to zero.
-const GONE_WITHIN: Duration = Duration::from_secs(120);
+const SCALE_DOWN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs the benchmark and returns the results by name.
 pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
-    let folder = tempfile::tempdir()?;
-    let prepared = Prepared::three_nodes(folder.path()).await?;
-    let measured = all(&prepared).await;
-    prepared.stop().await?;
+    let directory = tempfile::tempdir()?;
+    let fixture = FlightsFixture::three_nodes(directory.path()).await?;
+    let measured = measure_phases(&fixture).await;
+    fixture.stop().await?;
     measured
 }
 
-async fn all(prepared: &Prepared) -> Result<Vec<(String, f64)>> {
-    let spec = deployment(prepared).await?.spec.map(|spec| v1::DeploymentSpec {
+async fn measure_phases(fixture: &FlightsFixture) -> Result<Vec<(String, f64)>> {
+    let spec = deployment(fixture).await?.spec.map(|spec| v1::DeploymentSpec {
         scaling: Some(SCALING),
         ..spec
     });
-    prepared
+    fixture
         .connection()?
         .serving()
         .apply_deployment(v1::ApplyDeploymentRequest { spec })
         .await?;
-    let mut figures = Vec::new();
+    let mut results = Vec::new();
     for (phase, clients, seconds) in PHASES {
-        let until = Instant::now() + Duration::from_secs(seconds);
-        let asked = try_join_all((0..clients).map(|client| ask(prepared, (client, clients), until)))
+        let deadline = Instant::now() + Duration::from_secs(seconds);
+        let outcomes = try_join_all((0..clients).map(|client| run_client(fixture, (client, clients), deadline)))
             .await?
             .concat();
-        let mut answered: Vec<f64> = asked.iter().flatten().copied().collect();
-        answered.sort_by(f64::total_cmp);
-        let replicas = deployment(prepared).await?.replicas.len();
-        let of_phase = [
+        let mut latencies: Vec<f64> = outcomes.iter().flatten().copied().collect();
+        latencies.sort_by(f64::total_cmp);
+        let replicas = deployment(fixture).await?.replicas.len();
+        let phase_results = [
             ("replicas", replicas as f64),
-            ("requests", asked.len() as f64),
-            ("failed", (asked.len() - answered.len()) as f64),
-            ("p99_ms", percentile(&answered, 0.99)),
+            ("requests", outcomes.len() as f64),
+            ("failed", (outcomes.len() - latencies.len()) as f64),
+            ("p99_ms", percentile(&latencies, 0.99)),
         ];
-        figures.extend(of_phase.map(|(name, value)| (format!("{phase}_{name}"), value)));
+        results.extend(phase_results.map(|(name, value)| (format!("{phase}_{name}"), value)));
     }
     let mut slowest = 0.0_f64;
     for number in 0..COLD_STARTS {
-        let gone = async || {
-            let are_gone = deployment(prepared)
+        let scaled_down = async || {
+            let is_empty = deployment(fixture)
                 .await
                 .is_ok_and(|found| found.replicas.is_empty());
-            Ok(if are_gone {
-                Look::Reached(())
+            Ok(if is_empty {
+                PollOutcome::Reached(())
             } else {
-                Look::NotYet("replicas remain".to_owned())
+                PollOutcome::Pending("replicas remain".to_owned())
             })
         };
-        let waited = wait_for("waiting for the deployment to scale to zero", GONE_WITHIN, gone).await;
-        waited.map_err(|error| anyhow::anyhow!("{}", error.what()))?;
-        slowest = slowest.max(once(prepared, number).await?.context("a cold start failed")?);
+        let waited = wait_for("waiting for the deployment to scale to zero", SCALE_DOWN_TIMEOUT, scaled_down).await;
+        waited.map_err(|error| anyhow::anyhow!("{}", error.message()))?;
+        slowest = slowest.max(time_request(fixture, number).await?.context("a cold start failed")?);
     }
-    figures.push(("cold_start_max_ms".to_owned(), slowest));
-    Ok(figures)
+    results.push(("cold_start_max_ms".to_owned(), slowest));
+    Ok(results)
 }
 
-async fn deployment(prepared: &Prepared) -> Result<v1::Deployment> {
-    let name = prepared.deployment().to_owned();
-    let listed = prepared
+async fn deployment(fixture: &FlightsFixture) -> Result<v1::Deployment> {
+    let name = fixture.deployment().to_owned();
+    let response = fixture
         .connection()?
         .serving()
         .list_deployments(v1::ListDeploymentsRequest { name })
         .await?;
-    listed
+    response
         .into_inner()
         .deployments
         .pop()
@@ -98,24 +98,24 @@ async fn deployment(prepared: &Prepared) -> Result<v1::Deployment> {
 }
 
 /// Runs one of `clients` clients round-robin against the nodes. Returns each request's outcome.
-async fn ask(
-    prepared: &Prepared,
+async fn run_client(
+    fixture: &FlightsFixture,
     (client, clients): (usize, usize),
-    until: Instant,
+    deadline: Instant,
 ) -> Result<Vec<Option<f64>>> {
-    let mut asked = Vec::new();
-    while Instant::now() < until {
-        asked.push(once(prepared, asked.len() * clients + client).await?);
+    let mut outcomes = Vec::new();
+    while Instant::now() < deadline {
+        outcomes.push(time_request(fixture, outcomes.len() * clients + client).await?);
     }
-    Ok(asked)
+    Ok(outcomes)
 }
 
 /// Returns the latency of request `number` in milliseconds, or `None` if it fails.
-async fn once(prepared: &Prepared, number: usize) -> Result<Option<f64>> {
-    let (asked, begun) = (
-        request(prepared, (number * ROWS, ROWS), Vectors::AsTheyCome),
+async fn time_request(fixture: &FlightsFixture, number: usize) -> Result<Option<f64>> {
+    let (message, started) = (
+        request(fixture, (number * ROWS, ROWS), Vectors::Repeating),
         Instant::now(),
     );
-    let answer = prepared.connection()?.serving().predict(asked).await;
-    Ok(answer.ok().map(|_| begun.elapsed().as_secs_f64() * 1e3))
+    let result = fixture.connection()?.serving().predict(message).await;
+    Ok(result.ok().map(|_| started.elapsed().as_secs_f64() * 1e3))
 }

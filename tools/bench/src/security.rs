@@ -12,10 +12,10 @@ use covey_client::Client;
 use covey_demo::{DemoCluster, Security};
 use futures::future::try_join_all;
 
-use super::{Figures, percentile, told};
+use super::{Measurements, percentile, print_partial};
 
 /// Measurements of each cluster.
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 /// Concurrent clients in the throughput measurement.
 const CLIENTS: usize = 32;
 /// The length of a measurement: the warm-up, then the measured part.
@@ -23,23 +23,23 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const MEASURED: Duration = Duration::from_secs(3);
 
 /// One of the two clusters: a client for each node.
-pub(super) struct Side(Vec<Client>);
+pub(super) struct ClusterClients(Vec<Client>);
 
-impl Side {
+impl ClusterClients {
     /// Clients for an unsecured cluster.
     pub(super) fn open(cluster: &DemoCluster) -> Result<Self> {
-        Self::of(cluster, |builder| builder)
+        Self::build(cluster, |builder| builder)
     }
 
     /// Enables authentication on a TLS cluster and returns clients with a token.
     pub(super) async fn secured(cluster: &DemoCluster, security: &Security) -> Result<Self> {
-        let token = security.guard(&cluster.fleet.connection()?).await;
+        let token = security.enable_authentication(&cluster.fleet.connection()?).await;
         let token = token.context("enabling authentication")?;
         let identity = security.identity()?;
-        Self::of(cluster, |builder| builder.tls(identity.clone()).token(&token))
+        Self::build(cluster, |builder| builder.tls(identity.clone()).token(&token))
     }
 
-    fn of(
+    fn build(
         cluster: &DemoCluster,
         prepare: impl Fn(covey_client::Builder) -> covey_client::Builder,
     ) -> Result<Self> {
@@ -54,30 +54,30 @@ impl Side {
 
 /// One cluster's median latency and throughput in each round.
 #[derive(Default)]
-struct Seen {
+struct RoundStats {
     p50_ms: Vec<f64>,
     per_second: Vec<f64>,
 }
 
 /// Sends numbered requests to both clusters. Returns the overhead in percent and the underlying measurements.
-pub(super) async fn cost<F, A>(open: &Side, secured: &Side, request: F) -> Result<Figures>
+pub(super) async fn measure_overhead<F, A>(open: &ClusterClients, secured: &ClusterClients, request: F) -> Result<Measurements>
 where
     F: Fn(Client, usize) -> A + Clone + Send + 'static,
     A: Future<Output = Result<()>> + Send + 'static,
 {
-    let mut seen = [Seen::default(), Seen::default()];
-    let numbers = Arc::new(AtomicUsize::new(0));
-    for _ in 0..TURNS {
-        for (side, seen) in [open, secured].into_iter().zip(&mut seen) {
-            let one = run(side, 1, &numbers, request.clone()).await?;
-            seen.p50_ms.push(percentile(&one, 0.5));
-            let many = run(side, CLIENTS, &numbers, request.clone()).await?;
-            #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
-            seen.per_second.push(many.len() as f64 / MEASURED.as_secs_f64());
+    let mut stats = [RoundStats::default(), RoundStats::default()];
+    let counter = Arc::new(AtomicUsize::new(0));
+    for _ in 0..ROUNDS {
+        for (cluster, stats) in [open, secured].into_iter().zip(&mut stats) {
+            let one = run(cluster, 1, &counter, request.clone()).await?;
+            stats.p50_ms.push(percentile(&one, 0.5));
+            let many = run(cluster, CLIENTS, &counter, request.clone()).await?;
+            #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+            stats.per_second.push(many.len() as f64 / MEASURED.as_secs_f64());
         }
     }
-    let [open, secured] = seen.map(|seen| (median(seen.p50_ms), median(seen.per_second)));
-    Ok(told(vec![
+    let [open, secured] = stats.map(|stats| (median(stats.p50_ms), median(stats.per_second)));
+    Ok(print_partial(vec![
         ("open_p50_ms", open.0),
         ("secured_p50_ms", secured.0),
         ("secured_p50_percent", 100.0 * (secured.0 / open.0 - 1.0)),
@@ -88,27 +88,27 @@ where
 }
 
 /// Runs `count` closed-loop clients spread over the nodes. Returns sorted latencies in milliseconds.
-async fn run<F, A>(side: &Side, count: usize, numbers: &Arc<AtomicUsize>, request: F) -> Result<Vec<f64>>
+async fn run<F, A>(cluster: &ClusterClients, count: usize, counter: &Arc<AtomicUsize>, request: F) -> Result<Vec<f64>>
 where
     F: Fn(Client, usize) -> A + Clone + Send + 'static,
     A: Future<Output = Result<()>> + Send + 'static,
 {
     let from = Instant::now() + WARM_UP;
     let until = from + MEASURED;
-    let clients = (0..count).map(|place| {
-        let client = side.0[place % side.0.len()].clone();
-        let (request, numbers) = (request.clone(), Arc::clone(numbers));
+    let clients = (0..count).map(|index| {
+        let client = cluster.0[index % cluster.0.len()].clone();
+        let (request, counter) = (request.clone(), Arc::clone(counter));
         tokio::spawn(async move {
             let mut latencies = Vec::new();
             loop {
-                let sent = Instant::now();
-                if sent >= until {
+                let sent_at = Instant::now();
+                if sent_at >= until {
                     return Ok::<_, anyhow::Error>(latencies);
                 }
-                request(client.clone(), numbers.fetch_add(1, Ordering::Relaxed)).await?;
-                let answered = Instant::now();
-                if sent >= from && answered < until {
-                    latencies.push((answered - sent).as_secs_f64() * 1e3);
+                request(client.clone(), counter.fetch_add(1, Ordering::Relaxed)).await?;
+                let completed_at = Instant::now();
+                if sent_at >= from && completed_at < until {
+                    latencies.push((completed_at - sent_at).as_secs_f64() * 1e3);
                 }
             }
         })

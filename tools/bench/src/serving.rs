@@ -7,9 +7,9 @@
 pub(super) mod feast;
 pub(super) mod http;
 mod load;
-mod neighbour;
+mod interference;
 mod node;
-pub(super) mod peers;
+pub(super) mod baselines;
 mod rows;
 pub(super) mod target;
 
@@ -21,20 +21,20 @@ use comfy_table::Table;
 use covey_demo::example;
 
 use feast::FeastServer;
-use load::{Cell, Numbers};
-use neighbour::Neighbour;
+use load::{Cell, RowCounter};
+use interference::Interference;
 use node::Node;
-use peers::Peer;
+use baselines::BaselineServer;
 use target::{Call, Target};
 
 /// Runs per scenario.
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 /// Enough clients to saturate a server.
-const BUSY: usize = 16;
+const SATURATING_CLIENTS: usize = 16;
 /// Rows whose predictions are compared across systems.
-const COMPARED: u64 = 100;
+const COMPARED_ROWS: u64 = 100;
 /// The maximum relative difference between two predictions for the same row.
-const SAME: f64 = 1e-12;
+const TOLERANCE: f64 = 1e-12;
 
 const EMPTY: &str = "covey, an empty call";
 const COVEY: &str = "covey";
@@ -43,7 +43,7 @@ const ONE_CALL: &str = "covey, with features";
 const CHAIN: &str = "feast and mlserver";
 
 /// One result row: a target, a client count and the measurements.
-struct Line {
+struct Scenario {
     name: &'static str,
     clients: usize,
     target: Target,
@@ -52,22 +52,22 @@ struct Line {
 
 /// Runs the benchmark and returns the results by name.
 pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
-    let folder = tempfile::tempdir()?;
-    let root = folder.path();
-    let model = example::folder(root)?.join("models/lightgbm.txt");
+    let directory = tempfile::tempdir()?;
+    let root = directory.path();
+    let model = example::locate_or_extract(root)?.join("models/lightgbm.txt");
     let node = Node::start(root, &model).await?;
-    let mlserver = match peers::programs("mlserver") {
-        Some(programs) => Some(Peer::mlserver(&programs, root, &model).await?),
+    let mlserver = match baselines::find_bin_dir("mlserver") {
+        Some(bin_dir) => Some(BaselineServer::mlserver(&bin_dir, root, &model).await?),
         None => None,
     };
-    let feast = FeastServer::start(root, &rows::csv(), &target::features_of("place-0")).await?;
-    let mut lines = lines(&node, mlserver.as_ref(), feast.as_ref())?;
-    compare_answers(&lines).await?;
-    let numbers: Numbers = Arc::new(AtomicU64::new(COMPARED));
-    for _ in 0..TURNS {
-        for line in &mut lines {
-            let measured = line.cell.measure(&line.target, line.clients, &numbers).await;
-            measured.with_context(|| format!("measuring {}", line.name))?;
+    let feast = FeastServer::start(root, &rows::csv(), &target::feast_request("place-0")).await?;
+    let mut scenarios = build_scenarios(&node, mlserver.as_ref(), feast.as_ref())?;
+    compare_predictions(&scenarios).await?;
+    let counter: RowCounter = Arc::new(AtomicU64::new(COMPARED_ROWS));
+    for _ in 0..ROUNDS {
+        for scenario in &mut scenarios {
+            let measured = scenario.cell.measure(&scenario.target, scenario.clients, &counter).await;
+            measured.with_context(|| format!("measuring {}", scenario.name))?;
         }
     }
     if let Some(feast) = feast {
@@ -76,57 +76,57 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
     if let Some(mlserver) = mlserver {
         mlserver.stop().await?;
     }
-    let mut neighbour = Neighbour::default();
-    for _ in 0..TURNS {
-        neighbour.measure(&node, &model, &numbers).await?;
+    let mut interference = Interference::default();
+    for _ in 0..ROUNDS {
+        interference.measure(&node, &model, &counter).await?;
     }
     node.stop().await?;
-    println!("{}", table(&lines));
-    let mut figures = figures(&lines);
-    figures.extend(neighbour.figures());
-    Ok(figures)
+    println!("{}", table(&scenarios));
+    let mut results = summarize(&scenarios);
+    results.extend(interference.results());
+    Ok(results)
 }
 
 /// Builds the scenarios for the installed systems.
-fn lines(node: &Node, mlserver: Option<&Peer>, feast: Option<&FeastServer>) -> Result<Vec<Line>> {
-    let line = |name, clients, target| Line {
+fn build_scenarios(node: &Node, mlserver: Option<&BaselineServer>, feast: Option<&FeastServer>) -> Result<Vec<Scenario>> {
+    let scenario = |name, clients, target| Scenario {
         name,
         clients,
         target,
         cell: Cell::default(),
     };
-    let mut lines = vec![
-        line(EMPTY, 1, node.target(Call::Empty)),
-        line(COVEY, 1, node.target(Call::Inputs)),
-        line(COVEY, BUSY, node.target(Call::Inputs)),
-        line(ONE_CALL, 1, node.target(Call::Key)),
+    let mut scenarios = vec![
+        scenario(EMPTY, 1, node.target(Call::Empty)),
+        scenario(COVEY, 1, node.target(Call::Inputs)),
+        scenario(COVEY, SATURATING_CLIENTS, node.target(Call::Inputs)),
+        scenario(ONE_CALL, 1, node.target(Call::Key)),
     ];
     if let Some(mlserver) = mlserver {
-        lines.push(line(MLSERVER, 1, mlserver.target(Call::Inputs)?));
-        lines.push(line(MLSERVER, BUSY, mlserver.target(Call::Inputs)?));
+        scenarios.push(scenario(MLSERVER, 1, mlserver.target(Call::Inputs)?));
+        scenarios.push(scenario(MLSERVER, SATURATING_CLIENTS, mlserver.target(Call::Inputs)?));
         if let Some(feast) = feast {
             let mut chain = mlserver.target(Call::Chain(feast.address().to_owned()))?;
             chain.processes.extend(feast.process_ids()?);
-            lines.push(line(CHAIN, 1, chain));
+            scenarios.push(scenario(CHAIN, 1, chain));
         }
     }
-    Ok(lines)
+    Ok(scenarios)
 }
 
 /// Verifies that the systems return the same predictions, and so do the same work.
-async fn compare_answers(lines: &[Line]) -> Result<()> {
-    let connect = async |name: &str| match lines.iter().find(|line| line.name == name) {
-        Some(line) => line.target.connect().await.map(Some),
+async fn compare_predictions(scenarios: &[Scenario]) -> Result<()> {
+    let connect = async |name: &str| match scenarios.iter().find(|scenario| scenario.name == name) {
+        Some(scenario) => scenario.target.connect().await.map(Some),
         None => Ok(None),
     };
     for (ours, theirs) in [(COVEY, MLSERVER), (ONE_CALL, CHAIN)] {
         let (Some(mut one), Some(mut other)) = (connect(ours).await?, connect(theirs).await?) else {
             continue;
         };
-        for number in 0..COMPARED {
-            let (one, other) = (one.ask(number).await?, other.ask(number).await?);
+        for number in 0..COMPARED_ROWS {
+            let (one, other) = (one.query(number).await?, other.query(number).await?);
             ensure!(
-                (one - other).abs() <= SAME * one.abs(),
+                (one - other).abs() <= TOLERANCE * one.abs(),
                 "row {number}: {ours} predicts {one}, {theirs} {other}"
             );
         }
@@ -135,14 +135,14 @@ async fn compare_answers(lines: &[Line]) -> Result<()> {
 }
 
 /// The ratios for the installed systems, followed by each scenario's measurements.
-fn figures(lines: &[Line]) -> Vec<(String, f64)> {
+fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
     let p50 = |name: &str| {
-        let alone = lines.iter().find(|line| line.name == name && line.clients == 1);
-        alone.map(|line| line.cell.p50())
+        let single_client = scenarios.iter().find(|scenario| scenario.name == name && scenario.clients == 1);
+        single_client.map(|scenario| scenario.cell.p50())
     };
     let per_core = |name: &str| {
-        let cells = lines.iter().filter(|line| line.name == name);
-        cells.map(|line| line.cell.per_core()).reduce(f64::max)
+        let cells = scenarios.iter().filter(|scenario| scenario.name == name);
+        cells.map(|scenario| scenario.cell.per_core()).reduce(f64::max)
     };
     let ratio = |one: Option<f64>, other: Option<f64>| Some(one? / other?);
     let ratios = [
@@ -160,32 +160,32 @@ fn figures(lines: &[Line]) -> Vec<(String, f64)> {
     let ratios = ratios
         .into_iter()
         .filter_map(|(name, ratio)| Some((name.to_owned(), ratio?)));
-    let measured = lines.iter().flat_map(|line| {
+    let measured = scenarios.iter().flat_map(|scenario| {
         let name = format!(
             "{}_c{}",
-            line.name.replace(", ", "_").replace(' ', "_"),
-            line.clients
+            scenario.name.replace(", ", "_").replace(' ', "_"),
+            scenario.clients
         );
         [
-            (format!("{name}_per_second"), line.cell.per_second()),
-            (format!("{name}_per_core"), line.cell.per_core()),
-            (format!("{name}_p50_ms"), line.cell.p50()),
+            (format!("{name}_per_second"), scenario.cell.per_second()),
+            (format!("{name}_per_core"), scenario.cell.per_core()),
+            (format!("{name}_p50_ms"), scenario.cell.p50()),
         ]
     });
     ratios.chain(measured).collect()
 }
 
-fn table(lines: &[Line]) -> Table {
+fn table(scenarios: &[Scenario]) -> Table {
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::UTF8_FULL_CONDENSED);
     table.set_header(["system", "clients", "per second", "p50 ms", "server CPU µs"]);
-    for line in lines {
+    for scenario in scenarios {
         table.add_row([
-            line.name.to_owned(),
-            line.clients.to_string(),
-            format!("{:.0}", line.cell.per_second()),
-            format!("{:.3}", line.cell.p50()),
-            format!("{:.0}", 1e6 / line.cell.per_core()),
+            scenario.name.to_owned(),
+            scenario.clients.to_string(),
+            format!("{:.0}", scenario.cell.per_second()),
+            format!("{:.3}", scenario.cell.p50()),
+            format!("{:.0}", 1e6 / scenario.cell.per_core()),
         ]);
     }
     table

@@ -13,22 +13,22 @@ mod system;
 use anyhow::{Context, Result, ensure};
 use comfy_table::Table;
 
-use super::serving::peers;
+use super::serving::baselines;
 use calls::{Call, Session};
 use load::Cell;
 use postgres::Postgres;
 use system::System;
 
 /// Measurements per scenario.
-const TURNS: usize = 2;
+const ROUNDS: usize = 2;
 /// Enough clients to saturate a server.
-const BUSY: usize = 16;
+const SATURATING_CLIENTS: usize = 16;
 /// The run counts for the two search measurements.
-const FEW: u64 = 5_000;
-const MANY: u64 = 100_000;
+const SMALL_SWEEP_RUNS: u64 = 5_000;
+const LARGE_SWEEP_RUNS: u64 = 100_000;
 
 /// One result row: a call, a system, a client count and the measurements.
-struct Line {
+struct Scenario {
     /// The call, with the number of runs for a search.
     name: &'static str,
     system: &'static str,
@@ -38,35 +38,35 @@ struct Line {
 
 /// Runs the benchmark and returns the results by name.
 pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
-    let folder = tempfile::tempdir()?;
-    let mut systems = vec![System::covey(folder.path()).await?];
-    if let Some(programs) = peers::programs("mlflow") {
-        systems.push(System::mlflow(&programs, folder.path(), None).await?);
+    let directory = tempfile::tempdir()?;
+    let mut systems = vec![System::covey(directory.path()).await?];
+    if let Some(bin_dir) = baselines::find_bin_dir("mlflow") {
+        systems.push(System::mlflow(&bin_dir, directory.path(), None).await?);
         if let Some(postgres) = Postgres::start().await? {
-            systems.push(System::mlflow(&programs, folder.path(), Some(postgres)).await?);
+            systems.push(System::mlflow(&bin_dir, directory.path(), Some(postgres)).await?);
         }
     }
-    let mut lines = Vec::new();
-    lines.extend(turns(&systems, ("create_run", Call::Create), &[1, BUSY]).await?);
-    lines.extend(turns(&systems, ("log_batch", Call::Log), &[1, BUSY]).await?);
-    fill(&systems, 0, FEW).await?;
-    lines.extend(turns(&systems, ("search_5000", Call::Search), &[1, BUSY]).await?);
-    fill(&systems, FEW, MANY).await?;
-    lines.extend(turns(&systems, ("search_100000", Call::Search), &[1]).await?);
+    let mut scenarios = Vec::new();
+    scenarios.extend(measure_call(&systems, ("create_run", Call::Create), &[1, SATURATING_CLIENTS]).await?);
+    scenarios.extend(measure_call(&systems, ("log_batch", Call::Log), &[1, SATURATING_CLIENTS]).await?);
+    fill(&systems, 0, SMALL_SWEEP_RUNS).await?;
+    scenarios.extend(measure_call(&systems, ("search_5000", Call::Search), &[1, SATURATING_CLIENTS]).await?);
+    fill(&systems, SMALL_SWEEP_RUNS, LARGE_SWEEP_RUNS).await?;
+    scenarios.extend(measure_call(&systems, ("search_100000", Call::Search), &[1]).await?);
     for system in systems {
         system.stop().await?;
     }
-    println!("{}", table(&lines));
-    Ok(figures(&lines))
+    println!("{}", table(&scenarios));
+    Ok(summarize(&scenarios))
 }
 
 /// Measures a call on every system at each client count.
-async fn turns(
+async fn measure_call(
     systems: &[System],
     (name, call): (&'static str, Call),
     clients: &[usize],
-) -> Result<Vec<Line>> {
-    let line = |system: &System, clients| Line {
+) -> Result<Vec<Scenario>> {
+    let scenario = |system: &System, clients| Scenario {
         name,
         system: system.name,
         clients,
@@ -75,16 +75,16 @@ async fn turns(
     let pairs = systems
         .iter()
         .flat_map(|system| clients.iter().map(move |clients| (system, *clients)));
-    let mut lines: Vec<(&System, Line)> = pairs
-        .map(|(system, clients)| (system, line(system, clients)))
+    let mut scenarios: Vec<(&System, Scenario)> = pairs
+        .map(|(system, clients)| (system, scenario(system, clients)))
         .collect();
-    for _ in 0..TURNS {
-        for (system, line) in &mut lines {
-            let measured = line.cell.measure(system, call, line.clients).await;
-            measured.with_context(|| format!("measuring {name} on {}", line.system))?;
+    for _ in 0..ROUNDS {
+        for (system, scenario) in &mut scenarios {
+            let measured = scenario.cell.measure(system, call, scenario.clients).await;
+            measured.with_context(|| format!("measuring {name} on {}", scenario.system))?;
         }
     }
-    Ok(lines.into_iter().map(|(_, line)| line).collect())
+    Ok(scenarios.into_iter().map(|(_, scenario)| scenario).collect())
 }
 
 /// Adds runs to each system's sweep, then verifies that a search returns the same runs on all systems.
@@ -106,19 +106,19 @@ async fn fill(systems: &[System], first: u64, end: u64) -> Result<()> {
 }
 
 /// The ratios for the installed systems, followed by each scenario's measurements.
-fn figures(lines: &[Line]) -> Vec<(String, f64)> {
+fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
     let cell = |name: &str, system: &str, clients| {
-        let mut lines = lines.iter();
-        let line = lines.find(|line| (line.name, line.system, line.clients) == (name, system, clients));
-        line.map(|line| &line.cell)
+        let mut scenarios = scenarios.iter();
+        let scenario = scenarios.find(|scenario| (scenario.name, scenario.system, scenario.clients) == (name, system, clients));
+        scenario.map(|scenario| &scenario.cell)
     };
     // The faster of the two databases counts.
     let ratio = |name: &str| {
-        let of_peer = |system| Some(cell(name, system, BUSY)?.per_second());
+        let throughput = |system| Some(cell(name, system, SATURATING_CLIENTS)?.per_second());
         let peers = ["mlflow_sqlite", "mlflow_postgresql"]
             .into_iter()
-            .filter_map(of_peer);
-        Some(cell(name, "covey", BUSY)?.per_second() / peers.reduce(f64::max)?)
+            .filter_map(throughput);
+        Some(cell(name, "covey", SATURATING_CLIENTS)?.per_second() / peers.reduce(f64::max)?)
     };
     let growth = || Some(cell("search_100000", "covey", 1)?.p50() / cell("search_5000", "covey", 1)?.p50());
     let ratios = [
@@ -130,27 +130,27 @@ fn figures(lines: &[Line]) -> Vec<(String, f64)> {
     let ratios = ratios
         .into_iter()
         .filter_map(|(name, ratio)| Some((name.to_owned(), ratio?)));
-    let measured = lines.iter().flat_map(|line| {
-        let name = format!("{}_{}_c{}", line.system, line.name, line.clients);
+    let measured = scenarios.iter().flat_map(|scenario| {
+        let name = format!("{}_{}_c{}", scenario.system, scenario.name, scenario.clients);
         [
-            (format!("{name}_per_second"), line.cell.per_second()),
-            (format!("{name}_p50_ms"), line.cell.p50()),
+            (format!("{name}_per_second"), scenario.cell.per_second()),
+            (format!("{name}_p50_ms"), scenario.cell.p50()),
         ]
     });
     ratios.chain(measured).collect()
 }
 
-fn table(lines: &[Line]) -> Table {
+fn table(scenarios: &[Scenario]) -> Table {
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::UTF8_FULL_CONDENSED);
     table.set_header(["call", "system", "clients", "per second", "p50 ms"]);
-    for line in lines {
+    for scenario in scenarios {
         table.add_row([
-            line.name.to_owned(),
-            line.system.to_owned(),
-            line.clients.to_string(),
-            format!("{:.0}", line.cell.per_second()),
-            format!("{:.2}", line.cell.p50()),
+            scenario.name.to_owned(),
+            scenario.system.to_owned(),
+            scenario.clients.to_string(),
+            format!("{:.0}", scenario.cell.per_second()),
+            format!("{:.2}", scenario.cell.p50()),
         ]);
     }
     table

@@ -7,8 +7,8 @@
 
 mod flights;
 pub(super) mod job;
-mod made;
-mod ours;
+mod synthetic;
+mod native;
 mod rows;
 mod trainer;
 
@@ -18,16 +18,16 @@ use anyhow::{Context, Result};
 use comfy_table::Table;
 use covey_ml::metrics;
 
-use made::{ROWS, Recipe};
+use synthetic::{ROWS, DatasetGenerator};
 use trainer::{Cost, Request, Trainers};
 
 /// The benchmark name that runs this binary as a trainer subprocess.
 pub(super) const PROCESS: &str = "trainer";
 
-const OURS: &str = "covey";
+const COVEY: &str = "covey";
 const LIGHTGBM: &str = "lightgbm";
 const XGBOOST: &str = "xgboost";
-const TRAINERS: [&str; 3] = [OURS, LIGHTGBM, XGBOOST];
+const TRAINERS: [&str; 3] = [COVEY, LIGHTGBM, XGBOOST];
 const BOOSTING: &str = "gradient_boosting";
 const FOREST: &str = "random_forest";
 const CLUSTERING: &str = "k_means";
@@ -35,23 +35,23 @@ const CLUSTERING: &str = "k_means";
 const TREE_DRAWS: u64 = 6;
 const FOREST_DRAWS: u64 = 2;
 /// Training rows per sample. scikit-learn needs most of a minute for a forest on all rows.
-const DRAWN_ROWS: usize = 100_000;
+const SAMPLE_ROWS: usize = 100_000;
 const THREADS: [usize; 2] = [1, 2];
 /// The last data set is also scaled by this factor, to check that the cost per row stays constant.
-const MORE: usize = 10;
+const SCALE_FACTOR: usize = 10;
 
 /// Named data sets, each with training and test rows. The flights data set has no generator.
-static SETS: [(&str, Option<Recipe>); 6] = [
+static DATASETS: [(&str, Option<DatasetGenerator>); 6] = [
     ("flights", None),
-    ("rare_3_percent", Some(made::RARE)),
-    ("rare_3_per_thousand", Some(made::RAREST)),
-    ("many_categories", Some(made::CATEGORIES)),
-    ("heavy_tails", Some(made::TAILS)),
-    ("missing_values", Some(made::MISSING)),
+    ("rare_3_percent", Some(synthetic::RARE)),
+    ("rare_3_per_thousand", Some(synthetic::RAREST)),
+    ("many_categories", Some(synthetic::CATEGORIES)),
+    ("heavy_tails", Some(synthetic::TAILS)),
+    ("missing_values", Some(synthetic::MISSING)),
 ];
 
 /// The result of one training run.
-struct Line {
+struct TrainingResult {
     set: &'static str,
     trainer: &'static str,
     threads: usize,
@@ -62,7 +62,7 @@ struct Line {
 
 /// Runs the training request from stdin in this process.
 pub(super) fn serve() -> Result<()> {
-    trainer::serve(ours::measure)
+    trainer::serve(native::measure)
 }
 
 /// Runs the benchmark and returns the results by name. Without the other libraries there are no ratios.
@@ -73,71 +73,71 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
 }
 
 fn compare() -> Result<Vec<(String, f64)>> {
-    let folder = tempfile::tempdir()?;
-    let trainers = Trainers::find(folder.path());
-    let (mut lines, mut others) = (Vec::new(), Vec::new());
-    for (set, recipe) in &SETS {
+    let directory = tempfile::tempdir()?;
+    let trainers = Trainers::find(directory.path());
+    let (mut runs, mut others) = (Vec::new(), Vec::new());
+    for (set, recipe) in &DATASETS {
         let labels = match recipe {
-            None => trainers.give(flights::rows(folder.path())?)?,
-            Some(recipe) => trainers.give(recipe.rows(ROWS))?,
+            None => trainers.write_dataset(flights::rows(directory.path())?)?,
+            Some(recipe) => trainers.write_dataset(recipe.rows(ROWS))?,
         };
         for threads in THREADS {
             // XGBoost is the slowest and has no performance target, so on synthetic data it runs only with two threads.
-            let takes_part = |trainer: &&str| *trainer != XGBOOST || recipe.is_none() || threads > 1;
+            let is_enabled = |trainer: &&str| *trainer != XGBOOST || recipe.is_none() || threads > 1;
             for trainer in TRAINERS
                 .into_iter()
-                .filter(takes_part)
+                .filter(is_enabled)
                 .filter(|trainer| trainers.has(trainer))
             {
-                let line = Line::measure(&trainers, (*set, trainer, threads), &labels, recipe.as_ref())?;
+                let run = TrainingResult::measure(&trainers, (*set, trainer, threads), &labels, recipe.as_ref())?;
                 println!(
                     "{set}, {trainer}, {threads} threads: {:.2} s",
-                    line.cost.cpu_seconds
+                    run.cost.cpu_seconds
                 );
-                lines.push(line);
+                runs.push(run);
             }
         }
         if *set == "rare_3_percent" {
-            others.extend(clustered(&trainers)?);
+            others.extend(compare_k_means(&trainers)?);
         }
         if let Some(recipe) = recipe.as_ref().filter(|_| set.starts_with("rare")) {
-            others.extend(averaged(&trainers, set, recipe)?);
+            others.extend(compare_trees_and_forests(&trainers, set, recipe)?);
         }
     }
-    println!("{}", table(&lines));
-    let mut figures = ratios(&lines);
-    figures.extend(growth(&trainers, &lines)?);
-    figures.extend(others);
-    figures.extend(lines.iter().flat_map(Line::figures));
-    Ok(figures)
+    println!("{}", table(&runs));
+    let mut results = ratios(&runs);
+    results.extend(growth(&trainers, &runs)?);
+    results.extend(others);
+    results.extend(runs.iter().flat_map(TrainingResult::results));
+    Ok(results)
 }
 
-impl Line {
+impl TrainingResult {
     /// Trains on the current data set.
     fn measure(
         trainers: &Trainers<'_>,
         (set, trainer, threads): (&'static str, &'static str, usize),
         labels: &[f64],
-        recipe: Option<&Recipe>,
-    ) -> Result<Line> {
-        let (cost, answers) = trainers.train(&Request {
+        recipe: Option<&DatasetGenerator>,
+    ) -> Result<TrainingResult> {
+        let (cost, predictions) = trainers.train(&Request {
             trainer: trainer.to_owned(),
             algorithm: BOOSTING.to_owned(),
             threads,
             categories: recipe.map_or(0, |recipe| recipe.categories),
         })?;
-        Ok(Line {
+        Ok(TrainingResult {
             set,
             trainer,
             threads,
             cost,
-            auc: metrics::auc(labels, &answers)?,
-            log_loss: metrics::log_loss(labels, &answers)?,
+            auc: metrics::auc(labels, &predictions)?,
+            log_loss: metrics::log_loss(labels, &predictions)?,
         })
     }
 
-    fn figures(&self) -> [(String, f64); 5] {
-        let name = |what| format!("{}_{}_{}_threads_{what}", self.set, self.trainer, self.threads);
+    fn results(&self) -> [(String, f64); 5] {
+        let name = |suffix| format!("{}_{}_{}_threads_{suffix}", self.set, self.trainer, self.threads);
         [
             (name("cpu_s"), self.cost.cpu_seconds),
             (name("wall_s"), self.cost.wall_seconds),
@@ -150,15 +150,15 @@ impl Line {
 
 /// Covey's worst case against LightGBM over all data sets and thread counts: the CPU time, memory and wall time ratios, and the
 /// AUC deficit (0 if there is none).
-fn ratios(lines: &[Line]) -> Vec<(String, f64)> {
-    let of = |trainer| lines.iter().filter(move |line| line.trainer == trainer);
-    let worst = |name: &str, figure: fn(&Line, &Line) -> f64| {
-        let figures = of(OURS)
-            .zip(of(LIGHTGBM))
-            .map(|(ours, theirs)| figure(ours, theirs));
-        Some((name.to_owned(), figures.reduce(f64::max)?))
+fn ratios(runs: &[TrainingResult]) -> Vec<(String, f64)> {
+    let runs_of = |trainer| runs.iter().filter(move |run| run.trainer == trainer);
+    let worst = |name: &str, metric: fn(&TrainingResult, &TrainingResult) -> f64| {
+        let results = runs_of(COVEY)
+            .zip(runs_of(LIGHTGBM))
+            .map(|(ours, theirs)| metric(ours, theirs));
+        Some((name.to_owned(), results.reduce(f64::max)?))
     };
-    let figures = [
+    let results = [
         worst("cpu_ratio", |ours, theirs| {
             ours.cost.cpu_seconds / theirs.cost.cpu_seconds
         }),
@@ -170,60 +170,60 @@ fn ratios(lines: &[Line]) -> Vec<(String, f64)> {
             ours.cost.wall_seconds / theirs.cost.wall_seconds
         }),
     ];
-    figures.into_iter().flatten().collect()
+    results.into_iter().flatten().collect()
 }
 
 /// Mean AUC and CPU time of a decision tree and a forest in Covey and scikit-learn, and Covey's minimum and maximum AUC lead. The
 /// first split is often a near tie, so a single sample is too noisy.
-fn averaged(trainers: &Trainers<'_>, set: &str, recipe: &Recipe) -> Result<Vec<(String, f64)>> {
+fn compare_trees_and_forests(trainers: &Trainers<'_>, set: &str, recipe: &DatasetGenerator) -> Result<Vec<(String, f64)>> {
     let mut measured: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for draw in 0..TREE_DRAWS {
-        let [learnt, judging] = recipe.draw(ROWS, draw);
-        let labels = trainers.give([learnt.first(DRAWN_ROWS), judging])?;
+        let [train, test] = recipe.draw(ROWS, draw);
+        let labels = trainers.write_dataset([train.head(SAMPLE_ROWS), test])?;
         let algorithms = [("decision_tree", TREE_DRAWS), (FOREST, FOREST_DRAWS)];
         for (algorithm, _) in algorithms.into_iter().filter(|(_, draws)| draw < *draws) {
-            let mut note = |what: String, value| {
+            let mut record = |suffix: String, value| {
                 measured
-                    .entry(format!("{set}_{algorithm}_{what}"))
+                    .entry(format!("{set}_{algorithm}_{suffix}"))
                     .or_default()
                     .push(value)
             };
             let mut aucs = Vec::new();
-            for trainer in [OURS, "sklearn"]
+            for trainer in [COVEY, "sklearn"]
                 .into_iter()
                 .filter(|trainer| trainers.has(trainer))
             {
-                let (cost, answers) = trainers.train(&Request {
+                let (cost, predictions) = trainers.train(&Request {
                     trainer: trainer.to_owned(),
                     algorithm: algorithm.to_owned(),
                     threads: 2,
                     categories: 0,
                 })?;
-                let auc = metrics::auc(&labels, &answers)?;
+                let auc = metrics::auc(&labels, &predictions)?;
                 aucs.push(auc);
-                note(format!("{trainer}_auc"), auc);
-                note(format!("{trainer}_cpu_s"), cost.cpu_seconds);
+                record(format!("{trainer}_auc"), auc);
+                record(format!("{trainer}_cpu_s"), cost.cpu_seconds);
             }
             println!("{set}, {algorithm}, draw {draw}: AUC {aucs:.4?}");
             if let [ours, theirs] = aucs[..] {
-                note("lead".to_owned(), ours - theirs);
+                record("lead".to_owned(), ours - theirs);
             }
         }
     }
-    let mut figures = Vec::new();
+    let mut results = Vec::new();
     for (name, mut values) in measured {
         values.sort_by(f64::total_cmp);
         if name.ends_with("lead") {
-            figures.push((format!("{name}_min"), values[0]));
-            figures.push((format!("{name}_max"), values[values.len() - 1]));
+            results.push((format!("{name}_min"), values[0]));
+            results.push((format!("{name}_max"), values[values.len() - 1]));
         }
-        figures.push((name, values.iter().sum::<f64>() / values.len() as f64));
+        results.push((name, values.iter().sum::<f64>() / values.len() as f64));
     }
-    Ok(figures)
+    Ok(results)
 }
 
 /// CPU time in Covey and scikit-learn for 50 k-means iterations with 16 clusters on the current data set.
-fn clustered(trainers: &Trainers<'_>) -> Result<Vec<(String, f64)>> {
+fn compare_k_means(trainers: &Trainers<'_>) -> Result<Vec<(String, f64)>> {
     let measure = |trainer: &str| {
         let (cost, _) = trainers.train(&Request {
             trainer: trainer.to_owned(),
@@ -233,49 +233,49 @@ fn clustered(trainers: &Trainers<'_>) -> Result<Vec<(String, f64)>> {
         })?;
         Ok((format!("{CLUSTERING}_{trainer}_cpu_s"), cost.cpu_seconds))
     };
-    let present = [OURS, "sklearn"]
+    let present = [COVEY, "sklearn"]
         .into_iter()
         .filter(|trainer| trainers.has(trainer));
     present.map(measure).collect()
 }
 
 /// Covey's single-threaded cost per row with ten times the last data set, relative to the original size.
-fn growth(trainers: &Trainers<'_>, lines: &[Line]) -> Result<Vec<(String, f64)>> {
-    let Some((set, Some(recipe))) = SETS.last() else {
+fn growth(trainers: &Trainers<'_>, runs: &[TrainingResult]) -> Result<Vec<(String, f64)>> {
+    let Some((set, Some(recipe))) = DATASETS.last() else {
         return Ok(Vec::new());
     };
-    let few = lines.iter().find(|line| (line.set, line.trainer) == (*set, OURS));
-    let few = few.context("the set was not measured")?.cost;
-    let labels = trainers.give(recipe.rows(MORE * ROWS))?;
-    let more = Line::measure(trainers, (*set, OURS, 1), &labels, Some(recipe))?.cost;
-    let times = MORE as f64;
+    let baseline = runs.iter().find(|run| (run.set, run.trainer) == (*set, COVEY));
+    let baseline = baseline.context("the set was not measured")?.cost;
+    let labels = trainers.write_dataset(recipe.rows(SCALE_FACTOR * ROWS))?;
+    let scaled = TrainingResult::measure(trainers, (*set, COVEY, 1), &labels, Some(recipe))?.cost;
+    let factor = SCALE_FACTOR as f64;
     Ok(vec![
         (
             "ten_times_rows_cpu_ratio".to_owned(),
-            more.cpu_seconds / few.cpu_seconds / times,
+            scaled.cpu_seconds / baseline.cpu_seconds / factor,
         ),
         (
             "ten_times_rows_memory_ratio".to_owned(),
-            more.memory_mib / few.memory_mib / times,
+            scaled.memory_mib / baseline.memory_mib / factor,
         ),
     ])
 }
 
-fn table(lines: &[Line]) -> Table {
+fn table(runs: &[TrainingResult]) -> Table {
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::UTF8_FULL_CONDENSED);
     let cost = ["CPU s", "wall s", "MiB", "AUC", "log loss"];
     table.set_header(["rows", "trainer", "threads"].into_iter().chain(cost));
-    for line in lines {
+    for run in runs {
         table.add_row([
-            line.set.to_owned(),
-            line.trainer.to_owned(),
-            line.threads.to_string(),
-            format!("{:.2}", line.cost.cpu_seconds),
-            format!("{:.2}", line.cost.wall_seconds),
-            format!("{:.0}", line.cost.memory_mib),
-            format!("{:.5}", line.auc),
-            format!("{:.5}", line.log_loss),
+            run.set.to_owned(),
+            run.trainer.to_owned(),
+            run.threads.to_string(),
+            format!("{:.2}", run.cost.cpu_seconds),
+            format!("{:.2}", run.cost.wall_seconds),
+            format!("{:.0}", run.cost.memory_mib),
+            format!("{:.5}", run.auc),
+            format!("{:.5}", run.log_loss),
         ]);
     }
     table

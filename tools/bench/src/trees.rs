@@ -4,20 +4,20 @@
 //! The ensembles come from LightGBM, and Covey's predictions must be bit-identical before anything is measured. Every call scores
 //! different rows.
 
-mod ours;
-mod peers;
+mod native;
+mod baselines;
 
 use anyhow::{Context, Result};
 
-use ours::Ours;
-use peers::Peers;
+use native::NativeScorer;
+use baselines::BaselineProcess;
 
 /// Ensemble shapes: trees by leaves per tree.
 const SHAPES: [&str; 3] = ["100x31", "500x63", "1000x255"];
 /// Batch sizes.
 const ROWS: [usize; 4] = [1, 16, 256, 100_000];
 /// The libraries. Treelite has an interpreter and a compiler, `tl2cgen`.
-const PEERS: [&str; 6] = [
+const BASELINES: [&str; 6] = [
     "lightgbm",
     "xgboost",
     "onnxruntime",
@@ -43,50 +43,50 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
 }
 
 fn compare() -> Result<Vec<(String, f64)>> {
-    let Some(mut peers) = Peers::start()? else {
+    let Some(mut libraries) = BaselineProcess::start()? else {
         return Ok(Vec::new());
     };
-    let all = std::thread::available_parallelism()?.get();
-    let mut figures = Vec::new();
+    let cpus = std::thread::available_parallelism()?.get();
+    let mut results = Vec::new();
     for shape in SHAPES {
-        peers.prepare(shape)?;
-        let ours = Ours::read(peers.folder(), shape)?;
-        for (threads, name) in [(1, ""), (all, "_all_threads")] {
+        libraries.prepare(shape)?;
+        let scorer = NativeScorer::read(libraries.directory(), shape)?;
+        for (threads, name) in [(1, ""), (cpus, "_all_threads")] {
             for rows in ROWS {
                 let cell = Cell { rows, threads };
                 let name = format!("{shape}_{rows}{name}");
-                figures.extend(one(&ours, &mut peers, (shape, cell), &name)?);
+                results.extend(measure_cell(&scorer, &mut libraries, (shape, cell), &name)?);
             }
         }
     }
-    Ok(figures)
+    Ok(results)
 }
 
 /// Measures a cell: each library's nanoseconds per row and tree, and the ratio of the fastest to Covey.
-fn one(
-    ours: &Ours,
-    peers: &mut Peers,
+fn measure_cell(
+    scorer: &NativeScorer,
+    libraries: &mut BaselineProcess,
     (shape, cell): (&str, Cell),
     name: &str,
 ) -> Result<Vec<(String, f64)>> {
-    let before = ours.measure(cell)?;
-    let mut figures = Vec::new();
-    for peer in PEERS {
-        match peers.measure(peer, shape, cell)? {
-            Ok(nanoseconds) => figures.push((format!("{name}_{peer}_ns"), nanoseconds)),
-            Err(reason) => println!("{name}: skipping {peer}: {reason}"),
+    let before = scorer.measure(cell)?;
+    let mut results = Vec::new();
+    for library in BASELINES {
+        match libraries.measure(library, shape, cell)? {
+            Ok(nanoseconds) => results.push((format!("{name}_{library}_ns"), nanoseconds)),
+            Err(reason) => println!("{name}: skipping {library}: {reason}"),
         }
     }
     // Background load only adds time and may have changed since, so take the faster of two runs.
-    let took = before.min(ours.measure(cell)?);
-    let best = figures
+    let covey_ns = before.min(scorer.measure(cell)?);
+    let best = results
         .iter()
         .map(|(_, nanoseconds)| *nanoseconds)
         .min_by(f64::total_cmp);
-    figures.insert(0, (format!("{name}_ns"), took));
+    results.insert(0, (format!("{name}_ns"), covey_ns));
     if let Some(best) = best {
-        println!("{name}: {took:.1} ns per row and tree, the fastest other library {best:.1}");
-        figures.insert(0, (format!("{name}_ratio"), best / took));
+        println!("{name}: {covey_ns:.1} ns per row and tree, the fastest other library {best:.1}");
+        results.insert(0, (format!("{name}_ratio"), best / covey_ns));
     }
-    Ok(figures)
+    Ok(results)
 }

@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use crate::chance::Chance;
+use crate::rng::SimRng;
 
 /// The lengths of the write-ahead logs in a directory.
 pub(crate) type Lengths = BTreeMap<PathBuf, u64>;
@@ -49,19 +49,19 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
 
 /// Every file below a directory with its length, excluding the database's info logs.
 fn listing(directory: &Path) -> io::Result<Lengths> {
-    let mut found = Lengths::new();
+    let mut files = Lengths::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            found.extend(listing(&entry.path())?);
+            files.extend(listing(&entry.path())?);
         } else if !entry.file_name().to_string_lossy().starts_with("LOG") {
-            found.insert(
+            files.insert(
                 entry.path(),
                 entry.metadata().map_or(0, |metadata| metadata.len()),
             );
         }
     }
-    Ok(found)
+    Ok(files)
 }
 
 fn copy_once(from: &Path, to: &Path) -> io::Result<()> {
@@ -81,16 +81,16 @@ fn copy_once(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Truncates the newest log of a copied directory at a random offset past the synced prefix. Returns the bytes lost.
-pub(crate) fn tear(original: &Path, copied: &Path, synced: &Lengths, chance: &mut Chance) -> io::Result<u64> {
+pub(crate) fn truncate_unsynced(original: &Path, copied: &Path, synced: &Lengths, rng: &mut SimRng) -> io::Result<u64> {
     let Some((newest, length)) = logs(copied)?.pop_last() else {
         return Ok(0);
     };
     let name = newest.file_name().unwrap_or_default();
-    let kept = synced.get(&original.join(name)).copied().unwrap_or(0).min(length);
-    let cut = if chance.happens(0.5) {
-        kept
+    let retained = synced.get(&original.join(name)).copied().unwrap_or(0).min(length);
+    let cut = if rng.gen_bool(0.5) {
+        retained
     } else {
-        chance.within(kept, length)
+        rng.gen_range(retained, length)
     };
     fs::OpenOptions::new().write(true).open(&newest)?.set_len(cut)?;
     Ok(length - cut)
@@ -98,19 +98,19 @@ pub(crate) fn tear(original: &Path, copied: &Path, synced: &Lengths, chance: &mu
 
 /// Simulates an in-flight write: appends to the copy's newest log a random prefix of the data written to the original since the
 /// copy. Returns the bytes added.
-pub(crate) fn straggle(original: &Path, copied: &Path, chance: &mut Chance) -> io::Result<u64> {
+pub(crate) fn append_in_flight(original: &Path, copied: &Path, rng: &mut SimRng) -> io::Result<u64> {
     let Some((newest, length)) = logs(copied)?.pop_last() else {
         return Ok(0);
     };
     let written = fs::read(original.join(newest.file_name().unwrap_or_default()))?;
     let late = written.len() as u64 - length.min(written.len() as u64);
-    let kept = if chance.happens(0.5) {
+    let retained = if rng.gen_bool(0.5) {
         0
     } else {
-        chance.within(0, late)
+        rng.gen_range(0, late)
     };
-    let part = written.iter().copied().skip(length as usize).take(kept as usize);
+    let part = written.iter().copied().skip(length as usize).take(retained as usize);
     let mut file = fs::OpenOptions::new().append(true).open(&newest)?;
     file.write_all(&part.collect::<Vec<u8>>())?;
-    Ok(kept)
+    Ok(retained)
 }

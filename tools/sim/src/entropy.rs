@@ -7,10 +7,10 @@ use std::cell::RefCell;
 use std::fs::File;
 use std::io::Read as _;
 
-use crate::chance::Chance;
+use crate::rng::SimRng;
 
 thread_local! {
-    static SEEDED: RefCell<Option<Chance>> = const { RefCell::new(None) };
+    static SEEDED: RefCell<Option<SimRng>> = const { RefCell::new(None) };
 }
 
 /// Runs `work` on a new thread, whose randomness comes from the seed.
@@ -19,11 +19,11 @@ pub(crate) fn seeded<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::thread::Result<T> {
     let thread = std::thread::Builder::new().name(format!("seed-{seed}"));
-    let running = thread.spawn(move || {
-        SEEDED.with(|seeded| *seeded.borrow_mut() = Some(Chance::new(seed, "entropy")));
+    let handle = thread.spawn(move || {
+        SEEDED.with(|seeded| *seeded.borrow_mut() = Some(SimRng::new(seed, "entropy")));
         work()
     });
-    running
+    handle
         .map_err(|error| Box::new(error) as Box<dyn std::any::Any + Send>)?
         .join()
 }
@@ -32,7 +32,7 @@ pub(crate) fn seeded<T: Send + 'static>(
 fn fill(buffer: &mut [u8]) -> bool {
     let seeded = SEEDED.try_with(|seeded| {
         let mut seeded = seeded.try_borrow_mut().ok()?;
-        seeded.as_mut().map(|chance| chance.fill(buffer))
+        seeded.as_mut().map(|rng| rng.fill(buffer))
     });
     match seeded {
         Ok(Some(())) => true,
@@ -47,7 +47,7 @@ fn fill(buffer: &mut [u8]) -> bool {
 /// # Safety
 /// `buffer` must be valid for writes of `length` bytes, as for the C library's version.
 // There is no safe way to replace a C library function.
-#[allow(unsafe_code)]
+#[check_size(unsafe_code)]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {
     if length == 0 {
@@ -69,14 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hash_tables_of_a_seed_are_the_same_in_every_run() {
+    fn hash_state_is_determined_by_the_seed() {
         let hash = |seed| seeded(seed, || RandomState::new().hash_one(1)).unwrap();
         assert_eq!(hash(3), hash(3));
         assert_ne!(hash(3), hash(4));
     }
 
     #[test]
-    fn elsewhere_the_kernel_is_asked() {
+    fn other_threads_use_kernel_randomness() {
         let (mut one, mut other) = ([0; 16], [0; 16]);
         assert!(fill(&mut one) && fill(&mut other));
         assert_ne!(one, other);

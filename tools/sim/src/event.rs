@@ -8,7 +8,7 @@ use covey_cluster::Consistency;
 use covey_state::NodeId;
 
 use crate::ledger::{Counts, Ledger};
-use crate::moment::Moment;
+use crate::sim_time::Moment;
 
 /// An event in a simulation step.
 #[derive(Debug, Clone, PartialEq)]

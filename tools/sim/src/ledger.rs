@@ -13,7 +13,7 @@ use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::id::ViewId;
 use covey_state::invariants::violations;
 use covey_state::monitor::WindowCounts;
-use covey_state::read::{AsOf, Moment, aggregates};
+use covey_state::read::{AsOf, ReadTime, aggregates};
 use covey_state::window::{Aggregate, DAY, Function, HOUR, Hop, MINUTE};
 use covey_state::{Command, Key, MemoryState, Record, Row, StateReader, Timestamp, Value};
 
@@ -33,7 +33,7 @@ pub(crate) const WINDOWS: [(i64, i64); 3] = [(HOUR, 5 * MINUTE), (DAY, HOUR), (2
 pub(crate) const EVENTS_END: i64 = 2 * DAY;
 
 /// Timestamps at which windows are read: after all rows, and in the middle of a hop of each kind.
-const MOMENTS: [i64; 3] = [EVENTS_END, DAY + 5 * HOUR + 17 * MINUTE, 11 * HOUR + 3 * MINUTE];
+const READ_TIMES: [i64; 3] = [EVENTS_END, DAY + 5 * HOUR + 17 * MINUTE, 11 * HOUR + 3 * MINUTE];
 
 /// The aggregates over a window of this length.
 pub(crate) fn window_aggregates(window_micros: i64) -> [Aggregate; 2] {
@@ -76,7 +76,7 @@ pub enum Counts {
 
 impl Counts {
     /// Extracts the payload of a push or flush command.
-    pub(crate) fn of(command: &Command) -> Option<Self> {
+    pub(crate) fn from_command(command: &Command) -> Option<Self> {
         match command {
             Command::PushRows { rows, .. } => {
                 let facts = rows.iter().map(|row| match (&row.key[..], &row.values[..]) {
@@ -126,12 +126,12 @@ pub struct Ledger {
 impl Ledger {
     /// Reads the counts of a state: the history row by row, windows through the normal read path, drift windows as stored.
     pub(crate) fn read(view: &dyn StateReader) -> anyhow::Result<Self> {
-        let whole = whole(view)?;
+        let state = load_state(view)?;
         let mut ledger = Self {
-            broken: violations(&whole).iter().map(ToString::to_string).collect(),
+            broken: violations(&state).iter().map(ToString::to_string).collect(),
             ..Self::default()
         };
-        for (key, record) in whole.entries() {
+        for (key, record) in state.entries() {
             match (key, record) {
                 (Key::History(entity, VIEW, _), Record::Row(row)) => {
                     *ledger.rows.entry(fact(entity, row)?).or_default() += 1;
@@ -150,17 +150,17 @@ impl Ledger {
     }
 
     fn read_windows(&mut self, view: &dyn StateReader, installed: &InstalledView) -> anyhow::Result<()> {
-        let wanted: Vec<usize> = (0..installed.definition.aggregates.len()).collect();
-        for (key, at) in places() {
+        let indices: Vec<usize> = (0..installed.definition.aggregates.len()).collect();
+        for (key, at) in read_points() {
             let as_of = AsOf {
-                moment: Moment::Before(Timestamp::from_micros(at)),
+                read_time: ReadTime::Before(Timestamp::from_micros(at)),
                 through: None,
             };
-            let values = aggregates(view, installed, &EntityKey::text(key), as_of, &wanted)?;
+            let values = aggregates(view, installed, &EntityKey::text(key), as_of, &indices)?;
             for (value, aggregate) in values.iter().zip(&installed.definition.aggregates) {
-                #[allow(clippy::cast_possible_truncation, reason = "sums are small integers")]
+                #[check_size(clippy::cast_possible_truncation, reason = "sums are small integers")]
                 let number = value.as_number().context("counts and sums are numbers")? as i64;
-                self.show(key, at, &aggregate.name(), number);
+                self.record_window(key, at, &aggregate.name(), number);
             }
         }
         Ok(())
@@ -180,7 +180,7 @@ impl Ledger {
 
     /// Computes each window from the rows that are in it.
     pub(crate) fn count_windows(&mut self) {
-        for (key, at) in places() {
+        for (key, at) in read_points() {
             for (length, hop) in WINDOWS {
                 let tail = Timestamp::from_micros(at - length).floor_to(hop).micros();
                 let inside = self
@@ -194,13 +194,13 @@ impl Ledger {
                     sum += times * fact.amount;
                 }
                 let [counts, sums] = window_aggregates(length).map(|one| one.name());
-                self.show(key, at, &counts, count);
-                self.show(key, at, &sums, sum);
+                self.record_window(key, at, &counts, count);
+                self.record_window(key, at, &sums, sum);
             }
         }
     }
 
-    fn show(&mut self, key: &str, at: i64, aggregate: &str, number: i64) {
+    fn record_window(&mut self, key: &str, at: i64, aggregate: &str, number: i64) {
         if number != 0 {
             self.windows
                 .insert(format!("{aggregate} of {key} at {at}"), number);
@@ -209,9 +209,9 @@ impl Ledger {
 
     /// Describes the first difference from what was expected.
     pub(crate) fn difference(&self, expected: &Self) -> Option<String> {
-        first("row", &self.rows, &expected.rows)
-            .or_else(|| first("drift counter", &self.counters, &expected.counters))
-            .or_else(|| first("window", &self.windows, &expected.windows))
+        first_difference("row", &self.rows, &expected.rows)
+            .or_else(|| first_difference("drift counter", &self.counters, &expected.counters))
+            .or_else(|| first_difference("window", &self.windows, &expected.windows))
             .or_else(|| self.broken.first().cloned())
     }
 }
@@ -230,13 +230,13 @@ impl Debug for Ledger {
 }
 
 /// Loads a group's entire state into memory.
-pub(crate) fn whole(view: &dyn StateReader) -> anyhow::Result<MemoryState> {
-    let (nobody, nothing) = (EntityKey(Vec::new()), ViewId::new(0));
+pub(crate) fn load_state(view: &dyn StateReader) -> anyhow::Result<MemoryState> {
+    let (min_entity, min_view) = (EntityKey(Vec::new()), ViewId::new(0));
     let tables = [
         Key::Clock,
-        Key::Latest(nobody.clone(), nothing),
-        Key::history_from(nobody.clone(), nothing, Timestamp::MAX),
-        Key::Tile(nobody, nothing, Hop::FiveMinutes, Timestamp::MIN),
+        Key::Latest(min_entity.clone(), min_view),
+        Key::history_from(min_entity.clone(), min_view, Timestamp::MAX),
+        Key::Tile(min_entity, min_view, Hop::FiveMinutes, Timestamp::MIN),
     ];
     let mut entries = Vec::new();
     for first in &tables {
@@ -249,8 +249,8 @@ pub(crate) fn whole(view: &dyn StateReader) -> anyhow::Result<MemoryState> {
 }
 
 /// The (key, timestamp) pairs at which windows are read.
-fn places() -> impl Iterator<Item = (&'static str, i64)> {
-    KEYS.into_iter().flat_map(|key| MOMENTS.map(|at| (key, at)))
+fn read_points() -> impl Iterator<Item = (&'static str, i64)> {
+    KEYS.into_iter().flat_map(|key| READ_TIMES.map(|at| (key, at)))
 }
 
 fn fact(entity: &EntityKey, row: &Row) -> anyhow::Result<Fact> {
@@ -271,25 +271,25 @@ fn flatten(window: &str, counts: &WindowCounts, into: &mut Counters) {
         }
     };
     add("rows".to_owned(), counts.rows);
-    for (place, feature) in counts.features.iter().enumerate() {
+    for (index, feature) in counts.features.iter().enumerate() {
         for (bin, number) in feature.bins.iter().enumerate() {
-            add(format!("feature {place} bin {bin}"), *number);
+            add(format!("feature {index} bin {bin}"), *number);
         }
         for (name, number) in &feature.named {
-            add(format!("feature {place} named {name}"), *number);
+            add(format!("feature {index} named {name}"), *number);
         }
-        add(format!("feature {place} missing"), feature.missing);
-        add(format!("feature {place} other"), feature.other);
+        add(format!("feature {index} missing"), feature.missing);
+        add(format!("feature {index} other"), feature.other);
     }
 }
 
-fn first<K: Ord + Debug, V: PartialEq + Copy + Default + Display>(
+fn first_difference<K: Ord + Debug, V: PartialEq + Copy + Default + Display>(
     what: &str,
-    found: &BTreeMap<K, V>,
+    actual: &BTreeMap<K, V>,
     expected: &BTreeMap<K, V>,
 ) -> Option<String> {
-    let mut keys = found.keys().chain(expected.keys());
-    let key = keys.find(|key| found.get(key) != expected.get(key))?;
-    let [found, expected] = [found, expected].map(|numbers| numbers.get(key).copied().unwrap_or_default());
-    Some(format!("{what} {key:?} is {found} instead of {expected}"))
+    let mut keys = actual.keys().chain(expected.keys());
+    let key = keys.find(|key| actual.get(key) != expected.get(key))?;
+    let [actual, expected] = [actual, expected].map(|numbers| numbers.get(key).copied().unwrap_or_default());
+    Some(format!("{what} {key:?} is {actual} instead of {expected}"))
 }

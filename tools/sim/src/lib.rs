@@ -8,13 +8,13 @@
 
 pub mod event;
 pub mod ledger;
-pub mod moment;
+pub mod sim_time;
 pub mod properties;
 pub mod run;
 pub mod schedule;
 pub mod shrink;
 
-mod chance;
+mod rng;
 mod disk;
 mod entropy;
 mod machine;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use covey_cluster::{LogPosition, PlanMachine, StateMachine};
-use covey_state::answer::{Answer, decode_outcome};
+use covey_state::output::{CommandOutput, decode_outcome};
 use covey_state::{Command, NodeId, Request};
 use covey_storage::{Error, GroupBatch};
 
@@ -11,54 +11,54 @@ use crate::ledger::Counts;
 use crate::trace::Trace;
 
 /// The state machine of one node.
-pub(crate) struct Watched {
+pub(crate) struct TracedMachine {
     pub(crate) node: NodeId,
     pub(crate) trace: Trace,
 }
 
-impl StateMachine for Watched {
+impl StateMachine for TracedMachine {
     fn apply(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
-        let answer = PlanMachine.apply(position, entry, batch)?;
+        let response = PlanMachine.apply(position, entry, batch)?;
         let request = Request::decode(entry).ok();
-        let made = request.as_ref().and_then(|request| made(request, &answer));
-        let counts = request.as_ref().and_then(|request| counts(request, &answer));
+        let made = request.as_ref().and_then(|request| created_version(request, &response));
+        let counts = request.as_ref().and_then(|request| counts(request, &response));
         self.trace.event(Event::Applied(Applied {
             node: self.node,
             index: position.index,
             term: position.term,
             entry: crc32c::crc32c(entry),
-            answer: crc32c::crc32c(&answer),
+            answer: crc32c::crc32c(&response),
             request: request.map(|request| request.id.to_string()).unwrap_or_default(),
             made,
             counts,
         }));
-        Ok(answer)
+        Ok(response)
     }
 }
 
 /// The version that a request has created.
-fn made(request: &Request, answer: &[u8]) -> Option<(String, u64)> {
-    match (&request.command, number(answer)) {
+fn created_version(request: &Request, response: &[u8]) -> Option<(String, u64)> {
+    match (&request.command, number(response)) {
         (Command::CreateVersion { model, .. }, Some(number)) => Some((model.clone(), number)),
         _ => None,
     }
 }
 
 /// The rows or counters that a request added: all of them, unless it was rejected.
-fn counts(request: &Request, answer: &[u8]) -> Option<Counts> {
-    let counts = Counts::of(&request.command)?;
-    carried_out(answer).map(|_| counts)
+fn counts(request: &Request, response: &[u8]) -> Option<Counts> {
+    let counts = Counts::from_command(&request.command)?;
+    decode_success(response).map(|_| counts)
 }
 
 /// Decodes a successful response, or returns `None` if the request was rejected.
-pub(crate) fn carried_out(answer: &[u8]) -> Option<Answer> {
-    decode_outcome(answer).ok()?.ok()
+pub(crate) fn decode_success(response: &[u8]) -> Option<CommandOutput> {
+    decode_outcome(response).ok()?.ok()
 }
 
 /// The number in a response.
-fn number(answer: &[u8]) -> Option<u64> {
-    match carried_out(answer) {
-        Some(Answer::Number(number)) => Some(number),
+fn number(response: &[u8]) -> Option<u64> {
+    match decode_success(response) {
+        Some(CommandOutput::Number(number)) => Some(number),
         Some(_) | None => None,
     }
 }

@@ -9,15 +9,15 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
-use covey_sim::run::{Report, Voice, run};
+use covey_sim::run::{Report, Verbosity, run};
 use covey_sim::{Schedule, shrink};
 
 /// Number of [`WATCH`] periods after which a run counts as stuck. A run takes seconds, so by then it must be waiting for
 /// something that the simulation does not advance.
-const WORLD_ENDS_WITHIN: u32 = 300;
+const RUN_TIMEOUT_TICKS: u32 = 300;
 
 /// The watchdog's tick interval.
-const WATCH: Duration = Duration::from_secs(1);
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Deterministic simulation testing of Covey's guarantees.
 #[derive(Parser)]
@@ -27,11 +27,11 @@ struct Cli {
     #[arg(long, global = true)]
     bug: Option<covey_storage::planted::Bug>,
     #[command(subcommand)]
-    command: Verb,
+    command: SimCommand,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum SimCommand {
     /// Run one simulation.
     Run {
         /// Seed of the run.
@@ -83,8 +83,8 @@ fn main() -> ExitCode {
     if let Some(bug) = cli.bug {
         covey_storage::planted::plant(bug);
     }
-    let good = match cli.command {
-        Verb::Run {
+    let passed = match cli.command {
+        SimCommand::Run {
             seed,
             faults,
             trace,
@@ -94,22 +94,22 @@ fn main() -> ExitCode {
                 let logs = tracing_subscriber::fmt().with_writer(io::stderr);
                 logs.without_time().init();
             }
-            one(seed, faults, if trace { Voice::Aloud } else { Voice::Silent })
+            run_one(seed, faults, if trace { Verbosity::Verbose } else { Verbosity::Silent })
         }
-        Verb::Many {
+        SimCommand::Many {
             first,
             seeds,
             keep_going,
             seconds,
         } => {
             let limit = seconds.map_or(Duration::MAX, Duration::from_secs);
-            many(first, seeds, keep_going, limit)
+            run_many(first, seeds, keep_going, limit)
         }
         #[cfg(feature = "planted-bugs")]
-        Verb::Bugs { seeds } => bugs(seeds),
-        Verb::Shrink { seed } => shrunk(seed),
+        SimCommand::Bugs { seeds } => bugs(seeds),
+        SimCommand::Shrink { seed } => shrink_seed(seed),
     };
-    if good {
+    if passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -117,27 +117,27 @@ fn main() -> ExitCode {
 }
 
 /// Runs one simulation in this process.
-fn one(seed: u64, faults: Option<Vec<usize>>, voice: Voice) -> bool {
-    let mut schedule = Schedule::of_seed(seed);
-    if let Some(places) = faults {
-        schedule.keep(&places);
+fn run_one(seed: u64, faults: Option<Vec<usize>>, verbosity: Verbosity) -> bool {
+    let mut schedule = Schedule::from_seed(seed);
+    if let Some(indices) = faults {
+        schedule.retain_faults(&indices);
     }
-    let ended = watch(seed);
-    let report = run(schedule, voice);
-    drop(ended);
-    tell(&report);
+    let watchdog = start_watchdog(seed);
+    let report = run(schedule, verbosity);
+    drop(watchdog);
+    print_report(&report);
     report.outcome.is_ok()
 }
 
 /// Exits the process with a failure unless the returned sender is dropped in time. Time in which the process was suspended does
 /// not count.
-fn watch(seed: u64) -> mpsc::Sender<()> {
+fn start_watchdog(seed: u64) -> mpsc::Sender<()> {
     let (ended, end) = mpsc::channel();
     std::thread::spawn(move || {
-        let late = |_| end.recv_timeout(WATCH) == Err(mpsc::RecvTimeoutError::Timeout);
-        if (0..WORLD_ENDS_WITHIN).all(late) {
-            println!("seed {seed} failed: timed out after {WORLD_ENDS_WITHIN} s");
-            #[allow(
+        let timed_out = |_| end.recv_timeout(WATCHDOG_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout);
+        if (0..RUN_TIMEOUT_TICKS).all(timed_out) {
+            println!("seed {seed} failed: timed out after {RUN_TIMEOUT_TICKS} s");
+            #[check_size(
                 clippy::disallowed_methods,
                 reason = "the simulation thread is stuck and holds nothing worth saving"
             )]
@@ -147,19 +147,19 @@ fn watch(seed: u64) -> mpsc::Sender<()> {
     ended
 }
 
-fn tell(report: &Report) {
+fn print_report(report: &Report) {
     let seed = report.schedule.seed;
     match &report.outcome {
         Ok(summary) => println!(
             "seed {seed} held for {} in {:.2?}: {} faults, {:?}, messages {:?}, trace {:016x}",
-            summary.lasted, report.took, summary.faults, summary.tally, summary.messages, summary.hash
+            summary.duration, report.elapsed, summary.faults, summary.tally, summary.messages, summary.hash
         ),
         Err(failure) => println!("seed {seed} failed: {failure}"),
     }
 }
 
 /// Runs one simulation in a separate process.
-fn apart(seed: u64, faults: Option<&[usize]>) -> io::Result<Output> {
+fn run_in_subprocess(seed: u64, faults: Option<&[usize]>) -> io::Result<Output> {
     let mut command = Command::new(std::env::current_exe()?);
     // The planted bug is passed on to that process.
     let planted = std::env::args().skip_while(|argument| argument != "--bug");
@@ -167,67 +167,67 @@ fn apart(seed: u64, faults: Option<&[usize]>) -> io::Result<Output> {
         .args(planted.take(2))
         .args(["run", "--seed", &seed.to_string()]);
     if let Some(faults) = faults {
-        let places: Vec<String> = faults.iter().map(usize::to_string).collect();
-        command.args(["--faults", &places.join(",")]);
+        let indices: Vec<String> = faults.iter().map(usize::to_string).collect();
+        command.args(["--faults", &indices.join(",")]);
     }
     command.output()
 }
 
 /// The results of many runs.
 #[derive(Default)]
-struct Sum {
+struct RunTotals {
     ran: u64,
     failed: u64,
     seconds: f64,
 }
 
 /// Runs seeds on all cores; false if one failed.
-fn many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
+fn run_many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
     let next = AtomicU64::new(first);
-    let (end, began) = (first + seeds, Instant::now());
-    let sum = Mutex::new(Sum::default());
+    let (end, started) = (first + seeds, Instant::now());
+    let totals = Mutex::new(RunTotals::default());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..cores {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let stop = sum.lock().unwrap_or_else(PoisonError::into_inner).failed > 0 && !keep_going;
-                    if seed >= end || stop || began.elapsed() > limit {
+                    let stop = totals.lock().unwrap_or_else(PoisonError::into_inner).failed > 0 && !keep_going;
+                    if seed >= end || stop || started.elapsed() > limit {
                         return;
                     }
-                    let ended = apart(seed, None);
-                    sum.lock()
+                    let result = run_in_subprocess(seed, None);
+                    totals.lock()
                         .unwrap_or_else(PoisonError::into_inner)
-                        .add(seed, ended);
+                        .add(seed, result);
                 }
             });
         }
     });
-    let sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let (hours, took) = (sum.seconds / 3_600.0, began.elapsed().as_secs_f64());
+    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (hours, took) = (totals.seconds / 3_600.0, started.elapsed().as_secs_f64());
     println!(
         "{} seeds, {} failed; {hours:.2} simulated hours in {took:.1} s: {:.4} hours per second",
-        sum.ran,
-        sum.failed,
+        totals.ran,
+        totals.failed,
         hours / took
     );
-    sum.failed == 0
+    totals.failed == 0
 }
 
-impl Sum {
+impl RunTotals {
     /// Adds the result of a run.
-    fn add(&mut self, seed: u64, ended: io::Result<Output>) {
+    fn add(&mut self, seed: u64, result: io::Result<Output>) {
         self.ran += 1;
-        match ended {
+        match result {
             Ok(output) => {
-                let words = String::from_utf8_lossy(&output.stdout);
+                let stdout = String::from_utf8_lossy(&output.stdout);
                 if output.status.success() {
-                    self.seconds += lasted(&words).unwrap_or(0.0);
+                    self.seconds += parse_duration(&stdout).unwrap_or(0.0);
                     return;
                 }
                 self.failed += 1;
-                println!("seed {seed} after {} seeds: {}", self.ran, words.trim());
+                println!("seed {seed} after {} seeds: {}", self.ran, stdout.trim());
             }
             Err(error) => {
                 self.failed += 1;
@@ -238,8 +238,8 @@ impl Sum {
 }
 
 /// Parses a run's simulated duration, in seconds, from its output.
-fn lasted(words: &str) -> Option<f64> {
-    let (_, rest) = words.split_once("held for")?;
+fn parse_duration(stdout: &str) -> Option<f64> {
+    let (_, rest) = stdout.split_once("held for")?;
     rest.split_once('s')?.0.trim().parse().ok()
 }
 
@@ -253,39 +253,39 @@ fn bugs(seeds: u64) -> bool {
         let many = Command::new(program)
             .args(["--bug", &bug.to_string(), "many", "--seeds", &seeds])
             .status();
-        many.is_ok_and(|status| status.code() == Some(1))
+        run_many.is_ok_and(|status| status.code() == Some(1))
     });
     found.fold(true, |all, found| all && found)
 }
 
-fn shrunk(seed: u64) -> bool {
-    let promise = |output: &Output| {
-        let words = String::from_utf8_lossy(&output.stdout).into_owned();
-        let promise = words.split(": ").nth(2).map(str::to_owned);
-        promise.filter(|_| !output.status.success())
+fn shrink_seed(seed: u64) -> bool {
+    let property = |output: &Output| {
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        let property = stdout.split(": ").nth(2).map(str::to_owned);
+        property.filter(|_| !output.status.success())
     };
-    let Some(broken) = apart(seed, None).ok().as_ref().and_then(promise) else {
+    let Some(violated) = run_in_subprocess(seed, None).ok().as_ref().and_then(property) else {
         println!("seed {seed} holds");
         return true;
     };
-    let schedule = Schedule::of_seed(seed);
-    let places = shrink::shrink(schedule.faults.len(), |places| {
-        let output = apart(seed, Some(places)).ok();
-        let same = output.as_ref().and_then(promise).as_deref() == Some(broken.as_str());
+    let schedule = Schedule::from_seed(seed);
+    let indices = shrink::shrink(schedule.faults.len(), |indices| {
+        let output = run_in_subprocess(seed, Some(indices)).ok();
+        let same = output.as_ref().and_then(property).as_deref() == Some(violated.as_str());
         if same {
-            eprintln!("{} faults are enough", places.len());
+            eprintln!("{} faults are enough", indices.len());
         }
         same
     });
-    println!("{broken}: requires the following faults out of {}", schedule.faults.len());
-    for place in &places {
-        let (at, fault) = &schedule.faults[*place];
-        println!("{place:4} {at} {fault}");
+    println!("{violated}: requires the following faults out of {}", schedule.faults.len());
+    for index in &indices {
+        let (at, fault) = &schedule.faults[*index];
+        println!("{index:4} {at} {fault}");
     }
-    let places: Vec<String> = places.iter().map(usize::to_string).collect();
+    let indices: Vec<String> = indices.iter().map(usize::to_string).collect();
     println!(
         "covey-sim run --seed {seed} --trace --faults {}",
-        places.join(",")
+        indices.join(",")
     );
     false
 }

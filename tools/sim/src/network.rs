@@ -3,7 +3,7 @@
 //! Only consensus streams drop, duplicate or reorder messages. Any other call arrives complete and in order, or breaks, as on
 //! TCP. Messages are only delivered by [`Network::deliver`].
 
-mod errand;
+mod remote_task;
 mod pipe;
 mod pump;
 
@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
 
-use crate::chance::Chance;
-use crate::moment::Moment;
+use crate::rng::SimRng;
+use crate::sim_time::Moment;
 use crate::trace::Trace;
 use pipe::{Item, Pipe};
 
@@ -40,7 +40,7 @@ pub struct Weather {
 
 impl Weather {
     /// A healthy network.
-    pub const FAIR: Self = Self {
+    pub const HEALTHY: Self = Self {
         delay_ms: (1, 4),
         loss: 0.0,
         repetition: 0.0,
@@ -54,12 +54,12 @@ pub(crate) struct Network(Arc<Mutex<State>>);
 
 struct State {
     now: Moment,
-    chance: Chance,
-    weather: Weather,
-    doors: BTreeMap<NodeId, Door>,
+    rng: SimRng,
+    conditions: Weather,
+    listeners: BTreeMap<NodeId, Listener>,
     /// Partitioned (from, to) links.
-    cuts: BTreeSet<(NodeId, NodeId)>,
-    due: BTreeMap<(Moment, u64), Parcel>,
+    blocked_links: BTreeSet<(NodeId, NodeId)>,
+    due: BTreeMap<(Moment, u64), Delivery>,
     sequence: u64,
     streams: BTreeMap<u64, Arc<Stream>>,
     trace: Trace,
@@ -68,7 +68,7 @@ struct State {
 }
 
 /// Receives the calls to a running node.
-struct Door {
+struct Listener {
     server: PeerServer,
     runtime: tokio::runtime::Handle,
 }
@@ -85,14 +85,14 @@ pub(crate) struct Stream {
 }
 
 /// A scheduled delivery.
-enum Parcel {
+enum Delivery {
     Call(Arc<Stream>, http::request::Parts, oneshot::Sender<Reply>),
-    Answer(http::Response<Body>, oneshot::Sender<Reply>),
+    Response(http::Response<Body>, oneshot::Sender<Reply>),
     Item(Pipe, Item),
     Break(Arc<Stream>),
-    Refusal(oneshot::Sender<Reply>),
+    ConnectionRefused(oneshot::Sender<Reply>),
     /// A remote task or its result.
-    Errand(Box<dyn FnOnce() + Send>),
+    Task(Box<dyn FnOnce() + Send>),
     /// It never arrives; its receiver notices this only when the connection ends.
     Lost(Box<Self>),
 }
@@ -105,10 +105,10 @@ impl Network {
     pub(crate) fn new(seed: u64, trace: Trace) -> Self {
         Self(Arc::new(Mutex::new(State {
             now: Moment::START,
-            chance: Chance::new(seed, "network"),
-            weather: Weather::FAIR,
-            doors: BTreeMap::new(),
-            cuts: BTreeSet::new(),
+            rng: SimRng::new(seed, "network"),
+            conditions: Weather::HEALTHY,
+            listeners: BTreeMap::new(),
+            blocked_links: BTreeSet::new(),
             due: BTreeMap::new(),
             sequence: 0,
             streams: BTreeMap::new(),
@@ -120,7 +120,7 @@ impl Network {
 
     /// The carrier for the calls of a node.
     pub(crate) fn carrier(&self, from: NodeId) -> Arc<dyn Carrier> {
-        Arc::new(Way {
+        Arc::new(SimCarrier {
             network: self.clone(),
             from,
         })
@@ -128,29 +128,29 @@ impl Network {
 
     /// Accepts calls to a node from now on.
     pub(crate) fn open(&self, node: NodeId, server: PeerServer, runtime: tokio::runtime::Handle) {
-        self.lock().doors.insert(node, Door { server, runtime });
+        self.lock().listeners.insert(node, Listener { server, runtime });
     }
 
     /// Disconnects a node that has stopped; its peers notice this after a while.
     pub(crate) fn close(&self, node: NodeId) {
         let mut state = self.lock();
-        state.doors.remove(&node);
+        state.listeners.remove(&node);
         state.break_streams(|stream| stream.from == node || stream.to == node, 50);
     }
 
     /// Sets the network conditions.
-    pub(crate) fn set_weather(&self, weather: Weather) {
-        self.lock().weather = weather;
+    pub(crate) fn set_conditions(&self, conditions: Weather) {
+        self.lock().conditions = conditions;
     }
 
     /// Sets the partitioned (from, to) links.
-    pub(crate) fn set_cuts(&self, cuts: BTreeSet<(NodeId, NodeId)>) {
+    pub(crate) fn set_blocked_links(&self, blocked_links: BTreeSet<(NodeId, NodeId)>) {
         let mut state = self.lock();
         let crosses = |stream: &Stream| {
-            cuts.contains(&(stream.from, stream.to)) || cuts.contains(&(stream.to, stream.from))
+            blocked_links.contains(&(stream.from, stream.to)) || blocked_links.contains(&(stream.to, stream.from))
         };
         state.break_streams(crosses, KEEP_ALIVE_MS);
-        state.cuts = cuts;
+        state.blocked_links = blocked_links;
     }
 
     /// Breaks every connection.
@@ -161,7 +161,7 @@ impl Network {
     /// Delivers all messages that are due.
     pub(crate) fn deliver(&self, now: Moment) {
         loop {
-            let parcel = {
+            let delivery = {
                 let mut state = self.lock();
                 state.now = now;
                 match state.due.first_entry() {
@@ -169,22 +169,22 @@ impl Network {
                     Some(_) | None => return,
                 }
             };
-            self.hand_out(parcel);
+            self.dispatch(delivery);
         }
     }
 
     /// Drops everything that has not been delivered yet.
-    pub(crate) fn forget(&self) {
-        let forgotten = {
+    pub(crate) fn clear(&self) {
+        let pending = {
             let mut state = self.lock();
             (
                 std::mem::take(&mut state.due),
                 std::mem::take(&mut state.streams),
-                std::mem::take(&mut state.doors),
+                std::mem::take(&mut state.listeners),
             )
         };
         // Dropped without the lock, because a delivery may hold the reader of a stream, which takes the lock when it is dropped.
-        drop(forgotten);
+        drop(pending);
     }
 
     /// Messages sent and messages lost so far.
@@ -193,36 +193,36 @@ impl Network {
         (state.sent, state.lost)
     }
 
-    fn hand_out(&self, parcel: Parcel) {
-        match parcel {
-            Parcel::Item(pipe, item) => pipe.push(item),
-            Parcel::Break(stream) => {
+    fn dispatch(&self, delivery: Delivery) {
+        match delivery {
+            Delivery::Item(pipe, item) => pipe.push(item),
+            Delivery::Break(stream) => {
                 self.lock().streams.remove(&stream.id);
                 stream.request.fail();
                 stream.reply.fail();
             }
             // An error means that the caller has given up.
-            Parcel::Answer(response, answer) => drop(answer.send(Ok(response))),
-            Parcel::Refusal(answer) => drop(answer.send(Err("the connection was refused".into()))),
-            Parcel::Call(stream, parts, answer) => self.serve(stream, parts, answer),
-            Parcel::Errand(errand) => errand(),
-            Parcel::Lost(parcel) => drop(parcel),
+            Delivery::Response(response, reply_tx) => drop(reply_tx.send(Ok(response))),
+            Delivery::ConnectionRefused(reply_tx) => drop(reply_tx.send(Err("the connection was refused".into()))),
+            Delivery::Call(stream, parts, reply_tx) => self.serve(stream, parts, reply_tx),
+            Delivery::Task(task) => task(),
+            Delivery::Lost(delivery) => drop(delivery),
         }
     }
 
     /// Passes a call that has arrived to its node.
-    fn serve(&self, stream: Arc<Stream>, parts: http::request::Parts, answer: oneshot::Sender<Reply>) {
-        let door = {
+    fn serve(&self, stream: Arc<Stream>, parts: http::request::Parts, reply_tx: oneshot::Sender<Reply>) {
+        let listener = {
             let mut state = self.lock();
-            match state.doors.get(&stream.to) {
-                Some(door) => (door.server.clone(), door.runtime.clone()),
+            match state.listeners.get(&stream.to) {
+                Some(listener) => (listener.server.clone(), listener.runtime.clone()),
                 None => {
-                    let _ = state.post(&stream, Direction::Back, Parcel::Refusal(answer));
+                    let _ = state.post(&stream, Direction::Reply, Delivery::ConnectionRefused(reply_tx));
                     return;
                 }
             }
         };
-        let (mut server, runtime) = door;
+        let (mut server, runtime) = listener;
         let call = http::Request::from_parts(parts, Body::new(stream.request.reader(None)));
         let network = self.clone();
         runtime.spawn(async move {
@@ -232,9 +232,9 @@ impl Network {
             let response = http::Response::from_parts(parts, Body::new(reader));
             let posted = network
                 .lock()
-                .post(&stream, Direction::Back, Parcel::Answer(response, answer));
+                .post(&stream, Direction::Reply, Delivery::Response(response, reply_tx));
             if posted {
-                pump::run(&network, &stream, Direction::Back, body).await;
+                pump::run(&network, &stream, Direction::Reply, body).await;
             }
         });
     }
@@ -245,7 +245,7 @@ impl Network {
         (from, to): (NodeId, NodeId),
         lossy: bool,
         parts: http::request::Parts,
-        answer: oneshot::Sender<Reply>,
+        reply_tx: oneshot::Sender<Reply>,
     ) -> Option<Arc<Stream>> {
         let mut state = self.lock();
         state.sequence += 1;
@@ -258,8 +258,8 @@ impl Network {
             reply: Pipe::default(),
         });
         state.streams.insert(stream.id, Arc::clone(&stream));
-        let parcel = Parcel::Call(Arc::clone(&stream), parts, answer);
-        state.post(&stream, Direction::There, parcel).then_some(stream)
+        let delivery = Delivery::Call(Arc::clone(&stream), parts, reply_tx);
+        state.post(&stream, Direction::Request, delivery).then_some(stream)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -270,7 +270,7 @@ impl Network {
     fn hung_up(&self, stream: &Arc<Stream>) {
         let mut state = self.lock();
         if state.streams.contains_key(&stream.id) {
-            state.schedule(1, Parcel::Break(Arc::clone(stream)));
+            state.schedule(1, Delivery::Break(Arc::clone(stream)));
         }
     }
 }
@@ -278,70 +278,70 @@ impl Network {
 /// Which way something flows in a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
-    There,
-    Back,
+    Request,
+    Reply,
 }
 
 impl State {
-    fn schedule(&mut self, delay_ms: u64, parcel: Parcel) {
+    fn schedule(&mut self, delay_ms: u64, delivery: Delivery) {
         self.sequence += 1;
         let at = self.now.plus_ms(delay_ms);
-        self.due.insert((at, self.sequence), parcel);
+        self.due.insert((at, self.sequence), delivery);
     }
 
-    fn break_streams(&mut self, concerns: impl Fn(&Stream) -> bool, within_ms: u64) {
+    fn break_streams(&mut self, affected: impl Fn(&Stream) -> bool, within_ms: u64) {
         let broken: Vec<_> = self
             .streams
             .values()
-            .filter(|stream| concerns(stream))
+            .filter(|stream| affected(stream))
             .cloned()
             .collect();
         for stream in broken {
-            let delay_ms = self.chance.within(within_ms / 2, within_ms);
-            self.schedule(delay_ms, Parcel::Break(stream));
+            let delay_ms = self.rng.gen_range(within_ms / 2, within_ms);
+            self.schedule(delay_ms, Delivery::Break(stream));
         }
     }
 
     /// Whether anything gets through in a direction.
-    fn passes(&self, stream: &Stream, direction: Direction) -> bool {
-        let way = match direction {
-            Direction::There => (stream.from, stream.to),
-            Direction::Back => (stream.to, stream.from),
+    fn is_reachable(&self, stream: &Stream, direction: Direction) -> bool {
+        let link = match direction {
+            Direction::Request => (stream.from, stream.to),
+            Direction::Reply => (stream.to, stream.from),
         };
-        !self.cuts.contains(&way)
+        !self.blocked_links.contains(&link)
     }
 
     /// Sends reliably. If the link is partitioned, breaks the stream and returns false.
-    fn post(&mut self, stream: &Arc<Stream>, direction: Direction, parcel: Parcel) -> bool {
-        if !self.passes(stream, direction) {
-            self.schedule(KEEP_ALIVE_MS, Parcel::Break(Arc::clone(stream)));
-            self.schedule(KEEP_ALIVE_MS, Parcel::Lost(Box::new(parcel)));
+    fn post(&mut self, stream: &Arc<Stream>, direction: Direction, delivery: Delivery) -> bool {
+        if !self.is_reachable(stream, direction) {
+            self.schedule(KEEP_ALIVE_MS, Delivery::Break(Arc::clone(stream)));
+            self.schedule(KEEP_ALIVE_MS, Delivery::Lost(Box::new(delivery)));
             return false;
         }
         let delay_ms = self.delay(stream, direction);
-        self.schedule(delay_ms, parcel);
+        self.schedule(delay_ms, delivery);
         true
     }
 
     /// A delay that preserves the order of a stream.
     fn delay(&mut self, stream: &Stream, direction: Direction) -> u64 {
-        let (min, max) = self.weather.delay_ms;
-        let drawn = self.chance.within(min, max);
+        let (min, max) = self.conditions.delay_ms;
+        let delay_ms = self.rng.gen_range(min, max);
         let pipe = match direction {
-            Direction::There => &stream.request,
-            Direction::Back => &stream.reply,
+            Direction::Request => &stream.request,
+            Direction::Reply => &stream.reply,
         };
-        pipe.in_order(self.now, drawn)
+        pipe.in_order(self.now, delay_ms)
     }
 }
 
 /// The carrier of one node's calls.
-struct Way {
+struct SimCarrier {
     network: Network,
     from: NodeId,
 }
 
-impl fmt::Debug for Way {
+impl fmt::Debug for SimCarrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SimCarrier")
             .field("from", &self.from)
@@ -349,20 +349,20 @@ impl fmt::Debug for Way {
     }
 }
 
-impl Carrier for Way {
+impl Carrier for SimCarrier {
     fn carry(&self, to: &Peer, call: http::Request<Body>) -> BoxFuture<'static, Reply> {
         let (network, from, to) = (self.network.clone(), self.from, to.node);
         async move {
             let (parts, body) = call.into_parts();
-            let (answer, answered) = oneshot::channel();
+            let (reply_tx, reply_rx) = oneshot::channel();
             let lossy = parts.uri.path().ends_with("/Exchange");
-            let Some(stream) = network.call((from, to), lossy, parts, answer) else {
+            let Some(stream) = network.call((from, to), lossy, parts, reply_tx) else {
                 // sleep: the caller notices a lost packet only by a timeout.
                 tokio::time::sleep(Duration::from_millis(KEEP_ALIVE_MS)).await;
                 return Err("the connection timed out".into());
             };
-            tokio::spawn(async move { pump::run(&network, &stream, Direction::There, body).await });
-            answered
+            tokio::spawn(async move { pump::run(&network, &stream, Direction::Request, body).await });
+            reply_rx
                 .await
                 .unwrap_or_else(|_| Err("the connection broke".into()))
         }

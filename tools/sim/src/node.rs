@@ -9,17 +9,17 @@ use bytes::Bytes;
 use covey_cluster::{GroupStatus, Host, HostConfig, Identity, Peer, Stores};
 use covey_proto::peer::v1 as wire;
 use covey_state::{GroupId, Key, NodeId, Record, StateReader as _};
-use covey_storage::{Committer, GroupLog, GroupView, RaftDb, RaftDbConfig, StateDb, StateDbConfig, Written};
+use covey_storage::{Committer, GroupLog, GroupView, RaftDb, RaftDbConfig, StateDb, StateDbConfig, UnsyncedBatch};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::chance::Chance;
+use crate::rng::SimRng;
 use crate::disk::{self, Lengths};
 use crate::event::{Durable, Event};
 use crate::ledger::Ledger;
-use crate::machine::Watched;
-use crate::moment::Moment;
+use crate::machine::TracedMachine;
+use crate::sim_time::Moment;
 use crate::network::Network;
 use crate::trace::Trace;
 use crate::workload::MODELS;
@@ -29,8 +29,8 @@ pub(crate) const GROUP: GroupId = GroupId::new(1);
 
 /// The environment shared by all simulated nodes.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
-    pub(crate) home: PathBuf,
+pub(crate) struct SimEnv {
+    pub(crate) root_dir: PathBuf,
     pub(crate) config: HostConfig,
     pub(crate) network: Network,
     pub(crate) trace: Trace,
@@ -39,18 +39,18 @@ pub(crate) struct Surroundings {
 /// A node, running or not.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
-    surroundings: Surroundings,
+    env: SimEnv,
     /// Its clock rate relative to simulation time.
-    rate: f64,
+    clock_rate: f64,
     /// How long a sync takes, in milliseconds.
     pub(crate) sync_ms: (u64, u64),
-    chance: Chance,
+    rng: SimRng,
     incarnation: u64,
-    running: Option<Running>,
+    running: Option<RunningNode>,
 }
 
 /// The state of a running node.
-struct Running {
+struct RunningNode {
     // The order matters: tasks are dropped before what they use.
     runtime: Runtime,
     host: Host,
@@ -58,21 +58,21 @@ struct Running {
     statedb: StateDb,
     committer: Committer,
     /// The batch that is being synced, and when the sync completes.
-    written: Option<(Written, Moment)>,
-    began: Moment,
+    written: Option<(UnsyncedBatch, Moment)>,
+    started_at: Moment,
     origin: Instant,
     synced: Lengths,
     syncs: u64,
 }
 
 impl Node {
-    pub(crate) fn new(id: NodeId, seed: u64, rate: f64, surroundings: Surroundings) -> Self {
+    pub(crate) fn new(id: NodeId, seed: u64, clock_rate: f64, env: SimEnv) -> Self {
         Self {
             id,
-            surroundings,
-            rate,
+            env,
+            clock_rate,
             sync_ms: (1, 3),
-            chance: Chance::new(seed, &format!("disk of {id}")),
+            rng: SimRng::new(seed, &format!("disk of {id}")),
             incarnation: 0,
             running: None,
         }
@@ -115,38 +115,38 @@ impl Node {
     }
 
     fn directory(&self) -> PathBuf {
-        self.surroundings
-            .home
+        self.env
+            .root_dir
             .join(format!("{}-{}", self.id, self.incarnation))
     }
 
     /// Starts the node with the contents of its disk.
     pub(crate) fn start(&mut self, now: Moment, peers: &[Peer]) -> anyhow::Result<()> {
         let directory = self.directory();
-        let (raftdb, committer) = RaftDb::open_by_hand(&directory.join("raft"), log_config())?;
+        let (raftdb, committer) = RaftDb::open_manual(&directory.join("raft"), log_config())?;
         let statedb = StateDb::open(&directory.join("state"), state_config())?;
         let stores = Stores {
             raftdb: raftdb.clone(),
             statedb: statedb.clone(),
             snapshot_dir: directory.join("snapshots"),
         };
-        let durable = durable(&raftdb, &statedb)?;
+        let durable = read_durable(&raftdb, &statedb)?;
         let identity = Identity {
             cluster: Uuid::from_u128(1),
             node: self.id,
             incarnation: self.incarnation + 1,
         };
-        let Surroundings {
+        let SimEnv {
             config,
             network,
             trace,
             ..
-        } = &self.surroundings;
+        } = &self.env;
         let config = HostConfig {
             carrier: Some(network.carrier(self.id)),
             ..config.clone()
         };
-        let machine = Arc::new(Watched {
+        let machine = Arc::new(TracedMachine {
             node: self.id,
             trace: trace.clone(),
         });
@@ -168,12 +168,12 @@ impl Node {
                 never = commit(&committer) => match never {},
             };
             for peer in peers {
-                host.knows(peer.clone())?;
+                host.upsert_peer(peer.clone())?;
             }
             anyhow::Ok((host, Instant::now()))
         })?;
         network.open(self.id, host.peer_service(), runtime.handle().clone());
-        self.running = Some(Running {
+        self.running = Some(RunningNode {
             runtime,
             host,
             synced: disk::logs(&directory.join("state").join("db"))?,
@@ -182,7 +182,7 @@ impl Node {
             statedb,
             committer,
             written: None,
-            began: now,
+            started_at: now,
             origin,
         });
         Ok(())
@@ -193,23 +193,23 @@ impl Node {
         let Some(running) = self.running.take() else {
             return Ok(());
         };
-        self.surroundings.network.close(self.id);
+        self.env.network.close(self.id);
         let before = self.directory();
         self.incarnation += 1;
         let after = self.directory();
         disk::copy(&before, &after)?;
-        let states = |directory: &PathBuf| directory.join("state").join("db");
-        let torn = disk::tear(
-            &states(&before),
-            &states(&after),
+        let state_dir = |directory: &PathBuf| directory.join("state").join("db");
+        let torn = disk::truncate_unsynced(
+            &state_dir(&before),
+            &state_dir(&after),
             &running.synced,
-            &mut self.chance,
+            &mut self.rng,
         )?;
         drop(running);
         let (log, copied) = (before.join("raft"), after.join("raft"));
-        let late = disk::straggle(&log, &copied, &mut self.chance)?;
+        let late = disk::append_in_flight(&log, &copied, &mut self.rng)?;
         disk::remove(&before)?;
-        let trace = &self.surroundings.trace;
+        let trace = &self.env.trace;
         trace.line(format_args!(
             "{} lost {torn} bytes of state and kept {late} of an unfinished log",
             self.id
@@ -227,7 +227,7 @@ impl Node {
         if let Some((written, _)) = running.written.take_if(|(_, due)| *due <= now) {
             written.sync();
         }
-        let elapsed = (now.micros() - running.began.micros()) as f64 * self.rate;
+        let elapsed = (now.micros() - running.started_at.micros()) as f64 * self.clock_rate;
         let local = running.origin + Duration::from_millis((elapsed / 1e3) as u64);
         running.runtime.block_on(async {
             // sleep: this advances the paused clock of the node.
@@ -237,7 +237,7 @@ impl Node {
             && let Some(written) = running.committer.write()
         {
             let (min, max) = self.sync_ms;
-            running.written = Some((written, now.plus_ms(self.chance.within(min, max))));
+            running.written = Some((written, now.plus_ms(self.rng.gen_range(min, max))));
         }
         if running.statedb.syncs() != running.syncs {
             running.syncs = running.statedb.syncs();
@@ -268,7 +268,7 @@ async fn commit(committer: &Committer) -> Infallible {
 }
 
 /// Reads a node's on-disk state.
-fn durable(raftdb: &RaftDb, statedb: &StateDb) -> anyhow::Result<Durable> {
+fn read_durable(raftdb: &RaftDb, statedb: &StateDb) -> anyhow::Result<Durable> {
     let vote = raftdb
         .group(GROUP)
         .vote()?

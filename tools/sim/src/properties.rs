@@ -2,18 +2,18 @@
 
 mod applied_once;
 mod bounded_reads;
-mod committed_stays;
+mod commit_stability;
 mod election_safety;
 mod leader_completeness;
 mod linearizable_reads;
 mod log_matching;
 mod monotonic_reads;
-mod replication_kept;
+mod replication_factor;
 mod state_machine_safety;
-mod state_with_position;
-mod voters_as_asked;
-mod votes_are_kept;
-mod windows_recounted;
+mod applied_index;
+mod membership_safety;
+mod vote_durability;
+mod window_counts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,20 +23,20 @@ use covey_state::NodeId;
 use covey_storage::GroupLog;
 
 use crate::event::{Appended, Event, Read};
-use crate::moment::Moment;
+use crate::sim_time::Moment;
 
 /// A property violation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{property}: {words}")]
+#[error("{property}: {details}")]
 pub struct Violation {
     /// The name of the property.
     pub property: &'static str,
     /// What was observed.
-    pub words: String,
+    pub details: String,
 }
 
 /// A node's observable state.
-pub struct Observed {
+pub struct ObservedNode {
     /// The node.
     pub node: NodeId,
     /// The number of times that it has started.
@@ -48,13 +48,13 @@ pub struct Observed {
 }
 
 /// The state of the simulation after a step.
-pub struct Scene<'a> {
+pub struct StepView<'a> {
     /// The time.
     pub now: Moment,
     /// The events of the step, in order.
     pub events: &'a [Event],
     /// The running nodes.
-    pub nodes: &'a [Observed],
+    pub nodes: &'a [ObservedNode],
     /// The maximum clock rate skew, as a fraction.
     pub skew: f64,
     /// The number of voters when there are no faults.
@@ -67,7 +67,7 @@ pub trait Property {
     fn name(&self) -> &'static str;
 
     /// Checks a step; the error says what was observed.
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String>;
+    fn check(&mut self, scene: &StepView<'_>) -> Result<(), String>;
 }
 
 /// All properties.
@@ -77,31 +77,31 @@ impl Default for Properties {
     fn default() -> Self {
         Self(vec![
             Box::new(election_safety::ElectionSafety::default()),
-            Box::new(votes_are_kept::VotesAreKept::default()),
-            Box::new(committed_stays::CommittedStays::default()),
-            Box::new(voters_as_asked::VotersAsAsked::default()),
-            Box::new(replication_kept::ReplicationKept::default()),
+            Box::new(vote_durability::VoteDurability::default()),
+            Box::new(commit_stability::CommitStability::default()),
+            Box::new(membership_safety::MembershipSafety::default()),
+            Box::new(replication_factor::MinimumVoters::default()),
             Box::new(log_matching::LogMatching::default()),
             Box::new(leader_completeness::LeaderCompleteness::default()),
             Box::new(state_machine_safety::StateMachineSafety::default()),
-            Box::new(state_with_position::StateWithPosition::default()),
+            Box::new(applied_index::AppliedIndexConsistency::default()),
             Box::new(applied_once::AppliedOnce::default()),
             Box::new(linearizable_reads::LinearizableReads::default()),
             Box::new(monotonic_reads::MonotonicReads::default()),
             Box::new(bounded_reads::BoundedReads::default()),
-            Box::new(windows_recounted::WindowsRecounted::default()),
+            Box::new(window_counts::WindowCountConsistency::default()),
         ])
     }
 }
 
 impl Properties {
     /// Checks all properties.
-    pub fn check(&mut self, scene: &Scene<'_>) -> Result<(), Violation> {
+    pub fn check(&mut self, step: &StepView<'_>) -> Result<(), Violation> {
         for property in &mut self.0 {
             let name = property.name();
-            property.check(scene).map_err(|words| Violation {
+            property.check(step).map_err(|details| Violation {
                 property: name,
-                words,
+                details,
             })?;
         }
         Ok(())
@@ -110,11 +110,11 @@ impl Properties {
 
 /// For each model, the highest version that had been acknowledged or read at each point in time.
 #[derive(Debug, Default)]
-struct Floors(BTreeMap<String, BTreeMap<Moment, u64>>);
+struct HighWaterMarks(BTreeMap<String, BTreeMap<Moment, u64>>);
 
-impl Floors {
+impl HighWaterMarks {
     /// Records that version `number` was known at time `at`.
-    fn note(&mut self, model: &str, at: Moment, number: u64) {
+    fn record(&mut self, model: &str, at: Moment, number: u64) {
         let floors = self.0.entry(model.to_owned()).or_default();
         if floors.last_key_value().is_none_or(|(_, floor)| *floor < number) {
             floors.insert(at, number);
@@ -134,23 +134,23 @@ type Election = (u64, NodeId);
 
 /// The fingerprint by which log entries are compared: the election that they come from, and the checksum of their bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Print {
+struct Fingerprint {
     election: Election,
-    sum: u32,
+    checksum: u32,
 }
 
 /// The fingerprints of the entries in `from..=to` that are in a node's log.
-fn prints(node: &Observed, from: u64, to: u64) -> Result<Vec<(u64, Print)>, String> {
-    let prints = entries(node, from, to)?.into_iter().map(|(index, sum, entry)| {
+fn fingerprints(node: &ObservedNode, from: u64, to: u64) -> Result<Vec<(u64, Fingerprint)>, String> {
+    let result = entries(node, from, to)?.into_iter().map(|(index, checksum, entry)| {
         let id = entry.log_id.unwrap_or_default();
         let election = (id.term, NodeId::new(id.leader));
-        (index, Print { election, sum })
+        (index, Fingerprint { election, checksum })
     });
-    Ok(prints.collect())
+    Ok(result.collect())
 }
 
 /// The entries themselves, each with its index and the checksum of its bytes.
-fn entries(node: &Observed, from: u64, to: u64) -> Result<Vec<(u64, u32, wire::Entry)>, String> {
+fn entries(node: &ObservedNode, from: u64, to: u64) -> Result<Vec<(u64, u32, wire::Entry)>, String> {
     let mut found = Vec::new();
     let mut next = from;
     while next <= to {
@@ -167,44 +167,44 @@ fn entries(node: &Observed, from: u64, to: u64) -> Result<Vec<(u64, u32, wire::E
 }
 
 /// A set of voters.
-type Side = BTreeSet<NodeId>;
+type VoterConfig = BTreeSet<NodeId>;
 
 /// Builds voter sets from node IDs.
 #[cfg(test)]
-fn sides<const N: usize>(sides: [&[u64]; N]) -> BTreeSet<Side> {
-    let side = |voters: &[u64]| voters.iter().copied().map(NodeId::new).collect();
-    sides.into_iter().map(side).collect()
+fn voter_configs<const N: usize>(configs: [&[u64]; N]) -> BTreeSet<VoterConfig> {
+    let config = |voters: &[u64]| voters.iter().copied().map(NodeId::new).collect();
+    configs.into_iter().map(config).collect()
 }
 
 /// Memberships by log index. Each has two voter sets during joint consensus.
-type Memberships = Vec<(u64, BTreeSet<Side>)>;
+type Memberships = Vec<(u64, BTreeSet<VoterConfig>)>;
 
 /// The memberships in entries `from..=to` of a node's log, and whether all of those entries are present.
-fn memberships(node: &Observed, from: u64, to: u64) -> Result<(bool, Memberships), String> {
-    let side = |voters: &wire::VoterSet| voters.nodes.iter().copied().map(NodeId::new).collect();
+fn memberships(node: &ObservedNode, from: u64, to: u64) -> Result<(bool, Memberships), String> {
+    let config = |voters: &wire::VoterSet| voters.nodes.iter().copied().map(NodeId::new).collect();
     let found = entries(node, from, to)?;
-    let whole = found.first().is_some_and(|(index, ..)| *index == from);
+    let complete = found.first().is_some_and(|(index, ..)| *index == from);
     let memberships = found
         .into_iter()
         .filter_map(|(index, _, entry)| match entry.payload {
             Some(wire::entry::Payload::Membership(membership)) => {
-                Some((index, membership.configs.iter().map(side).collect()))
+                Some((index, membership.configs.iter().map(config).collect()))
             }
             _ => None,
         });
-    Ok((whole, memberships.collect()))
+    Ok((complete, memberships.collect()))
 }
 
 /// The appends and reads among the events.
-fn appends<'a>(scene: &'a Scene<'_>) -> impl Iterator<Item = &'a Appended> {
-    scene.events.iter().filter_map(|event| match event {
+fn appends<'a>(step: &'a StepView<'_>) -> impl Iterator<Item = &'a Appended> {
+    step.events.iter().filter_map(|event| match event {
         Event::Appended(appended) => Some(appended),
         _ => None,
     })
 }
 
-fn reads<'a>(scene: &'a Scene<'_>) -> impl Iterator<Item = &'a Read> {
-    scene.events.iter().filter_map(|event| match event {
+fn reads<'a>(step: &'a StepView<'_>) -> impl Iterator<Item = &'a Read> {
+    step.events.iter().filter_map(|event| match event {
         Event::Read(read) => Some(read),
         _ => None,
     })

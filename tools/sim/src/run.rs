@@ -4,21 +4,21 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::entropy;
-use crate::moment::Moment;
+use crate::sim_time::Moment;
 use crate::schedule::Schedule;
 use crate::trace::Trace;
-use crate::world::{Failure, Summary, World};
+use crate::world::{Failure, Summary, Simulation};
 
 /// A memory-backed directory, used if it exists.
-const MEMORY: &str = "/dev/shm";
+const TMPFS_DIR: &str = "/dev/shm";
 
 /// What a run prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Voice {
+pub enum Verbosity {
     /// Nothing.
     Silent,
     /// Every line of the trace, on standard error.
-    Aloud,
+    Verbose,
 }
 
 /// The result of one run.
@@ -29,26 +29,26 @@ pub struct Report {
     /// How the run ended.
     pub outcome: Result<Summary, Failure>,
     /// The wall-clock duration of the run.
-    pub took: Duration,
+    pub elapsed: Duration,
 }
 
 /// Runs a simulation on a new thread. Only the first run in a process is reproducible, because the async runtime derives random
 /// decisions from its instance count.
-pub fn run(schedule: Schedule, voice: Voice) -> Report {
-    let began = Instant::now();
+pub fn run(schedule: Schedule, verbosity: Verbosity) -> Report {
+    let started = Instant::now();
     let planned = schedule.clone();
-    let ran = entropy::seeded(schedule.seed, move || {
-        let home = tempfile::Builder::new()
+    let result = entropy::seeded(schedule.seed, move || {
+        let root_dir = tempfile::Builder::new()
             .prefix("covey-sim-")
             .tempdir_in(directory());
-        let home = home.map_err(|error| Failure::Stuck {
+        let root_dir = root_dir.map_err(|error| Failure::Stuck {
             at: Moment::START,
             cause: error.into(),
         })?;
-        let trace = Trace::new(voice == Voice::Aloud);
-        World::new(planned, home.path().to_owned(), trace).run()
+        let trace = Trace::new(verbosity == Verbosity::Verbose);
+        Simulation::new(planned, root_dir.path().to_owned(), trace).run()
     });
-    let outcome = ran.unwrap_or_else(|_| {
+    let outcome = result.unwrap_or_else(|_| {
         Err(Failure::Stuck {
             at: Moment::START,
             cause: anyhow::anyhow!("the simulation panicked"),
@@ -57,12 +57,12 @@ pub fn run(schedule: Schedule, voice: Voice) -> Report {
     Report {
         schedule,
         outcome,
-        took: began.elapsed(),
+        elapsed: started.elapsed(),
     }
 }
 
 fn directory() -> PathBuf {
-    let memory = Path::new(MEMORY);
+    let memory = Path::new(TMPFS_DIR);
     if memory.is_dir() {
         memory.to_owned()
     } else {

@@ -5,8 +5,8 @@ use std::fmt;
 
 use covey_state::NodeId;
 
-use crate::chance::Chance;
-use crate::moment::Moment;
+use crate::rng::SimRng;
+use crate::sim_time::Moment;
 use crate::network::Weather;
 
 /// A fault.
@@ -79,50 +79,50 @@ pub struct Schedule {
     /// Whether leaders serve lease reads.
     pub lease_reads: bool,
     /// The duration of the fault injection phase.
-    pub turmoil_ms: u64,
+    pub fault_phase_ms: u64,
     /// The faults, each with the time at which it begins.
     pub faults: Vec<(Moment, Fault)>,
 }
 
 /// The time of the first fault: the group has to exist before that.
-const CALM_MS: u64 = 3_000;
+const WARMUP_MS: u64 = 3_000;
 
 /// The time that a cluster needs to elect a new leader.
-const ORPHANED_MS: u64 = 4_000;
+const REELECTION_MS: u64 = 4_000;
 
 impl Schedule {
     /// Generates the schedule for a seed.
-    pub fn of_seed(seed: u64) -> Self {
-        let mut chance = Chance::new(seed, "schedule");
-        let (nodes, replication) = match chance.within(0, 9) {
+    pub fn from_seed(seed: u64) -> Self {
+        let mut rng = SimRng::new(seed, "schedule");
+        let (nodes, replication) = match rng.gen_range(0, 9) {
             0..5 => (3, 3),
             5..7 => (4, 3),
             7 => (5, 3),
             _ => (5, 5),
         };
         // Some runs only test whether a leader's lease is honored after all other nodes restart.
-        let only_leases = chance.happens(0.12);
-        let lease_reads = only_leases || chance.happens(0.4);
-        let turmoil_ms = chance.within(15_000, 40_000);
+        let only_leases = rng.gen_bool(0.12);
+        let lease_reads = only_leases || rng.gen_bool(0.4);
+        let fault_phase_ms = rng.gen_range(15_000, 40_000);
         // The fault rate varies between runs, from occasional to continuous.
-        let pause_ms = chance.within(150, 2_500);
+        let pause_ms = rng.gen_range(150, 2_500);
         let mut faults = Vec::new();
-        let mut at = CALM_MS;
-        while at < turmoil_ms {
-            let drawn = if only_leases {
-                Fault::Orphan(any(&mut chance, nodes), chance.within(400, 1_500))
+        let mut at = WARMUP_MS;
+        while at < fault_phase_ms {
+            let next = if only_leases {
+                Fault::Orphan(random_node(&mut rng, nodes), rng.gen_range(400, 1_500))
             } else {
-                fault(&mut chance, nodes)
+                random_fault(&mut rng, nodes)
             };
-            faults.push((Moment::from_ms(at), drawn));
-            at += chance.within(1, 2 * pause_ms) + if only_leases { ORPHANED_MS } else { 0 };
+            faults.push((Moment::from_ms(at), next));
+            at += rng.gen_range(1, 2 * pause_ms) + if only_leases { REELECTION_MS } else { 0 };
         }
         Self {
             seed,
             nodes,
             replication,
-            skew: chance.fraction(0.0, if lease_reads { 0.02 } else { 0.2 }),
-            election_min_ms: if only_leases || chance.happens(0.5) {
+            skew: rng.gen_float(0.0, if lease_reads { 0.02 } else { 0.2 }),
+            election_min_ms: if only_leases || rng.gen_bool(0.5) {
                 120
             } else {
                 300
@@ -130,17 +130,17 @@ impl Schedule {
             // Lease-only runs use long leases, so that a node that forgot one has time to violate it.
             election_max_ms: if only_leases { 1_500 } else { 600 },
             lease_reads,
-            turmoil_ms,
+            fault_phase_ms,
             faults,
         }
     }
 
     /// Retains only the faults at these indices.
-    pub fn keep(&mut self, places: &[usize]) {
-        let mut place = 0;
+    pub fn retain_faults(&mut self, indices: &[usize]) {
+        let mut index = 0;
         self.faults.retain(|_| {
-            place += 1;
-            places.contains(&(place - 1))
+            index += 1;
+            indices.contains(&(index - 1))
         });
     }
 
@@ -150,54 +150,54 @@ impl Schedule {
     }
 }
 
-fn any(chance: &mut Chance, nodes: u64) -> NodeId {
-    NodeId::new(chance.within(1, nodes))
+fn random_node(rng: &mut SimRng, nodes: u64) -> NodeId {
+    NodeId::new(rng.gen_range(1, nodes))
 }
 
-fn fault(chance: &mut Chance, nodes: u64) -> Fault {
-    let one = |chance: &mut Chance| any(chance, nodes);
-    match chance.within(0, 101) {
-        0..28 => Fault::Crash(one(chance), chance.within(5, 3_000)),
-        28..31 => Fault::Blackout(chance.within(5, 2_000)),
-        31..38 => Fault::Orphan(one(chance), chance.within(200, 2_000)),
-        38..48 => Fault::Split(side(chance, nodes), chance.within(100, 5_000)),
-        48..58 => Fault::OneWay(one(chance), one(chance), chance.within(100, 4_000)),
-        58..72 => Fault::Storm(storm(chance), chance.within(200, 5_000)),
+fn random_fault(rng: &mut SimRng, nodes: u64) -> Fault {
+    let node = |rng: &mut SimRng| random_node(rng, nodes);
+    match rng.gen_range(0, 101) {
+        0..28 => Fault::Crash(node(rng), rng.gen_range(5, 3_000)),
+        28..31 => Fault::Blackout(rng.gen_range(5, 2_000)),
+        31..38 => Fault::Orphan(node(rng), rng.gen_range(200, 2_000)),
+        38..48 => Fault::Split(random_minority(rng, nodes), rng.gen_range(100, 5_000)),
+        48..58 => Fault::OneWay(node(rng), node(rng), rng.gen_range(100, 4_000)),
+        58..72 => Fault::Storm(random_conditions(rng), rng.gen_range(200, 5_000)),
         72..76 => Fault::Reset,
-        76..84 => Fault::SlowDisk(one(chance), chance.within(5, 400), chance.within(100, 4_000)),
-        84..92 => Fault::Snapshot(one(chance)),
-        92..95 => Fault::Transfer(one(chance)),
-        95..98 => Fault::Leave(one(chance), chance.within(100, 4_000)),
+        76..84 => Fault::SlowDisk(node(rng), rng.gen_range(5, 400), rng.gen_range(100, 4_000)),
+        84..92 => Fault::Snapshot(node(rng)),
+        92..95 => Fault::Transfer(node(rng)),
+        95..98 => Fault::Leave(node(rng), rng.gen_range(100, 4_000)),
         98..100 => Fault::NextDay,
-        _ => Fault::Rebuild(one(chance)),
+        _ => Fault::Rebuild(node(rng)),
     }
 }
 
-fn side(chance: &mut Chance, nodes: u64) -> BTreeSet<NodeId> {
-    let size = chance.within(1, nodes / 2);
+fn random_minority(rng: &mut SimRng, nodes: u64) -> BTreeSet<NodeId> {
+    let size = rng.gen_range(1, nodes / 2);
     let mut side = BTreeSet::new();
     while (side.len() as u64) < size {
-        side.insert(NodeId::new(chance.within(1, nodes)));
+        side.insert(NodeId::new(rng.gen_range(1, nodes)));
     }
     side
 }
 
-fn storm(chance: &mut Chance) -> Weather {
-    let min = chance.within(1, 20);
+fn random_conditions(rng: &mut SimRng) -> Weather {
+    let min = rng.gen_range(1, 20);
     Weather {
-        delay_ms: (min, min + chance.within(1, 200)),
-        loss: if chance.happens(0.6) {
-            chance.fraction(0.0, 0.3)
+        delay_ms: (min, min + rng.gen_range(1, 200)),
+        loss: if rng.gen_bool(0.6) {
+            rng.gen_float(0.0, 0.3)
         } else {
             0.0
         },
-        repetition: if chance.happens(0.5) {
-            chance.fraction(0.0, 0.3)
+        repetition: if rng.gen_bool(0.5) {
+            rng.gen_float(0.0, 0.3)
         } else {
             0.0
         },
-        disorder: if chance.happens(0.5) {
-            chance.fraction(0.0, 0.5)
+        disorder: if rng.gen_bool(0.5) {
+            rng.gen_float(0.0, 0.5)
         } else {
             0.0
         },

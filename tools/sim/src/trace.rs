@@ -9,22 +9,22 @@ use covey_proto::peer::v1::envelope::Body;
 use covey_state::NodeId;
 
 use crate::event::Event;
-use crate::moment::Moment;
+use crate::sim_time::Moment;
 use crate::network::Direction;
 
 /// The trace of a run. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Trace(Arc<Mutex<Record>>);
+pub(crate) struct Trace(Arc<Mutex<TraceState>>);
 
 #[derive(Debug)]
-struct Record {
+struct TraceState {
     now: Moment,
     hash: u64,
     /// Whether lines are printed.
-    aloud: bool,
+    verbose: bool,
     events: Vec<Event>,
     /// Outstanding vote requests, by link and correlation ID.
-    votes_asked: BTreeSet<((NodeId, NodeId), u64)>,
+    pending_votes: BTreeSet<((NodeId, NodeId), u64)>,
 }
 
 /// The offset basis and prime of 64-bit FNV-1a.
@@ -32,14 +32,14 @@ const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
 impl Trace {
-    /// Creates an empty trace. `aloud` prints each line as it is added.
-    pub(crate) fn new(aloud: bool) -> Self {
-        Self(Arc::new(Mutex::new(Record {
+    /// Creates an empty trace. `verbose` prints each line as it is added.
+    pub(crate) fn new(verbose: bool) -> Self {
+        Self(Arc::new(Mutex::new(TraceState {
             now: Moment::START,
             hash: FNV_BASIS,
-            aloud,
+            verbose,
             events: Vec::new(),
-            votes_asked: BTreeSet::new(),
+            pending_votes: BTreeSet::new(),
         })))
     }
 
@@ -59,9 +59,9 @@ impl Trace {
 
     /// Adds an event, which the properties see after the step.
     pub(crate) fn event(&self, event: Event) {
-        let mut record = self.lock();
-        record.add(&event.to_string());
-        record.events.push(event);
+        let mut state = self.lock();
+        state.add(&event.to_string());
+        state.events.push(event);
     }
 
     /// The events since the last call.
@@ -80,20 +80,20 @@ impl Trace {
 
     fn message(&self, link: (NodeId, NodeId), direction: Direction, correlation: u64, body: &Body) {
         let (from, to) = match direction {
-            Direction::There => link,
-            Direction::Back => (link.1, link.0),
+            Direction::Request => link,
+            Direction::Reply => (link.1, link.0),
         };
-        let mut record = self.lock();
-        record.add(&format!("{from}->{to} {correlation} {}", words(body)));
-        let question = (link, correlation);
+        let mut state = self.lock();
+        state.add(&format!("{from}->{to} {correlation} {}", describe(body)));
+        let request_key = (link, correlation);
         match (direction, body) {
-            (Direction::There, Body::Vote(_)) => drop(record.votes_asked.insert(question)),
+            (Direction::Request, Body::Vote(_)) => drop(state.pending_votes.insert(request_key)),
             // A pre-vote response looks the same, but is not a vote.
-            (Direction::There, Body::PreVote(_)) => drop(record.votes_asked.remove(&question)),
-            (Direction::Back, Body::VoteReply(reply)) => {
-                let asked = record.votes_asked.remove(&question);
-                drop(record);
-                if let Some(vote) = reply.vote.filter(|_| asked && reply.granted) {
+            (Direction::Request, Body::PreVote(_)) => drop(state.pending_votes.remove(&request_key)),
+            (Direction::Reply, Body::VoteReply(reply)) => {
+                let was_pending = state.pending_votes.remove(&request_key);
+                drop(state);
+                if let Some(vote) = reply.vote.filter(|_| was_pending && reply.granted) {
                     self.event(Event::Granted {
                         node: from,
                         term: vote.term,
@@ -105,23 +105,23 @@ impl Trace {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Record> {
+    fn lock(&self) -> MutexGuard<'_, TraceState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Record {
+impl TraceState {
     fn add(&mut self, line: &str) {
         for byte in line.bytes().chain(self.now.micros().to_le_bytes()) {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
         }
-        if self.aloud {
+        if self.verbose {
             eprintln!("{} {line}", self.now);
         }
     }
 }
 
-fn words(body: &Body) -> String {
+fn describe(body: &Body) -> String {
     match body {
         Body::Append(request) => {
             let (vote, previous) = (request.vote.as_ref(), request.previous.as_ref());

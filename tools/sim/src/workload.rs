@@ -11,18 +11,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use covey_cluster::{Consistency, Error, ReadPoint};
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::{Command, NodeId, Request};
 use covey_storage::StateDb;
 use tokio::time::Instant;
 
-use self::requests::Requests;
+use self::requests::RequestGenerator;
 pub use self::tally::Tally;
-use crate::chance::Chance;
+use crate::rng::SimRng;
 use crate::event::{Appended, Counted, Event, Read, Recounted};
 use crate::ledger::{Counts, Ledger};
-use crate::machine::carried_out;
-use crate::moment::Moment;
+use crate::machine::decode_success;
+use crate::sim_time::Moment;
 use crate::node::{GROUP, Node, count, position};
 use crate::trace::Trace;
 
@@ -30,45 +30,45 @@ use crate::trace::Trace;
 pub(crate) const MODELS: [&str; 2] = ["larch", "rowan"];
 
 /// The timeout of one attempt, on its node's clock.
-const ATTEMPT: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a client retries an append, in milliseconds.
-const PATIENCE_MS: u64 = 8_000;
+const RETRY_TIMEOUT_MS: u64 = 8_000;
 
 /// Maximum requests retained for replay.
-const KEPT_MAX: usize = 64;
+const REPLAYABLE_MAX: usize = 64;
 
 /// All clients of a run.
 pub(crate) struct Workload {
-    chance: Chance,
+    rng: SimRng,
     trace: Trace,
     clients: Vec<Client>,
-    ended: Ended,
+    completions: Completions,
     attempts: u64,
-    requests: Requests,
+    requests: RequestGenerator,
     /// Acknowledged requests, retained for replay.
-    kept: Vec<Request>,
+    replayable: Vec<Request>,
     pub(crate) tally: Tally,
 }
 
 /// Attempts that have ended, with their outcomes.
-type Ended = Arc<Mutex<Vec<(u64, Outcome)>>>;
+type Completions = Arc<Mutex<Vec<(u64, Outcome)>>>;
 
 enum Outcome {
     Committed(Bytes),
-    Seen(ReadPoint, u64),
+    Read(ReadPoint, u64),
     Recounted(u64, Ledger),
     Failed(String),
 }
 
 #[derive(Default)]
 struct Client {
-    busy: Option<Work>,
+    pending: Option<PendingOp>,
     /// The highest index that it has read.
     index: u64,
 }
 
-struct Work {
+struct PendingOp {
     attempt: u64,
     node: NodeId,
     incarnation: u64,
@@ -76,14 +76,14 @@ struct Work {
     /// When the client first sent it.
     invoked: Moment,
     /// True during an attempt; otherwise it waits for the next one.
-    under_way: bool,
+    in_flight: bool,
 }
 
 #[derive(Clone)]
 enum Task {
     /// An append, a push or a flush.
-    Change(Request),
-    Repeat(Request),
+    Write(Request),
+    Replay(Request),
     Read(String, Consistency),
     Recount(Consistency),
 }
@@ -91,20 +91,20 @@ enum Task {
 impl Workload {
     pub(crate) fn new(seed: u64, clients: usize, trace: Trace) -> Self {
         Self {
-            chance: Chance::new(seed, "clients"),
+            rng: SimRng::new(seed, "clients"),
             trace,
             clients: (0..clients).map(|_| Client::default()).collect(),
-            ended: Ended::default(),
+            completions: Completions::default(),
             attempts: 0,
-            requests: Requests::new(seed, clients),
-            kept: Vec::new(),
+            requests: RequestGenerator::new(seed, clients),
+            replayable: Vec::new(),
             tally: Tally::default(),
         }
     }
 
     /// The requests that create the view and the models.
-    pub(crate) fn founding() -> Vec<Bytes> {
-        requests::founding()
+    pub(crate) fn setup_requests() -> Vec<Bytes> {
+        requests::setup_requests()
     }
 
     /// Advances the time of the clients by a day.
@@ -114,35 +114,35 @@ impl Workload {
 
     /// Whether all clients are idle.
     pub(crate) fn is_idle(&self) -> bool {
-        self.clients.iter().all(|client| client.busy.is_none())
+        self.clients.iter().all(|client| client.pending.is_none())
     }
 
-    /// Processes completed attempts, and starts an operation on each idle client with probability `begins`.
-    pub(crate) fn step(&mut self, now: Moment, nodes: &[Node], begins: f64) {
-        let ended = std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner));
-        for (attempt, outcome) in ended {
+    /// Processes completed attempts, and starts an operation on each idle client with probability `start_probability`.
+    pub(crate) fn step(&mut self, now: Moment, nodes: &[Node], start_probability: f64) {
+        let completions = std::mem::take(&mut *self.completions.lock().unwrap_or_else(PoisonError::into_inner));
+        for (attempt, outcome) in completions {
             self.finish(now, attempt, outcome);
         }
-        for place in 0..self.clients.len() {
-            self.notice_losses(place, nodes);
-            let work = match self.clients[place].busy.take() {
-                Some(work) if work.under_way => Some(work),
-                Some(work) => self.again(now, work),
-                None => self.begin(now, place, begins),
+        for client_index in 0..self.clients.len() {
+            self.fail_lost_attempt(client_index, nodes);
+            let op = match self.clients[client_index].pending.take() {
+                Some(op) if op.in_flight => Some(op),
+                Some(op) => self.retry(now, op),
+                None => self.begin(now, client_index, start_probability),
             };
-            self.clients[place].busy = work.map(|work| self.attempt(work, nodes));
+            self.clients[client_index].pending = op.map(|op| self.attempt(op, nodes));
         }
     }
 
     /// Counts an attempt as failed if its node has crashed, because no response will arrive.
-    fn notice_losses(&mut self, place: usize, nodes: &[Node]) {
-        if let Some(work) = &mut self.clients[place].busy
-            && work.under_way
+    fn fail_lost_attempt(&mut self, client_index: usize, nodes: &[Node]) {
+        if let Some(op) = &mut self.clients[client_index].pending
+            && op.in_flight
             && !nodes
                 .iter()
-                .any(|node| node.id == work.node && node.incarnation() == work.incarnation && node.is_up())
+                .any(|node| node.id == op.node && node.incarnation() == op.incarnation && node.is_up())
         {
-            work.under_way = false;
+            op.in_flight = false;
             self.tally.failures += 1;
         }
     }
@@ -150,65 +150,65 @@ impl Workload {
     fn finish(&mut self, now: Moment, attempt: u64, outcome: Outcome) {
         let found = self.clients.iter().position(|client| {
             client
-                .busy
+                .pending
                 .as_ref()
-                .is_some_and(|work| work.attempt == attempt && work.under_way)
+                .is_some_and(|op| op.attempt == attempt && op.in_flight)
         });
-        let Some(place) = found else { return };
-        let Some(mut work) = self.clients[place].busy.take() else {
+        let Some(client_index) = found else { return };
+        let Some(mut op) = self.clients[client_index].pending.take() else {
             return;
         };
-        match (outcome, &work.task) {
-            (Outcome::Committed(answer), Task::Change(request) | Task::Repeat(request)) => {
-                let repeat = matches!(work.task, Task::Repeat(_));
-                self.acknowledged((work.invoked, now), request, &answer, repeat);
+        match (outcome, &op.task) {
+            (Outcome::Committed(response), Task::Write(request) | Task::Replay(request)) => {
+                let repeat = matches!(op.task, Task::Replay(_));
+                self.on_acknowledged((op.invoked, now), request, &response, repeat);
             }
             (Outcome::Recounted(index, ledger), Task::Recount(consistency)) => {
                 self.tally.recounts += 1;
                 self.trace.event(Event::Recounted(Recounted {
-                    node: work.node,
+                    node: op.node,
                     consistency: *consistency,
                     index,
                     ledger,
-                    invoked: work.invoked,
+                    invoked: op.invoked,
                 }));
             }
-            (Outcome::Seen(point, count), Task::Read(model, consistency)) => {
+            (Outcome::Read(point, count), Task::Read(model, consistency)) => {
                 self.tally.reads += 1;
                 self.trace.event(Event::Read(Read {
-                    client: place,
-                    node: work.node,
+                    client: client_index,
+                    node: op.node,
                     consistency: *consistency,
                     model: model.clone(),
                     count,
                     index: point.index,
                     staleness: point.staleness,
-                    invoked: work.invoked,
+                    invoked: op.invoked,
                     answered: now,
                 }));
-                self.clients[place].index = self.clients[place].index.max(point.index);
+                self.clients[client_index].index = self.clients[client_index].index.max(point.index);
             }
             (Outcome::Failed(reason), _) => {
                 self.tally.failures += 1;
                 self.trace
-                    .line(format_args!("client {place} failed on {}: {reason}", work.node));
-                work.under_way = false;
-                self.clients[place].busy = Some(work);
+                    .line(format_args!("client {client_index} failed on {}: {reason}", op.node));
+                op.in_flight = false;
+                self.clients[client_index].pending = Some(op);
             }
-            (Outcome::Committed(_) | Outcome::Seen(..) | Outcome::Recounted(..), _) => {}
+            (Outcome::Committed(_) | Outcome::Read(..) | Outcome::Recounted(..), _) => {}
         }
     }
 
-    fn acknowledged(
+    fn on_acknowledged(
         &mut self,
         (invoked, answered): (Moment, Moment),
         request: &Request,
-        answer: &[u8],
+        response: &[u8],
         repeat: bool,
     ) {
         let id = request.id.to_string();
-        let (event, of) = match (&request.command, carried_out(answer)) {
-            (Command::CreateVersion { model, .. }, Some(Answer::Number(number))) => {
+        let (event, counter) = match (&request.command, decode_success(response)) {
+            (Command::CreateVersion { model, .. }, Some(CommandOutput::Number(number))) => {
                 let appended = Appended {
                     request: id,
                     model: model.clone(),
@@ -218,9 +218,9 @@ impl Workload {
                 };
                 (Event::Appended(appended), &mut self.tally.appends)
             }
-            (_, Some(answer)) => {
-                let accepted = match answer {
-                    Answer::Rows { accepted, .. } => Some(u64::from(accepted)),
+            (_, Some(response)) => {
+                let accepted = match response {
+                    CommandOutput::Rows { accepted, .. } => Some(u64::from(accepted)),
                     _ => None,
                 };
                 let counted = Counted {
@@ -235,118 +235,118 @@ impl Workload {
         if repeat {
             self.tally.repeats += 1;
         } else {
-            *of += 1;
-            if self.kept.len() < KEPT_MAX {
-                self.kept.push(request.clone());
+            *counter += 1;
+            if self.replayable.len() < REPLAYABLE_MAX {
+                self.replayable.push(request.clone());
             }
         }
         self.trace.event(event);
     }
 
     /// Retries an operation unless it has timed out, in which case a write's outcome remains unknown.
-    fn again(&mut self, now: Moment, mut work: Work) -> Option<Work> {
-        if now.ms_since(work.invoked) < PATIENCE_MS {
-            if let Task::Change(request) = &mut work.task
+    fn retry(&mut self, now: Moment, mut op: PendingOp) -> Option<PendingOp> {
+        if now.ms_since(op.invoked) < RETRY_TIMEOUT_MS {
+            if let Task::Write(request) = &mut op.task
                 && matches!(request.command, Command::FlushDrift { .. })
             {
-                self.requests.rename(request);
-                self.ask(request);
+                self.requests.reassign_id(request);
+                self.report_request(request);
             }
-            return Some(work);
+            return Some(op);
         }
-        if matches!(work.task, Task::Change(_)) {
+        if matches!(op.task, Task::Write(_)) {
             self.tally.unknown += 1;
         }
         None
     }
 
-    fn begin(&mut self, now: Moment, place: usize, begins: f64) -> Option<Work> {
-        if !self.chance.happens(begins) {
+    fn begin(&mut self, now: Moment, client_index: usize, start_probability: f64) -> Option<PendingOp> {
+        if !self.rng.gen_bool(start_probability) {
             return None;
         }
-        let model = (*self.chance.pick(&MODELS)?).to_owned();
-        let task = match self.chance.within(0, 115) {
-            0..40 => Task::Change(self.requests.append(now, model)),
-            40..48 => match self.chance.pick(&self.kept) {
-                Some(request) => Task::Repeat(request.clone()),
+        let model = (*self.rng.pick(&MODELS)?).to_owned();
+        let task = match self.rng.gen_range(0, 115) {
+            0..40 => Task::Write(self.requests.append(now, model)),
+            40..48 => match self.rng.pick(&self.replayable) {
+                Some(request) => Task::Replay(request.clone()),
                 None => return None,
             },
             48..75 => Task::Read(model, Consistency::Linearizable),
-            75..85 => Task::Read(model, Consistency::AtLeast(self.clients[place].index)),
+            75..85 => Task::Read(model, Consistency::AtLeast(self.clients[client_index].index)),
             85..95 => {
-                let bound = Duration::from_millis(self.chance.within(50, 3_000));
+                let bound = Duration::from_millis(self.rng.gen_range(50, 3_000));
                 Task::Read(model, Consistency::Bounded(bound))
             }
             95..100 => Task::Read(model, Consistency::Local),
-            100..106 => Task::Change(self.requests.push(now)),
-            106..111 => Task::Change(self.requests.flush(now, place)),
+            100..106 => Task::Write(self.requests.push(now)),
+            106..111 => Task::Write(self.requests.flush(now, client_index)),
             111..114 => Task::Recount(Consistency::Linearizable),
             _ => Task::Recount(Consistency::Local),
         };
-        if let Task::Change(request) = &task {
-            self.ask(request);
+        if let Task::Write(request) = &task {
+            self.report_request(request);
         }
-        Some(Work {
+        Some(PendingOp {
             attempt: 0,
             node: NodeId::new(0),
             incarnation: 0,
             task,
             invoked: now,
-            under_way: false,
+            in_flight: false,
         })
     }
 
     /// Reports a request's rows or counters to the property checkers.
-    fn ask(&self, request: &Request) {
-        if let Some(counts) = Counts::of(&request.command) {
+    fn report_request(&self, request: &Request) {
+        if let Some(counts) = Counts::from_command(&request.command) {
             let request = request.id.to_string();
             self.trace.event(Event::Asked { request, counts });
         }
     }
 
     /// Sends an operation to a random node, unless it is already in flight.
-    fn attempt(&mut self, mut work: Work, nodes: &[Node]) -> Work {
-        if work.under_way {
-            return work;
+    fn attempt(&mut self, mut op: PendingOp, nodes: &[Node]) -> PendingOp {
+        if op.in_flight {
+            return op;
         }
         // Clients only use nodes that have a replica.
         let up: Vec<&Node> = nodes.iter().filter(|node| node.status().is_some()).collect();
-        let Some(node) = self.chance.pick(&up) else {
-            return work;
+        let Some(node) = self.rng.pick(&up) else {
+            return op;
         };
         let Some((host, runtime)) = node.host() else {
-            return work;
+            return op;
         };
         self.attempts += 1;
-        let (attempt, ended, host) = (self.attempts, Arc::clone(&self.ended), host.clone());
-        work.attempt = attempt;
-        work.node = node.id;
-        work.incarnation = node.incarnation();
-        work.under_way = true;
+        let (attempt, completions, host) = (self.attempts, Arc::clone(&self.completions), host.clone());
+        op.attempt = attempt;
+        op.node = node.id;
+        op.incarnation = node.incarnation();
+        op.in_flight = true;
         let end = move |outcome| {
-            ended
+            completions
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .push((attempt, outcome))
         };
-        match &work.task {
-            Task::Change(request) | Task::Repeat(request) => {
+        match &op.task {
+            Task::Write(request) | Task::Replay(request) => {
                 let entry = Bytes::from(request.encode());
                 runtime.spawn(async move {
-                    let committed = host.propose(GROUP, entry, Instant::now() + ATTEMPT).await;
-                    end(committed.map_or_else(failed, |committed| Outcome::Committed(committed.answer)));
+                    let committed = host.propose(GROUP, entry, Instant::now() + ATTEMPT_TIMEOUT).await;
+                    end(committed.map_or_else(failed, |committed| Outcome::Committed(committed.response)));
                 });
             }
             Task::Read(model, consistency) => {
                 let (model, consistency, statedb) = (model.clone(), *consistency, node.statedb());
                 runtime.spawn(async move {
-                    let read = host.read(GROUP, consistency, Instant::now() + ATTEMPT).await;
+                    let read = host.read(GROUP, consistency, Instant::now() + ATTEMPT_TIMEOUT).await;
                     let seen = statedb.map(|statedb| count(&statedb.group(GROUP).read(), &model));
                     end(match (read, seen) {
-                        (Ok(point), _) if !host.still_has(&point) => {
+                        (Ok(point), _) if !host.is_read_valid(&point) => {
                             Outcome::Failed("the replica was erased".to_owned())
                         }
-                        (Ok(point), Some(Ok(count))) => Outcome::Seen(point, count),
+                        (Ok(point), Some(Ok(count))) => Outcome::Read(point, count),
                         (Err(error), _) => failed(error),
                         (_, Some(Err(error))) => Outcome::Failed(error.to_string()),
                         (_, None) => Outcome::Failed("the node is gone".to_owned()),
@@ -356,10 +356,10 @@ impl Workload {
             Task::Recount(consistency) => {
                 let (consistency, statedb) = (*consistency, node.statedb());
                 runtime.spawn(async move {
-                    let read = host.read(GROUP, consistency, Instant::now() + ATTEMPT).await;
-                    let counted = statedb.map(|statedb| counted(&statedb));
+                    let read = host.read(GROUP, consistency, Instant::now() + ATTEMPT_TIMEOUT).await;
+                    let counted = statedb.map(|statedb| read_ledger(&statedb));
                     end(match (read, counted) {
-                        (Ok(point), _) if !host.still_has(&point) => {
+                        (Ok(point), _) if !host.is_read_valid(&point) => {
                             Outcome::Failed("the replica was erased".to_owned())
                         }
                         (Ok(_), Some(Ok((index, ledger)))) => Outcome::Recounted(index, ledger),
@@ -370,12 +370,12 @@ impl Workload {
                 });
             }
         }
-        work
+        op
     }
 }
 
 /// The counts of a state, and the last entry applied to it.
-fn counted(statedb: &StateDb) -> anyhow::Result<(u64, Ledger)> {
+fn read_ledger(statedb: &StateDb) -> anyhow::Result<(u64, Ledger)> {
     let view = statedb.group(GROUP).read();
     Ok((position(&view)?, Ledger::read(&view)?))
 }

@@ -1,7 +1,7 @@
 //! The simulation loop. Steps the nodes, network, clients and faults until the cluster has recovered or a property is violated.
 
 mod membership;
-mod turmoil;
+mod faults;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use covey_cluster::{Consistency, HostConfig};
 use covey_state::NodeId;
 
 use self::membership::Membership;
-use crate::chance::Chance;
+use crate::rng::SimRng;
 use crate::event::{Event, Recounted};
-use crate::ledger::{Ledger, whole};
-use crate::moment::Moment;
+use crate::ledger::{Ledger, load_state};
+use crate::sim_time::Moment;
 use crate::network::Network;
-use crate::node::{Node, Surroundings, position};
-use crate::properties::{Observed, Properties, Scene, Violation};
+use crate::node::{Node, SimEnv, position};
+use crate::properties::{ObservedNode, Properties, StepView, Violation};
 use crate::schedule::{Fault, Schedule};
 use crate::trace::Trace;
 use crate::workload::{Tally, Workload};
@@ -26,16 +26,16 @@ use crate::workload::{Tally, Workload};
 const STEP_MS: u64 = 2;
 
 /// The time limit for recovery.
-const HEALING_MS: u64 = 60_000;
+const RECOVERY_TIMEOUT_MS: u64 = 60_000;
 
 /// How long clients continue after the faults have ended.
-const CALM_AFTER_MS: u64 = 3_000;
+const COOLDOWN_MS: u64 = 3_000;
 
 /// How often the members of the group are checked, in microseconds.
 const MEMBERSHIP_PERIOD: u64 = 100_000;
 
 /// The probability that an idle client starts an operation in a step.
-const BEGINS: f64 = 0.05;
+const START_PROBABILITY: f64 = 0.05;
 
 /// The number of clients.
 const CLIENTS: usize = 4;
@@ -45,7 +45,7 @@ const CLIENTS: usize = 4;
 pub enum Failure {
     /// A property was violated.
     #[error("at {at}: {violation}")]
-    Broken {
+    Violated {
         /// The time of the violation.
         at: Moment,
         /// The property, and what was observed.
@@ -65,7 +65,7 @@ impl Failure {
     /// The name of the violated property.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Broken { violation, .. } => violation.property,
+            Self::Violated { violation, .. } => violation.property,
             Self::Stuck { .. } => "every disk can be opened",
         }
     }
@@ -75,7 +75,7 @@ impl Failure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
     /// The simulated duration.
-    pub lasted: Moment,
+    pub duration: Moment,
     /// The outcomes of client operations.
     pub tally: Tally,
     /// The number of faults.
@@ -87,7 +87,7 @@ pub struct Summary {
 }
 
 /// The state of a simulation run.
-pub(crate) struct World {
+pub(crate) struct Simulation {
     schedule: Schedule,
     now: Moment,
     trace: Trace,
@@ -96,55 +96,55 @@ pub(crate) struct World {
     workload: Workload,
     properties: Properties,
     /// Active faults and their end times.
-    lasting: Vec<(Moment, Fault)>,
+    active_faults: Vec<(Moment, Fault)>,
     next_fault: usize,
-    founded: bool,
+    initialized: bool,
     membership: Membership,
     /// Randomizes the order in which nodes run.
-    chance: Chance,
+    rng: SimRng,
 }
 
-impl World {
-    pub(crate) fn new(schedule: Schedule, home: std::path::PathBuf, trace: Trace) -> Self {
+impl Simulation {
+    pub(crate) fn new(schedule: Schedule, root_dir: std::path::PathBuf, trace: Trace) -> Self {
         let seed = schedule.seed;
         let network = Network::new(seed, trace.clone());
-        let surroundings = Surroundings {
-            home,
+        let env = SimEnv {
+            root_dir,
             config: config(&schedule),
             network: network.clone(),
             trace: trace.clone(),
         };
-        let mut chance = Chance::new(seed, "world");
+        let mut rng = SimRng::new(seed, "world");
         let nodes = schedule.ids().map(|id| {
-            let rate = 1.0 + chance.fraction(-schedule.skew, schedule.skew);
-            Node::new(id, seed, rate, surroundings.clone())
+            let rate = 1.0 + rng.gen_float(-schedule.skew, schedule.skew);
+            Node::new(id, seed, rate, env.clone())
         });
         Self {
             nodes: nodes.collect(),
             workload: Workload::new(seed, CLIENTS, trace.clone()),
             properties: Properties::default(),
             now: Moment::START,
-            lasting: Vec::new(),
+            active_faults: Vec::new(),
             next_fault: 0,
-            founded: false,
+            initialized: false,
             membership: Membership::new(schedule.replication, NodeId::new(1)),
             schedule,
             network,
             trace,
-            chance,
+            rng,
         }
     }
 
     /// Runs the simulation to completion.
     pub(crate) fn run(mut self) -> Result<Summary, Failure> {
         self.start_all().map_err(|cause| self.stuck(cause))?;
-        let end = Moment::from_ms(self.schedule.turmoil_ms);
+        let end = Moment::from_ms(self.schedule.fault_phase_ms);
         while self.now < end {
-            self.step(BEGINS)?;
+            self.step(START_PROBABILITY)?;
         }
         self.heal()?;
         Ok(Summary {
-            lasted: self.now,
+            duration: self.now,
             tally: self.workload.tally,
             faults: self.next_fault as u64,
             messages: self.network.counts(),
@@ -156,19 +156,19 @@ impl World {
     fn heal(&mut self) -> Result<(), Failure> {
         self.trace.line("everything is mended");
         self.next_fault = self.schedule.faults.len();
-        for (due, _) in &mut self.lasting {
+        for (due, _) in &mut self.active_faults {
             *due = self.now;
         }
-        let calm = self.now.plus_ms(CALM_AFTER_MS);
-        while self.now < calm {
-            self.step(BEGINS)?;
+        let cooldown_end = self.now.plus_ms(COOLDOWN_MS);
+        while self.now < cooldown_end {
+            self.step(START_PROBABILITY)?;
         }
-        let answered = self.workload.tally;
-        let end = self.now.plus_ms(HEALING_MS);
+        let tally = self.workload.tally;
+        let end = self.now.plus_ms(RECOVERY_TIMEOUT_MS);
         while self.now < end {
             self.step(0.0)?;
-            if self.workload.is_idle() && self.is_whole() {
-                return self.compare(answered);
+            if self.workload.is_idle() && self.has_converged() {
+                return self.compare(tally);
             }
         }
         let states: Vec<String> = self
@@ -176,53 +176,53 @@ impl World {
             .iter()
             .map(|node| format!("{}: {:?}", node.id, node.status()))
             .collect();
-        Err(self.broken(
+        Err(self.violation(
             "the cluster heals",
             format!(
-                "no convergence within {HEALING_MS} ms to {:?}: {}",
-                self.membership.decided(),
+                "no convergence within {RECOVERY_TIMEOUT_MS} ms to {:?}: {}",
+                self.membership.placement(),
                 states.join("; ")
             ),
         ))
     }
 
     /// Whether every node is up, the group has the planned members, and all of them have applied the same entries.
-    fn is_whole(&self) -> bool {
-        let decided = self.membership.decided();
+    fn has_converged(&self) -> bool {
+        let placement = self.membership.placement();
         let settled = self.nodes.iter().all(|node| match node.status() {
             Some(status) => {
                 let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect();
-                decided.holds(node.id)
-                    && voters == decided.voters
+                placement.contains(node.id)
+                    && voters == placement.voters
                     && !status.joint
                     && status.learners.is_empty()
             }
-            None => node.is_up() && !decided.holds(node.id),
+            None => node.is_up() && !placement.contains(node.id),
         });
         let applied: BTreeSet<Option<u64>> = self
             .members()
             .map(|node| node.status().and_then(|status| status.applied_index))
             .collect();
-        settled && self.membership.is_sound() && applied.len() == 1 && !applied.contains(&None)
+        settled && self.membership.is_healthy() && applied.len() == 1 && !applied.contains(&None)
     }
 
     /// The nodes that should be in the group.
     fn members(&self) -> impl Iterator<Item = &Node> {
-        let decided = self.membership.decided();
-        self.nodes.iter().filter(move |node| decided.holds(node.id))
+        let placement = self.membership.placement();
+        self.nodes.iter().filter(move |node| placement.contains(node.id))
     }
 
-    fn compare(&mut self, answered: Tally) -> Result<(), Failure> {
+    fn compare(&mut self, tally: Tally) -> Result<(), Failure> {
         let states: Vec<(NodeId, u64)> = self
             .members()
             .filter_map(|node| Some((node.id, node.view().map(|view| digest(&view))?)))
             .collect();
         self.trace.line(format_args!("states {states:x?}"));
         if states.iter().any(|(_, state)| *state != states[0].1) {
-            return Err(self.broken("replicas are the same", format!("{states:x?}")));
+            return Err(self.violation("replicas are the same", format!("{states:x?}")));
         }
-        if answered.appends == 0 || answered.reads == 0 {
-            return Err(self.broken("the clients are served", format!("{answered:?}")));
+        if tally.appends == 0 || tally.reads == 0 {
+            return Err(self.violation("the clients are served", format!("{tally:?}")));
         }
         self.recount().map_err(|cause| self.stuck(cause))?;
         self.check()
@@ -243,55 +243,55 @@ impl World {
         Ok(())
     }
 
-    fn step(&mut self, begins: f64) -> Result<(), Failure> {
+    fn step(&mut self, start_probability: f64) -> Result<(), Failure> {
         self.now = self.now.plus_ms(STEP_MS);
         self.trace.set_now(self.now);
-        self.faults().map_err(|cause| self.stuck(cause))?;
+        self.update_faults().map_err(|cause| self.stuck(cause))?;
         self.network.deliver(self.now);
         if self.now.micros().is_multiple_of(MEMBERSHIP_PERIOD) {
-            self.keep_members();
+            self.reconcile_members();
         }
-        let first = self.chance.within(0, self.nodes.len() as u64 - 1) as usize;
+        let first = self.rng.gen_range(0, self.nodes.len() as u64 - 1) as usize;
         let count = self.nodes.len();
         for turn in 0..count {
             let advanced = self.nodes[(first + turn) % count].advance(self.now);
             advanced.map_err(|cause| self.stuck(cause))?;
         }
-        let begins = if self.founded { begins } else { 0.0 };
-        self.workload.step(self.now, &self.nodes, begins);
+        let start_probability = if self.initialized { start_probability } else { 0.0 };
+        self.workload.step(self.now, &self.nodes, start_probability);
         self.check()
     }
 
     fn check(&mut self) -> Result<(), Failure> {
         let events = self.trace.take_events();
-        let observed: Vec<Observed> = self.nodes.iter().filter_map(observe).collect();
-        if !self.founded {
-            self.founded = events.iter().any(|event| matches!(event, Event::Applied(_)));
+        let observed: Vec<ObservedNode> = self.nodes.iter().filter_map(observe).collect();
+        if !self.initialized {
+            self.initialized = events.iter().any(|event| matches!(event, Event::Applied(_)));
         }
         let faulty = observed
             .iter()
             .find_map(|node| Some((node.node, node.status.fault.clone()?)));
         if let Some((node, fault)) = faulty {
-            return Err(self.broken("no replica stops", format!("{node}: {fault}")));
+            return Err(self.violation("no replica stops", format!("{node}: {fault}")));
         }
-        let scene = Scene {
+        let step = StepView {
             now: self.now,
             events: &events,
             nodes: &observed,
             skew: self.schedule.skew,
             replication: self.schedule.replication as usize,
         };
-        let checked = self.properties.check(&scene);
-        checked.map_err(|violation| Failure::Broken {
+        let checked = self.properties.check(&step);
+        checked.map_err(|violation| Failure::Violated {
             at: self.now,
             violation,
         })
     }
 
-    fn broken(&self, property: &'static str, words: String) -> Failure {
-        Failure::Broken {
+    fn violation(&self, property: &'static str, details: String) -> Failure {
+        Failure::Violated {
             at: self.now,
-            violation: Violation { property, words },
+            violation: Violation { property, details },
         }
     }
 
@@ -300,15 +300,15 @@ impl World {
     }
 }
 
-impl Drop for World {
+impl Drop for Simulation {
     fn drop(&mut self) {
         self.nodes.clear();
-        self.network.forget();
+        self.network.clear();
     }
 }
 
-fn observe(node: &Node) -> Option<Observed> {
-    Some(Observed {
+fn observe(node: &Node) -> Option<ObservedNode> {
+    Some(ObservedNode {
         node: node.id,
         incarnation: node.incarnation(),
         status: node.status()?,
@@ -318,8 +318,8 @@ fn observe(node: &Node) -> Option<Observed> {
 
 /// A hash of everything in a state.
 fn digest(view: &covey_storage::GroupView) -> u64 {
-    let Ok(whole) = whole(view) else { return u64::MAX };
-    whole.entries().fold(0u64, |sum, (key, record)| {
+    let Ok(state) = load_state(view) else { return u64::MAX };
+    state.entries().fold(0u64, |sum, (key, record)| {
         let text = Bytes::from(format!("{key:?} {record:?}"));
         sum.rotate_left(7) ^ u64::from(crc32c::crc32c(&text))
     })
@@ -337,10 +337,10 @@ fn config(schedule: &Schedule) -> HostConfig {
         snapshot_chunk_bytes: 4_096,
         promote_lag_max: 10,
         member_step_timeout: Duration::from_secs(3),
-        member_ask_timeout: Duration::from_secs(1),
+        member_report_timeout: Duration::from_secs(1),
         append_timeout: Duration::from_millis(700),
         // Small enough that both streams to a peer are used, and that groups change from one to the other.
-        large_from: 400,
+        large_message_bytes: 400,
         large_timeout: Duration::from_millis(1_500),
         lease_reads: schedule.lease_reads,
         ..HostConfig::default()

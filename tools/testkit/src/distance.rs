@@ -22,27 +22,27 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// The region of each process, and the latencies between the regions.
 #[derive(Clone, Default)]
-pub struct Map {
+pub struct LatencyMap {
     processes: Arc<Mutex<BTreeMap<u32, &'static str>>>,
     /// The latency from one region to another. Each pair of regions is in alphabetical order.
-    ways: BTreeMap<(&'static str, &'static str), Duration>,
+    latencies: BTreeMap<(&'static str, &'static str), Duration>,
 }
 
-impl Map {
+impl LatencyMap {
     /// A map of regions, with the round-trip time in milliseconds between each pair.
     pub fn new(round_trips: &[(&'static str, &'static str, u64)]) -> Self {
-        let way = |(one, two, millis): &(&'static str, &'static str, u64)| {
+        let latency = |(one, two, millis): &(&'static str, &'static str, u64)| {
             ((*one.min(two), *one.max(two)), Duration::from_millis(*millis) / 2)
         };
         Self {
             processes: Arc::default(),
-            ways: round_trips.iter().map(way).collect(),
+            latencies: round_trips.iter().map(latency).collect(),
         }
     }
 
     /// Assigns a process to a region.
-    pub fn put(&self, process: u32, region: &'static str) {
-        self.processes.lock().unwrap().insert(process, region);
+    pub fn assign(&self, pid: u32, region: &'static str) {
+        self.processes.lock().unwrap().insert(pid, region);
     }
 
     /// Starts a relay to `peer`, which is in `region`, and returns the address of the relay.
@@ -52,7 +52,7 @@ impl Map {
         let map = self.clone();
         tokio::spawn(async move {
             while let Ok((from, caller)) = listener.accept().await {
-                let way = map.way(caller, region);
+                let latency = map.latency(caller, region);
                 let Ok(to) = TcpStream::connect(&peer).await else {
                     continue;
                 };
@@ -61,24 +61,24 @@ impl Map {
                 }
                 let (from_read, from_write) = from.into_split();
                 let (to_read, to_write) = to.into_split();
-                carry(from_read, to_write, way);
-                carry(to_read, from_write, way);
+                forward(from_read, to_write, latency);
+                forward(to_read, from_write, latency);
             }
         });
         address
     }
 
     /// The latency from the region of a connection's caller to another region.
-    fn way(&self, caller: SocketAddr, to: &'static str) -> Duration {
+    fn latency(&self, caller: SocketAddr, to: &'static str) -> Duration {
         let processes = self.processes.lock().unwrap();
         let inode = inode_of(caller.port());
         let owner = processes
             .iter()
-            .find(|(process, _)| inode.as_ref().is_some_and(|inode| owns(**process, inode)));
+            .find(|(pid, _)| inode.as_ref().is_some_and(|inode| owns(**pid, inode)));
         let Some((_, from)) = owner else {
             return Duration::ZERO;
         };
-        self.ways
+        self.latencies
             .get(&(*from.min(&to), *from.max(&to)))
             .copied()
             .unwrap_or_default()
@@ -89,18 +89,18 @@ impl Map {
 fn inode_of(port: u16) -> Option<String> {
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
     let local = format!(":{port:04X}");
-    let of_port = |line: &&str| {
+    let has_port = |line: &&str| {
         line.split_whitespace()
             .nth(1)
             .is_some_and(|address| address.ends_with(&local))
     };
-    let line = table.lines().skip(1).find(of_port)?;
+    let line = table.lines().skip(1).find(has_port)?;
     line.split_whitespace().nth(9).map(str::to_owned)
 }
 
 /// Whether a process has this socket open.
-fn owns(process: u32, inode: &str) -> bool {
-    let Ok(open) = std::fs::read_dir(format!("/proc/{process}/fd")) else {
+fn owns(pid: u32, inode: &str) -> bool {
+    let Ok(open) = std::fs::read_dir(format!("/proc/{pid}/fd")) else {
         return false;
     };
     let socket = format!("socket:[{inode}]");
@@ -110,22 +110,22 @@ fn owns(process: u32, inode: &str) -> bool {
     targets.any(|target| target.to_string_lossy() == socket)
 }
 
-/// Forwards one direction of a connection and delays each chunk by `way`.
-fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Duration) {
+/// Forwards one direction of a connection and delays each chunk by `latency`.
+fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, latency: Duration) {
     let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
     tokio::spawn(async move {
         let mut buffer = vec![0; CHUNK_BYTES];
         while let Ok(count @ 1..) = from.read(&mut buffer).await {
-            let arrives = Instant::now() + way;
-            if sender.send((arrives, buffer[..count].to_vec())).await.is_err() {
+            let arrival = Instant::now() + latency;
+            if sender.send((arrival, buffer[..count].to_vec())).await.is_err() {
                 return;
             }
         }
     });
     tokio::spawn(async move {
-        while let Some((arrives, chunk)) = chunks.recv().await {
-            let on_the_way = timeout_at(arrives, pending::<()>()).await;
-            assert!(on_the_way.is_err(), "a pending future always times out");
+        while let Some((arrival, chunk)) = chunks.recv().await {
+            let delay = timeout_at(arrival, pending::<()>()).await;
+            assert!(delay.is_err(), "a pending future always times out");
             if to.write_all(&chunk).await.is_err() {
                 return;
             }

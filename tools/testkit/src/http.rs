@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 /// An HTTP response from a node.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// The HTTP status code.
     pub status: u16,
     /// The headers, in lower case.
@@ -15,11 +15,11 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     /// The value of a header; empty if there is none.
     pub fn header(&self, name: &str) -> &str {
         let values = self.head.lines().filter_map(|line| line.split_once(": "));
-        let mut values = values.filter(|(known, _)| *known == name);
+        let mut values = values.filter(|(key, _)| *key == name);
         values.next().map_or("", |(_, value)| value)
     }
 
@@ -31,7 +31,7 @@ impl Answer {
 }
 
 /// Sends a request such as `POST /path` with these headers, one per line.
-pub async fn send(address: &str, request: &str, headers: &str, body: &[u8]) -> Answer {
+pub async fn send(address: &str, request: &str, headers: &str, body: &[u8]) -> HttpResponse {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let length = body.len();
     let headers = headers.trim().lines().map(|line| format!("{}\r\n", line.trim()));
@@ -41,23 +41,23 @@ pub async fn send(address: &str, request: &str, headers: &str, body: &[u8]) -> A
     );
     stream.write_all(head.as_bytes()).await.unwrap();
     stream.write_all(body).await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    let end = answer
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    let end = response
         .windows(4)
         .position(|window| window == b"\r\n\r\n")
         .unwrap();
-    let head = String::from_utf8(answer[..end].to_vec()).unwrap().to_lowercase();
+    let head = String::from_utf8(response[..end].to_vec()).unwrap().to_lowercase();
     assert!(!head.contains("transfer-encoding"), "expected a fixed-length response: {head}");
-    Answer {
+    HttpResponse {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
         head,
-        body: answer.split_off(end + 4),
+        body: response.split_off(end + 4),
     }
 }
 
 /// Calls an API method with a JSON body.
-pub async fn call(address: &str, method: &str, json: &Json) -> Answer {
+pub async fn call(address: &str, method: &str, json: &Json) -> HttpResponse {
     let headers = "Content-Type: application/json";
     send(
         address,

@@ -16,11 +16,11 @@ use tonic::transport::{Channel, Endpoint};
 use crate::{binary, ports};
 
 /// Time limit for any condition, on a slow and busy machine.
-const LIMIT: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// How often a condition is checked.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of one request to a node.
-const ASK_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The log filter of the nodes. It includes the proposals that other nodes forward.
 const LOG_FILTER: &str = "info,covey_cluster::service::exchange=debug,openraft=warn";
@@ -64,22 +64,22 @@ impl Node {
     }
 
     /// Injects faults from the next start on, for instance `move::admitted=1*return`.
-    pub fn break_at(&mut self, faults: &str) {
+    pub fn set_fail_points(&mut self, faults: &str) {
         self.faults = faults.to_owned();
     }
 
     /// Runs the node with another binary from the next start on.
-    pub fn run_by(&mut self, covey: &Path) {
+    pub fn set_binary(&mut self, covey: &Path) {
         covey.clone_into(&mut self.covey);
     }
 
     /// Gives the node new addresses from the next start on. Returns the old ones.
-    pub fn move_away(&mut self) -> (String, String) {
-        self.move_to((free_address(), free_address()))
+    pub fn assign_new_addresses(&mut self) -> (String, String) {
+        self.set_addresses((free_address(), free_address()))
     }
 
     /// Gives the node these addresses, for clients and for peers, from the next start on. Returns the old ones.
-    pub fn move_to(&mut self, (api, peer): (String, String)) -> (String, String) {
+    pub fn set_addresses(&mut self, (api, peer): (String, String)) -> (String, String) {
         let api = std::mem::replace(&mut self.api, api);
         (api, std::mem::replace(&mut self.peer, peer))
     }
@@ -90,12 +90,12 @@ impl Node {
     }
 
     /// The process id, if the process was started.
-    pub fn process(&self) -> Option<u32> {
+    pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
     /// Whether the process was started and has not exited.
-    pub fn runs(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         let child = self.child.as_mut();
         child.is_some_and(|child| child.try_wait().unwrap().is_none())
     }
@@ -148,7 +148,7 @@ impl Node {
     }
 
     /// Sets additional options for the next starts.
-    pub fn settle_on(&mut self, options: &[&str]) {
+    pub fn set_options(&mut self, options: &[&str]) {
         self.options = options.iter().map(|option| (*option).to_owned()).collect();
     }
 
@@ -191,7 +191,7 @@ impl Node {
     }
 
     /// Waits until the process exits on its own. Returns whether it exited successfully.
-    pub async fn ended(&mut self) -> bool {
+    pub async fn wait_for_exit(&mut self) -> bool {
         let mut child = self.child.take().expect("a running node");
         until("the node exits", || std::future::ready(child.try_wait().unwrap()))
             .await
@@ -207,16 +207,16 @@ impl Node {
     pub fn channel(&self) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.api)).unwrap();
         endpoint
-            .connect_timeout(ASK_LIMIT)
-            .timeout(ASK_LIMIT)
+            .connect_timeout(REQUEST_TIMEOUT)
+            .timeout(REQUEST_TIMEOUT)
             .connect_lazy()
     }
 
     /// The state of the cluster as this node reports it; `None` if it does not respond.
     pub async fn status(&self) -> Option<v1::ClusterStatus> {
         let mut client = ClusterClient::new(self.channel());
-        let asked = timeout(ASK_LIMIT, client.get_status(v1::GetStatusRequest {})).await;
-        asked.ok()?.ok().map(tonic::Response::into_inner)
+        let result = timeout(REQUEST_TIMEOUT, client.get_status(v1::GetStatusRequest {})).await;
+        result.ok()?.ok().map(tonic::Response::into_inner)
     }
 
     fn log_path(&self) -> PathBuf {
@@ -255,7 +255,7 @@ impl Nodes {
         let root = tempfile::tempdir().unwrap();
         let mut first = Node::new(root.path(), 1);
         first.init(groups);
-        first.settle_on(options);
+        first.set_options(options);
         first.start(None);
         let mut cluster = Self {
             nodes: vec![first],
@@ -277,12 +277,12 @@ impl Nodes {
     }
 
     /// The next node, which is not started yet.
-    pub fn plan(&self) -> Node {
+    pub fn next_node(&self) -> Node {
         Node::new(self.root.path(), self.nodes.len() + 1)
     }
 
     /// Initialises a cluster with this node and starts it. Returns its position.
-    pub fn found(&mut self, node: Node, groups: u64, factor: u32) -> usize {
+    pub fn bootstrap(&mut self, node: Node, groups: u64, factor: u32) -> usize {
         node.init_with(groups, factor);
         self.resume(node)
     }
@@ -296,7 +296,7 @@ impl Nodes {
 
     /// Starts one more node, which joins through the first running node. Returns its position.
     pub fn join(&mut self) -> usize {
-        self.join_as(self.plan())
+        self.join_as(self.next_node())
     }
 
     /// Like `join`, with a preconfigured node.
@@ -323,10 +323,10 @@ impl Nodes {
     }
 
     /// Restarts every node whose process has exited on its own. Returns their number.
-    pub fn restart_ended(&mut self) -> usize {
+    pub fn restart_exited(&mut self) -> usize {
         let mut restarted = 0;
         for node in &mut self.nodes {
-            if node.child.is_some() && !node.runs() {
+            if node.child.is_some() && !node.is_running() {
                 node.start(None);
                 restarted += 1;
             }
@@ -359,23 +359,23 @@ impl Nodes {
     }
 }
 
-/// Polls until `look` returns a value; fails the test after `LIMIT`.
-pub async fn until<T, F, L>(what: &str, mut look: F) -> T
+/// Polls until `poll` returns a value; fails the test after `WAIT_TIMEOUT`.
+pub async fn until<T, F, L>(what: &str, mut poll: F) -> T
 where
     F: FnMut() -> L,
     L: Future<Output = Option<T>>,
 {
-    let deadline = Instant::now() + LIMIT;
-    let mut ticks = interval(LOOK_EVERY);
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if let Some(seen) = look().await {
-            return seen;
+        if let Some(value) = poll().await {
+            return value;
         }
         assert!(
             Instant::now() < deadline,
-            "still waiting after {LIMIT:?} until {what}"
+            "still waiting after {WAIT_TIMEOUT:?} until {what}"
         );
     }
 }

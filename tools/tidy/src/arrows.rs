@@ -11,7 +11,7 @@ use crate::metadata::{Dependency, Metadata, Package};
 use crate::tree::{SourceFile, Tree};
 use crate::violation::Violation;
 
-const DRAWING: &str = "ARCHITECTURE.md";
+const DIAGRAM_FILE: &str = "ARCHITECTURE.md";
 const FENCE: &str = "```arrows";
 const PREFIX: &str = "covey-";
 /// The name of the installed package, whose directory is `node/`.
@@ -47,12 +47,12 @@ const CONFINED: [(&str, &[&str]); 9] = [
 ];
 
 /// Maps each crate to its line in ARCHITECTURE.md and its allowed dependencies.
-type Arrows = BTreeMap<String, (usize, BTreeSet<String>)>;
+type DependencyGraph = BTreeMap<String, (usize, BTreeSet<String>)>;
 
 /// Reports each drawn dependency that does not exist, each existing one that is not drawn, and each use of a confined library.
 pub(crate) fn check(tree: &Tree, metadata: &Metadata) -> Vec<Violation> {
     let mut violations: Vec<Violation> = metadata.members().flat_map(check_confined).collect();
-    match tree.file(DRAWING).map(drawn_arrows) {
+    match tree.file(DIAGRAM_FILE).map(parse_diagram) {
         Some(arrows) if !arrows.is_empty() => {
             violations.extend(
                 metadata
@@ -64,13 +64,13 @@ pub(crate) fn check(tree: &Tree, metadata: &Metadata) -> Vec<Violation> {
         _ => {
             let advice =
                 "add a dependency diagram: a code block that opens with ```arrows, with lines like `storage -> state`";
-            violations.push(Violation::new(DRAWING, 1, "arrows", advice));
+            violations.push(Violation::new(DIAGRAM_FILE, 1, "arrows", advice));
         }
     }
     violations
 }
 
-fn drawn_arrows(file: &SourceFile) -> Arrows {
+fn parse_diagram(file: &SourceFile) -> DependencyGraph {
     let lines = file.text.lines().enumerate();
     lines
         .skip_while(|(_, line)| *line != FENCE)
@@ -78,47 +78,47 @@ fn drawn_arrows(file: &SourceFile) -> Arrows {
         .take_while(|(_, line)| !line.starts_with("```"))
         .filter_map(|(index, line)| {
             let (from, to) = line.split_once("->")?;
-            let reached = to
+            let dependencies = to
                 .split(',')
                 .map(|name| name.trim().to_owned())
                 .filter(|name| !name.is_empty());
-            Some((from.trim().to_owned(), (index + 1, reached.collect())))
+            Some((from.trim().to_owned(), (index + 1, dependencies.collect())))
         })
         .collect()
 }
 
-fn check_drawn(package: &Package, arrows: &Arrows) -> Vec<Violation> {
+fn check_drawn(package: &Package, arrows: &DependencyGraph) -> Vec<Violation> {
     let name = short_name(&package.name);
-    let nothing = (1, BTreeSet::new());
-    let (line, drawn) = arrows.get(name).unwrap_or(&nothing);
-    let ordinary = ours(package, |dependency| dependency.kind.is_none());
+    let empty = (1, BTreeSet::new());
+    let (line, drawn) = arrows.get(name).unwrap_or(&empty);
+    let normal = workspace_dependencies(package, |dependency| dependency.kind.is_none());
     let allowed = reachable(name, |from| {
         arrows.get(from).map(|(_, to)| to.clone()).unwrap_or_default()
     });
-    let missing_from_drawing = ordinary.difference(&allowed).map(|to| {
+    let missing_from_diagram = normal.difference(&allowed).map(|to| {
         let advice =
-            format!("{name} depends on {to}, which the diagram in {DRAWING} does not allow; see docs/internals/adr");
+            format!("{name} depends on {to}, which the diagram in {DIAGRAM_FILE} does not allow; see docs/internals/adr");
         Violation::new(&package.manifest_path, 1, "arrows", advice)
     });
-    let missing_from_manifest = drawn.difference(&ordinary).map(|to| {
+    let missing_from_manifest = drawn.difference(&normal).map(|to| {
         let advice = format!("{name} -> {to} is drawn, but {name} does not depend on {to}");
-        Violation::new(DRAWING, *line, "arrows", advice)
+        Violation::new(DIAGRAM_FILE, *line, "arrows", advice)
     });
-    missing_from_drawing.chain(missing_from_manifest).collect()
+    missing_from_diagram.chain(missing_from_manifest).collect()
 }
 
 /// Reports each name in the diagram that is not a crate, and each crate that is missing from the diagram.
-fn check_crates_exist(metadata: &Metadata, arrows: &Arrows) -> Vec<Violation> {
+fn check_crates_exist(metadata: &Metadata, arrows: &DependencyGraph) -> Vec<Violation> {
     let members: BTreeSet<&str> = metadata
         .members()
         .map(|package| short_name(&package.name))
         .collect();
-    let ends = arrows.iter().flat_map(|(from, (_, to))| to.iter().chain([from]));
-    let drawn: BTreeSet<&str> = ends.map(String::as_str).collect();
+    let endpoints = arrows.iter().flat_map(|(from, (_, to))| to.iter().chain([from]));
+    let drawn: BTreeSet<&str> = endpoints.map(String::as_str).collect();
     let line_of = |name: &str| arrows.get(name).map_or(1, |(line, _)| *line);
-    let gone = drawn.difference(&members).map(|name| {
+    let unknown = drawn.difference(&members).map(|name| {
         Violation::new(
-            DRAWING,
+            DIAGRAM_FILE,
             line_of(name),
             "arrows",
             format!("{name} is drawn, but is not a workspace crate"),
@@ -129,28 +129,28 @@ fn check_crates_exist(metadata: &Metadata, arrows: &Arrows) -> Vec<Violation> {
         .filter(|name| !OPTIONAL.contains(name))
         .map(|name| {
             Violation::new(
-                DRAWING,
+                DIAGRAM_FILE,
                 1,
                 "arrows",
                 format!("crate {name} is not drawn; add it to the block \"arrows\""),
             )
         });
-    gone.chain(missing).collect()
+    unknown.chain(missing).collect()
 }
 
 fn check_confined(package: &Package) -> Vec<Violation> {
     let name = short_name(&package.name);
-    let strays = CONFINED.iter().filter(|(library, crates)| {
-        let named = package
+    let misplaced = CONFINED.iter().filter(|(library, crates)| {
+        let is_used = package
             .dependencies
             .iter()
             .any(|dependency| dependency.name == *library);
         let is_owner = crates.iter().any(|owner| {
             *owner == name || (owner.ends_with('/') && package.manifest_path.starts_with(*owner))
         });
-        named && !is_owner && name != WORKSPACE_HACK
+        is_used && !is_owner && name != WORKSPACE_HACK
     });
-    strays
+    misplaced
         .map(|(library, crates)| {
             let advice = format!("{library} may only be used by {}", crates.join(", "));
             Violation::new(&package.manifest_path, 1, "arrows", advice)
@@ -158,13 +158,13 @@ fn check_confined(package: &Package) -> Vec<Violation> {
         .collect()
 }
 
-/// Returns the workspace dependencies that satisfy `wanted`.
-pub(crate) fn ours(package: &Package, wanted: impl Fn(&Dependency) -> bool) -> BTreeSet<String> {
-    let picked = package
+/// Returns the workspace dependencies that satisfy `predicate`.
+pub(crate) fn workspace_dependencies(package: &Package, predicate: impl Fn(&Dependency) -> bool) -> BTreeSet<String> {
+    let selected = package
         .dependencies
         .iter()
-        .filter(|dependency| wanted(dependency));
-    picked
+        .filter(|dependency| predicate(dependency));
+    selected
         .filter(|dependency| dependency.name == PRODUCT || dependency.name.starts_with(PREFIX))
         .map(|dependency| short_name(&dependency.name).to_owned())
         .collect()
@@ -196,10 +196,10 @@ pub(crate) fn reachable(start: &str, edges: impl Fn(&str) -> BTreeSet<String>) -
 mod tests {
     use super::*;
 
-    const DRAWN: &str = "# Covey\n\nWords.\n\n```arrows\nstorage -> state\n```\n";
+    const SAMPLE_DIAGRAM: &str = "# Covey\n\nWords.\n\n```arrows\nstorage -> state\n```\n";
 
-    fn arrows() -> Arrows {
-        drawn_arrows(&SourceFile::sample(DRAWING, DRAWN))
+    fn arrows() -> DependencyGraph {
+        parse_diagram(&SourceFile::sample(DIAGRAM_FILE, SAMPLE_DIAGRAM))
     }
 
     fn package(name: &str, dependencies: &[&str]) -> Package {
@@ -225,14 +225,14 @@ mod tests {
     }
 
     #[test]
-    fn the_drawing_is_read_with_its_lines() {
+    fn the_diagram_is_parsed_with_line_numbers() {
         let state = BTreeSet::from(["state".to_owned()]);
         assert_eq!(arrows(), BTreeMap::from([("storage".to_owned(), (6, state))]));
-        assert!(drawn_arrows(&SourceFile::sample(DRAWING, "# Covey\n")).is_empty());
+        assert!(parse_diagram(&SourceFile::sample(DIAGRAM_FILE, "# Covey\n")).is_empty());
     }
 
     #[test]
-    fn an_arrow_that_is_not_drawn_is_reported() {
+    fn a_dependency_missing_from_the_diagram_is_reported() {
         assert_eq!(
             check_drawn(&package("covey-storage", &["covey-state", "bytes"]), &arrows()),
             []
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn transitive_and_dev_dependencies_need_no_arrow() {
         let text = "```arrows\ncluster -> storage\nstorage -> state\n```\n";
-        let arrows = drawn_arrows(&SourceFile::sample(DRAWING, text));
+        let arrows = parse_diagram(&SourceFile::sample(DIAGRAM_FILE, text));
         let mut cluster = package("covey-cluster", &["covey-storage", "covey-state", "covey-ml"]);
         assert_eq!(check_drawn(&cluster, &arrows).len(), 1);
         cluster.dependencies[2].kind = Some("dev".to_owned());
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_that_is_only_drawn_is_reported() {
+    fn a_dependency_that_exists_only_in_the_diagram_is_reported() {
         let found = check_drawn(&package("covey-storage", &[]), &arrows());
         assert_eq!(
             advice(&found),

@@ -1,6 +1,6 @@
 //! Checks for dependencies that are forbidden, directly or transitively, whatever ARCHITECTURE.md lists.
 
-use crate::arrows::{ours, reachable, short_name};
+use crate::arrows::{workspace_dependencies, reachable, short_name};
 use crate::metadata::{Metadata, Package};
 use crate::violation::Violation;
 
@@ -21,7 +21,7 @@ pub(crate) fn check(metadata: &Metadata) -> Vec<Violation> {
                 .members()
                 .find(|package| short_name(&package.name) == name);
             package
-                .map(|package| ours(package, |dependency| dependency.kind.is_none()))
+                .map(|package| workspace_dependencies(package, |dependency| dependency.kind.is_none()))
                 .unwrap_or_default()
         });
         for to in metadata.members() {

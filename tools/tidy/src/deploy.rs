@@ -27,24 +27,24 @@ pub(crate) fn check(tree: &Tree) -> Vec<Violation> {
             violations.push(violation(path, 1, "the file is missing"));
             continue;
         };
-        violations.extend(check_form(file, tree));
+        violations.extend(check_contents(file, tree));
     }
     violations
 }
 
-fn check_form(file: &SourceFile, tree: &Tree) -> Vec<Violation> {
+fn check_contents(file: &SourceFile, tree: &Tree) -> Vec<Violation> {
     match file.path.as_str() {
-        UNIT => [unit::check(file), unit::ask_systemd(file)].concat(),
+        UNIT => [unit::check(file), unit::run_systemd_analyze(file)].concat(),
         CONTAINERFILE => containerfile::check(file, tree),
         COMPOSE => compose::check(file, tree),
-        ENVIRONMENT => check_beginnings(file),
+        ENVIRONMENT => check_bootstrap(file),
         RULES | DASHBOARD => monitoring::check(file, tree),
         _ => Vec::new(),
     }
 }
 
 /// The environment file must show how the first node creates the cluster, and how the others join it.
-fn check_beginnings(file: &SourceFile) -> Vec<Violation> {
+fn check_bootstrap(file: &SourceFile) -> Vec<Violation> {
     let missing = ["COVEY_INIT=", "COVEY_JOIN="]
         .into_iter()
         .filter(|setting| !file.text.contains(setting));

@@ -6,11 +6,11 @@ use crate::violation::Violation;
 /// Reports a file whose first line is not `//!` followed by text.
 pub(crate) fn check(file: &SourceFile) -> Option<Violation> {
     let first = file.text.lines().next().unwrap_or_default();
-    let says_something = first
+    let has_header = first
         .strip_prefix("//!")
         .is_some_and(|words| !words.trim().is_empty());
     let advice = "begin with a `//!` comment that states the file's purpose, scope and invariants";
-    (!says_something).then(|| Violation::new(&file.path, 1, "header", advice))
+    (!has_header).then(|| Violation::new(&file.path, 1, "header", advice))
 }
 
 #[test]

@@ -28,7 +28,7 @@ use tree::{SourceFile, Tree};
 use violation::Violation;
 
 #[test]
-fn the_tree_keeps_its_style() {
+fn the_tree_follows_the_style_guide() {
     let tree = Tree::read();
     let metadata = Metadata::read(tree.root());
     let mut violations: Vec<Violation> = tree.files().iter().flat_map(check_file).collect();

@@ -7,21 +7,21 @@ use crate::metadata::{Metadata, Package};
 use crate::tree::{SourceFile, Tree};
 use crate::violation::Violation;
 
-const LIST: &str = "deny.toml";
+const ALLOWLIST_FILE: &str = "deny.toml";
 const LOCK: &str = "Cargo.lock";
 
 /// Reports each crate whose licence expression the list does not satisfy.
 pub(crate) fn check(tree: &Tree, metadata: &Metadata) -> Vec<Violation> {
-    let allowed = tree.file(LIST).map(allowed_licences).unwrap_or_default();
+    let allowed = tree.file(ALLOWLIST_FILE).map(allowed_licences).unwrap_or_default();
     if allowed.is_empty() {
         let advice = "list the licences that dependencies may have: [licenses], then allow = [\"…\"]";
-        return vec![Violation::new(LIST, 1, "licence", advice)];
+        return vec![Violation::new(ALLOWLIST_FILE, 1, "licence", advice)];
     }
-    let refused = metadata
+    let rejected = metadata
         .packages
         .iter()
-        .filter_map(|package| Some((package, refusal(package, &allowed)?)));
-    refused
+        .filter_map(|package| Some((package, rejection_reason(package, &allowed)?)));
+    rejected
         .map(|(package, advice)| {
             let entry = format!("name = \"{}\"", package.name);
             let line = tree.file(LOCK).map_or(1, |lock| lock.line_of(&entry));
@@ -47,7 +47,7 @@ fn allowed_licences(file: &SourceFile) -> Vec<String> {
         .collect()
 }
 
-fn refusal(package: &Package, allowed: &[String]) -> Option<String> {
+fn rejection_reason(package: &Package, allowed: &[String]) -> Option<String> {
     let Package {
         name,
         version,
@@ -57,14 +57,14 @@ fn refusal(package: &Package, allowed: &[String]) -> Option<String> {
     let Some(expression) = license else {
         return Some(format!("{name} {version} declares no licence"));
     };
-    let follows = Expression::new(expression, allowed).follows();
-    (!follows).then(|| format!("{name} {version} is `{expression}`, which {LIST} does not allow"))
+    let is_allowed = Expression::new(expression, allowed).evaluate();
+    (!is_allowed).then(|| format!("{name} {version} is `{expression}`, which {ALLOWLIST_FILE} does not allow"))
 }
 
 /// A parser that evaluates a licence expression token by token.
 struct Expression<'a> {
     tokens: Vec<String>,
-    at: usize,
+    position: usize,
     allowed: &'a [String],
 }
 
@@ -77,36 +77,36 @@ impl<'a> Expression<'a> {
             .replace(')', " ) ");
         Self {
             tokens: spaced.split_whitespace().map(str::to_owned).collect(),
-            at: 0,
+            position: 0,
             allowed,
         }
     }
 
     /// Whether the whole expression is well formed and satisfied by the list.
-    fn follows(mut self) -> bool {
-        self.any() && self.at == self.tokens.len()
+    fn evaluate(mut self) -> bool {
+        self.parse_or() && self.position == self.tokens.len()
     }
 
-    fn any(&mut self) -> bool {
-        let mut holds = self.all();
+    fn parse_or(&mut self) -> bool {
+        let mut satisfied = self.parse_and();
         while self.take("OR") {
-            holds |= self.all();
+            satisfied |= self.parse_and();
         }
-        holds
+        satisfied
     }
 
-    fn all(&mut self) -> bool {
-        let mut holds = self.one();
+    fn parse_and(&mut self) -> bool {
+        let mut satisfied = self.parse_term();
         while self.take("AND") {
-            holds &= self.one();
+            satisfied &= self.parse_term();
         }
-        holds
+        satisfied
     }
 
-    fn one(&mut self) -> bool {
+    fn parse_term(&mut self) -> bool {
         if self.take("(") {
-            let holds = self.any();
-            return self.take(")") && holds;
+            let satisfied = self.parse_or();
+            return self.take(")") && satisfied;
         }
         let mut licence = self.next();
         if self.take("WITH") {
@@ -116,14 +116,14 @@ impl<'a> Expression<'a> {
     }
 
     fn take(&mut self, token: &str) -> bool {
-        let is_next = self.tokens.get(self.at).is_some_and(|next| next == token);
-        self.at += usize::from(is_next);
+        let is_next = self.tokens.get(self.position).is_some_and(|next| next == token);
+        self.position += usize::from(is_next);
         is_next
     }
 
     fn next(&mut self) -> String {
-        let token = self.tokens.get(self.at).cloned().unwrap_or_default();
-        self.at += 1;
+        let token = self.tokens.get(self.position).cloned().unwrap_or_default();
+        self.position += 1;
         token
     }
 }
@@ -132,20 +132,20 @@ impl<'a> Expression<'a> {
 mod tests {
     use super::*;
 
-    fn follows(expression: &str) -> bool {
+    fn is_allowed(expression: &str) -> bool {
         let allowed = ["MIT", "Apache-2.0", "Apache-2.0 WITH LLVM-exception"].map(str::to_owned);
-        Expression::new(expression, &allowed).follows()
+        Expression::new(expression, &allowed).evaluate()
     }
 
     #[test]
-    fn one_side_of_or_and_both_of_and() {
+    fn or_needs_one_side_while_and_needs_both() {
         for expression in [
             "MIT",
             "MIT/GPL-3.0",
             "GPL-3.0 OR MIT",
             "(MIT OR Apache-2.0) AND Apache-2.0",
         ] {
-            assert!(follows(expression), "{expression}");
+            assert!(is_allowed(expression), "{expression}");
         }
         for expression in [
             "GPL-3.0",
@@ -154,35 +154,35 @@ mod tests {
             "ISC/GPL-3.0",
             "",
         ] {
-            assert!(!follows(expression), "{expression}");
+            assert!(!is_allowed(expression), "{expression}");
         }
     }
 
     #[test]
-    fn an_exception_makes_another_licence() {
-        assert!(follows("Apache-2.0 WITH LLVM-exception"));
-        assert!(!follows("MIT WITH LLVM-exception"));
+    fn a_licence_with_an_exception_is_distinct() {
+        assert!(is_allowed("Apache-2.0 WITH LLVM-exception"));
+        assert!(!is_allowed("MIT WITH LLVM-exception"));
     }
 
     #[test]
-    fn a_malformed_expression_is_refused() {
+    fn a_malformed_expression_is_rejected() {
         for expression in ["(MIT", "MIT)", "MIT MIT", "OR MIT"] {
-            assert!(!follows(expression), "{expression}");
+            assert!(!is_allowed(expression), "{expression}");
         }
     }
 
     #[test]
-    fn the_list_is_the_one_under_licenses() {
+    fn the_allowlist_comes_from_the_licenses_section() {
         let text = "[bans]\nallow = [\"no\"]\n[licenses]\n# allow = [\"no\"]\nallow = [\n  \"MIT\", # why\n  \"ISC\",\n]\nx = [\"no\"]\n[sources]\n";
-        assert_eq!(allowed_licences(&SourceFile::sample(LIST, text)), ["MIT", "ISC"]);
+        assert_eq!(allowed_licences(&SourceFile::sample(ALLOWLIST_FILE, text)), ["MIT", "ISC"]);
     }
 
     #[test]
-    fn a_crate_without_a_licence_is_refused() {
+    fn a_crate_without_a_licence_is_rejected() {
         let text = r#"{"id": "a", "name": "a", "version": "1.0.0", "license": null, "dependencies": []}"#;
         let package: Package = serde_json::from_str(text).expect("a package as cargo prints it");
         assert_eq!(
-            refusal(&package, &["MIT".to_owned()]).as_deref(),
+            rejection_reason(&package, &["MIT".to_owned()]).as_deref(),
             Some("a 1.0.0 declares no licence")
         );
     }

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_are_blanked_and_kept_apart() {
+    fn comments_are_blanked_and_collected_separately() {
         assert_eq!(code("a // b\n/* c /* d */ e */ f"), "a f");
         let masked = mask("let a = 1;\n// why\nlet b = 2; // and why\n");
         assert_eq!(

@@ -4,7 +4,7 @@ use crate::mask::{Masked, is_word_character};
 use crate::tree::SourceFile;
 use crate::violation::Violation;
 
-const ATTICS: [&str; 10] = [
+const GENERIC_NAMES: [&str; 10] = [
     "utils",
     "util",
     "common",
@@ -25,8 +25,8 @@ pub(crate) fn check(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
         violations.push(Violation::new(&file.path, 1, "names", advice));
     }
     let stem = file.path.trim_end_matches(".rs");
-    for part in stem.split('/').filter(|part| is_attic(part)) {
-        violations.push(Violation::new(&file.path, 1, "names", nameless(part)));
+    for part in stem.split('/').filter(|part| is_generic(part)) {
+        violations.push(Violation::new(&file.path, 1, "names", generic_name_advice(part)));
     }
     for (line, _, after) in masked.words("mod") {
         let name = after
@@ -34,18 +34,18 @@ pub(crate) fn check(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
             .split(|character| !is_word_character(character))
             .next()
             .unwrap_or_default();
-        if is_attic(name) {
-            violations.push(Violation::new(&file.path, line, "names", nameless(name)));
+        if is_generic(name) {
+            violations.push(Violation::new(&file.path, line, "names", generic_name_advice(name)));
         }
     }
     violations
 }
 
-fn is_attic(name: &str) -> bool {
-    ATTICS.contains(&name)
+fn is_generic(name: &str) -> bool {
+    GENERIC_NAMES.contains(&name)
 }
 
-fn nameless(name: &str) -> String {
+fn generic_name_advice(name: &str) -> String {
     format!("`{name}` is too generic; name the module after its contents")
 }
 
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_say_nothing_are_reported() {
+    fn generic_file_names_are_reported() {
         assert_eq!(count("state/src/id.rs", "mod tests {}\n"), 0);
         assert_eq!(count("state/src/view/mod.rs", ""), 1);
         assert_eq!(count("state/src/utils.rs", ""), 1);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_are_held_to_the_same_names() {
+    fn generic_module_names_are_reported() {
         assert_eq!(count("state/src/id.rs", "pub(crate) mod helpers {}\n"), 1);
         assert_eq!(
             count("state/src/id.rs", "// mod helpers;\nmod types_of_entity;\n"),

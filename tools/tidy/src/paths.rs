@@ -19,13 +19,13 @@ fn missing(document: &SourceFile, exists: &impl Fn(&str) -> bool) -> Vec<Violati
     if document.path == EXEMPT {
         return Vec::new();
     }
-    let folder = document.path.rsplit_once('/').map_or("", |(folder, _)| folder);
-    let is_there = |path: &str| exists(path) || exists(&format!("{folder}/{path}"));
+    let directory = document.path.rsplit_once('/').map_or("", |(directory, _)| directory);
+    let resolves = |path: &str| exists(path) || exists(&format!("{directory}/{path}"));
     let mut violations = Vec::new();
     for (index, line) in document.text.lines().enumerate() {
         // Every second segment is inside backticks.
         let spans = line.split('`').skip(1).step_by(2);
-        for path in spans.filter(|span| is_path(span) && !is_there(span)) {
+        for path in spans.filter(|span| is_path(span) && !resolves(span)) {
             let advice = format!("`{path}` does not exist; update the path");
             violations.push(Violation::new(&document.path, index + 1, "paths", advice));
         }
@@ -34,12 +34,12 @@ fn missing(document: &SourceFile, exists: &impl Fn(&str) -> bool) -> Vec<Violati
 }
 
 fn is_path(span: &str) -> bool {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/_-.".contains(letter);
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "/_-.".contains(character);
     span.ends_with(".rs") && span.contains('/') && span.chars().all(is_plain)
 }
 
 #[test]
-fn a_file_that_was_moved_away_is_reported_where_a_document_still_names_it() {
+fn a_stale_path_in_a_document_is_reported() {
     let text = "See `cluster/src/host.rs`,\n`src/host.rs` and `cluster/src/gone.rs`; `a/*.rs` is a pattern.";
     let document = SourceFile::sample("cluster/README.md", text);
     let exists = |path: &str| path == "cluster/src/host.rs";

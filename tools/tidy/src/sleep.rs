@@ -76,21 +76,21 @@ mod tests {
             .collect()
     }
 
-    const SHELL: &str = "node/src/actor.rs";
+    const SOURCE_PATH: &str = "node/src/actor.rs";
 
     #[test]
     fn a_sleep_needs_its_reason() {
-        assert_eq!(lines(SHELL, "tokio::time::sleep(pause).await;\n"), [1]);
+        assert_eq!(lines(SOURCE_PATH, "tokio::time::sleep(pause).await;\n"), [1]);
         assert!(
             lines(
-                SHELL,
+                SOURCE_PATH,
                 "// sleep: the peer asked us to back off,\n// so we do.\ntokio::time::sleep(pause).await;\n"
             )
             .is_empty()
         );
-        assert!(lines(SHELL, "sleep(pause).await; // sleep: the peer asked for it\n").is_empty());
+        assert!(lines(SOURCE_PATH, "sleep(pause).await; // sleep: the peer asked for it\n").is_empty());
         assert_eq!(
-            lines(SHELL, "// sleep: too far away\n\nsleep(pause).await;\n"),
+            lines(SOURCE_PATH, "// sleep: too far away\n\nsleep(pause).await;\n"),
             [3]
         );
     }
@@ -99,7 +99,7 @@ mod tests {
     fn a_test_never_sleeps() {
         let text =
             "fn f() {}\n#[cfg(test)]\nmod tests {\n// sleep: just a little\nstd::thread::sleep(pause);\n}\n";
-        assert_eq!(lines(SHELL, text), [5]);
+        assert_eq!(lines(SOURCE_PATH, text), [5]);
         assert_eq!(
             lines("node/tests/restart.rs", "tokio::time::sleep_until(then).await;\n"),
             [1]
@@ -108,10 +108,10 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_of_our_own_may_have_the_name() {
+    fn a_method_named_sleep_is_allowed() {
         assert!(
             lines(
-                SHELL,
+                SOURCE_PATH,
                 "fn sleep(&self) {}\nclock.sleep(pause);\nlet sleeping = \"sleep(1)\";\n"
             )
             .is_empty()

@@ -120,7 +120,7 @@ fn git_and_a_walk_both_find_this_file() {
 }
 
 #[test]
-fn a_line_is_found_by_what_it_contains() {
+fn a_line_is_found_by_substring() {
     let file = SourceFile::sample("a.md", "first\nsecond\n");
     assert_eq!((file.line_of("second"), file.line_of("absent")), (2, 1));
 }

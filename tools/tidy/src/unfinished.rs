@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_words_elsewhere_are_not() {
+    fn the_same_words_in_other_contexts_are_allowed() {
         assert!(
             lines("// todo!()\nlet todo = \"dbg!\"; let ignore = todo != 1;\n#[serde(skip)] struct A;\n")
                 .is_empty()

@@ -38,7 +38,7 @@ impl fmt::Display for Violation {
 }
 
 #[test]
-fn a_violation_prints_as_a_place_an_editor_can_open() {
+fn a_violation_prints_as_a_location_an_editor_can_open() {
     let violation = Violation::new("state/src/id.rs", 7, "header", "say what this file is");
     assert_eq!(
         violation.to_string(),

@@ -4,7 +4,7 @@ use crate::mask::is_word_character;
 use crate::tree::SourceFile;
 use crate::violation::Violation;
 
-const PROMISES: [&str; 2] = ["TODO", "FIXME"];
+const TASK_MARKERS: [&str; 2] = ["TODO", "FIXME"];
 const MACHINE_PATHS: [&str; 3] = ["/work/", "/root/", "/home/"];
 
 /// This file is exempt, because its tests must contain the forbidden words.
@@ -17,7 +17,7 @@ pub(crate) fn check(file: &SourceFile) -> Vec<Violation> {
     }
     let mut violations = Vec::new();
     for (index, line) in file.text.lines().enumerate() {
-        if let Some(word) = PROMISES.into_iter().find(|word| is_bare_promise(line, word)) {
+        if let Some(word) = TASK_MARKERS.into_iter().find(|word| is_bare_marker(line, word)) {
             let advice = format!("`{word}` without an issue: write `{word}(#123)`, or do it now");
             violations.push(Violation::new(&file.path, index + 1, "words", advice));
         }
@@ -30,7 +30,7 @@ pub(crate) fn check(file: &SourceFile) -> Vec<Violation> {
 }
 
 /// Whether the line has the whole word without `(#number)` after it.
-fn is_bare_promise(line: &str, word: &str) -> bool {
+fn is_bare_marker(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
         let (before, after) = (&line[..at], &line[at + word.len()..]);
         let names_issue = after
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_names_its_issue() {
+    fn a_task_marker_requires_an_issue() {
         assert_eq!(lines("// TODO: later\n// FIXME later\n// TODO(#)\n"), [1, 2, 3]);
         assert!(lines("// TODO(#12): when openraft 0.10 is out\n// METHODTODO\n").is_empty());
     }

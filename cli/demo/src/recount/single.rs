@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::sheet::{Cell, Sheet, SheetRow};
+use super::expected::{Cell, ExpectedView, ExpectedRow};
 use crate::flights::{Flight, Plane, WEATHER_COLUMNS, Year};
 use crate::rows::day_name;
 
@@ -12,15 +12,15 @@ const WIND_SPEED: usize = 3;
 const WIND_SPEED_MAX: f64 = 200.0;
 
 /// The expected content of each view.
-pub(super) fn sheets(year: &Year) -> [Sheet; 3] {
+pub(super) fn expected_views(year: &Year) -> [ExpectedView; 3] {
     [outcomes(year), weather(year), planes(year)]
 }
 
 /// Every flight that landed, with its schedule and whether it was late.
-fn outcomes(year: &Year) -> Sheet {
+fn outcomes(year: &Year) -> ExpectedView {
     let row = |flight: &Flight| {
         let late = flight.late()?;
-        Some(SheetRow {
+        Some(ExpectedRow {
             key: flight.id.clone(),
             at: None,
             expected: vec![
@@ -36,7 +36,7 @@ fn outcomes(year: &Year) -> Sheet {
             ],
         })
     };
-    Sheet {
+    ExpectedView {
         service: "recount_flight",
         key: "flight_id",
         columns: names(
@@ -53,13 +53,13 @@ fn outcomes(year: &Year) -> Sheet {
                 "late",
             ],
         ),
-        counts_in: None,
+        count_column: None,
         rows: year.flights.iter().filter_map(row).collect(),
     }
 }
 
 /// The weather of every hour; the last measurement of an hour wins.
-fn weather(year: &Year) -> Sheet {
+fn weather(year: &Year) -> ExpectedView {
     let accepted = year
         .weather
         .iter()
@@ -67,35 +67,35 @@ fn weather(year: &Year) -> Sheet {
     let hours: BTreeMap<(&str, i64), &Vec<Option<f64>>> = accepted
         .map(|hour| ((hour.origin.as_str(), hour.at), &hour.values))
         .collect();
-    let row = |((origin, at), values): ((&str, i64), &Vec<Option<f64>>)| SheetRow {
+    let row = |((origin, at), values): ((&str, i64), &Vec<Option<f64>>)| ExpectedRow {
         key: origin.to_owned(),
         // A measurement can be read from the microsecond after its event time.
         at: Some(at + 1),
-        expected: values.iter().copied().map(Cell::maybe).collect(),
+        expected: values.iter().copied().map(Cell::optional_number).collect(),
     };
-    Sheet {
+    ExpectedView {
         service: "recount_weather",
         key: "origin",
         columns: names("weather", &WEATHER_COLUMNS),
-        counts_in: None,
+        count_column: None,
         rows: hours.into_iter().map(row).collect(),
     }
 }
 
 /// Every registered plane.
-fn planes(year: &Year) -> Sheet {
-    let row = |plane: &Plane| SheetRow {
+fn planes(year: &Year) -> ExpectedView {
+    let row = |plane: &Plane| ExpectedRow {
         key: plane.tail.clone(),
         at: None,
         expected: [plane.built, plane.seats, plane.engines]
-            .map(Cell::maybe_integer)
+            .map(Cell::optional_integer)
             .to_vec(),
     };
-    Sheet {
+    ExpectedView {
         service: "recount_plane",
         key: "tailnum",
         columns: names("planes", &["year", "seats", "engines"]),
-        counts_in: None,
+        count_column: None,
         rows: year.planes.iter().map(row).collect(),
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::sheet::{Cell, Sheet, SheetRow};
+use super::expected::{Cell, ExpectedView, ExpectedRow};
 use crate::flights::{DAY, Flight, HOUR, MINUTE, Year};
-use crate::timeline::{month_start, told};
-use crate::told::Told;
+use crate::timeline::{month_start, delay_reports};
+use crate::delay_report::DelayReport;
 
 /// The offset of the read timestamps from a tile boundary.
-const INSIDE_A_TILE: i64 = 2 * MINUTE + 31_000_000;
+const TILE_OFFSET: i64 = 2 * MINUTE + 31_000_000;
 /// The width of the tiles of windows shorter than 12 hours. Longer windows have tiles of one hour.
 const FIVE_MINUTES: i64 = 5 * MINUTE;
 
@@ -33,26 +33,26 @@ struct View {
     /// The interval between the requested times: the length of the window that counts rows.
     step: i64,
     /// The flights by key, sorted by time.
-    rows: BTreeMap<String, Vec<Fact>>,
+    rows: BTreeMap<String, Vec<FlightEvent>>,
 }
 
 /// A departure or a landing.
 #[derive(Debug, Clone, PartialEq)]
-struct Fact {
+struct FlightEvent {
     at: i64,
     /// All reports of the delay, in order of creation: the creation time, the position among all reports, and the delay.
-    told: Vec<(i64, usize, f64)>,
+    reports: Vec<(i64, usize, f64)>,
 }
 
-impl Fact {
+impl FlightEvent {
     /// The last report that was created before `at`.
-    fn known(&self, at: i64) -> Option<(i64, usize, f64)> {
-        self.told.iter().rev().find(|(made, ..)| *made < at).copied()
+    fn report_as_of(&self, at: i64) -> Option<(i64, usize, f64)> {
+        self.reports.iter().rev().find(|(created_at, ..)| *created_at < at).copied()
     }
 }
 
 /// The expected content of each view.
-pub(super) fn sheets(year: &Year) -> Vec<Sheet> {
+pub(super) fn expected_views(year: &Year) -> Vec<ExpectedView> {
     let [day, week] = [DAY, 7 * DAY];
     let views = [
         View {
@@ -105,7 +105,7 @@ pub(super) fn sheets(year: &Year) -> Vec<Sheet> {
             rows: rows(year, |flight| flight.tail.as_ref(), |flight| flight.landed),
         },
     ];
-    views.iter().map(View::sheet).collect()
+    views.iter().map(View::expected).collect()
 }
 
 /// The flights by key, sorted by time.
@@ -113,34 +113,34 @@ fn rows<'y>(
     year: &'y Year,
     key: impl Fn(&'y Flight) -> Option<&'y String>,
     event: impl Fn(&Flight) -> Option<(i64, f64)>,
-) -> BTreeMap<String, Vec<Fact>> {
-    let mut facts: BTreeMap<&String, BTreeMap<&String, Fact>> = BTreeMap::new();
-    for (place, told) in told(year, event, Told::all).into_iter().enumerate() {
-        let Some(key) = key(told.flight) else { continue };
-        let of_key = facts.entry(key).or_default();
-        let fact = of_key.entry(&told.flight.id).or_insert(Fact {
-            at: told.at,
-            told: Vec::new(),
+) -> BTreeMap<String, Vec<FlightEvent>> {
+    let mut events: BTreeMap<&String, BTreeMap<&String, FlightEvent>> = BTreeMap::new();
+    for (position, report) in delay_reports(year, event, DelayReport::all).into_iter().enumerate() {
+        let Some(key) = key(report.flight) else { continue };
+        let key_events = events.entry(key).or_default();
+        let fact = key_events.entry(&report.flight.id).or_insert(FlightEvent {
+            at: report.at,
+            reports: Vec::new(),
         });
-        fact.told.push((told.made, place, told.delay));
+        fact.reports.push((report.created_at, position, report.delay));
     }
-    let in_order = |(key, facts): (&String, BTreeMap<&String, Fact>)| {
-        let mut facts: Vec<Fact> = facts.into_values().collect();
-        facts.sort_by_key(|fact| fact.at);
-        (key.clone(), facts)
+    let sorted = |(key, events): (&String, BTreeMap<&String, FlightEvent>)| {
+        let mut events: Vec<FlightEvent> = events.into_values().collect();
+        events.sort_by_key(|fact| fact.at);
+        (key.clone(), events)
     };
-    facts.into_iter().map(in_order).collect()
+    events.into_iter().map(sorted).collect()
 }
 
 impl View {
-    fn sheet(&self) -> Sheet {
+    fn expected(&self) -> ExpectedView {
         let mut rows = Vec::new();
-        for (key, facts) in &self.rows {
-            let last = facts.last().map_or(0, |fact| fact.at);
-            let mut at = month_start(1) + INSIDE_A_TILE;
+        for (key, events) in &self.rows {
+            let last = events.last().map_or(0, |fact| fact.at);
+            let mut at = month_start(1) + TILE_OFFSET;
             while at < last + self.step {
-                let feature = |(_, feature): &(_, Feature)| feature.of(facts, at);
-                rows.push(SheetRow {
+                let feature = |(_, feature): &(_, Feature)| feature.compute(events, at);
+                rows.push(ExpectedRow {
                     key: key.clone(),
                     at: Some(at),
                     expected: self.features.iter().map(feature).collect(),
@@ -149,11 +149,11 @@ impl View {
             }
         }
         let is_count = |(_, feature): &(_, Feature)| matches!(feature, Feature::Count { .. });
-        Sheet {
+        ExpectedView {
             service: self.service,
             key: self.key,
             columns: self.features.iter().map(|(name, _)| (*name).to_owned()).collect(),
-            counts_in: self.features.iter().position(is_count),
+            count_column: self.features.iter().position(is_count),
             rows,
         }
     }
@@ -161,45 +161,45 @@ impl View {
 
 impl Feature {
     /// The feature as of `at`, from all rows of one key, sorted by time.
-    fn of(self, facts: &[Fact], at: i64) -> Cell {
+    fn compute(self, events: &[FlightEvent], at: i64) -> Cell {
         match self {
             // Rows older than the time to live are not read.
-            Self::Latest { ttl } => Cell::maybe(newest(facts, at - ttl, at)),
+            Self::Latest { ttl } => Cell::optional_number(newest(events, at - ttl, at)),
             Self::Count { window } => {
-                let rows = within(facts, tail(at, window), at).count();
+                let rows = within(events, window_start(at, window), at).count();
                 Cell::integer(i64::try_from(rows).unwrap_or(i64::MAX))
             }
             Self::Mean { window } => {
                 // Delays are whole minutes, so their sum is exact.
-                let delays = within(facts, tail(at, window), at).map(|(.., delay)| delay);
+                let delays = within(events, window_start(at, window), at).map(|(.., delay)| delay);
                 let (count, sum) = delays.fold((0.0, 0.0), |(count, sum), delay| (count + 1.0, sum + delay));
-                Cell::maybe((count > 0.0).then(|| sum / count))
+                Cell::optional_number((count > 0.0).then(|| sum / count))
             }
-            Self::Last { window } => Cell::maybe(newest(facts, tail(at, window), at)),
+            Self::Last { window } => Cell::optional_number(newest(events, window_start(at, window), at)),
         }
     }
 }
 
 /// The beginning of a window as of `at`: the beginning of the tile that contains `at - window`, as documented.
-fn tail(at: i64, window: i64) -> i64 {
+fn window_start(at: i64, window: i64) -> i64 {
     let hop = if window < 12 * HOUR { FIVE_MINUTES } else { HOUR };
     (at - window).div_euclid(hop) * hop
 }
 
 /// For each flight from `from` until `at`, its time and the last report created before `at`: creation time, position and delay.
-fn within(facts: &[Fact], from: i64, at: i64) -> impl Iterator<Item = (i64, i64, usize, f64)> {
-    let from = facts.partition_point(|fact| fact.at < from);
-    let until = facts.partition_point(|fact| fact.at < at);
-    let known = move |fact: &Fact| {
-        fact.known(at)
-            .map(|(made, place, delay)| (fact.at, made, place, delay))
+fn within(events: &[FlightEvent], from: i64, at: i64) -> impl Iterator<Item = (i64, i64, usize, f64)> {
+    let from = events.partition_point(|fact| fact.at < from);
+    let until = events.partition_point(|fact| fact.at < at);
+    let visible = move |fact: &FlightEvent| {
+        fact.report_as_of(at)
+            .map(|(created_at, position, delay)| (fact.at, created_at, position, delay))
     };
-    facts[from..until.max(from)].iter().filter_map(known)
+    events[from..until.max(from)].iter().filter_map(visible)
 }
 
 /// The delay of the newest flight. Of several flights at the same time, the one with the last report counts.
-fn newest(facts: &[Fact], from: i64, at: i64) -> Option<f64> {
-    let newest = within(facts, from, at).max_by_key(|(at, made, place, _)| (*at, *made, *place));
+fn newest(events: &[FlightEvent], from: i64, at: i64) -> Option<f64> {
+    let newest = within(events, from, at).max_by_key(|(at, created_at, position, _)| (*at, *created_at, *position));
     newest.map(|(.., delay)| delay)
 }
 
@@ -207,46 +207,46 @@ fn newest(facts: &[Fact], from: i64, at: i64) -> Option<f64> {
 mod tests {
     use super::*;
 
-    fn fact(at: i64, told: &[(i64, f64)]) -> Fact {
-        let told = told
+    fn fact(at: i64, reports: &[(i64, f64)]) -> FlightEvent {
+        let reports = reports
             .iter()
             .enumerate()
-            .map(|(place, (made, delay))| (*made, place, *delay));
-        Fact {
+            .map(|(position, (created_at, delay))| (*created_at, position, *delay));
+        FlightEvent {
             at,
-            told: told.collect(),
+            reports: reports.collect(),
         }
     }
 
     #[test]
-    fn a_window_begins_with_the_tile_that_its_start_falls_into_and_ends_before_its_moment() {
-        let facts: Vec<Fact> = (0..20)
+    fn window_starts_at_a_tile_boundary_and_excludes_its_end() {
+        let events: Vec<FlightEvent> = (0..20)
             .map(|n| fact(n * MINUTE, &[(n * MINUTE, n as f64)]))
             .collect();
         let at = 3 * HOUR + 12 * MINUTE;
         let window = 3 * HOUR;
-        assert_eq!(Feature::Count { window }.of(&facts, at), Cell::integer(10));
-        assert_eq!(Feature::Mean { window }.of(&facts, at), Cell::number(14.5));
-        assert_eq!(Feature::Last { window }.of(&facts, at), Cell::number(19.0));
-        assert_eq!(Feature::Mean { window }.of(&facts, at + DAY), Cell::Null);
+        assert_eq!(Feature::Count { window }.compute(&events, at), Cell::integer(10));
+        assert_eq!(Feature::Mean { window }.compute(&events, at), Cell::number(14.5));
+        assert_eq!(Feature::Last { window }.compute(&events, at), Cell::number(19.0));
+        assert_eq!(Feature::Mean { window }.compute(&events, at + DAY), Cell::Null);
     }
 
     #[test]
-    fn the_latest_row_lives_through_its_last_moment() {
-        let facts = [fact(0, &[(0, 1.0)]), fact(5, &[(5, 2.0)]), fact(5, &[(5, 3.0)])];
+    fn ttl_is_inclusive() {
+        let events = [fact(0, &[(0, 1.0)]), fact(5, &[(5, 2.0)]), fact(5, &[(5, 3.0)])];
         let latest = Feature::Latest { ttl: 10 };
-        assert_eq!(latest.of(&facts, 5), Cell::number(1.0));
-        assert_eq!(latest.of(&facts, 15), Cell::number(3.0));
-        assert_eq!(latest.of(&facts, 16), Cell::Null);
-        assert_eq!(latest.of(&facts, -1), Cell::Null);
+        assert_eq!(latest.compute(&events, 5), Cell::number(1.0));
+        assert_eq!(latest.compute(&events, 15), Cell::number(3.0));
+        assert_eq!(latest.compute(&events, 16), Cell::Null);
+        assert_eq!(latest.compute(&events, -1), Cell::Null);
     }
 
     #[test]
-    fn what_was_said_later_was_not_known_before() {
-        let facts = [fact(0, &[(0, 1.0), (20, 2.0)]), fact(3, &[(10, 9.0)])];
+    fn later_reports_are_invisible_to_earlier_reads() {
+        let events = [fact(0, &[(0, 1.0), (20, 2.0)]), fact(3, &[(10, 9.0)])];
         let latest = Feature::Latest { ttl: 100 };
-        assert_eq!(latest.of(&facts, 10), Cell::number(1.0));
-        assert_eq!(latest.of(&facts, 11), Cell::number(9.0));
-        assert_eq!(Feature::Mean { window: HOUR }.of(&facts, 21), Cell::number(5.5));
+        assert_eq!(latest.compute(&events, 10), Cell::number(1.0));
+        assert_eq!(latest.compute(&events, 11), Cell::number(9.0));
+        assert_eq!(Feature::Mean { window: HOUR }.compute(&events, 21), Cell::number(5.5));
     }
 }

@@ -23,16 +23,16 @@ pub(crate) struct Files {
     expected: BTreeMap<String, SnapshotFile>,
     directory: PathBuf,
     encryption: Encryption,
-    open: Option<Writing>,
+    open: Option<IncomingFile>,
     /// Complete files, which have been verified.
-    held: Vec<String>,
-    held_bytes: u64,
+    completed: Vec<String>,
+    completed_bytes: u64,
 }
 
 /// A file that is being received.
 #[derive(Debug)]
-struct Writing {
-    promised: SnapshotFile,
+struct IncomingFile {
+    expected: SnapshotFile,
     path: PathBuf,
     file: Arc<NewFile>,
     received: u64,
@@ -45,21 +45,21 @@ impl Files {
     pub(super) fn progress(&self) -> wire::SnapshotProgress {
         let open = self.open.as_ref();
         wire::SnapshotProgress {
-            held: self.held.clone(),
-            file: open.map(|open| open.promised.name.clone()).unwrap_or_default(),
+            held: self.completed.clone(),
+            file: open.map(|open| open.expected.name.clone()).unwrap_or_default(),
             offset: open.map_or(0, |open| open.received),
         }
     }
 
     /// The number of bytes received so far.
     pub(super) fn received(&self) -> u64 {
-        self.held_bytes + self.open.as_ref().map_or(0, |open| open.received)
+        self.completed_bytes + self.open.as_ref().map_or(0, |open| open.received)
     }
 
     /// Whether every byte has been received.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         let open = self.open.as_ref();
-        open.is_none_or(|open| open.received == open.promised.bytes)
+        open.is_none_or(|open| open.received == open.expected.bytes)
             && self.expected.values().all(|file| file.bytes == 0)
     }
 
@@ -86,16 +86,16 @@ impl Files {
             directory: dir.path().to_owned(),
             encryption,
             open: None,
-            held: Vec::new(),
-            held_bytes: 0,
+            completed: Vec::new(),
+            completed_bytes: 0,
         })
     }
 
     /// Writes a chunk, which continues the open file or begins the next one.
     pub(super) async fn write(&mut self, chunk: wire::SnapshotChunk) -> Result<(), Error> {
-        let wrong = |reason: String| Err(Error::decode("snapshot chunk", reason));
+        let invalid = |reason: String| Err(Error::decode("snapshot chunk", reason));
         if crc32c::crc32c(&chunk.data) != chunk.crc32c {
-            return wrong(format!(
+            return invalid(format!(
                 "checksum mismatch at offset {} of `{}`",
                 chunk.offset, chunk.file
             ));
@@ -103,27 +103,27 @@ impl Files {
         if self
             .open
             .as_ref()
-            .is_none_or(|open| open.promised.name != chunk.file)
+            .is_none_or(|open| open.expected.name != chunk.file)
         {
             self.close().await?;
             self.open = Some(self.begin(&chunk.file).await?);
         }
         let open = self.open.as_mut().expect("a file was just opened");
-        if chunk.offset != open.received || chunk.offset + chunk.data.len() as u64 > open.promised.bytes {
-            return wrong(format!(
+        if chunk.offset != open.received || chunk.offset + chunk.data.len() as u64 > open.expected.bytes {
+            return invalid(format!(
                 "offset {} of `{}` was not expected",
                 chunk.offset, chunk.file
             ));
         }
-        let (file, data, at) = (Arc::clone(&open.file), chunk.data.clone(), open.received);
+        let (file, data, offset) = (Arc::clone(&open.file), chunk.data.clone(), open.received);
         open.unsynced += data.len() as u64;
-        let syncs = open.unsynced >= SYNC_BYTES;
+        let should_sync = open.unsynced >= SYNC_BYTES;
         on_disk("write", &open.path, move || {
-            file.write_at(at, &data)?;
-            if syncs { file.sync_data() } else { Ok(()) }
+            file.write_at(offset, &data)?;
+            if should_sync { file.sync_data() } else { Ok(()) }
         })
         .await?;
-        if syncs {
+        if should_sync {
             open.unsynced = 0;
         }
         open.hasher.update(&chunk.data);
@@ -131,8 +131,8 @@ impl Files {
         Ok(())
     }
 
-    async fn begin(&mut self, name: &str) -> Result<Writing, Error> {
-        let promised = self.expected.remove(name).ok_or_else(|| {
+    async fn begin(&mut self, name: &str) -> Result<IncomingFile, Error> {
+        let expected = self.expected.remove(name).ok_or_else(|| {
             Error::decode(
                 "snapshot chunk",
                 format!("`{name}` is not in the manifest or was sent twice"),
@@ -141,8 +141,8 @@ impl Files {
         let path = self.directory.join(name);
         let (created, encryption) = (path.clone(), self.encryption.clone());
         let file = on_disk("create", &path, move || encryption.create(&created)).await?;
-        Ok(Writing {
-            promised,
+        Ok(IncomingFile {
+            expected,
             path,
             file: Arc::new(file),
             received: 0,
@@ -157,17 +157,17 @@ impl Files {
             return Ok(());
         };
         let digest = Digest::new(open.hasher.finalize().into());
-        if open.received != open.promised.bytes || digest != open.promised.sha256 {
+        if open.received != open.expected.bytes || digest != open.expected.sha256 {
             let reason = format!(
                 "`{}` has {} bytes that hash to {digest}",
-                open.promised.name, open.received
+                open.expected.name, open.received
             );
             return Err(Error::decode("snapshot file", reason));
         }
         on_disk("sync", &open.path, move || open.file.sync_all()).await?;
         fail::fail_point!("snapshot::received_one_file");
-        self.held_bytes += open.received;
-        self.held.push(open.promised.name);
+        self.completed_bytes += open.received;
+        self.completed.push(open.expected.name);
         Ok(())
     }
 

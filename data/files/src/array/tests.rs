@@ -8,9 +8,9 @@ use covey_state::value::vector::Vector;
 
 use super::*;
 
-fn found(array: impl Array + 'static, wanted: Option<DataType>) -> Vec<Option<Value>> {
+fn read_values(array: impl Array + 'static, target: Option<DataType>) -> Vec<Option<Value>> {
     let array: ArrayRef = Arc::new(array);
-    cells(&array, wanted)
+    cells(&array, target)
         .unwrap()
         .into_iter()
         .map(Result::ok)
@@ -18,18 +18,18 @@ fn found(array: impl Array + 'static, wanted: Option<DataType>) -> Vec<Option<Va
 }
 
 #[test]
-fn values_of_every_type_come_back_from_their_arrays() {
-    let single = DataType::SINGLE.map(|data_type| {
-        let long = || Value::from_bytes(data_type.number(), b"a").unwrap();
+fn every_type_round_trips_through_arrow() {
+    let scalars = DataType::SCALARS.map(|data_type| {
+        let long = || Value::from_bytes(data_type.tag(), b"a").unwrap();
         Value::from_bits(data_type, 1).unwrap_or_else(long)
     });
-    let lists = single.iter().map(|value| {
+    let lists = scalars.iter().map(|value| {
         let element = value.data_type().and_then(Element::new).unwrap();
         List::new(element, &[value.clone(), value.clone()])
             .map(Value::List)
             .unwrap()
     });
-    for value in lists.chain(single.iter().cloned()) {
+    for value in lists.chain(scalars.iter().cloned()) {
         let data_type = value.data_type().unwrap();
         let array = arrow_array("a", data_type, &[value.clone(), Value::Null]).unwrap();
         assert_eq!(*array.data_type(), arrow_type(data_type));
@@ -38,7 +38,7 @@ fn values_of_every_type_come_back_from_their_arrays() {
             let inputs = inputs(&array).unwrap();
             assert_eq!((inputs.value(0), inputs.is_null(1)), (input, true), "{data_type}");
         }
-        assert_eq!(found(array, Some(data_type)), [Some(value), Some(Value::Null)]);
+        assert_eq!(read_values(array, Some(data_type)), [Some(value), Some(Value::Null)]);
     }
     let error = arrow_array("a", DataType::Bool, &[Value::Int64(1)]).unwrap_err();
     assert_eq!(error.to_string(), "`a` is bool but contains 1");
@@ -65,26 +65,26 @@ fn vectors_are_read_from_lists_of_every_kind() {
     let wide = ListArray::from_iter_primitive::<Float64Type, _, _>(wide);
     let vector = Vector::new(&[0.5, -2.0]).map(Value::Vector);
     let expected = [vector, None, None];
-    assert_eq!(found(wide, Some(DataType::Vector(2))), expected);
-    assert_eq!(found(lists, Some(DataType::Vector(2))), expected);
+    assert_eq!(read_values(wide, Some(DataType::Vector(2))), expected);
+    assert_eq!(read_values(lists, Some(DataType::Vector(2))), expected);
 }
 
 #[test]
-fn a_decimal_that_a_float_would_change_is_refused() {
+fn decimal_that_loses_digits_as_a_float_is_rejected() {
     let amounts = Decimal128Array::from(vec![1_234_567_890_123_456_789, 12_345])
         .with_precision_and_scale(38, 2)
         .unwrap();
     let cells = cells(&amounts, Some(DataType::Float64)).unwrap();
     assert_eq!(cells[1], Ok(Value::Float64(123.45)));
-    let refused = cells[0].as_ref().unwrap_err();
+    let error = cells[0].as_ref().unwrap_err();
     assert_eq!(
-        refused.reason,
+        error.reason,
         "`12345678901234567.89` has more digits than float64 can hold; declare the column as string"
     );
 }
 
 #[test]
-fn decimals_are_read_to_the_last_digit() {
+fn decimals_are_read_exactly() {
     let amounts = || {
         Decimal128Array::from(vec![Some(125_075), Some(10), None])
             .with_precision_and_scale(12, 2)
@@ -95,10 +95,10 @@ fn decimals_are_read_to_the_last_digit() {
         Some(Value::Float64(0.1)),
         Some(Value::Null),
     ];
-    assert_eq!(found(amounts(), Some(DataType::Float64)), expected);
-    assert_eq!(found(amounts(), None), expected);
+    assert_eq!(read_values(amounts(), Some(DataType::Float64)), expected);
+    assert_eq!(read_values(amounts(), None), expected);
     assert_eq!(
-        found(amounts(), Some(DataType::Int64)),
+        read_values(amounts(), Some(DataType::Int64)),
         [None, None, Some(Value::Null)]
     );
     let keys = || {
@@ -106,38 +106,38 @@ fn decimals_are_read_to_the_last_digit() {
             .with_precision_and_scale(38, 0)
             .unwrap()
     };
-    assert_eq!(found(keys(), Some(DataType::Int64)), [Some(Value::Int64(101))]);
+    assert_eq!(read_values(keys(), Some(DataType::Int64)), [Some(Value::Int64(101))]);
     assert_eq!(
-        found(keys(), Some(DataType::String)),
+        read_values(keys(), Some(DataType::String)),
         [Some(Value::String("101".to_owned()))]
     );
     let wide = Decimal256Array::from(vec![i256::from_i128(i128::MAX)])
         .with_precision_and_scale(76, 0)
         .unwrap();
-    assert_eq!(found(wide, Some(DataType::Int64)), [None]);
+    assert_eq!(read_values(wide, Some(DataType::Int64)), [None]);
 }
 
 #[test]
-fn what_does_not_fit_is_refused_and_never_null() {
+fn unrepresentable_values_are_rejected_instead_of_null() {
     assert_eq!(
-        found(UInt64Array::from(vec![7, u64::MAX]), Some(DataType::Int64)),
+        read_values(UInt64Array::from(vec![7, u64::MAX]), Some(DataType::Int64)),
         [Some(Value::Int64(7)), None]
     );
     let text = Some(Value::String(u64::MAX.to_string()));
-    assert_eq!(found(UInt64Array::from(vec![u64::MAX]), None), [text]);
+    assert_eq!(read_values(UInt64Array::from(vec![u64::MAX]), None), [text]);
     assert_eq!(
-        found(
+        read_values(
             TimestampSecondArray::from(vec![i64::MAX]),
             Some(DataType::Timestamp)
         ),
         [None]
     );
     assert_eq!(
-        found(Date32Array::from(vec![i32::MAX]), Some(DataType::Timestamp)),
+        read_values(Date32Array::from(vec![i32::MAX]), Some(DataType::Timestamp)),
         [None]
     );
     assert_eq!(
-        found(
+        read_values(
             BinaryArray::from(vec![&b"\xff"[..], b"a"]),
             Some(DataType::String)
         ),
@@ -146,14 +146,14 @@ fn what_does_not_fit_is_refused_and_never_null() {
 }
 
 #[test]
-fn texts_and_floats_are_read_as_the_declared_type() {
-    let texts = StringArray::from(vec![Some("12.50"), Some("NA"), Some("x")]);
+fn strings_and_floats_are_read_as_the_declared_type() {
+    let strings = StringArray::from(vec![Some("12.50"), Some("NA"), Some("x")]);
     assert_eq!(
-        found(texts, Some(DataType::Float64)),
+        read_values(strings, Some(DataType::Float64)),
         [Some(Value::Float64(12.5)), Some(Value::Null), None]
     );
     assert_eq!(
-        found(
+        read_values(
             Float32Array::from(vec![3.0, f32::NAN, 0.5]),
             Some(DataType::Int64)
         ),

@@ -23,7 +23,7 @@ const NUMBER_MAX: f64 = 9_007_199_254_740_992.0;
 pub(super) struct Categories {
     /// For each input, whether its categories are read.
     read: Vec<bool>,
-    values: Vec<Value>,
+    one_hot: Vec<OneHot>,
     tables: Vec<(Combination, Table)>,
     /// How many columns are computed.
     count: usize,
@@ -39,7 +39,7 @@ pub(super) enum Cells<'frame> {
 
 /// A one-hot column: 1 where an input has a given category, else 0.
 #[derive(Debug, Clone)]
-struct Value {
+struct OneHot {
     column: usize,
     input: u32,
     hash: u32,
@@ -54,7 +54,7 @@ enum Part {
     /// The category of an input.
     Category(u32),
     /// Whether an input has a certain category.
-    Is(u32, u32),
+    Equals(u32, u32),
     /// Whether an input is above a border.
     Above {
         input: u32,
@@ -65,10 +65,10 @@ enum Part {
 
 impl Categories {
     /// Starts with `inputs` input columns and no derived ones.
-    pub(super) fn after(inputs: usize) -> Categories {
+    pub(super) fn new(inputs: usize) -> Categories {
         Categories {
             read: vec![false; inputs],
-            values: Vec::new(),
+            one_hot: Vec::new(),
             tables: Vec::new(),
             count: 0,
         }
@@ -85,11 +85,11 @@ impl Categories {
     }
 
     /// Adds a one-hot column for a category hash and returns its index.
-    pub(super) fn add_value(&mut self, input: u32, hash: u32) -> u32 {
+    pub(super) fn add_one_hot(&mut self, input: u32, hash: u32) -> u32 {
         let column = self.count;
         self.count += 1;
         self.read[input as usize] = true;
-        self.values.push(Value { column, input, hash });
+        self.one_hot.push(OneHot { column, input, hash });
         (self.read.len() + column) as u32
     }
 
@@ -103,33 +103,33 @@ impl Categories {
         mut files: BTreeMap<String, TableFile>,
         inputs: &Inputs,
     ) -> Result<Vec<u32>, (usize, String)> {
-        let mut places: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut indices: BTreeMap<&str, usize> = BTreeMap::new();
         let mut columns = Vec::with_capacity(ctrs.len());
         for (number, ctr) in ctrs.iter().enumerate() {
-            let refused = |reason: String| (number, reason);
-            let combination = Combination::of(&ctr.elements, inputs).map_err(refused)?;
-            let place = match places.get(ctr.identifier.as_str()) {
-                Some(place) => *place,
+            let invalid = |reason: String| (number, reason);
+            let combination = Combination::from_elements(&ctr.elements, inputs).map_err(invalid)?;
+            let index = match indices.get(ctr.identifier.as_str()) {
+                Some(index) => *index,
                 None => {
                     let file = files.remove(&ctr.identifier);
-                    let file = file.ok_or_else(|| refused("ctr_data has no table for it".to_owned()))?;
+                    let file = file.ok_or_else(|| invalid("ctr_data has no table for it".to_owned()))?;
                     let counts = file.hash_map.unwrap_or_default();
                     let table = Table::new(counts, file.counter_denominator);
                     self.tables.push((combination.clone(), table));
-                    places.insert(&ctr.identifier, self.tables.len() - 1);
+                    indices.insert(&ctr.identifier, self.tables.len() - 1);
                     self.tables.len() - 1
                 }
             };
-            let (counted, table) = &mut self.tables[place];
-            if *counted != combination {
-                return Err(refused("its table counts another combination".to_owned()));
+            let (existing, table) = &mut self.tables[index];
+            if *existing != combination {
+                return Err(invalid("its table counts another combination".to_owned()));
             }
-            table.add(ctr, self.count).map_err(refused)?;
+            table.add(ctr, self.count).map_err(invalid)?;
             columns.push((self.read.len() + self.count) as u32);
             self.count += 1;
         }
         for part in self.tables.iter().flat_map(|(combination, _)| &combination.0) {
-            if let Part::Category(input) | Part::Is(input, _) = part {
+            if let Part::Category(input) | Part::Equals(input, _) = part {
                 self.read[*input as usize] = true;
             }
         }
@@ -140,7 +140,7 @@ impl Categories {
     pub(super) fn owners(&self) -> Option<Vec<u32>> {
         let first = self.read.len();
         let mut owners: Vec<u32> = (0..self.columns() as u32).collect();
-        for value in &self.values {
+        for value in &self.one_hot {
             owners[first + value.column] = value.input;
         }
         for (combination, table) in &self.tables {
@@ -159,7 +159,7 @@ impl Categories {
     /// Computes the derived columns for `rows` rows.
     pub(super) fn compute(&self, inputs: &[Cells<'_>], rows: usize) -> Vec<Vec<f64>> {
         let mut computed = vec![vec![0.0; rows]; self.count];
-        for value in &self.values {
+        for value in &self.one_hot {
             let cells = computed[value.column].iter_mut();
             for (cell, hash) in cells.zip(inputs[value.input as usize].hashes()) {
                 *cell = f64::from(u8::from(*hash == value.hash));
@@ -191,13 +191,13 @@ impl Cells<'_> {
 impl Part {
     fn input(&self) -> u32 {
         match *self {
-            Part::Category(input) | Part::Is(input, _) | Part::Above { input, .. } => input,
+            Part::Category(input) | Part::Equals(input, _) | Part::Above { input, .. } => input,
         }
     }
 }
 
 impl Combination {
-    fn of(elements: &[Element], inputs: &Inputs) -> Result<Combination, String> {
+    fn from_elements(elements: &[Element], inputs: &Inputs) -> Result<Combination, String> {
         let category = |element: &Element| {
             let number = element.cat_feature_index;
             let input = number.and_then(|number| inputs.categories.get(&number));
@@ -218,7 +218,7 @@ impl Combination {
             }
             ElementKind::CatFeatureExactValue => {
                 let value = element.value.ok_or("one of its categories is missing")?;
-                Ok(Part::Is(category(element)?, value as u32))
+                Ok(Part::Equals(category(element)?, value as u32))
             }
         };
         let mut ordered: Vec<&Element> = elements.iter().collect();
@@ -244,7 +244,7 @@ impl Combination {
                         add(row, i64::from(*hash as i32) as u64);
                     }
                 }
-                Part::Is(input, category) => {
+                Part::Equals(input, category) => {
                     for (row, hash) in inputs[input as usize].hashes().iter().enumerate() {
                         add(row, u64::from(*hash == category));
                     }
@@ -271,26 +271,26 @@ impl Combination {
 /// [`Error::Value`] for missing categories and non-integer numbers, which CatBoost also rejects.
 pub(super) fn hashes(column: &Column, rows: Range<usize>) -> Result<Vec<u32>, Error> {
     let first = rows.start;
-    let refused = |row, value, expected| Error::Value {
+    let invalid = |row, value, expected| Error::Value {
         name: column.name.clone(),
         row: first + row,
         value,
         expected,
     };
     match &column.values {
-        ColumnValues::Text(texts) => {
+        ColumnValues::Text(strings) => {
             let hash = |(row, text): (usize, Option<&str>)| {
                 let missing =
                     "CatBoost has no missing categories; pass the placeholder string used in training";
-                let text = text.ok_or_else(|| refused(row, f64::NAN, missing))?;
+                let text = text.ok_or_else(|| invalid(row, f64::NAN, missing))?;
                 Ok(city_hash(text.as_bytes()) as u32)
             };
-            rows.map(|row| texts.at(row)).enumerate().map(hash).collect()
+            rows.map(|row| strings.at(row)).enumerate().map(hash).collect()
         }
         ColumnValues::Float(numbers) => {
             let hash = |(row, number): (usize, &f64)| {
                 if number.fract() != 0.0 || number.abs() > NUMBER_MAX {
-                    return Err(refused(row, *number, "a category must be a string or an integer"));
+                    return Err(invalid(row, *number, "a category must be a string or an integer"));
                 }
                 Ok(city_hash((*number as i64).to_string().as_bytes()) as u32)
             };

@@ -8,12 +8,12 @@ use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 
 use super::scalar::{Label, Numbers, Quoted};
 use super::statistic::Counts;
-use super::tree::{Grown, Symmetric};
+use super::tree::{Asymmetric, Symmetric};
 use super::unsupported;
 use crate::error;
 
 /// Multi-target loss functions.
-const SEVERAL_LABELS: [&str; 5] = [
+const MULTI_TARGET_LOSSES: [&str; 5] = [
     "MultiRMSE",
     "MultiRMSEWithMissingValues",
     "MultiLogloss",
@@ -30,7 +30,7 @@ pub(super) struct File {
     /// Symmetric trees, with one split condition per level.
     pub oblivious_trees: Option<Vec<Symmetric>>,
     /// Non-symmetric trees.
-    pub trees: Option<Vec<Grown>>,
+    pub trees: Option<Vec<Asymmetric>>,
     pub ctr_data: Option<BTreeMap<String, Table>>,
     pub scale_and_bias: Option<(f64, Numbers)>,
 }
@@ -50,19 +50,19 @@ impl File {
         let by_label = |kind: &CtrType| !matches!(kind, CtrType::Counter | CtrType::FeatureFreq);
         let shared: BTreeSet<CtrType> = shared.map(|ctr| ctr.ctr_type).filter(by_label).collect();
         let loss = self.model_info.loss.as_deref().unwrap_or_default();
-        if !shared.is_empty() && SEVERAL_LABELS.contains(&loss) {
+        if !shared.is_empty() && MULTI_TARGET_LOSSES.contains(&loss) {
             return Err(unsupported(format!(
                 "CTRs of several labels, as in {loss},"
             )));
         }
         let parameters = self.model_info.parameters.iter();
-        let made = parameters.filter_map(|parameters| parameters.cat_feature_params.as_ref());
-        for list in made.flat_map(CategoryParameters::lists) {
+        let configured = parameters.filter_map(|parameters| parameters.cat_feature_params.as_ref());
+        for list in configured.flat_map(CategoryParameters::lists) {
             let mut borders = BTreeMap::new();
-            for made in list.iter().filter(|made| shared.contains(&made.ctr_type)) {
-                let first = borders.entry(made.ctr_type).or_insert(&made.target_binarization);
-                if **first != made.target_binarization {
-                    let kind = made.ctr_type;
+            for configured in list.iter().filter(|configured| shared.contains(&configured.ctr_type)) {
+                let first = borders.entry(configured.ctr_type).or_insert(&configured.target_binarization);
+                if **first != configured.target_binarization {
+                    let kind = configured.ctr_type;
                     return Err(unsupported(format!("several target borders for {kind:?} CTRs")));
                 }
             }
@@ -90,12 +90,12 @@ pub(super) struct FloatFeature {
     #[serde(default)]
     pub has_nans: bool,
     #[serde(default)]
-    pub nan_value_treatment: MissingNumbers,
+    pub nan_value_treatment: NanTreatment,
 }
 
 /// How NaN compares if it occurred in training. Otherwise it is always incomparable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-pub(super) enum MissingNumbers {
+pub(super) enum NanTreatment {
     /// Not above any border.
     #[default]
     #[serde(rename = "AsIs")]
@@ -223,8 +223,8 @@ pub(super) struct CategoryParameters {
 impl CategoryParameters {
     /// Statistics of one combination come from one of these lists.
     fn lists(&self) -> impl Iterator<Item = &Vec<CtrDescription>> {
-        let own = self.per_feature_ctrs.values();
-        own.chain([&self.simple_ctrs, &self.combinations_ctrs])
+        let per_feature = self.per_feature_ctrs.values();
+        per_feature.chain([&self.simple_ctrs, &self.combinations_ctrs])
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::broken;
+use super::corrupt;
 use super::file::Features;
-use super::question::missing_is_above;
+use super::condition::missing_is_above;
 use crate::error::{ImportError, Result};
 use crate::model::{Input, InputKind};
 
@@ -26,14 +26,14 @@ impl Inputs {
     ///
     /// # Errors
     /// [`ImportError::Broken`] when two features share an input, [`ImportError::Limit`] when there are too many.
-    pub(super) fn of(features: &Features) -> Result<Inputs> {
+    pub(super) fn from_features(features: &Features) -> Result<Inputs> {
         let mut known = BTreeMap::new();
-        let mut add = |place: u32, names: [&Option<String>; 2], kind| {
+        let mut add = |index: u32, names: [&Option<String>; 2], kind| {
             let name = names.into_iter().flatten().find(|name| !name.is_empty());
             let name = name.cloned();
-            match known.insert(place, Input { name, kind }) {
+            match known.insert(index, Input { name, kind }) {
                 None => Ok(()),
-                Some(_) => Err(broken(format!("input {place}"), "two features share this input")),
+                Some(_) => Err(corrupt(format!("input {index}"), "two features share this input")),
             }
         };
         let (mut floats, mut categories) = (BTreeMap::new(), BTreeMap::new());
@@ -63,11 +63,11 @@ impl Inputs {
                 limit: INPUTS_MAX,
             });
         }
-        let unneeded = || Input {
+        let unused = || Input {
             name: None,
             kind: InputKind::Number,
         };
-        let all = (0..count as u32).map(|place| known.remove(&place).unwrap_or_else(unneeded));
+        let all = (0..count as u32).map(|index| known.remove(&index).unwrap_or_else(unused));
         Ok(Inputs {
             all: all.collect(),
             floats,

@@ -25,7 +25,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    fn of(&self, hash: u64) -> Option<&[f64]> {
+    fn get(&self, hash: u64) -> Option<&[f64]> {
         let first = *self.positions.get(&hash)? as usize * self.width;
         Some(&self.numbers[first..first + self.width])
     }
@@ -156,15 +156,15 @@ impl Table {
     /// Computes each row's CTRs from its combination hash.
     pub(super) fn fill(&self, hashes: &[u64], computed: &mut [Vec<f64>]) {
         for (row, hash) in hashes.iter().enumerate() {
-            let counts = self.counts.of(*hash);
+            let counts = self.counts.get(*hash);
             for statistic in &self.statistics {
-                let (part, whole) = self.counted(counts, statistic.formula);
-                computed[statistic.column][row] = f64::from(statistic.of(part as f32, whole as f32));
+                let (numerator, denominator) = self.ratio(counts, statistic.formula);
+                computed[statistic.column][row] = f64::from(statistic.evaluate(numerator as f32, denominator as f32));
             }
         }
     }
 
-    fn counted(&self, counts: Option<&[f64]>, formula: Formula) -> (f64, f64) {
+    fn ratio(&self, counts: Option<&[f64]>, formula: Formula) -> (f64, f64) {
         match (formula, counts) {
             (Formula::Frequency, counts) => (counts.map_or(0.0, |counts| counts[0]), self.denominator),
             (_, None) => (0.0, 0.0),
@@ -176,8 +176,8 @@ impl Table {
 }
 
 impl Statistic {
-    fn of(&self, part: f32, whole: f32) -> f32 {
-        let smoothed = (part + self.prior.0) / (whole + self.prior.1);
+    fn evaluate(&self, numerator: f32, denominator: f32) -> f32 {
+        let smoothed = (numerator + self.prior.0) / (denominator + self.prior.1);
         (smoothed + self.shift) * self.scale
     }
 }

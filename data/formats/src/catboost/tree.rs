@@ -6,8 +6,8 @@ use covey_ml::forest::tree::{Leaf, Node, Tree, cover};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 
-use super::broken;
-use super::question::Question;
+use super::corrupt;
+use super::condition::SplitCondition;
 use super::scalar::Numbers;
 use crate::error::{self, ImportError};
 
@@ -18,20 +18,20 @@ const NODES_MAX: u64 = 1 << 25;
 ///
 /// # Errors
 /// [`ImportError::Broken`] with the tree, and [`ImportError::Limit`].
-pub(super) fn plant(
+pub(super) fn convert_trees(
     symmetric: Vec<Symmetric>,
-    grown: Vec<Grown>,
-    questions: &[Question],
+    asymmetric: Vec<Asymmetric>,
+    conditions: &[SplitCondition],
 ) -> error::Result<Vec<Tree>> {
-    let outputs = match (symmetric.first(), grown.first()) {
+    let outputs = match (symmetric.first(), asymmetric.first()) {
         (Some(tree), None) => tree.outputs(),
         (None, Some(tree)) => tree.outputs(),
-        (None, None) => return Err(broken("trees", "there are none")),
-        (Some(_), Some(_)) => return Err(broken("trees", "there are two lists of them")),
+        (None, None) => return Err(corrupt("trees", "there are none")),
+        (Some(_), Some(_)) => return Err(corrupt("trees", "there are two lists of them")),
     };
-    let outputs = outputs.ok_or_else(|| broken("tree 0", "its leaf values do not fit its levels"))?;
+    let outputs = outputs.ok_or_else(|| corrupt("tree 0", "its leaf values do not fit its levels"))?;
     let leaves = symmetric.iter().map(|tree| tree.leaf_values.len() as u64);
-    let nodes = leaves.sum::<u64>() * 2 + grown.iter().map(|tree| tree.nodes.len() as u64).sum::<u64>();
+    let nodes = leaves.sum::<u64>() * 2 + asymmetric.iter().map(|tree| tree.nodes.len() as u64).sum::<u64>();
     if nodes > NODES_MAX {
         return Err(ImportError::Limit {
             what: "nodes",
@@ -39,10 +39,10 @@ pub(super) fn plant(
             limit: NODES_MAX,
         });
     }
-    let symmetric = symmetric.into_iter().map(|tree| tree.plant(questions, outputs));
-    let grown = grown.into_iter().map(|tree| tree.plant(questions, outputs));
-    let trees = symmetric.chain(grown).enumerate();
-    let trees = trees.map(|(place, tree)| tree.map_err(|reason| broken(format!("tree {place}"), reason)));
+    let symmetric = symmetric.into_iter().map(|tree| tree.into_tree(conditions, outputs));
+    let asymmetric = asymmetric.into_iter().map(|tree| tree.into_tree(conditions, outputs));
+    let trees = symmetric.chain(asymmetric).enumerate();
+    let trees = trees.map(|(index, tree)| tree.map_err(|reason| corrupt(format!("tree {index}"), reason)));
     trees.collect()
 }
 
@@ -53,12 +53,12 @@ pub(super) struct Symmetric {
     leaf_values: Vec<f64>,
     /// The weight of the training rows in each leaf.
     leaf_weights: Option<Vec<f64>>,
-    splits: Option<Vec<Asked>>,
+    splits: Option<Vec<SplitRef>>,
 }
 
 /// A reference to a split condition by index. Most files also repeat its border or category hash.
 #[derive(Debug, Clone, Copy, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct SplitRef {
     split_index: u32,
     pub border: Option<f32>,
     pub value: Option<i32>,
@@ -69,15 +69,15 @@ impl Symmetric {
     pub(super) fn outputs(&self) -> Option<usize> {
         let depth = self.splits.as_ref().map_or(0, Vec::len) as u32;
         let leaves = 1_usize.checked_shl(depth)?;
-        let whole = self.leaf_values.len().is_multiple_of(leaves);
-        Some(self.leaf_values.len() / leaves).filter(|outputs| whole && *outputs > 0)
+        let divides = self.leaf_values.len().is_multiple_of(leaves);
+        Some(self.leaf_values.len() / leaves).filter(|outputs| divides && *outputs > 0)
     }
 
     /// Converts to a forest tree.
     ///
     /// # Errors
     /// If the output count differs from the model's, or a split condition is unknown.
-    pub(super) fn plant(self, questions: &[Question], outputs: usize) -> Result<Tree, String> {
+    pub(super) fn into_tree(self, conditions: &[SplitCondition], outputs: usize) -> Result<Tree, String> {
         let splits = self.splits.as_deref().unwrap_or_default();
         if self.outputs() != Some(outputs) {
             let (leaves, depth) = (self.leaf_values.len(), splits.len());
@@ -87,11 +87,11 @@ impl Symmetric {
         }
         let mut nodes = Vec::with_capacity((2 << splits.len()) - 1);
         for split in splits.iter().rev() {
-            let question = ask(questions, *split)?;
+            let condition = resolve_split(conditions, *split)?;
             // A level has one more node than all levels above it, so child `c` of node `n` is `2n + 1 + c`.
             for _ in 0..=nodes.len() {
                 let left = 2 * nodes.len() as u32 + 1;
-                nodes.push(question.node(left, left + 1));
+                nodes.push(condition.node(left, left + 1));
             }
         }
         let leaves = (0..=nodes.len()).map(|leaf| {
@@ -103,7 +103,7 @@ impl Symmetric {
         Ok(Tree {
             output: 0,
             width: outputs as u32,
-            cover: weigh(&nodes, self.leaf_weights.as_deref().unwrap_or_default(), outputs),
+            cover: node_cover(&nodes, self.leaf_weights.as_deref().unwrap_or_default(), outputs),
             nodes,
             values: self.leaf_values,
         })
@@ -111,7 +111,7 @@ impl Symmetric {
 }
 
 /// Computes each node's cover from the leaf weights; empty unless every leaf has one.
-fn weigh(nodes: &[Node], weights: &[f64], outputs: usize) -> Vec<f64> {
+fn node_cover(nodes: &[Node], weights: &[f64], outputs: usize) -> Vec<f64> {
     if weights.len() != nodes.len() / 2 + 1 {
         return Vec::new();
     }
@@ -125,24 +125,24 @@ fn weigh(nodes: &[Node], weights: &[f64], outputs: usize) -> Vec<f64> {
 }
 
 /// Resolves a split reference and checks that it matches, because old CatBoost versions omit some conditions from the list.
-fn ask(questions: &[Question], asked: Asked) -> Result<&Question, String> {
-    let number = asked.split_index;
-    let question = questions.get(number as usize).ok_or_else(|| {
-        let known = questions.len();
+fn resolve_split(conditions: &[SplitCondition], split: SplitRef) -> Result<&SplitCondition, String> {
+    let number = split.split_index;
+    let condition = conditions.get(number as usize).ok_or_else(|| {
+        let known = conditions.len();
         format!("it uses split {number}, but the features define {known}")
     })?;
-    if !question.is(&asked) {
+    if !condition.matches(&split) {
         return Err(format!(
             "it uses split {number}, which the features define differently"
         ));
     }
-    Ok(question)
+    Ok(condition)
 }
 
 /// A tree of any shape. It is read straight into a list, in which children come after their parents.
 #[derive(Debug, Default)]
-pub(super) struct Grown {
-    nodes: Vec<GrownNode>,
+pub(super) struct Asymmetric {
+    nodes: Vec<AsymmetricNode>,
     values: Vec<f64>,
     /// The weight of the training rows in each leaf that has one.
     weights: Vec<f64>,
@@ -150,12 +150,12 @@ pub(super) struct Grown {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum GrownNode {
-    Split { question: Asked, left: u32, right: u32 },
+enum AsymmetricNode {
+    Split { condition: SplitRef, left: u32, right: u32 },
     Leaf { first: u32 },
 }
 
-impl Grown {
+impl Asymmetric {
     /// How many outputs the tree has.
     pub(super) fn outputs(&self) -> Option<usize> {
         Some(self.outputs).filter(|outputs| *outputs > 0)
@@ -165,23 +165,23 @@ impl Grown {
     ///
     /// # Errors
     /// If the output count differs from the model's, or a split condition is unknown.
-    pub(super) fn plant(self, questions: &[Question], outputs: usize) -> Result<Tree, String> {
+    pub(super) fn into_tree(self, conditions: &[SplitCondition], outputs: usize) -> Result<Tree, String> {
         if self.outputs != outputs {
             return Err(format!("its leaves have {} values, not {outputs}", self.outputs));
         }
-        let node = |node: &GrownNode| match *node {
-            GrownNode::Leaf { first } => Ok(Node::Leaf(Leaf::Constant { first })),
-            GrownNode::Split {
-                question,
+        let node = |node: &AsymmetricNode| match *node {
+            AsymmetricNode::Leaf { first } => Ok(Node::Leaf(Leaf::Constant { first })),
+            AsymmetricNode::Split {
+                condition,
                 left,
                 right,
-            } => Ok(ask(questions, question)?.node(left, right)),
+            } => Ok(resolve_split(conditions, condition)?.node(left, right)),
         };
         let nodes: Vec<Node> = self.nodes.iter().map(node).collect::<Result<_, String>>()?;
         Ok(Tree {
             output: 0,
             width: outputs as u32,
-            cover: weigh(&nodes, &self.weights, outputs),
+            cover: node_cover(&nodes, &self.weights, outputs),
             nodes,
             values: self.values,
         })
@@ -204,16 +204,16 @@ impl Grown {
     }
 }
 
-impl<'de> Deserialize<'de> for Grown {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Grown, D::Error> {
-        let mut tree = Grown::default();
+impl<'de> Deserialize<'de> for Asymmetric {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Asymmetric, D::Error> {
+        let mut tree = Asymmetric::default();
         NodeReader(&mut tree).deserialize(deserializer)?;
         Ok(tree)
     }
 }
 
 /// Reads a subtree and returns the index of its root.
-struct NodeReader<'tree>(&'tree mut Grown);
+struct NodeReader<'tree>(&'tree mut Asymmetric);
 
 #[derive(Deserialize)]
 #[serde(field_identifier, rename_all = "snake_case")]
@@ -244,9 +244,9 @@ impl<'de> Visitor<'de> for NodeReader<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<u32, A::Error> {
         let NodeReader(tree) = self;
-        let place = tree.nodes.len();
+        let index = tree.nodes.len();
         // Reserve the slot, because the children come first in the file.
-        tree.nodes.push(GrownNode::Leaf { first: 0 });
+        tree.nodes.push(AsymmetricNode::Leaf { first: 0 });
         let (mut split, mut left, mut right, mut first) = (None, None, None, None);
         while let Some(field) = map.next_key()? {
             match field {
@@ -262,19 +262,19 @@ impl<'de> Visitor<'de> for NodeReader<'_> {
                 }
             }
         }
-        tree.nodes[place] = match (split, left, right, first) {
-            (Some(question), Some(left), Some(right), None) => GrownNode::Split {
-                question,
+        tree.nodes[index] = match (split, left, right, first) {
+            (Some(condition), Some(left), Some(right), None) => AsymmetricNode::Split {
+                condition,
                 left,
                 right,
             },
-            (None, None, None, Some(first)) => GrownNode::Leaf { first },
+            (None, None, None, Some(first)) => AsymmetricNode::Leaf { first },
             _ => {
                 return Err(A::Error::custom(
                     "a node has a value, or a split with left and right",
                 ));
             }
         };
-        Ok(place as u32)
+        Ok(index as u32)
     }
 }

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::label::Labels;
-use super::text::{Parts, unsupported, words};
+use super::text::{Sections, unsupported, words};
 use crate::error::Result;
 use crate::model::{Input, InputKind};
 
@@ -25,7 +25,7 @@ pub(crate) struct Codes(Vec<(usize, Vec<(f64, f64)>)>);
 
 impl Codes {
     /// Builds the mappings from each column's categories, given in code order. `None` if there are no columns.
-    pub(crate) fn of(columns: Vec<(usize, Vec<f64>)>) -> Option<Codes> {
+    pub(crate) fn from_categories(columns: Vec<(usize, Vec<f64>)>) -> Option<Codes> {
         let columns = columns.into_iter().map(|(column, categories)| {
             let mut codes: Vec<(f64, f64)> = categories.into_iter().zip((0..).map(f64::from)).collect();
             codes.sort_by(|one, other| one.0.total_cmp(&other.0));
@@ -41,14 +41,14 @@ impl Codes {
             for value in columns[*column].to_mut() {
                 // Adding 0 normalizes -0.
                 let found = codes.binary_search_by(|(category, _)| category.total_cmp(&(*value + 0.0)));
-                *value = found.map_or(f64::NAN, |place| codes[place].1);
+                *value = found.map_or(f64::NAN, |index| codes[index].1);
             }
         }
     }
 }
 
 /// A column's `feature_infos` entry.
-enum Info {
+enum FeatureInfo {
     /// It had one value only, or was not read.
     Unused,
     /// The minimum and maximum seen in training.
@@ -57,33 +57,33 @@ enum Info {
     Categories(f64),
 }
 
-impl Info {
-    fn read(word: &str) -> Option<Info> {
+impl FeatureInfo {
+    fn read(word: &str) -> Option<FeatureInfo> {
         if word == "none" {
-            return Some(Info::Unused);
+            return Some(FeatureInfo::Unused);
         }
         if let Some(range) = word.strip_prefix('[') {
-            let (least, greatest) = range.strip_suffix(']')?.split_once(':')?;
-            return Some(Info::Range(least.parse().ok()?, greatest.parse().ok()?));
+            let (min, max) = range.strip_suffix(']')?.split_once(':')?;
+            return Some(FeatureInfo::Range(min.parse().ok()?, max.parse().ok()?));
         }
         let categories = word.split(':').map(|category| category.parse::<i32>().ok());
-        let greatest = categories.collect::<Option<Vec<i32>>>()?.into_iter().max()?;
-        Some(Info::Categories(f64::from(greatest)))
+        let max = categories.collect::<Option<Vec<i32>>>()?.into_iter().max()?;
+        Some(FeatureInfo::Categories(f64::from(max)))
     }
 
     /// Whether the column can hold positions in a list of that length.
     fn fits(&self, length: usize) -> bool {
         let length = length as f64;
         match *self {
-            Info::Unused => true,
-            Info::Range(least, greatest) => least >= 0.0 && greatest < length && greatest.fract() == 0.0,
-            Info::Categories(greatest) => greatest < length,
+            FeatureInfo::Unused => true,
+            FeatureInfo::Range(min, max) => min >= 0.0 && max < length && max.fract() == 0.0,
+            FeatureInfo::Categories(max) => max < length,
         }
     }
 }
 
 /// Reads the names of the columns and finds those that hold pandas categories.
-pub(super) fn read(parts: &Parts<'_>, count: usize) -> Result<Columns> {
+pub(super) fn read(parts: &Sections<'_>, count: usize) -> Result<Columns> {
     let mut inputs: Vec<Input> = words(parts.head.text("feature_names")?)
         .map(|name| Input {
             name: Some(name.to_owned()),
@@ -94,33 +94,33 @@ pub(super) fn read(parts: &Parts<'_>, count: usize) -> Result<Columns> {
     if lists.is_empty() {
         return Ok(Columns { inputs, codes: None });
     }
-    let infos: Option<Vec<Info>> = words(parts.head.text("feature_infos")?).map(Info::read).collect();
+    let infos: Option<Vec<FeatureInfo>> = words(parts.head.text("feature_infos")?).map(FeatureInfo::read).collect();
     let infos = infos.ok_or_else(|| {
         parts
             .head
-            .broken("feature_infos", "a column has an unrecognized format")
+            .corrupt("feature_infos", "a column has an unrecognized format")
     })?;
     if infos.len() != count {
         return Err(parts
             .head
-            .broken("feature_infos", format!("expected {count} entries")));
+            .corrupt("feature_infos", format!("expected {count} entries")));
     }
     let lengths: Vec<usize> = lists.iter().map(Labels::len).collect();
-    let places = places(&infos, declared(parts.tail, &infos), &lengths)
+    let places = assign_columns(&infos, categorical_columns(parts.tail, &infos), &lengths)
         .ok_or_else(|| unsupported("pandas categories that the file assigns to no columns"))?;
     let mut codes = Vec::new();
-    for (place, list) in places.into_iter().zip(lists) {
+    for (index, list) in places.into_iter().zip(lists) {
         match list {
-            Labels::Texts(texts) => inputs[place].kind = InputKind::Category(texts),
-            Labels::Numbers(numbers) => codes.push((place, numbers)),
+            Labels::Strings(strings) => inputs[index].kind = InputKind::Category(strings),
+            Labels::Numbers(numbers) => codes.push((index, numbers)),
         }
     }
-    let codes = Codes::of(codes);
+    let codes = Codes::from_categories(codes);
     Ok(Columns { inputs, codes })
 }
 
 /// Assigns category lists of the given lengths to columns. `None` if there is no assignment or it is ambiguous.
-fn places(infos: &[Info], declared: Vec<usize>, lengths: &[usize]) -> Option<Vec<usize>> {
+fn assign_columns(infos: &[FeatureInfo], declared: Vec<usize>, lengths: &[usize]) -> Option<Vec<usize>> {
     let fits = |column: usize, list: usize| infos[column].fits(lengths[list]);
     if declared.len() == lengths.len() {
         let all = declared
@@ -154,7 +154,7 @@ fn places(infos: &[Info], declared: Vec<usize>, lengths: &[usize]) -> Option<Vec
 }
 
 /// The categorical columns, from the training parameters or, in old files, the feature infos.
-fn declared(tail: &str, infos: &[Info]) -> Vec<usize> {
+fn categorical_columns(tail: &str, infos: &[FeatureInfo]) -> Vec<usize> {
     let line = tail
         .lines()
         .find_map(|line| line.strip_prefix("[categorical_feature: "));
@@ -167,7 +167,7 @@ fn declared(tail: &str, infos: &[Info]) -> Vec<usize> {
         Some(columns) if columns.iter().all(|column| *column < infos.len()) => columns.into_iter().collect(),
         _ => {
             let infos = infos.iter().enumerate();
-            let known = infos.filter(|(_, info)| matches!(info, Info::Categories(_)));
+            let known = infos.filter(|(_, info)| matches!(info, FeatureInfo::Categories(_)));
             known.map(|(column, _)| column).collect()
         }
     }

@@ -4,20 +4,20 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 
-use super::text::{broken, unsupported};
+use super::text::{corrupt, unsupported};
 use crate::error::{ImportError, Result};
 
 /// Maximum categories per model, to bound memory.
 const CATEGORIES_MAX: usize = 1 << 20;
 
 /// Prefix of the line with the lists.
-const TITLE: &str = "pandas_categorical:";
+const LINE_PREFIX: &str = "pandas_categorical:";
 
 /// The categories of one column, by their position in the training data.
 #[derive(Debug, PartialEq)]
 pub(super) enum Labels {
     /// Strings.
-    Texts(Vec<String>),
+    Strings(Vec<String>),
     /// Numbers, and booleans as 0 and 1.
     Numbers(Vec<f64>),
 }
@@ -26,9 +26,9 @@ impl Labels {
     /// Reads the lists from the last line; empty if there is no such line or training did not use a data frame.
     pub(super) fn read(tail: &str) -> Result<Vec<Labels>> {
         let last = tail.trim_end().lines().next_back().unwrap_or("");
-        let Some(json) = last.strip_prefix(TITLE) else {
-            if !last.is_empty() && TITLE.starts_with(last) {
-                return Err(broken(
+        let Some(json) = last.strip_prefix(LINE_PREFIX) else {
+            if !last.is_empty() && LINE_PREFIX.starts_with(last) {
+                return Err(corrupt(
                     "end",
                     format!("there is only {last:?}: the file is truncated"),
                 ));
@@ -44,23 +44,23 @@ impl Labels {
             });
         }
         let lists: Option<Vec<Vec<Label>>> = serde_json::from_str(json)
-            .map_err(|error| broken("pandas_categorical", format!("it is not a list of lists: {error}")))?;
-        lists.unwrap_or_default().into_iter().map(Labels::of).collect()
+            .map_err(|error| corrupt("pandas_categorical", format!("it is not a list of lists: {error}")))?;
+        lists.unwrap_or_default().into_iter().map(Labels::from_values).collect()
     }
 
-    fn of(labels: Vec<Label>) -> Result<Labels> {
-        let (mut texts, mut numbers) = (Vec::new(), Vec::new());
+    fn from_values(labels: Vec<Label>) -> Result<Labels> {
+        let (mut strings, mut numbers) = (Vec::new(), Vec::new());
         for label in labels {
             match label {
-                Label::Text(text) => texts.push(text),
+                Label::Text(text) => strings.push(text),
                 Label::Number(number) => numbers.push(number),
             }
         }
-        match (texts.is_empty(), numbers.is_empty()) {
+        match (strings.is_empty(), numbers.is_empty()) {
             (false, false) => Err(unsupported(
                 "pandas categories of strings and numbers in one column",
             )),
-            (_, true) => Ok(Labels::Texts(texts)),
+            (_, true) => Ok(Labels::Strings(strings)),
             (true, false) => Ok(Labels::Numbers(numbers)),
         }
     }
@@ -68,7 +68,7 @@ impl Labels {
     /// The number of categories.
     pub(super) fn len(&self) -> usize {
         match self {
-            Labels::Texts(texts) => texts.len(),
+            Labels::Strings(strings) => strings.len(),
             Labels::Numbers(numbers) => numbers.len(),
         }
     }
@@ -99,8 +99,8 @@ impl Visitor<'_> for LabelVisitor {
         Ok(Label::Text(text.to_owned()))
     }
 
-    fn visit_bool<E: Error>(self, truth: bool) -> std::result::Result<Label, E> {
-        Ok(Label::Number(f64::from(u8::from(truth))))
+    fn visit_bool<E: Error>(self, value: bool) -> std::result::Result<Label, E> {
+        Ok(Label::Number(f64::from(u8::from(value))))
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> std::result::Result<Label, E> {

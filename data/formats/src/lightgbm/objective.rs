@@ -4,16 +4,16 @@ use covey_ml::forest::transform::Transform;
 
 use super::text::{Fields, excerpt, unsupported, words};
 use crate::error::Result;
-use crate::model::Meaning;
+use crate::model::OutputSemantics;
 
 /// Returns the transform from raw scores to predictions. A model trained with a custom objective returns raw scores.
-pub(super) fn read(head: &Fields<'_>, outputs: usize) -> Result<(Transform, Meaning)> {
+pub(super) fn read(head: &Fields<'_>, outputs: usize) -> Result<(Transform, OutputSemantics)> {
     let line = head.get("objective").unwrap_or("custom");
     let name = words(line).next().unwrap_or("custom");
     let square = words(line).any(|word| word == "sqrt");
     let (transform, meaning) = match name {
         "regression" | "regression_l1" | "huber" | "quantile" | "fair" | "mape" if square => {
-            (Transform::Square, Meaning::Numbers)
+            (Transform::Square, OutputSemantics::Numbers)
         }
         // Others ignore it, but some old versions took the exponential of the square.
         _ if square => {
@@ -23,26 +23,26 @@ pub(super) fn read(head: &Fields<'_>, outputs: usize) -> Result<(Transform, Mean
             )));
         }
         "regression" | "regression_l1" | "huber" | "quantile" | "fair" | "mape" | "lambdarank"
-        | "rank_xendcg" | "custom" => (Transform::Identity, Meaning::Numbers),
-        "poisson" | "gamma" | "tweedie" => (Transform::Exponential, Meaning::Numbers),
-        "binary" => (logistic(head, line)?, Meaning::Probability),
-        "cross_entropy" | "xentropy" => (Transform::Logistic { steepness: 1.0 }, Meaning::Probability),
-        "cross_entropy_lambda" | "xentlambda" => (Transform::Softplus, Meaning::Numbers),
-        "multiclass" => (Transform::Softmax, Meaning::Classes),
-        "multiclassova" => (logistic(head, line)?, Meaning::Classes),
+        | "rank_xendcg" | "custom" => (Transform::Identity, OutputSemantics::Numbers),
+        "poisson" | "gamma" | "tweedie" => (Transform::Exponential, OutputSemantics::Numbers),
+        "binary" => (logistic(head, line)?, OutputSemantics::Probability),
+        "cross_entropy" | "xentropy" => (Transform::Logistic { steepness: 1.0 }, OutputSemantics::Probability),
+        "cross_entropy_lambda" | "xentlambda" => (Transform::Softplus, OutputSemantics::Numbers),
+        "multiclass" => (Transform::Softmax, OutputSemantics::Classes),
+        "multiclassova" => (logistic(head, line)?, OutputSemantics::Classes),
         _ => return Err(unsupported(format!("the objective {}", excerpt(name)))),
     };
     let declared = match name {
         "custom" => outputs,
         "multiclass" | "multiclassova" => {
             let classes = setting(line, "num_class").and_then(|classes| classes.parse().ok());
-            classes.ok_or_else(|| head.broken("objective", "it has no num_class"))?
+            classes.ok_or_else(|| head.corrupt("objective", "it has no num_class"))?
         }
         _ => 1,
     };
     if declared != outputs {
         let reason = format!("it has {declared} outputs and the trees have {outputs}");
-        return Err(head.broken("objective", reason));
+        return Err(head.corrupt("objective", reason));
     }
     Ok((transform, meaning))
 }
@@ -52,7 +52,7 @@ fn logistic(head: &Fields<'_>, line: &str) -> Result<Transform> {
     let steepness = setting(line, "sigmoid").and_then(decimal);
     match steepness {
         Some(steepness) if steepness.is_finite() && steepness > 0.0 => Ok(Transform::Logistic { steepness }),
-        _ => Err(head.broken("objective", "its sigmoid is not a positive number")),
+        _ => Err(head.corrupt("objective", "its sigmoid is not a positive number")),
     }
 }
 

@@ -15,10 +15,10 @@ const FIELDS_MAX: usize = 64;
 const ENDS: [&str; 2] = ["\nend of trees", "\nfeature importances:"];
 
 /// The error for a corrupt file.
-pub(super) fn broken(place: impl Into<String>, reason: impl Into<String>) -> ImportError {
-    ImportError::Broken {
+pub(super) fn corrupt(location: impl Into<String>, reason: impl Into<String>) -> ImportError {
+    ImportError::Corrupt {
         format: Format::Lightgbm.name(),
-        place: place.into(),
+        place: location.into(),
         reason: reason.into(),
     }
 }
@@ -41,7 +41,7 @@ pub(super) fn excerpt(text: &str) -> String {
 }
 
 /// A model file, split into sections.
-pub(super) struct Parts<'a> {
+pub(super) struct Sections<'a> {
     /// The lines before the trees.
     pub head: Fields<'a>,
     /// The number of trees.
@@ -52,16 +52,16 @@ pub(super) struct Parts<'a> {
     pub tail: &'a str,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> Sections<'a> {
     /// Splits the file into sections, rejecting a truncated file before building anything.
-    pub(super) fn of(text: &'a str) -> Result<Parts<'a>> {
+    pub(super) fn parse(text: &'a str) -> Result<Sections<'a>> {
         let end = ENDS.iter().find_map(|end| text.find(end));
         let Some(end) = end else {
-            return Err(broken("end", "there is no `end of trees`: the file is truncated"));
+            return Err(corrupt("end", "there is no `end of trees`: the file is truncated"));
         };
         let (body, tail) = text.split_at(end + 1);
         if tail.contains("\nparameters:") && !tail.contains("\nend of parameters") {
-            return Err(broken(
+            return Err(corrupt(
                 "end",
                 "there is no `end of parameters`: the file is truncated",
             ));
@@ -74,13 +74,13 @@ impl<'a> Parts<'a> {
             let declared = words(sizes).take(count + 1).count();
             if declared != count {
                 let more = if declared > count { "more" } else { "fewer" };
-                return Err(broken(
+                return Err(corrupt(
                     "tree_sizes",
                     format!("there are {more} than the {count} trees"),
                 ));
             }
         }
-        Ok(Parts {
+        Ok(Sections {
             head,
             count,
             trees,
@@ -91,14 +91,14 @@ impl<'a> Parts<'a> {
     /// The fields of each tree, in order.
     pub(super) fn trees(&self) -> impl Iterator<Item = Result<Fields<'a>>> + use<'a> {
         let mut lines = self.trees.lines();
-        let mut place = 0_usize;
+        let mut index = 0_usize;
         std::iter::from_fn(move || {
             let title = lines.find(|line| !line.is_empty())?;
-            let name = format!("tree {place}");
-            place += 1;
+            let name = format!("tree {index}");
+            index += 1;
             if !title.starts_with("Tree=") {
                 let reason = format!("it begins with {} instead of `Tree=`", excerpt(title));
-                return Some(Err(broken(name, reason)));
+                return Some(Err(corrupt(name, reason)));
             }
             Some(Fields::read(
                 &mut lines.by_ref().take_while(|line| !line.is_empty()),
@@ -111,29 +111,29 @@ impl<'a> Parts<'a> {
 /// The `name=value` lines of one section.
 pub(super) struct Fields<'a> {
     /// The section name, for messages.
-    place: String,
+    section: String,
     values: BTreeMap<&'a str, &'a str>,
 }
 
 impl<'a> Fields<'a> {
-    fn read(lines: &mut dyn Iterator<Item = &'a str>, place: &str) -> Result<Fields<'a>> {
+    fn read(lines: &mut dyn Iterator<Item = &'a str>, location: &str) -> Result<Fields<'a>> {
         let mut values = BTreeMap::new();
-        for (earlier, line) in lines.enumerate() {
-            if earlier == FIELDS_MAX {
-                return Err(broken(place, format!("it has more than {FIELDS_MAX} lines")));
+        for (index, line) in lines.enumerate() {
+            if index == FIELDS_MAX {
+                return Err(corrupt(location, format!("it has more than {FIELDS_MAX} lines")));
             }
             let (name, value) = line.split_once('=').unwrap_or((line, ""));
             values.insert(name, value);
         }
         Ok(Fields {
-            place: place.to_owned(),
+            section: location.to_owned(),
             values,
         })
     }
 
     /// The error for an invalid field.
-    pub(super) fn broken(&self, name: &str, reason: impl Into<String>) -> ImportError {
-        broken(format!("{}, {name}", self.place), reason)
+    pub(super) fn corrupt(&self, name: &str, reason: impl Into<String>) -> ImportError {
+        corrupt(format!("{}, {name}", self.section), reason)
     }
 
     /// Returns an optional field.
@@ -144,7 +144,7 @@ impl<'a> Fields<'a> {
     /// Returns a required field.
     pub(super) fn text(&self, name: &str) -> Result<&'a str> {
         self.get(name)
-            .ok_or_else(|| self.broken(name, "the line is missing"))
+            .ok_or_else(|| self.corrupt(name, "the line is missing"))
     }
 
     /// Parses a required field as a number.
@@ -156,16 +156,16 @@ impl<'a> Fields<'a> {
     pub(super) fn numbers<T: FromStr>(&self, name: &str, count: usize) -> Result<Vec<T>> {
         let mut rest = self.text(name)?;
         let numbers = self.take(name, &mut rest, count)?;
-        self.end(name, rest)?;
+        self.expect_end(name, rest)?;
         Ok(numbers)
     }
 
     /// Rejects a field with trailing numbers.
-    pub(super) fn end(&self, name: &str, mut rest: &str) -> Result<()> {
+    pub(super) fn expect_end(&self, name: &str, mut rest: &str) -> Result<()> {
         match next_word(&mut rest) {
             None => Ok(()),
             Some(word) => {
-                Err(self.broken(name, format!("there are extra numbers, starting at {}", excerpt(word))))
+                Err(self.corrupt(name, format!("there are extra numbers, starting at {}", excerpt(word))))
             }
         }
     }
@@ -176,7 +176,7 @@ impl<'a> Fields<'a> {
         while numbers.len() < count {
             let Some(word) = next_word(rest) else {
                 let missing = count - numbers.len();
-                return Err(self.broken(name, format!("{missing} numbers are missing at the end")));
+                return Err(self.corrupt(name, format!("{missing} numbers are missing at the end")));
             };
             numbers.push(self.parse(name, word)?);
         }
@@ -185,7 +185,7 @@ impl<'a> Fields<'a> {
 
     fn parse<T: FromStr>(&self, name: &str, word: &str) -> Result<T> {
         word.parse()
-            .map_err(|_| self.broken(name, format!("{} is not a valid number", excerpt(word))))
+            .map_err(|_| self.corrupt(name, format!("{} is not a valid number", excerpt(word))))
     }
 }
 

@@ -31,7 +31,7 @@ enum Missing {
 pub(super) fn read(fields: &Fields<'_>, columns: usize, output: u32) -> Result<Tree> {
     let leaves: usize = fields.number("num_leaves")?;
     if leaves == 0 {
-        return Err(fields.broken("num_leaves", "there are none"));
+        return Err(fields.corrupt("num_leaves", "there are none"));
     }
     if leaves > LEAVES_MAX {
         return Err(ImportError::Limit {
@@ -50,7 +50,7 @@ pub(super) fn read(fields: &Fields<'_>, columns: usize, output: u32) -> Result<T
             nodes.extend((0..leaves as u32).map(|first| Node::Leaf(Leaf::Constant { first })))
         }
         Some("1") => linear_leaves(fields, columns, &mut values, &mut nodes)?,
-        Some(_) => return Err(fields.broken("is_linear", "it is neither 0 nor 1")),
+        Some(_) => return Err(fields.corrupt("is_linear", "it is neither 0 nor 1")),
     }
     Ok(Tree {
         output,
@@ -84,7 +84,7 @@ fn splits(fields: &Fields<'_>, leaves: usize, nodes: &mut Vec<Node>) -> Result<(
     let mut sets = CategorySets::read(fields, count)?;
     let mut children = Children::read(fields, count)?;
     for position in 0..count {
-        let (left, right) = children.of(position)?;
+        let (left, right) = children.pair_at(position)?;
         let threshold = thresholds[position];
         let decision = decisions[position];
         let split = Split {
@@ -95,15 +95,15 @@ fn splits(fields: &Fields<'_>, leaves: usize, nodes: &mut Vec<Node>) -> Result<(
             left,
             right,
         };
-        let broken = |name, reason: &str| fields.broken(name, format!("node {position} {reason}"));
+        let invalid = |name, reason: &str| fields.corrupt(name, format!("node {position} {reason}"));
         let missing = match decision >> 2 {
             0 => Missing::Never,
             1 => Missing::Zero,
             2 => Missing::Nan,
-            _ => return Err(broken("decision_type", "has an unknown type")),
+            _ => return Err(invalid("decision_type", "has an unknown type")),
         };
         if threshold.is_nan() {
-            return Err(broken("threshold", "compares with NaN"));
+            return Err(invalid("threshold", "compares with NaN"));
         }
         nodes.push(Node::Split(if decision & CATEGORICAL == 0 {
             number_split(split, threshold, missing, decision & DEFAULT_LEFT != 0)
@@ -154,7 +154,7 @@ struct Children<'a> {
     left: Vec<i32>,
     right: Vec<i32>,
     /// Which nodes have a parent.
-    taken: Vec<bool>,
+    has_parent: Vec<bool>,
 }
 
 impl<'a> Children<'a> {
@@ -163,12 +163,12 @@ impl<'a> Children<'a> {
             fields,
             left: fields.numbers("left_child", splits)?,
             right: fields.numbers("right_child", splits)?,
-            taken: vec![false; 2 * splits + 1],
+            has_parent: vec![false; 2 * splits + 1],
         })
     }
 
     /// The positions of both children of a split.
-    fn of(&mut self, position: usize) -> Result<(u32, u32)> {
+    fn pair_at(&mut self, position: usize) -> Result<(u32, u32)> {
         let left = self.child(position, self.left[position], "left_child")?;
         let right = self.child(position, self.right[position], "right_child")?;
         Ok((left, right))
@@ -176,22 +176,22 @@ impl<'a> Children<'a> {
 
     fn child(&mut self, position: usize, child: i32, name: &str) -> Result<u32> {
         let splits = self.left.len();
-        let place = match usize::try_from(child) {
+        let index = match usize::try_from(child) {
             Ok(split) if split > position && split < splits => split,
             Ok(_) => splits * 2 + 1,
             // Leaves count down from -1.
             Err(_) => splits + !child as usize,
         };
-        let reason = match self.taken.get_mut(place) {
-            Some(taken) if !*taken => {
-                *taken = true;
-                return Ok(place as u32);
+        let reason = match self.has_parent.get_mut(index) {
+            Some(has_parent) if !*has_parent => {
+                *has_parent = true;
+                return Ok(index as u32);
             }
             Some(_) => "which has another parent",
             None => "which is not after it in the tree",
         };
         let reason = format!("node {position} has child {child}, {reason}");
-        Err(self.fields.broken(name, reason))
+        Err(self.fields.corrupt(name, reason))
     }
 }
 
@@ -210,7 +210,7 @@ impl<'a> CategorySets<'a> {
     fn read(fields: &'a Fields<'a>, splits: usize) -> Result<CategorySets<'a>> {
         let count: usize = fields.number("num_cat")?;
         if count > splits {
-            return Err(fields.broken("num_cat", "there are more sets than splits"));
+            return Err(fields.corrupt("num_cat", "there are more sets than splits"));
         }
         let (boundaries, words) = match count {
             0 => (vec![0], ""),
@@ -220,7 +220,7 @@ impl<'a> CategorySets<'a> {
             ),
         };
         if boundaries[0] != 0 || !boundaries.is_sorted() {
-            return Err(fields.broken("cat_boundaries", "they do not ascend from 0"));
+            return Err(fields.corrupt("cat_boundaries", "they do not ascend from 0"));
         }
         Ok(CategorySets {
             fields,
@@ -236,7 +236,7 @@ impl<'a> CategorySets<'a> {
             Some(&[start, end]) if self.next as f64 == threshold => [start, end],
             _ => {
                 let reason = format!("{threshold} is not the next set of categories");
-                return Err(self.fields.broken("threshold", reason));
+                return Err(self.fields.corrupt("threshold", reason));
             }
         };
         if end - start > CATEGORY_MAX / 32 + 1 {
@@ -249,9 +249,9 @@ impl<'a> CategorySets<'a> {
         let categories = words
             .into_iter()
             .zip(0_u32..)
-            .flat_map(|(word, place): (u32, u32)| {
+            .flat_map(|(word, index): (u32, u32)| {
                 let bits = (0..32).filter(move |bit| word >> bit & 1 == 1);
-                bits.map(move |bit| place * 32 + bit)
+                bits.map(move |bit| index * 32 + bit)
             });
         Ok(Categories::of(categories))
     }
@@ -261,9 +261,9 @@ impl<'a> CategorySets<'a> {
         if self.next + 1 < self.boundaries.len() {
             return Err(self
                 .fields
-                .broken("num_cat", "there are more sets than splits on categories"));
+                .corrupt("num_cat", "there are more sets than splits on categories"));
         }
-        self.fields.end("cat_threshold", self.words)
+        self.fields.expect_end("cat_threshold", self.words)
     }
 }
 
@@ -280,7 +280,7 @@ fn linear_leaves(
     for (leaf, (constant, length)) in constants.into_iter().zip(lengths).enumerate() {
         let first = leaf as u32;
         if length > columns {
-            return Err(fields.broken(
+            return Err(fields.corrupt(
                 "num_features",
                 format!("leaf {leaf} reads {length} of {columns} columns"),
             ));
@@ -298,6 +298,6 @@ fn linear_leaves(
             }
         }));
     }
-    fields.end("leaf_features", features)?;
-    fields.end("leaf_coeff", weights)
+    fields.expect_end("leaf_features", features)?;
+    fields.expect_end("leaf_coeff", weights)
 }

@@ -31,7 +31,7 @@ pub fn write_lightgbm(model: &Artifact) -> Result<String, ExportError> {
         Parameters::Grown(forest) if forest.averaged == 0 && forest.calibration.is_none() => forest,
         _ => {
             return Err(ExportError {
-                algorithm: model.algorithm.known().name,
+                algorithm: model.algorithm.info().name,
                 library: "LightGBM",
                 written: "boosted trees without calibration",
             });
@@ -41,12 +41,12 @@ pub fn write_lightgbm(model: &Artifact) -> Result<String, ExportError> {
     let trees: Vec<String> = trees
         .map(|(number, tree)| {
             let is_first = number < forest.scores.len();
-            let start = if is_first {
+            let base_score = if is_first {
                 forest.scores[tree.output as usize]
             } else {
                 0.0
             };
-            format!("Tree={number}\n{}\n\n", Text::of(forest, tree, start).lines())
+            format!("Tree={number}\n{}\n\n", TreeArrays::from_tree(forest, tree, base_score).lines())
         })
         .collect();
     // Names are separated by spaces.
@@ -74,9 +74,9 @@ pub fn write_lightgbm(model: &Artifact) -> Result<String, ExportError> {
          feature_names={}\nfeature_infos={}\ntree_sizes={}\n\n{}end of trees\n\nfeature_importances:\n\nparameters:\n\
          end of parameters\n\npandas_categorical:{}\n",
         forest.columns.len() - 1,
-        spaced(names),
-        spaced(infos),
-        spaced(trees.iter().map(String::len)),
+        join_with_spaces(names),
+        join_with_spaces(infos),
+        join_with_spaces(trees.iter().map(String::len)),
         trees.concat(),
         serde_json::Value::Array(categories),
     ))
@@ -98,7 +98,7 @@ fn objective(objective: Objective) -> String {
 
 /// One tree as LightGBM's parallel arrays.
 #[derive(Default)]
-struct Text {
+struct TreeArrays {
     columns: Vec<u32>,
     thresholds: Vec<f64>,
     decisions: Vec<u8>,
@@ -112,11 +112,11 @@ struct Text {
     sets: Vec<Vec<u32>>,
 }
 
-impl Text {
-    fn of(forest: &GrownForest, tree: &GrownTree, start: f64) -> Text {
-        let mut text = Text::default();
+impl TreeArrays {
+    fn from_tree(forest: &GrownForest, tree: &GrownTree, base_score: f64) -> TreeArrays {
+        let mut arrays = TreeArrays::default();
         let (mut splits, mut leaves) = (0, 0);
-        let places = tree.nodes.iter().map(|node| match node {
+        let indices = tree.nodes.iter().map(|node| match node {
             GrownNode::Split { .. } => {
                 splits += 1;
                 splits - 1
@@ -126,36 +126,36 @@ impl Text {
                 -leaves
             }
         });
-        let places: Vec<i32> = places.collect();
+        let indices: Vec<i32> = indices.collect();
         let mut cover = vec![0.0; tree.nodes.len()];
-        for (place, node) in tree.nodes.iter().enumerate().rev() {
-            cover[place] = match node {
+        for (index, node) in tree.nodes.iter().enumerate().rev() {
+            cover[index] = match node {
                 GrownNode::Leaf { cover, .. } => f64::from(*cover),
                 GrownNode::Split { children, .. } => {
                     cover[*children as usize] + cover[*children as usize + 1]
                 }
             };
         }
-        for (place, node) in tree.nodes.iter().enumerate() {
+        for (index, node) in tree.nodes.iter().enumerate() {
             match node {
                 GrownNode::Leaf { value, .. } => {
-                    text.values.push(start + value);
-                    text.leaf_cover.push(cover[place]);
+                    arrays.values.push(base_score + value);
+                    arrays.leaf_cover.push(cover[index]);
                 }
-                GrownNode::Split { question, children } => {
-                    text.columns.push(question.column);
-                    text.ask(question.left, &forest.columns[question.column as usize]);
-                    text.left.push(places[*children as usize]);
-                    text.right.push(places[*children as usize + 1]);
-                    text.cover.push(cover[place]);
+                GrownNode::Split { condition: question, children } => {
+                    arrays.columns.push(question.column);
+                    arrays.push_split(question.left, &forest.columns[question.column as usize]);
+                    arrays.left.push(indices[*children as usize]);
+                    arrays.right.push(indices[*children as usize + 1]);
+                    arrays.cover.push(cover[index]);
                 }
             }
         }
-        text
+        arrays
     }
 
     /// Appends a split's threshold and decision type.
-    fn ask(&mut self, left: Left, bins: &ColumnBins) {
+    fn push_split(&mut self, left: Left, bins: &ColumnBins) {
         let (threshold, decision) = match (left, bins) {
             (Left::UpTo { bin, missing }, ColumnBins::Numbers(cuts)) => {
                 let cut = cuts.get(usize::from(bin).saturating_sub(1));
@@ -164,9 +164,9 @@ impl Text {
             }
             (left, _) => {
                 // LightGBM identifies a category by its index among the names.
-                let mut words = vec![0_u32; bins.texts().count() / 32 + 1];
-                for (place, (_, bin)) in bins.texts().enumerate() {
-                    words[place / 32] |= u32::from(left.takes(bin.into())) << (place % 32);
+                let mut words = vec![0_u32; bins.categories().count() / 32 + 1];
+                for (index, (_, bin)) in bins.categories().enumerate() {
+                    words[index / 32] |= u32::from(left.contains(bin.into())) << (index % 32);
                 }
                 self.sets.push(words);
                 ((self.sets.len() - 1) as f64, CATEGORY)
@@ -180,31 +180,31 @@ impl Text {
         let sets = self.sets.len();
         let total = self.cover.first().copied().unwrap_or(1.0).max(f64::MIN_POSITIVE);
         let counts =
-            |cover: &[f64]| spaced(cover.iter().map(|cover| (cover / total * ROWS).round().max(1.0)));
-        let zeros = spaced(self.columns.iter().map(|_| 0));
+            |cover: &[f64]| join_with_spaces(cover.iter().map(|cover| (cover / total * ROWS).round().max(1.0)));
+        let zeros = join_with_spaces(self.columns.iter().map(|_| 0));
         let mut lines = format!("num_leaves={}\nnum_cat={sets}\n", self.values.len());
         let mut line = |name: &str, words: String| {
             writeln!(lines, "{name}={words}").expect("writing to a String cannot fail");
         };
-        line("split_feature", spaced(&self.columns));
+        line("split_feature", join_with_spaces(&self.columns));
         line("split_gain", zeros.clone());
-        line("threshold", spaced(self.thresholds.iter().map(shortest)));
-        line("decision_type", spaced(&self.decisions));
-        line("left_child", spaced(&self.left));
-        line("right_child", spaced(&self.right));
-        line("leaf_value", spaced(self.values.iter().map(shortest)));
-        line("leaf_weight", spaced(self.leaf_cover.iter().map(shortest)));
+        line("threshold", join_with_spaces(self.thresholds.iter().map(shortest)));
+        line("decision_type", join_with_spaces(&self.decisions));
+        line("left_child", join_with_spaces(&self.left));
+        line("right_child", join_with_spaces(&self.right));
+        line("leaf_value", join_with_spaces(self.values.iter().map(shortest)));
+        line("leaf_weight", join_with_spaces(self.leaf_cover.iter().map(shortest)));
         line("leaf_count", counts(&self.leaf_cover));
         line("internal_value", zeros);
-        line("internal_weight", spaced(self.cover.iter().map(shortest)));
+        line("internal_weight", join_with_spaces(self.cover.iter().map(shortest)));
         line("internal_count", counts(&self.cover));
         if sets > 0 {
             let ends = self.sets.iter().scan(0, |end, words| {
                 *end += words.len();
                 Some(*end)
             });
-            line("cat_boundaries", spaced([0].into_iter().chain(ends)));
-            line("cat_threshold", spaced(self.sets.iter().flatten()));
+            line("cat_boundaries", join_with_spaces([0].into_iter().chain(ends)));
+            line("cat_threshold", join_with_spaces(self.sets.iter().flatten()));
         }
         line("is_linear", "0".to_owned());
         line("shrinkage", "1".to_owned());
@@ -225,7 +225,7 @@ fn shortest(number: &f64) -> String {
     format!("{number:?}")
 }
 
-fn spaced(words: impl IntoIterator<Item = impl Display>) -> String {
+fn join_with_spaces(words: impl IntoIterator<Item = impl Display>) -> String {
     let words = words.into_iter().map(|word| word.to_string());
     words.collect::<Vec<String>>().join(" ")
 }
@@ -248,8 +248,8 @@ mod tests {
         let y: Vec<f64> = y.collect();
         let town = |row: i32| towns[(spread(row, 0.569_840_291) * 7.0) as usize];
         let amount = (0..2_000_usize).map(|row| {
-            let of_town = if town(row as i32) < "Kyiv" { 0.4 } else { 0.0 };
-            1.0 + x[row] + if y[row].is_nan() { 0.3 } else { y[row] / 20.0 } + of_town
+            let town_effect = if town(row as i32) < "Kyiv" { 0.4 } else { 0.0 };
+            1.0 + x[row] + if y[row].is_nan() { 0.3 } else { y[row] / 20.0 } + town_effect
         });
         let amount: Vec<f64> = amount.collect();
         let label = amount.iter().map(|amount| f64::from(u8::from(*amount > 1.2)));
@@ -285,7 +285,7 @@ mod tests {
             .collect();
         let words = words.into_iter().collect();
         let spec = TrainingSpec {
-            algorithm: Algorithm::worded(algorithm, &numbers, &words, 1).unwrap(),
+            algorithm: Algorithm::from_parameters(algorithm, &numbers, &words, 1).unwrap(),
             features: vec![
                 FeatureSpec::categorical("town"),
                 FeatureSpec::numeric("x"),
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn the_written_model_is_read_and_answers_with_the_same_bits() {
+    fn exported_model_predicts_bit_identically() {
         let objectives = [
             "binary",
             "multiclass",
@@ -314,28 +314,28 @@ mod tests {
             let read = ImportedModel::read(text.as_bytes()).unwrap();
             assert_eq!(read.format, Format::Lightgbm);
             let rows = rows();
-            let answers = Model::new(model).unwrap().answer(&rows).unwrap();
-            let is_several = objective == "multiclass";
-            assert_eq!(is_several, !answers.shares.is_empty());
-            let answers = if is_several {
-                answers.shares
+            let predictions = Model::new(model).unwrap().predict_with_probabilities(&rows).unwrap();
+            let is_multiclass = objective == "multiclass";
+            assert_eq!(is_multiclass, !predictions.probabilities.is_empty());
+            let predictions = if is_multiclass {
+                predictions.probabilities
             } else {
-                answers.predictions
+                predictions.predictions
             };
             let inputs = Frame::new(rows.columns()[..3].to_vec()).unwrap();
-            let bits = |answers: &[f64]| answers.iter().map(|answer| answer.to_bits()).collect::<Vec<_>>();
+            let bits = |predictions: &[f64]| predictions.iter().map(|prediction| prediction.to_bits()).collect::<Vec<_>>();
             assert_eq!(
                 bits(&read.predict(&inputs).unwrap().values),
-                bits(&answers),
+                bits(&predictions),
                 "{objective}"
             );
-            assert!(answers.iter().any(|answer| *answer != answers[0]), "{objective}");
+            assert!(predictions.iter().any(|prediction| *prediction != predictions[0]), "{objective}");
         }
     }
 
     #[test]
-    fn other_models_are_refused_by_name() {
-        let refused = write_lightgbm(&trained("logistic_regression", None)).unwrap_err();
-        assert!(refused.to_string().contains("`logistic_regression`"), "{refused}");
+    fn unsupported_algorithms_are_rejected_by_name() {
+        let error = write_lightgbm(&trained("logistic_regression", None)).unwrap_err();
+        assert!(error.to_string().contains("`logistic_regression`"), "{error}");
     }
 }

@@ -1,13 +1,13 @@
 //! Finds a graph's class names by tracing its outputs backward.
 
 use super::message::{Graph, Node, tensor};
-use super::tensor::{Done, Tensor, Values};
+use super::tensor::{OperatorResult, Tensor, Values};
 
 /// Maximum number of operators to trace.
 const STEPS_MAX: usize = 16;
 
 /// The class names behind a label or probability output.
-pub(super) fn of(graph: &Graph<'_>, output: &str) -> Done<Option<Vec<String>>> {
+pub(super) fn trace(graph: &Graph<'_>, output: &str) -> OperatorResult<Option<Vec<String>>> {
     let mut value = output;
     for _ in 0..STEPS_MAX {
         let Some(node) = graph.nodes.iter().find(|node| node.outputs.contains(&value)) else {
@@ -17,14 +17,14 @@ pub(super) fn of(graph: &Graph<'_>, output: &str) -> Done<Option<Vec<String>>> {
             .into_iter()
             .find(|name| node.has(name));
         if node.has("classlabels_strings") || labels.is_some() {
-            let texts = node.texts("classlabels_strings")?;
+            let strings = node.strings("classlabels_strings")?;
             let ints = node.ints(labels.unwrap_or_default())?;
-            return Ok(Some(match texts.is_empty() {
+            return Ok(Some(match strings.is_empty() {
                 true => ints.iter().map(i64::to_string).collect(),
-                false => texts.into_iter().map(str::to_owned).collect(),
+                false => strings.into_iter().map(str::to_owned).collect(),
             }));
         }
-        if let Some(names) = named(node)? {
+        if let Some(names) = encoder_labels(node)? {
             return Ok(Some(names));
         }
         match (node.operator, node.inputs.first()) {
@@ -38,18 +38,18 @@ pub(super) fn of(graph: &Graph<'_>, output: &str) -> Done<Option<Vec<String>>> {
 }
 
 /// The names that a `LabelEncoder` maps class indices to.
-fn named(node: &Node<'_>) -> Done<Option<Vec<String>>> {
+fn encoder_labels(node: &Node<'_>) -> OperatorResult<Option<Vec<String>>> {
     if node.operator != "LabelEncoder" || !node.has("values_strings") {
         return Ok(None);
     }
     let keys = node.ints("keys_int64s")?;
-    let are_positions = !keys.is_empty() && keys.iter().zip(0..).all(|(key, place)| *key == place);
-    let names = node.texts("values_strings")?.into_iter().map(str::to_owned);
+    let are_positions = !keys.is_empty() && keys.iter().zip(0..).all(|(key, index)| *key == index);
+    let names = node.strings("values_strings")?.into_iter().map(str::to_owned);
     Ok(are_positions.then(|| names.collect()))
 }
 
 /// The elements of a constant list of labels.
-fn constant(graph: &Graph<'_>, name: &str) -> Done<Option<Vec<String>>> {
+fn constant(graph: &Graph<'_>, name: &str) -> OperatorResult<Option<Vec<String>>> {
     let initializer = graph.initializers.iter().find(|(known, _)| *known == name);
     let constant = |node: &&Node<'_>| node.operator == "Constant" && node.outputs.contains(&name);
     let list: Option<Tensor> = match (initializer, graph.nodes.iter().find(constant)) {

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::message::Node;
-use super::operator::{Compute, Place, one, unsupported};
-use super::tensor::{Done, Fault, Meter, Tensor, Values, wrong};
+use super::operator::{Compute, OperatorContext, single_output, unsupported};
+use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, Values, wrong};
 
-pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     match node.operator {
         "Cast" => cast(node).map(Some),
         "Clip" => clip(node).map(Some),
@@ -14,19 +14,19 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
     }
 }
 
-fn cast(node: &Node<'_>) -> Done<Compute> {
+fn cast(node: &Node<'_>) -> OperatorResult<Compute> {
     let to = node.int("to")?.unwrap_or(0);
     let convert = match to {
         1 => |values: &Values| numbers(values, |value| value as f32, |value| value as f32).map(Values::Float),
         11 => |values: &Values| numbers(values, |value| value, |value| value as f64).map(Values::Double),
-        6 | 7 => |values: &Values| numbers(values, whole, |value| value).map(Values::Int),
+        6 | 7 => |values: &Values| numbers(values, truncate_to_i64, |value| value).map(Values::Int),
         9 => |values: &Values| numbers(values, |value| value != 0.0, |value| value != 0).map(Values::Bool),
-        8 => |values: &Values| texts(values).map(Values::Text),
+        8 => |values: &Values| to_strings(values).map(Values::Text),
         _ => return unsupported(format!("Cast to element type {to}")),
     };
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let values = match (&input.values, to) {
             // Parse strings directly to the target type to avoid double rounding.
             (Values::Text(list), 1) => Values::Float(parse(list, meter)?),
@@ -39,7 +39,7 @@ fn cast(node: &Node<'_>) -> Done<Compute> {
 }
 
 /// Converts between numeric types. `float` round-trips exactly through `double`.
-fn numbers<T>(values: &Values, from_double: fn(f64) -> T, from_int: fn(i64) -> T) -> Done<Vec<T>> {
+fn numbers<T>(values: &Values, from_double: fn(f64) -> T, from_int: fn(i64) -> T) -> OperatorResult<Vec<T>> {
     Ok(match values {
         Values::Float(list) => list.iter().map(|value| from_double(f64::from(*value))).collect(),
         Values::Double(list) => list.iter().map(|value| from_double(*value)).collect(),
@@ -50,7 +50,7 @@ fn numbers<T>(values: &Values, from_double: fn(f64) -> T, from_int: fn(i64) -> T
 }
 
 /// Truncates toward zero. Out-of-range values become `i64::MIN`, as with the CPU instruction that ONNX Runtime uses.
-fn whole(value: f64) -> i64 {
+fn truncate_to_i64(value: f64) -> i64 {
     const END: f64 = 9_223_372_036_854_775_808.0;
     if (-END..END).contains(&value) {
         value as i64
@@ -59,7 +59,7 @@ fn whole(value: f64) -> i64 {
     }
 }
 
-fn texts(values: &Values) -> Done<Vec<Arc<str>>> {
+fn to_strings(values: &Values) -> OperatorResult<Vec<Arc<str>>> {
     match values {
         Values::Int(list) => Ok(list.iter().map(|value| value.to_string().into()).collect()),
         Values::Text(list) => Ok(list.clone()),
@@ -67,11 +67,11 @@ fn texts(values: &Values) -> Done<Vec<Arc<str>>> {
     }
 }
 
-fn parse<T: std::str::FromStr + Default>(texts: &[Arc<str>], meter: &Meter) -> Done<Vec<T>> {
+fn parse<T: std::str::FromStr + Default>(texts: &[Arc<str>], meter: &Meter) -> OperatorResult<Vec<T>> {
     let numbers = texts.iter().map(|text| match text.trim().parse() {
         Ok(number) => Ok(number),
         Err(_) if meter.trial => Ok(T::default()),
-        Err(_) => Err(Fault::Row(covey_ml::Error::Setting {
+        Err(_) => Err(OperatorError::Row(covey_ml::Error::Setting {
             name: "a string input",
             value: format!("{text:?}"),
             expected: "a number",
@@ -81,11 +81,11 @@ fn parse<T: std::str::FromStr + Default>(texts: &[Arc<str>], meter: &Meter) -> D
 }
 
 /// `Clip`, whose limits were attributes before version 11 and are inputs since. NaN is preserved.
-fn clip(node: &Node<'_>) -> Done<Compute> {
+fn clip(node: &Node<'_>) -> OperatorResult<Compute> {
     let (least, greatest) = (node.float("min")?, node.float("max")?);
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.get(0)?;
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let limit = |position: usize, attribute: Option<f32>| match inputs.optional(position) {
             Some(limit) if limit.values.len() == 1 => Ok(Some(limit.values.clone())),
             Some(limit) => wrong(format!("a limit of shape {:?}", limit.shape)),

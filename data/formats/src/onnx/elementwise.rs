@@ -2,10 +2,10 @@
 
 use super::function;
 use super::message::Node;
-use super::operator::{Compute, Inputs, Place, one};
-use super::tensor::{Done, Meter, Tensor, Values, broadcast, places, wrong};
+use super::operator::{Compute, Inputs, OperatorContext, single_output};
+use super::tensor::{OperatorResult, Meter, Tensor, Values, broadcast, broadcast_offsets, wrong};
 
-pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
         "Add" => arithmetic(|a, b| a + b, |a, b| a + b, |a, b| a.checked_add(b)),
         "Sub" => arithmetic(|a, b| a - b, |a, b| a - b, |a, b| a.checked_sub(b)),
@@ -18,7 +18,7 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
             |a, b| -greater_f64(-a, -b),
             |a, b| Some(a.min(b)),
         ),
-        "Pow" => one(power),
+        "Pow" => single_output(power),
         "Equal" => compare(|a, b| a == b),
         "Less" => compare(|a, b| a < b),
         "LessOrEqual" => compare(|a, b| a <= b),
@@ -27,12 +27,12 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
         "And" => logic(|a, b| a & b),
         "Or" => logic(|a, b| a | b),
         "Xor" => logic(|a, b| a ^ b),
-        "Not" => one(not),
-        "IsNaN" => one(is_nan),
-        "Where" => one(choose),
-        "Neg" => each(|x| -x, |x| -x, |x| x.checked_neg()),
-        "Abs" => each(f32::abs, f64::abs, |x| x.checked_abs()),
-        "Sign" => each(|x| sign(f64::from(x)) as f32, sign, |x| Some(x.signum())),
+        "Not" => single_output(not),
+        "IsNaN" => single_output(is_nan),
+        "Where" => single_output(choose),
+        "Neg" => unary(|x| -x, |x| -x, |x| x.checked_neg()),
+        "Abs" => unary(f32::abs, f64::abs, |x| x.checked_abs()),
+        "Sign" => unary(|x| sign(f64::from(x)) as f32, sign, |x| Some(x.signum())),
         "Sqrt" => floating(f32::sqrt, f64::sqrt),
         "Reciprocal" => floating(|x| 1.0 / x, |x| 1.0 / x),
         "Floor" => floating(f32::floor, f64::floor),
@@ -72,31 +72,31 @@ fn sign(x: f64) -> f64 {
 }
 
 /// How an operand is broadcast to a shape.
-enum Spread {
+enum BroadcastIndex {
     /// No broadcasting.
     Same,
     /// The elements repeat cyclically.
     Cycle(usize),
-    Places(Vec<usize>),
+    Indices(Vec<usize>),
 }
 
-impl Spread {
-    fn of(from: &[usize], shape: &[usize]) -> Spread {
+impl BroadcastIndex {
+    fn new(from: &[usize], shape: &[usize]) -> BroadcastIndex {
         let start = from.iter().take_while(|size| **size == 1).count();
         if from == shape {
-            Spread::Same
+            BroadcastIndex::Same
         } else if shape.ends_with(&from[start..]) {
-            Spread::Cycle(from.iter().product::<usize>().max(1))
+            BroadcastIndex::Cycle(from.iter().product::<usize>().max(1))
         } else {
-            Spread::Places(places(from, shape))
+            BroadcastIndex::Indices(broadcast_offsets(from, shape))
         }
     }
 
     fn at(&self, position: usize) -> usize {
         match self {
-            Spread::Same => position,
-            Spread::Cycle(length) => position % length,
-            Spread::Places(places) => places[position],
+            BroadcastIndex::Same => position,
+            BroadcastIndex::Cycle(length) => position % length,
+            BroadcastIndex::Indices(indices) => indices[position],
         }
     }
 }
@@ -105,17 +105,17 @@ impl Spread {
 struct Pair {
     shape: Vec<usize>,
     size: usize,
-    left: Spread,
-    right: Spread,
+    left: BroadcastIndex,
+    right: BroadcastIndex,
 }
 
 impl Pair {
-    fn of(left: &Tensor, right: &Tensor, meter: &Meter) -> Done<Pair> {
+    fn new(left: &Tensor, right: &Tensor, meter: &Meter) -> OperatorResult<Pair> {
         let shape = broadcast(&left.shape, &right.shape)?;
         Ok(Pair {
-            size: meter.fill(&shape)?,
-            left: Spread::of(&left.shape, &shape),
-            right: Spread::of(&right.shape, &shape),
+            size: meter.reserve(&shape)?,
+            left: BroadcastIndex::new(&left.shape, &shape),
+            right: BroadcastIndex::new(&right.shape, &shape),
             shape,
         })
     }
@@ -130,10 +130,10 @@ impl Pair {
 fn arithmetic(
     single: fn(f32, f32) -> f32,
     double: fn(f64, f64) -> f64,
-    whole: fn(i64, i64) -> Option<i64>,
-) -> Done<Compute> {
+    integer: fn(i64, i64) -> Option<i64>,
+) -> OperatorResult<Compute> {
     let combine = move |left: &Tensor, right: &Tensor, meter: &Meter| {
-        let pair = Pair::of(left, right, meter)?;
+        let pair = Pair::new(left, right, meter)?;
         let values = match (&left.values, &right.values) {
             (Values::Float(left), Values::Float(right)) => {
                 Values::Float(pair.map(left, right, |left, right| single(*left, *right)))
@@ -142,7 +142,7 @@ fn arithmetic(
                 Values::Double(pair.map(left, right, |left, right| double(*left, *right)))
             }
             (Values::Int(left), Values::Int(right)) => {
-                let all = pair.map(left, right, |left, right| whole(*left, *right));
+                let all = pair.map(left, right, |left, right| integer(*left, *right));
                 match all.into_iter().collect() {
                     Some(all) => Values::Int(all),
                     None => return wrong("integer overflow or division by zero"),
@@ -152,7 +152,7 @@ fn arithmetic(
         };
         Ok(Tensor::new(pair.shape, values))
     };
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let inputs = inputs.all()?;
         let Some((first, rest)) = inputs.split_first() else {
             return wrong("it has no input");
@@ -163,23 +163,23 @@ fn arithmetic(
 }
 
 /// ONNX Runtime squares and cubes by multiplication and leaves the rest to the C library.
-fn power(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
+fn power(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
     let (base, exponent) = (inputs.get(0)?, inputs.get(1)?);
-    let pair = Pair::of(base, exponent, meter)?;
-    let alone = exponent.values.len() == 1;
+    let pair = Pair::new(base, exponent, meter)?;
+    let is_scalar = exponent.values.len() == 1;
     let exponents: Vec<f64> = match &exponent.values {
         Values::Double(exponents) => exponents.clone(),
         _ => exponent.to_floats()?.into_iter().map(f64::from).collect(),
     };
     let values = match &base.values {
         Values::Float(base) => Values::Float(pair.map(base, &exponents, |base, exponent| match exponent {
-            2.0 if alone => base * base,
-            3.0 if alone => base * base * base,
+            2.0 if is_scalar => base * base,
+            3.0 if is_scalar => base * base * base,
             _ => base.powf(*exponent as f32),
         })),
         Values::Double(base) => Values::Double(pair.map(base, &exponents, |base, exponent| match exponent {
-            2.0 if alone => base * base,
-            3.0 if alone => base * base * base,
+            2.0 if is_scalar => base * base,
+            3.0 if is_scalar => base * base * base,
             _ => base.powf(*exponent),
         })),
         other => return wrong(format!("it does not accept {}", other.kind())),
@@ -188,25 +188,25 @@ fn power(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
 }
 
 /// Compares numbers, booleans or strings.
-fn compare(holds: fn(Order<'_>, Order<'_>) -> bool) -> Done<Compute> {
-    one(move |inputs, meter| {
+fn compare(predicate: fn(Comparable<'_>, Comparable<'_>) -> bool) -> OperatorResult<Compute> {
+    single_output(move |inputs, meter| {
         let (left, right) = (inputs.get(0)?, inputs.get(1)?);
-        let pair = Pair::of(left, right, meter)?;
+        let pair = Pair::new(left, right, meter)?;
         let values = match (&left.values, &right.values) {
             (Values::Float(left), Values::Float(right)) => pair.map(left, right, |left, right| {
-                holds(Order::Number(f64::from(*left)), Order::Number(f64::from(*right)))
+                predicate(Comparable::Number(f64::from(*left)), Comparable::Number(f64::from(*right)))
             }),
             (Values::Double(left), Values::Double(right)) => pair.map(left, right, |left, right| {
-                holds(Order::Number(*left), Order::Number(*right))
+                predicate(Comparable::Number(*left), Comparable::Number(*right))
             }),
             (Values::Int(left), Values::Int(right)) => pair.map(left, right, |left, right| {
-                holds(Order::Whole(*left), Order::Whole(*right))
+                predicate(Comparable::Integer(*left), Comparable::Integer(*right))
             }),
             (Values::Bool(left), Values::Bool(right)) => pair.map(left, right, |left, right| {
-                holds(Order::Whole((*left).into()), Order::Whole((*right).into()))
+                predicate(Comparable::Integer((*left).into()), Comparable::Integer((*right).into()))
             }),
             (Values::Text(left), Values::Text(right)) => pair.map(left, right, |left, right| {
-                holds(Order::Text(left), Order::Text(right))
+                predicate(Comparable::Text(left), Comparable::Text(right))
             }),
             (left, right) => return wrong(format!("cannot compare {} with {}", left.kind(), right.kind())),
         };
@@ -216,40 +216,40 @@ fn compare(holds: fn(Order<'_>, Order<'_>) -> bool) -> Done<Compute> {
 
 /// A comparison operand. Only equal variants are compared.
 #[derive(PartialEq, PartialOrd)]
-enum Order<'a> {
+enum Comparable<'a> {
     Number(f64),
-    Whole(i64),
+    Integer(i64),
     Text(&'a str),
 }
 
-fn truths(tensor: &Tensor) -> Done<&[bool]> {
+fn as_bools(tensor: &Tensor) -> OperatorResult<&[bool]> {
     match &tensor.values {
         Values::Bool(list) => Ok(list),
         other => wrong(format!("it takes bool, not {}", other.kind())),
     }
 }
 
-fn logic(combine: fn(bool, bool) -> bool) -> Done<Compute> {
-    one(move |inputs, meter| {
+fn logic(combine: fn(bool, bool) -> bool) -> OperatorResult<Compute> {
+    single_output(move |inputs, meter| {
         let (left, right) = (inputs.get(0)?, inputs.get(1)?);
-        let pair = Pair::of(left, right, meter)?;
-        let values = pair.map(truths(left)?, truths(right)?, |left, right| {
+        let pair = Pair::new(left, right, meter)?;
+        let values = pair.map(as_bools(left)?, as_bools(right)?, |left, right| {
             combine(*left, *right)
         });
         Ok(Tensor::new(pair.shape, Values::Bool(values)))
     })
 }
 
-fn not(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
+fn not(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
     let input = inputs.only()?;
-    meter.fill(&input.shape)?;
-    let values = truths(input)?.iter().map(|truth| !truth).collect();
+    meter.reserve(&input.shape)?;
+    let values = as_bools(input)?.iter().map(|flag| !flag).collect();
     Ok(Tensor::new(input.shape.clone(), Values::Bool(values)))
 }
 
-fn is_nan(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
+fn is_nan(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
     let input = inputs.only()?;
-    meter.fill(&input.shape)?;
+    meter.reserve(&input.shape)?;
     let values = match &input.values {
         Values::Float(list) => list.iter().map(|value| value.is_nan()).collect(),
         Values::Double(list) => list.iter().map(|value| value.is_nan()).collect(),
@@ -259,12 +259,12 @@ fn is_nan(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
 }
 
 /// `Where`: elements of the second input where the first is true, else of the third.
-fn choose(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
+fn choose(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
     let (condition, yes, no) = (inputs.get(0)?, inputs.get(1)?, inputs.get(2)?);
     let shape = broadcast(&broadcast(&condition.shape, &yes.shape)?, &no.shape)?;
-    let size = meter.fill(&shape)?;
-    let truths = truths(condition)?;
-    let spread = |tensor: &Tensor| Spread::of(&tensor.shape, &shape);
+    let size = meter.reserve(&shape)?;
+    let truths = as_bools(condition)?;
+    let spread = |tensor: &Tensor| BroadcastIndex::new(&tensor.shape, &shape);
     let (at, yes_at, no_at) = (spread(condition), spread(yes), spread(no));
     macro_rules! pick {
         ($yes:ident, $no:ident) => {{
@@ -287,18 +287,18 @@ fn choose(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
 }
 
 /// An element-wise unary operator.
-fn each(
+fn unary(
     single: impl Fn(f32) -> f32 + Send + Sync + 'static,
     double: impl Fn(f64) -> f64 + Send + Sync + 'static,
-    whole: fn(i64) -> Option<i64>,
-) -> Done<Compute> {
-    one(move |inputs, meter| {
+    integer: fn(i64) -> Option<i64>,
+) -> OperatorResult<Compute> {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let values = match &input.values {
             Values::Float(list) => Values::Float(list.iter().map(|value| single(*value)).collect()),
             Values::Double(list) => Values::Double(list.iter().map(|value| double(*value)).collect()),
-            Values::Int(list) => match list.iter().map(|value| whole(*value)).collect() {
+            Values::Int(list) => match list.iter().map(|value| integer(*value)).collect() {
                 Some(list) => Values::Int(list),
                 None => return wrong("its integer input is unsupported or overflows"),
             },
@@ -312,8 +312,8 @@ fn each(
 pub(super) fn floating(
     single: impl Fn(f32) -> f32 + Send + Sync + 'static,
     double: impl Fn(f64) -> f64 + Send + Sync + 'static,
-) -> Done<Compute> {
-    each(single, double, |_| None)
+) -> OperatorResult<Compute> {
+    unary(single, double, |_| None)
 }
 
 #[cfg(test)]

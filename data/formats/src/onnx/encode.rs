@@ -46,7 +46,7 @@ impl Message {
         self.bytes(number, &packed.0)
     }
 
-    fn texts<'a>(self, number: u32, texts: impl IntoIterator<Item = &'a str>) -> Message {
+    fn strings<'a>(self, number: u32, texts: impl IntoIterator<Item = &'a str>) -> Message {
         let add = |message: Message, text: &str| message.bytes(number, text.as_bytes());
         texts.into_iter().fold(self, add)
     }
@@ -74,7 +74,7 @@ pub(super) struct Node {
 impl Node {
     /// An operator in the default domain.
     pub(super) fn new(operator: &str, inputs: &[&str], output: &str) -> Node {
-        let message = Message::default().texts(1, inputs.iter().copied());
+        let message = Message::default().strings(1, inputs.iter().copied());
         let message = message.bytes(2, output.as_bytes()).bytes(3, output.as_bytes());
         Node {
             message: message.bytes(4, operator.as_bytes()),
@@ -82,7 +82,7 @@ impl Node {
     }
 
     /// An operator in the `ai.onnx.ml` domain.
-    pub(super) fn classical(operator: &str, inputs: &[&str], output: &str) -> Node {
+    pub(super) fn ml(operator: &str, inputs: &[&str], output: &str) -> Node {
         let Node { message } = Node::new(operator, inputs, output);
         Node {
             message: message.bytes(7, b"ai.onnx.ml"),
@@ -117,8 +117,8 @@ impl Node {
         self.with(name, 7, |attribute| attribute.ints(8, values))
     }
 
-    pub(super) fn texts<'a>(self, name: &str, values: impl IntoIterator<Item = &'a str>) -> Node {
-        self.with(name, 8, |attribute| attribute.texts(9, values))
+    pub(super) fn strings<'a>(self, name: &str, values: impl IntoIterator<Item = &'a str>) -> Node {
+        self.with(name, 8, |attribute| attribute.strings(9, values))
     }
 
     /// A list of `double`, stored as a tensor because no such attribute type exists.
@@ -133,7 +133,7 @@ impl Node {
 pub(super) struct Graph {
     nodes: Message,
     constants: Message,
-    ends: Message,
+    value_infos: Message,
 }
 
 impl Graph {
@@ -159,15 +159,15 @@ impl Graph {
 
     /// Declares an input with one column.
     pub(super) fn input(&mut self, name: &str, element: i64) {
-        self.end(11, name, (element, Some(1)));
+        self.add_value_info(11, name, (element, Some(1)));
     }
 
     /// Declares an output with `columns` columns; `None` for one value per row.
     pub(super) fn output(&mut self, name: &str, element: i64, columns: Option<i64>) {
-        self.end(12, name, (element, columns));
+        self.add_value_info(12, name, (element, columns));
     }
 
-    fn end(&mut self, number: u32, name: &str, (element, columns): (i64, Option<i64>)) {
+    fn add_value_info(&mut self, number: u32, name: &str, (element, columns): (i64, Option<i64>)) {
         let rows = Message::default().bytes(2, b"rows");
         let mut shape = Message::default().bytes(1, &rows.0);
         if let Some(columns) = columns {
@@ -176,7 +176,7 @@ impl Graph {
         let tensor = Message::default().int(1, element).bytes(2, &shape.0);
         let kind = Message::default().bytes(1, &tensor.0);
         let end = Message::default().bytes(1, name.as_bytes()).bytes(2, &kind.0);
-        self.ends = std::mem::take(&mut self.ends).bytes(number, &end.0);
+        self.value_infos = std::mem::take(&mut self.value_infos).bytes(number, &end.0);
     }
 
     /// Encodes the complete model.
@@ -184,11 +184,11 @@ impl Graph {
         let Graph {
             nodes,
             constants,
-            ends,
+            value_infos,
         } = self;
         let mut graph = nodes.bytes(2, b"model");
         graph.0.extend(constants.0);
-        graph.0.extend(ends.0);
+        graph.0.extend(value_infos.0);
         let version = |domain: &str, version| Message::default().bytes(1, domain.as_bytes()).int(2, version);
         // These versions are read by every ONNX Runtime since 1.10.
         let model = Message::default().int(1, 7).bytes(2, b"covey").bytes(7, &graph.0);

@@ -5,17 +5,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::message::Node;
-use super::operator::{Compute, Place, one, unsupported};
-use super::tensor::{Done, Fault, Tensor, Values, each_type, wrong};
+use super::operator::{Compute, OperatorContext, single_output, unsupported};
+use super::tensor::{OperatorResult, OperatorError, Tensor, Values, each_type, wrong};
 
-pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
         "OneHotEncoder" => one_hot(node),
-        "LabelEncoder" if place.version < 2 => old_label_encoder(node),
+        "LabelEncoder" if context.version < 2 => old_label_encoder(node),
         "LabelEncoder" => label_encoder(node),
-        "ZipMap" => one(|inputs, meter| {
+        "ZipMap" => single_output(|inputs, meter| {
             let input = inputs.only()?;
-            meter.fill(&input.shape)?;
+            meter.reserve(&input.shape)?;
             Ok(input.clone())
         }),
         _ => return Ok(None),
@@ -33,13 +33,13 @@ enum Keys {
 }
 
 impl Keys {
-    fn of(keys: &Values) -> Done<Keys> {
+    fn from_values(keys: &Values) -> OperatorResult<Keys> {
         fn first<T: Eq + std::hash::Hash>(keys: impl Iterator<Item = T>) -> HashMap<T, usize> {
-            let mut places = HashMap::new();
-            for (place, key) in keys.enumerate() {
-                places.entry(key).or_insert(place);
+            let mut indices = HashMap::new();
+            for (index, key) in keys.enumerate() {
+                indices.entry(key).or_insert(index);
             }
-            places
+            indices
         }
         match keys {
             Values::Int(keys) => Ok(Keys::Int(first(keys.iter().copied()))),
@@ -50,7 +50,7 @@ impl Keys {
     }
 
     /// The key index of each element, or `None` if it is not a key.
-    fn find(&self, values: &Values) -> Done<Vec<Option<usize>>> {
+    fn find(&self, values: &Values) -> OperatorResult<Vec<Option<usize>>> {
         Ok(match (self, values) {
             (Keys::Int(keys), Values::Int(list)) => {
                 list.iter().map(|value| keys.get(value).copied()).collect()
@@ -76,19 +76,19 @@ fn bits(value: f32) -> u32 {
 }
 
 /// One-hot encodes each element. Numbers are truncated to integers first.
-fn one_hot(node: &Node<'_>) -> Done<Compute> {
-    let (ints, texts) = (node.ints("cats_int64s")?, node.texts("cats_strings")?);
-    let count = ints.len().max(texts.len());
+fn one_hot(node: &Node<'_>) -> OperatorResult<Compute> {
+    let (ints, strings) = (node.ints("cats_int64s")?, node.strings("cats_strings")?);
+    let count = ints.len().max(strings.len());
     let categories = match ints.is_empty() {
-        true => Values::Text(texts.into_iter().map(Into::into).collect()),
+        true => Values::Text(strings.into_iter().map(Into::into).collect()),
         false => Values::Int(ints),
     };
-    let categories = Keys::of(&categories)?;
+    let categories = Keys::from_values(&categories)?;
     let zeros = node.int("zeros")?.unwrap_or(1) != 0;
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
         let shape = [&input.shape[..], &[count]].concat();
-        let mut values = vec![0.0; meter.fill(&shape)?];
+        let mut values = vec![0.0; meter.reserve(&shape)?];
         let found = match &input.values {
             Values::Float(list) => {
                 categories.find(&Values::Int(list.iter().map(|value| *value as i64).collect()))
@@ -104,7 +104,7 @@ fn one_hot(node: &Node<'_>) -> Done<Compute> {
                 None if zeros || meter.trial => {}
                 None => {
                     let value = each_type!(&input.values, list => list[position..=position].to_vec());
-                    return Err(Fault::Row(covey_ml::Error::Setting {
+                    return Err(OperatorError::Row(covey_ml::Error::Setting {
                         name: "a categorical input",
                         value: format!("{value:?}"),
                         expected: "one that the model was trained with",
@@ -117,11 +117,11 @@ fn one_hot(node: &Node<'_>) -> Done<Compute> {
 }
 
 /// Replaces keys by values, and everything else by a default.
-fn label_encoder(node: &Node<'_>) -> Done<Compute> {
-    let lists = |texts: &str, ints: &str, floats: &str, tensor: &str| -> Done<Values> {
-        if node.has(texts) {
+fn label_encoder(node: &Node<'_>) -> OperatorResult<Compute> {
+    let lists = |strings: &str, ints: &str, floats: &str, tensor: &str| -> OperatorResult<Values> {
+        if node.has(strings) {
             return Ok(Values::Text(
-                node.texts(texts)?.into_iter().map(Into::into).collect(),
+                node.strings(strings)?.into_iter().map(Into::into).collect(),
             ));
         }
         if node.has(ints) {
@@ -163,28 +163,28 @@ fn label_encoder(node: &Node<'_>) -> Done<Compute> {
     if values.len() <= default {
         return wrong("its default is empty");
     }
-    lookup(Keys::of(&keys)?, values, default)
+    lookup(Keys::from_values(&keys)?, values, default)
 }
 
 /// Version 1, which maps strings to their indices.
-fn old_label_encoder(node: &Node<'_>) -> Done<Compute> {
+fn old_label_encoder(node: &Node<'_>) -> OperatorResult<Compute> {
     let classes: Vec<Arc<str>> = node
-        .texts("classes_strings")?
+        .strings("classes_strings")?
         .into_iter()
         .map(Into::into)
         .collect();
     let mut numbers: Vec<i64> = (0..classes.len() as i64).collect();
     numbers.push(node.int("default_int64")?.unwrap_or(-1));
     let default = classes.len();
-    lookup(Keys::of(&Values::Text(classes))?, Values::Int(numbers), default)
+    lookup(Keys::from_values(&Values::Text(classes))?, Values::Int(numbers), default)
 }
 
-fn lookup(keys: Keys, values: Values, default: usize) -> Done<Compute> {
-    one(move |inputs, meter| {
+fn lookup(keys: Keys, values: Values, default: usize) -> OperatorResult<Compute> {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let found = keys.find(&input.values)?;
-        let places: Vec<usize> = found.into_iter().map(|place| place.unwrap_or(default)).collect();
-        Ok(Tensor::new(input.shape.clone(), values.pick(&places)))
+        let indices: Vec<usize> = found.into_iter().map(|index| index.unwrap_or(default)).collect();
+        Ok(Tensor::new(input.shape.clone(), values.pick(&indices)))
     })
 }

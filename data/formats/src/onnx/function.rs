@@ -8,16 +8,16 @@
 ///
 /// The product of two `f32` is exact in `f64`, and rounding the sum to `f64` and then `f32` is correct unless the first rounding
 /// creates a tie. Only then is the slower C library function called.
-pub(super) fn fused(left: f32, right: f32, added: f32) -> f32 {
+pub(super) fn fused(left: f32, right: f32, addend: f32) -> f32 {
     /// The mantissa bits that `f32` drops, and their value in a tie.
-    const CUT: u64 = (1 << 29) - 1;
+    const DROPPED_BITS: u64 = (1 << 29) - 1;
     const TIE: u64 = 1 << 28;
-    let sum = f64::from(left) * f64::from(right) + f64::from(added);
+    let sum = f64::from(left) * f64::from(right) + f64::from(addend);
     let normal = sum.abs() >= f64::from(f32::MIN_POSITIVE);
-    if normal && sum.to_bits() & CUT != TIE {
+    if normal && sum.to_bits() & DROPPED_BITS != TIE {
         sum as f32
     } else {
-        left.mul_add(right, added)
+        left.mul_add(right, addend)
     }
 }
 
@@ -30,7 +30,7 @@ fn polynomial<const N: usize>(x: f32, coefficients: [f32; N]) -> f32 {
 }
 
 /// `exp` as MLAS computes it with AVX-512.
-#[allow(clippy::excessive_precision)]
+#[check_size(clippy::excessive_precision)]
 pub(super) fn exp(x: f32) -> f32 {
     // Adding and subtracting this rounds to an integer.
     const ROUND: f32 = 12_582_912.0;
@@ -64,18 +64,18 @@ fn scale(value: f32, power: f32) -> f32 {
 }
 
 /// The logistic function as MLAS computes it.
-#[allow(clippy::excessive_precision)]
+#[check_size(clippy::excessive_precision)]
 pub(super) fn logistic(x: f32) -> f32 {
     let x = clamp(x, 18.0);
     let square = x * x;
-    let over = [
+    let numerator = [
         4.370_310_125_798_01e-11,
         1.156_273_244_599_42e-07,
         6.085_748_646_001_43e-05,
         8.513_771_333_047_01e-03,
         2.482_879_470_615_29e-01,
     ];
-    let under = [
+    let denominator = [
         6.102_473_897_556_81e-13,
         5.761_021_369_934_27e-09,
         6.291_067_850_170_40e-06,
@@ -83,17 +83,17 @@ pub(super) fn logistic(x: f32) -> f32 {
         1.168_176_569_044_53e-01,
         9.931_519_210_231_80e-01,
     ];
-    let quotient = x * polynomial(square, over) / polynomial(square, under);
-    let answer = quotient + 0.5;
-    if answer < 0.0 { 0.0 } else { answer }
+    let quotient = x * polynomial(square, numerator) / polynomial(square, denominator);
+    let result = quotient + 0.5;
+    if result < 0.0 { 0.0 } else { result }
 }
 
 /// `tanh` as MLAS computes it.
-#[allow(clippy::excessive_precision)]
+#[check_size(clippy::excessive_precision)]
 pub(super) fn tanh(x: f32) -> f32 {
     let x = clamp(x, 9.0);
     let square = x * x;
-    let over = [
+    let numerator = [
         -2.760_768_477_423_55e-16,
         2.000_187_904_824_77e-13,
         -8.604_671_522_137_35e-11,
@@ -102,13 +102,13 @@ pub(super) fn tanh(x: f32) -> f32 {
         6.372_619_288_754_36e-04,
         4.893_524_558_917_86e-03,
     ];
-    let under = [
+    let denominator = [
         1.198_258_394_667_02e-06,
         1.185_347_056_866_54e-04,
         2.268_434_632_439_00e-03,
         4.893_525_185_543_85e-03,
     ];
-    x * polynomial(square, over) / polynomial(square, under)
+    x * polynomial(square, numerator) / polynomial(square, denominator)
 }
 
 /// Clamps to `-limit..=limit`, preserving NaN.
@@ -117,7 +117,7 @@ fn clamp(x: f32, limit: f32) -> f32 {
 }
 
 /// `ln` as Eigen computes it without fused multiply-add.
-#[allow(clippy::excessive_precision)]
+#[check_size(clippy::excessive_precision)]
 pub(super) fn ln(x: f32) -> f32 {
     if x.is_nan() || x < 0.0 {
         return f32::NAN;
@@ -135,16 +135,16 @@ pub(super) fn ln(x: f32) -> f32 {
     } else {
         fraction -= 1.0;
     }
-    let over = (fraction * 0.182_562_963_498_492_54 + 1.000_000_019_028_106_3) * fraction;
-    let over = fraction * (over + 1.000_000_019_028_113_6);
-    let under = fraction * 0.049_616_247_954_120_038 + 0.599_232_495_908_235_20;
-    let under = fraction * under + 1.499_999_999_999_992_7;
-    let under = fraction * under + 1.0;
-    power * std::f32::consts::LN_2 + over / under
+    let numerator = (fraction * 0.182_562_963_498_492_54 + 1.000_000_019_028_106_3) * fraction;
+    let numerator = fraction * (numerator + 1.000_000_019_028_113_6);
+    let denominator = fraction * 0.049_616_247_954_120_038 + 0.599_232_495_908_235_20;
+    let denominator = fraction * denominator + 1.499_999_999_999_992_7;
+    let denominator = fraction * denominator + 1.0;
+    power * std::f32::consts::LN_2 + numerator / denominator
 }
 
 /// `exp` as Eigen computes it without fused multiply-add.
-#[allow(clippy::excessive_precision)]
+#[check_size(clippy::excessive_precision)]
 pub(super) fn eigen_exp(x: f32) -> f32 {
     if x < -104.0 {
         return 0.0;
@@ -173,23 +173,23 @@ pub(super) fn ln_1p(x: f32) -> f32 {
 
 /// A positive number as a fraction from 0.5 to 1 and a power of two.
 fn split(x: f32) -> (f32, f32) {
-    let (x, lifted) = if x < f32::MIN_POSITIVE {
+    let (x, shift) = if x < f32::MIN_POSITIVE {
         (x * 16_777_216.0, 24.0)
     } else {
         (x, 0.0)
     };
     let bits = x.to_bits();
-    let power = (bits >> 23) as f32 - 126.0 - lifted;
+    let power = (bits >> 23) as f32 - 126.0 - shift;
     (f32::from_bits(bits & 0x007F_FFFF | 0x3F00_0000), power)
 }
 
 /// The softmax of one row, in place, as MLAS computes it with AVX-512.
 pub(super) fn softmax(row: &mut [f32]) {
-    let greatest = row.iter().copied().fold(f32::MIN, f32::max);
+    let max = row.iter().copied().fold(f32::MIN, f32::max);
     let mut lanes = [0.0_f32; 16];
     for chunk in row.chunks_mut(16) {
         for (value, lane) in chunk.iter_mut().zip(&mut lanes) {
-            *value = exp(*value - greatest);
+            *value = exp(*value - max);
             *lane += *value;
         }
     }
@@ -242,18 +242,18 @@ mod tests {
             f32::from_bits(state & 0x8FFF_FFFF | 0x3700_0000)
         };
         for _ in 0..100_000 {
-            let (left, right, added) = (next(), next(), next());
-            let expected = left.mul_add(right, added);
-            assert_eq!(fused(left, right, added).to_bits(), expected.to_bits());
+            let (left, right, addend) = (next(), next(), next());
+            let expected = left.mul_add(right, addend);
+            assert_eq!(fused(left, right, addend).to_bits(), expected.to_bits());
         }
         // The exact sum is a little more than a tie.
         let (left, right) = (1.0 + f32::EPSILON, 1.0 + f32::EPSILON);
-        let added = f32::from_bits(0x3380_0000);
-        assert_eq!(fused(left, right, added), left.mul_add(right, added));
+        let addend = f32::from_bits(0x3380_0000);
+        assert_eq!(fused(left, right, addend), left.mul_add(right, addend));
     }
 
     #[test]
-    fn functions_are_near_the_true_ones_and_keep_their_limits() {
+    fn functions_are_accurate_and_handle_extremes() {
         for step in -800..800 {
             let x = step as f32 / 10.0;
             let near = |actual: f32, expected: f64| {

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use super::message::{Graph, Node};
 use super::operator::unsupported;
 use super::product::FUSED;
-use super::tensor::{Done, Tensor, Values};
+use super::tensor::{OperatorResult, Tensor, Values};
 
 /// Values that a later operator may be fused with. Each has exactly one consumer.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(super) struct Fusions<'a> {
 }
 
 /// The only element of a constant.
-fn single(constant: Option<&Tensor>) -> Option<f32> {
+fn as_scalar(constant: Option<&Tensor>) -> Option<f32> {
     match &constant?.values {
         Values::Float(list) => <[f32; 1]>::try_from(&list[..]).ok().map(|[value]| value),
         _ => None,
@@ -40,10 +40,10 @@ fn is_exact(scale: f32) -> bool {
 }
 
 impl<'a> Fusions<'a> {
-    pub(super) fn of(graph: &Graph<'a>) -> Fusions<'a> {
+    pub(super) fn new(graph: &Graph<'a>) -> Fusions<'a> {
         let mut uses = HashMap::new();
-        let taken = graph.nodes.iter().flat_map(|node| &node.inputs);
-        for name in taken.chain(graph.outputs.iter().map(|output| &output.name)) {
+        let consumed = graph.nodes.iter().flat_map(|node| &node.inputs);
+        for name in consumed.chain(graph.outputs.iter().map(|output| &output.name)) {
             *uses.entry(*name).or_default() += 1;
         }
         Fusions {
@@ -55,11 +55,11 @@ impl<'a> Fusions<'a> {
     }
 
     /// Returns the fused operator that replaces `node` and its predecessor, if any.
-    pub(super) fn join<'t>(
+    pub(super) fn fuse<'t>(
         &mut self,
         node: &Node<'a>,
         constant: impl Fn(&str) -> Option<&'t Tensor>,
-    ) -> Done<Option<Node<'a>>> {
+    ) -> OperatorResult<Option<Node<'a>>> {
         let [first, second, ..] = node.inputs[..] else {
             return Ok(None);
         };
@@ -86,23 +86,23 @@ impl<'a> Fusions<'a> {
             }
             "Mul" => {
                 for (inverse, other) in [(first, second), (second, first)] {
-                    if let Some(under) = self.inverses.get(inverse) {
-                        return Ok(Some(node.replaced("Div", vec![other, under])));
+                    if let Some(divisor) = self.inverses.get(inverse) {
+                        return Ok(Some(node.replaced("Div", vec![other, divisor])));
                     }
                 }
             }
             _ => {}
         }
-        self.note(node, constant)?;
+        self.record(node, constant)?;
         Ok(None)
     }
 
     /// Records `node` as a fusion candidate.
-    fn note<'t>(&mut self, node: &Node<'a>, constant: impl Fn(&str) -> Option<&'t Tensor>) -> Done<()> {
+    fn record<'t>(&mut self, node: &Node<'a>, constant: impl Fn(&str) -> Option<&'t Tensor>) -> OperatorResult<()> {
         let ([first, second], [output]) = (&node.inputs[..], &node.outputs[..]) else {
             return Ok(());
         };
-        let scale = match (node.operator, single(constant(first)), single(constant(second))) {
+        let scale = match (node.operator, as_scalar(constant(first)), as_scalar(constant(second))) {
             ("Mul", Some(scale), None) | ("Mul" | "Div", None, Some(scale)) => Some(scale),
             _ => None,
         };
@@ -118,7 +118,7 @@ impl<'a> Fusions<'a> {
             ("MatMul", Some(right)) if right.shape.len() == 2 => {
                 self.products.insert(output, [first, second]);
             }
-            ("Div", None) if single(constant(first)) == Some(1.0) => {
+            ("Div", None) if as_scalar(constant(first)) == Some(1.0) => {
                 self.inverses.insert(output, second);
             }
             _ => {}

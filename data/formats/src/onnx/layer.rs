@@ -20,25 +20,25 @@ use tract_onnx::prelude::{
 
 use super::layer_table::is_layer;
 use super::message::Node;
-use super::operator::{Compute, Inputs, Place, unsupported};
-use super::tensor::{Done, Fault, Meter, Tensor, Values, wrong};
+use super::operator::{Compute, Inputs, OperatorContext, unsupported};
+use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, Values, wrong};
 
 /// Maximum value of an integer input, such as a padding or repeat count.
-const WHOLE_MAX: u64 = 1 << 16;
+const INTEGER_MAX: u64 = 1 << 16;
 
-pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     if !is_layer(node) {
         return Ok(None);
     }
-    if place.nested {
+    if context.nested {
         return unsupported(format!("{} within Scan", node.operator));
     }
     let layer = Layer {
         node: allowed::message(node)?,
-        version: place.version,
+        version: context.version,
         // With only constant inputs, `tract` would compute the result before its size is checked.
         weights: (0..node.inputs.len())
-            .map(|input| input > 0 && place.constant(input).is_some())
+            .map(|input| input > 0 && context.constant(input).is_some())
             .collect(),
         prepared: OnceLock::new(),
     };
@@ -64,7 +64,7 @@ struct Prepared {
 
 /// A layer's inputs, grouped by role.
 #[derive(Default)]
-struct Sorted<'a> {
+struct GroupedInputs<'a> {
     data: Vec<(&'a [usize], &'a [f32])>,
     settings: Vec<&'a Tensor>,
     /// The settings and the weights.
@@ -72,26 +72,26 @@ struct Sorted<'a> {
 }
 
 impl Layer {
-    fn compute(&self, inputs: &Inputs<'_>, meter: &Meter) -> Done<Vec<Tensor>> {
-        let sorted = self.sort(inputs)?;
+    fn compute(&self, inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Vec<Tensor>> {
+        let grouped = self.group_inputs(inputs)?;
         let prepared = match self.prepared.get() {
             Some(prepared) => prepared,
             None => {
-                let prepared = self.prepare(&sorted, inputs, meter)?;
+                let prepared = self.prepare(&grouped, inputs, meter)?;
                 self.prepared.get_or_init(|| prepared)
             }
         };
-        let shapes = sorted.data.iter().map(|(shape, _)| *shape);
-        if !shapes.eq(&prepared.shapes) || !sorted.settings.iter().copied().eq(&prepared.settings) {
+        let shapes = grouped.data.iter().map(|(shape, _)| *shape);
+        if !shapes.eq(&prepared.shapes) || !grouped.settings.iter().copied().eq(&prepared.settings) {
             return unsupported(format!("{} whose shapes depend on the row", self.node.op_type));
         }
         // `tract` functions do not propagate NaN.
         let missing = |(_, numbers): &(_, &[f32])| numbers.iter().any(|number| number.is_nan());
-        let missing = sorted.data.iter().any(missing);
-        let mut made = ask(|| run(&prepared.plan, &sorted.data))?.into_iter();
+        let missing = grouped.data.iter().any(missing);
+        let mut results = call_tract(|| run(&prepared.plan, &grouped.data))?.into_iter();
         let output = |name: &String| {
-            let made = if name.is_empty() { None } else { made.next() };
-            let (shape, mut numbers) = made.unwrap_or((vec![0], Vec::new()));
+            let results = if name.is_empty() { None } else { results.next() };
+            let (shape, mut numbers) = results.unwrap_or((vec![0], Vec::new()));
             if missing {
                 numbers.fill(f32::NAN);
             }
@@ -100,42 +100,42 @@ impl Layer {
         Ok(self.node.output.iter().map(output).collect())
     }
 
-    fn sort<'a>(&'a self, inputs: &Inputs<'a>) -> Done<Sorted<'a>> {
+    fn group_inputs<'a>(&'a self, inputs: &Inputs<'a>) -> OperatorResult<GroupedInputs<'a>> {
         inputs.get(0)?;
-        let mut sorted = Sorted::default();
+        let mut grouped = GroupedInputs::default();
         for (position, name) in self.node.input.iter().enumerate() {
             let Some(input) = inputs.optional(position) else {
                 continue;
             };
             match &input.values {
-                Values::Float(_) if self.weights[position] => sorted.fixed.push((name, input)),
-                Values::Float(numbers) => sorted.data.push((&input.shape, numbers)),
+                Values::Float(_) if self.weights[position] => grouped.fixed.push((name, input)),
+                Values::Float(numbers) => grouped.data.push((&input.shape, numbers)),
                 Values::Int(numbers) if position > 0 => {
-                    if let Some(large) = numbers.iter().find(|number| number.unsigned_abs() > WHOLE_MAX) {
-                        return wrong(format!("input {position} is {large}, more than {WHOLE_MAX}"));
+                    if let Some(large) = numbers.iter().find(|number| number.unsigned_abs() > INTEGER_MAX) {
+                        return wrong(format!("input {position} is {large}, more than {INTEGER_MAX}"));
                     }
-                    sorted.settings.push(input);
-                    sorted.fixed.push((name, input));
+                    grouped.settings.push(input);
+                    grouped.fixed.push((name, input));
                 }
                 other => return unsupported(format!("{} of {}", self.node.op_type, other.kind())),
             }
         }
-        Ok(sorted)
+        Ok(grouped)
     }
 
-    fn prepare(&self, sorted: &Sorted<'_>, inputs: &Inputs<'_>, meter: &Meter) -> Done<Prepared> {
-        meter.work(cost::PREPARING)?;
-        let (model, outputs) = ask(|| self.analyse(sorted))?;
-        cost::count(&self.node, inputs, &outputs, meter)?;
+    fn prepare(&self, grouped: &GroupedInputs<'_>, inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Prepared> {
+        meter.work(cost::PREPARE_WORK)?;
+        let (model, outputs) = call_tract(|| self.analyse(grouped))?;
+        cost::charge(&self.node, inputs, &outputs, meter)?;
         Ok(Prepared {
-            plan: ask(|| model.into_optimized()?.into_runnable())?,
-            shapes: sorted.data.iter().map(|(shape, _)| shape.to_vec()).collect(),
-            settings: sorted.settings.iter().copied().cloned().collect(),
+            plan: call_tract(|| model.into_optimized()?.into_runnable())?,
+            shapes: grouped.data.iter().map(|(shape, _)| shape.to_vec()).collect(),
+            settings: grouped.settings.iter().copied().cloned().collect(),
         })
     }
 
     /// The layer as a model, and the shapes of its outputs.
-    fn analyse(&self, sorted: &Sorted<'_>) -> TractResult<(InferenceModel, Vec<Vec<usize>>)> {
+    fn analyse(&self, grouped: &GroupedInputs<'_>) -> TractResult<(InferenceModel, Vec<Vec<usize>>)> {
         let outputs = self.node.output.iter().filter(|name| !name.is_empty());
         let output = |name: &String| pb::ValueInfoProto {
             name: name.clone(),
@@ -148,7 +148,7 @@ impl Layer {
             }],
             graph: Some(pb::GraphProto {
                 node: vec![self.node.clone()],
-                initializer: sorted.fixed.iter().copied().map(initializer).collect(),
+                initializer: grouped.fixed.iter().copied().map(initializer).collect(),
                 output: outputs.map(output).collect(),
                 ..Default::default()
             }),
@@ -156,7 +156,7 @@ impl Layer {
         };
         // Everything except initializers becomes an input, in operator order.
         let mut model = tract::onnx().parse(&message, None)?.model;
-        for (input, (shape, _)) in sorted.data.iter().enumerate() {
+        for (input, (shape, _)) in grouped.data.iter().enumerate() {
             model.set_input_fact(
                 input,
                 InferenceFact::dt_shape(DatumType::F32, shape.iter().copied()),
@@ -210,9 +210,9 @@ fn run(
 }
 
 /// Calls `tract`, which panics on some inconsistent sizes.
-fn ask<T>(question: impl FnOnce() -> TractResult<T>) -> Done<T> {
-    match catch_unwind(AssertUnwindSafe(question)) {
-        Ok(answer) => answer.map_err(|error| Fault::Graph(error.root_cause().to_string())),
+fn call_tract<T>(call: impl FnOnce() -> TractResult<T>) -> OperatorResult<T> {
+    match catch_unwind(AssertUnwindSafe(call)) {
+        Ok(result) => result.map_err(|error| OperatorError::Graph(error.root_cause().to_string())),
         Err(_) => wrong("its attributes and the shapes of its inputs do not fit together"),
     }
 }

@@ -3,33 +3,33 @@
 use std::iter::repeat_n;
 
 use super::message::Node;
-use super::operator::{Compute, Inputs, Place, one, unsupported};
+use super::operator::{Compute, Inputs, OperatorContext, single_output, unsupported};
 use super::tensor::{
-    Done, Meter, RANK_MAX, Tensor, Values, around, axis_of, broadcast, each_type, places, wrong,
+    OperatorResult, Meter, RANK_MAX, Tensor, Values, outer_and_inner, resolve_axis, broadcast, each_type, broadcast_offsets, wrong,
 };
 
-pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
         // `Dropout` is a no-op at inference.
-        "Identity" | "Dropout" => one(|inputs, meter| shaped(inputs, meter, |input| Ok(input.shape.clone()))),
+        "Identity" | "Dropout" => single_output(|inputs, meter| shaped(inputs, meter, |input| Ok(input.shape.clone()))),
         "Reshape" => {
-            let keeps_zero = node.int("allowzero")?.unwrap_or(0) != 0;
-            one(move |inputs, meter| {
-                let wanted = inputs.get(1)?.as_ints()?;
-                shaped(inputs, meter, |input| reshape(&input.shape, wanted, keeps_zero))
+            let allow_zero = node.int("allowzero")?.unwrap_or(0) != 0;
+            single_output(move |inputs, meter| {
+                let target = inputs.get(1)?.as_ints()?;
+                shaped(inputs, meter, |input| reshape(&input.shape, target, allow_zero))
             })
         }
         "Flatten" => {
             let axis = node.int("axis")?.unwrap_or(1);
-            one(move |inputs, meter| shaped(inputs, meter, |input| flatten(&input.shape, axis)))
+            single_output(move |inputs, meter| shaped(inputs, meter, |input| flatten(&input.shape, axis)))
         }
         "Squeeze" => with_axes(node, squeeze),
         "Unsqueeze" => with_axes(node, unsqueeze),
         "Transpose" => transpose(node),
         "Concat" => concat(node),
         "Split" => split(node),
-        "Expand" => one(expand),
-        "Shape" => one(|inputs, _| {
+        "Expand" => single_output(expand),
+        "Shape" => single_output(|inputs, _| {
             let shape = &inputs.only()?.shape;
             Ok(Tensor::ints(
                 vec![shape.len()],
@@ -44,49 +44,49 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
 }
 
 /// Reshapes the first input without changing its size.
-fn shaped(inputs: &Inputs<'_>, meter: &Meter, shape: impl Fn(&Tensor) -> Done<Vec<usize>>) -> Done<Tensor> {
+fn shaped(inputs: &Inputs<'_>, meter: &Meter, shape: impl Fn(&Tensor) -> OperatorResult<Vec<usize>>) -> OperatorResult<Tensor> {
     let input = inputs.get(0)?;
     let shape = shape(input)?;
-    if meter.fill(&shape)? != input.values.len() {
+    if meter.reserve(&shape)? != input.values.len() {
         return wrong(format!("cannot reshape {:?} to {shape:?}", input.shape));
     }
     Ok(Tensor::new(shape, input.values.clone()))
 }
 
 /// 0 keeps a dimension, and -1 is inferred.
-fn reshape(shape: &[usize], wanted: &[i64], keeps_zero: bool) -> Done<Vec<usize>> {
+fn reshape(shape: &[usize], target: &[i64], allow_zero: bool) -> OperatorResult<Vec<usize>> {
     let known = |(axis, size): (usize, &i64)| match *size {
         -1 => Some(1),
-        0 if !keeps_zero => shape.get(axis).copied(),
+        0 if !allow_zero => shape.get(axis).copied(),
         size => usize::try_from(size).ok(),
     };
-    let sizes: Option<Vec<usize>> = wanted.iter().enumerate().map(known).collect();
+    let sizes: Option<Vec<usize>> = target.iter().enumerate().map(known).collect();
     let Some(mut sizes) = sizes else {
-        return wrong(format!("cannot reshape {shape:?} to {wanted:?}"));
+        return wrong(format!("cannot reshape {shape:?} to {target:?}"));
     };
-    if let Some(open) = wanted.iter().position(|size| *size == -1) {
+    if let Some(inferred) = target.iter().position(|size| *size == -1) {
         let rest = sizes
             .iter()
             .try_fold(1_usize, |product, size| product.checked_mul(*size));
         let size: usize = shape.iter().product();
-        sizes[open] = size.checked_div(rest.unwrap_or(0)).unwrap_or(0);
+        sizes[inferred] = size.checked_div(rest.unwrap_or(0)).unwrap_or(0);
     }
     Ok(sizes)
 }
 
-fn flatten(shape: &[usize], axis: i64) -> Done<Vec<usize>> {
+fn flatten(shape: &[usize], axis: i64) -> OperatorResult<Vec<usize>> {
     let axis = match axis {
         axis if axis == shape.len() as i64 => shape.len(),
-        axis => axis_of(axis, shape.len())?,
+        axis => resolve_axis(axis, shape.len())?,
     };
     let (before, after) = shape.split_at(axis);
     Ok(vec![before.iter().product(), after.iter().product()])
 }
 
 /// An operator whose axes are an attribute or, in later versions, an input.
-fn with_axes(node: &Node<'_>, shape: fn(&[usize], &[i64]) -> Done<Vec<usize>>) -> Done<Compute> {
+fn with_axes(node: &Node<'_>, shape: fn(&[usize], &[i64]) -> OperatorResult<Vec<usize>>) -> OperatorResult<Compute> {
     let axes = node.ints("axes")?;
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let axes = match inputs.optional(1) {
             Some(axes) => axes.as_ints()?,
             None => &axes,
@@ -95,27 +95,27 @@ fn with_axes(node: &Node<'_>, shape: fn(&[usize], &[i64]) -> Done<Vec<usize>>) -
     })
 }
 
-fn squeeze(shape: &[usize], axes: &[i64]) -> Done<Vec<usize>> {
-    let axes: Done<Vec<usize>> = axes.iter().map(|axis| axis_of(*axis, shape.len())).collect();
+fn squeeze(shape: &[usize], axes: &[i64]) -> OperatorResult<Vec<usize>> {
+    let axes: OperatorResult<Vec<usize>> = axes.iter().map(|axis| resolve_axis(*axis, shape.len())).collect();
     let axes = axes?;
-    let kept = |(axis, size): &(usize, &usize)| match axes.is_empty() {
+    let is_retained = |(axis, size): &(usize, &usize)| match axes.is_empty() {
         true => **size != 1,
         false => !axes.contains(axis),
     };
     Ok(shape
         .iter()
         .enumerate()
-        .filter(kept)
+        .filter(is_retained)
         .map(|(_, size)| *size)
         .collect())
 }
 
-fn unsqueeze(shape: &[usize], axes: &[i64]) -> Done<Vec<usize>> {
+fn unsqueeze(shape: &[usize], axes: &[i64]) -> OperatorResult<Vec<usize>> {
     let rank = shape.len() + axes.len();
     if rank > RANK_MAX {
         return wrong(format!("{rank} dimensions"));
     }
-    let axes: Done<Vec<usize>> = axes.iter().map(|axis| axis_of(*axis, rank)).collect();
+    let axes: OperatorResult<Vec<usize>> = axes.iter().map(|axis| resolve_axis(*axis, rank)).collect();
     let axes = axes?;
     let mut sizes = shape.iter();
     let size = |axis: usize| match axes.contains(&axis) {
@@ -128,15 +128,15 @@ fn unsqueeze(shape: &[usize], axes: &[i64]) -> Done<Vec<usize>> {
     }
 }
 
-fn transpose(node: &Node<'_>) -> Done<Compute> {
+fn transpose(node: &Node<'_>) -> OperatorResult<Compute> {
     let order = node.ints("perm")?;
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
         let rank = input.shape.len();
         let order: Vec<usize> = if order.is_empty() {
             (0..rank).rev().collect()
         } else {
-            let order: Done<_> = order.iter().map(|axis| axis_of(*axis, rank)).collect();
+            let order: OperatorResult<_> = order.iter().map(|axis| resolve_axis(*axis, rank)).collect();
             order?
         };
         let all = (0..rank).all(|axis| order.contains(&axis));
@@ -144,21 +144,21 @@ fn transpose(node: &Node<'_>) -> Done<Compute> {
             return wrong(format!("the order {order:?} of {rank} dimensions"));
         }
         let shape: Vec<usize> = order.iter().map(|axis| input.shape[*axis]).collect();
-        meter.fill(&shape)?;
-        let mut places = vec![0];
+        meter.reserve(&shape)?;
+        let mut offsets = vec![0];
         for axis in order {
-            let stride = around(&input.shape, axis).1;
+            let stride = outer_and_inner(&input.shape, axis).1;
             let indices = 0..input.shape[axis];
-            let next = |place: usize| indices.clone().map(move |index| place + index * stride);
-            places = places.into_iter().flat_map(next).collect();
+            let next = |offset: usize| indices.clone().map(move |index| offset + index * stride);
+            offsets = offsets.into_iter().flat_map(next).collect();
         }
-        Ok(Tensor::new(shape, input.values.pick(&places)))
+        Ok(Tensor::new(shape, input.values.pick(&offsets)))
     })
 }
 
-fn concat(node: &Node<'_>) -> Done<Compute> {
+fn concat(node: &Node<'_>) -> OperatorResult<Compute> {
     let axis = node.int("axis")?.unwrap_or(1);
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let inputs = inputs.all()?;
         let Some(first) = inputs.first() else {
             return wrong("it has no input");
@@ -174,8 +174,8 @@ fn concat(node: &Node<'_>) -> Done<Compute> {
             }
             shape[axis] += input.shape[axis];
         }
-        meter.fill(&shape)?;
-        let (blocks, _) = around(&shape, axis);
+        meter.reserve(&shape)?;
+        let (blocks, _) = outer_and_inner(&shape, axis);
         macro_rules! join {
             ($kind:ident) => {{
                 let mut lists = Vec::with_capacity(inputs.len());
@@ -206,7 +206,7 @@ fn concat(node: &Node<'_>) -> Done<Compute> {
 }
 
 /// `Split`, with sizes from an input or attribute, or else into equal parts.
-fn split(node: &Node<'_>) -> Done<Compute> {
+fn split(node: &Node<'_>) -> OperatorResult<Compute> {
     let axis = node.int("axis")?.unwrap_or(0);
     let sizes = node.ints("split")?;
     let parts = node.outputs.len();
@@ -228,7 +228,7 @@ fn split(node: &Node<'_>) -> Done<Compute> {
         if sizes.len() != parts {
             return wrong(format!("{} parts for {parts} outputs", sizes.len()));
         }
-        let (before, after) = around(&input.shape, axis);
+        let (before, after) = outer_and_inner(&input.shape, axis);
         let mut start = 0_usize;
         let mut tensors = Vec::new();
         for size in sizes {
@@ -240,50 +240,50 @@ fn split(node: &Node<'_>) -> Done<Compute> {
             };
             let mut shape = input.shape.clone();
             shape[axis] = end - start;
-            meter.fill(&shape)?;
+            meter.reserve(&shape)?;
             let rows = |block: usize| (block * length + start) * after..(block * length + end) * after;
-            let places: Vec<usize> = (0..before).flat_map(rows).collect();
-            tensors.push(Tensor::new(shape, input.values.pick(&places)));
+            let offsets: Vec<usize> = (0..before).flat_map(rows).collect();
+            tensors.push(Tensor::new(shape, input.values.pick(&offsets)));
             start = end;
         }
         Ok(tensors)
     }))
 }
 
-fn expand(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
+fn expand(inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Tensor> {
     let input = inputs.get(0)?;
-    let wanted: Option<Vec<usize>> = sizes(inputs.get(1)?)?;
-    let Some(wanted) = wanted else {
+    let target: Option<Vec<usize>> = sizes(inputs.get(1)?)?;
+    let Some(target) = target else {
         return wrong("a negative size");
     };
-    let shape = broadcast(&input.shape, &wanted)?;
-    meter.fill(&shape)?;
-    let values = input.values.pick(&places(&input.shape, &shape));
+    let shape = broadcast(&input.shape, &target)?;
+    meter.reserve(&shape)?;
+    let values = input.values.pick(&broadcast_offsets(&input.shape, &shape));
     Ok(Tensor::new(shape, values))
 }
 
-fn sizes(tensor: &Tensor) -> Done<Option<Vec<usize>>> {
+fn sizes(tensor: &Tensor) -> OperatorResult<Option<Vec<usize>>> {
     let sizes = tensor.as_ints()?.iter();
     Ok(sizes.map(|size| usize::try_from(*size).ok()).collect())
 }
 
-fn constant_of_shape(node: &Node<'_>) -> Done<Compute> {
+fn constant_of_shape(node: &Node<'_>) -> OperatorResult<Compute> {
     let value = node.tensor("value")?;
     let value = value.map_or(Values::Float(vec![0.0]), |tensor| tensor.values);
     if value.len() != 1 {
         return wrong("its value is not a single element");
     }
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let Some(shape) = sizes(inputs.only()?)? else {
             return wrong("a negative size");
         };
-        let size = meter.fill(&shape)?;
+        let size = meter.reserve(&shape)?;
         let values = each_type!(&value, value => repeat_n(&value[0], size).cloned().collect());
         Ok(Tensor::new(shape, values))
     })
 }
 
-fn constant(node: &Node<'_>) -> Done<Compute> {
+fn constant(node: &Node<'_>) -> OperatorResult<Compute> {
     let value = if let Some(tensor) = node.tensor("value")? {
         tensor
     } else if let Some(value) = node.float("value_float")? {
@@ -299,8 +299,8 @@ fn constant(node: &Node<'_>) -> Done<Compute> {
     } else {
         return unsupported("a Constant that is not a tensor, float or int");
     };
-    one(move |_, meter| {
-        meter.fill(&value.shape)?;
+    single_output(move |_, meter| {
+        meter.reserve(&value.shape)?;
         Ok(value.clone())
     })
 }

@@ -1,7 +1,7 @@
 //! The messages of an ONNX file, with the field numbers of the official `onnx.proto`. Only the fields that are needed are read.
 
 use super::tensor::{Tensor, Values, shape_size};
-use super::wire::{Fields, Ints, Malformed, Value, doubles, each_text, floats, ints, split, text, texts};
+use super::wire::{Fields, Ints, Malformed, Value, doubles, iter_strings, floats, ints, split, text, strings};
 use crate::error::{ImportError, Result};
 
 /// Maximum number of operators, values or inputs of a graph.
@@ -49,21 +49,21 @@ pub(super) struct ValueInfo<'a> {
     pub(super) shape: Option<Vec<Option<i64>>>,
 }
 
-fn broken(place: &str, reason: impl Into<String>) -> ImportError {
-    ImportError::Broken {
+fn corrupt(location: &str, reason: impl Into<String>) -> ImportError {
+    ImportError::Corrupt {
         format: "ONNX",
-        place: place.to_owned(),
+        place: location.to_owned(),
         reason: reason.into(),
     }
 }
 
-fn malformed(place: &str) -> impl Fn(Malformed) -> ImportError {
-    move |Malformed(reason)| broken(place, reason)
+fn malformed(location: &str) -> impl Fn(Malformed) -> ImportError {
+    move |Malformed(reason)| corrupt(location, reason)
 }
 
 /// Reads a singular string field.
 fn last_text(message: &[u8], number: u32) -> std::result::Result<&str, Malformed> {
-    each_text(message, number).last().unwrap_or(Ok(""))
+    iter_strings(message, number).last().unwrap_or(Ok(""))
 }
 
 fn push<T>(list: &mut Vec<T>, part: T, what: &'static str) -> Result<()> {
@@ -81,27 +81,27 @@ fn push<T>(list: &mut Vec<T>, part: T, what: &'static str) -> Result<()> {
 impl<'a> Model<'a> {
     /// Reads the message of a whole file.
     pub(super) fn read(bytes: &'a [u8]) -> Result<Model<'a>> {
-        let fault = malformed("the file");
+        let to_error = malformed("the file");
         let mut graph = None;
         let mut versions = Vec::new();
-        for field in Fields::of(bytes) {
-            match field.map_err(&fault)? {
+        for field in Fields::new(bytes) {
+            match field.map_err(&to_error)? {
                 (7, Value::Bytes(bytes)) => graph = Some(Graph::read(bytes)?),
                 (8, Value::Bytes(bytes)) => {
-                    let version = operator_set(bytes).map_err(&fault)?;
+                    let version = operator_set(bytes).map_err(&to_error)?;
                     push(&mut versions, version, "operator sets")?;
                 }
                 _ => {}
             }
         }
-        let graph = graph.ok_or_else(|| broken("the file", "it has no graph"))?;
+        let graph = graph.ok_or_else(|| corrupt("the file", "it has no graph"))?;
         Ok(Model { graph, versions })
     }
 }
 
 fn operator_set(bytes: &[u8]) -> std::result::Result<(&str, i64), Malformed> {
     let (mut domain, mut version) = ("", 0);
-    for field in Fields::of(bytes) {
+    for field in Fields::new(bytes) {
         match field? {
             (1, Value::Bytes(bytes)) => domain = text(bytes)?,
             (2, Value::Varint(value)) => version = value as i64,
@@ -113,10 +113,10 @@ fn operator_set(bytes: &[u8]) -> std::result::Result<(&str, i64), Malformed> {
 
 impl<'a> Graph<'a> {
     pub(super) fn read(bytes: &'a [u8]) -> Result<Graph<'a>> {
-        let fault = malformed("the graph");
+        let to_error = malformed("the graph");
         let mut graph = Graph::default();
-        for field in Fields::of(bytes) {
-            match field.map_err(&fault)? {
+        for field in Fields::new(bytes) {
+            match field.map_err(&to_error)? {
                 (1, Value::Bytes(bytes)) => {
                     push(&mut graph.nodes, Node::read(bytes)?, "operators")?;
                 }
@@ -147,30 +147,30 @@ impl<'a> Graph<'a> {
 
 impl<'a> Node<'a> {
     fn read(bytes: &'a [u8]) -> Result<Node<'a>> {
-        let fault = malformed("an operator");
+        let to_error = malformed("an operator");
         let mut node = Node::default();
-        for field in Fields::of(bytes) {
-            match field.map_err(&fault)? {
+        for field in Fields::new(bytes) {
+            match field.map_err(&to_error)? {
                 (1, Value::Bytes(bytes)) => {
                     push(
                         &mut node.inputs,
-                        text(bytes).map_err(&fault)?,
+                        text(bytes).map_err(&to_error)?,
                         "inputs of an operator",
                     )?;
                 }
                 (2, Value::Bytes(bytes)) => {
                     push(
                         &mut node.outputs,
-                        text(bytes).map_err(&fault)?,
+                        text(bytes).map_err(&to_error)?,
                         "outputs of an operator",
                     )?;
                 }
-                (4, Value::Bytes(bytes)) => node.operator = text(bytes).map_err(&fault)?,
+                (4, Value::Bytes(bytes)) => node.operator = text(bytes).map_err(&to_error)?,
                 (5, Value::Bytes(bytes)) => {
-                    let name = last_text(bytes, 1).map_err(&fault)?;
+                    let name = last_text(bytes, 1).map_err(&to_error)?;
                     push(&mut node.attributes, (name, bytes), "attributes of an operator")?;
                 }
-                (7, Value::Bytes(bytes)) => node.domain = text(bytes).map_err(&fault)?,
+                (7, Value::Bytes(bytes)) => node.domain = text(bytes).map_err(&to_error)?,
                 _ => {}
             }
         }
@@ -206,7 +206,7 @@ impl<'a> Node<'a> {
             return Ok(None);
         };
         let mut last = None;
-        for field in Fields::of(message) {
+        for field in Fields::new(message) {
             let (found, value) = field.map_err(malformed("an attribute"))?;
             if found == number {
                 last = Some(value);
@@ -261,33 +261,33 @@ impl<'a> Node<'a> {
         ints(message, 8).map_err(malformed("an attribute"))
     }
 
-    pub(super) fn texts(&self, name: &str) -> Result<Vec<&'a str>> {
+    pub(super) fn strings(&self, name: &str) -> Result<Vec<&'a str>> {
         let message = self.attribute(name).unwrap_or_default();
-        texts(message, 9).map_err(malformed("an attribute"))
+        strings(message, 9).map_err(malformed("an attribute"))
     }
 
     /// Lazily iterates over an attribute's integers, with no length limit.
-    pub(super) fn each_int(&self, name: &str) -> Ints<'a> {
-        Ints::of(self.attribute(name).unwrap_or_default(), 8)
+    pub(super) fn iter_ints(&self, name: &str) -> Ints<'a> {
+        Ints::new(self.attribute(name).unwrap_or_default(), 8)
     }
 
     /// Lazily iterates over an attribute's strings, with no length limit.
-    pub(super) fn each_text(
+    pub(super) fn iter_strings(
         &self,
         name: &str,
     ) -> impl Iterator<Item = std::result::Result<&'a str, Malformed>> {
-        each_text(self.attribute(name).unwrap_or_default(), 9)
+        iter_strings(self.attribute(name).unwrap_or_default(), 9)
     }
 }
 
 impl<'a> ValueInfo<'a> {
     fn read(bytes: &'a [u8]) -> std::result::Result<ValueInfo<'a>, Malformed> {
         let mut info = ValueInfo::default();
-        for field in Fields::of(bytes) {
+        for field in Fields::new(bytes) {
             match field? {
                 (1, Value::Bytes(bytes)) => info.name = text(bytes)?,
                 (2, Value::Bytes(kind)) => {
-                    for field in Fields::of(kind) {
+                    for field in Fields::new(kind) {
                         if let (1, Value::Bytes(tensor)) = field? {
                             info.read_tensor_type(tensor)?;
                         }
@@ -301,12 +301,12 @@ impl<'a> ValueInfo<'a> {
 
     /// `TypeProto.Tensor` with its `TensorShapeProto`.
     fn read_tensor_type(&mut self, bytes: &[u8]) -> std::result::Result<(), Malformed> {
-        for field in Fields::of(bytes) {
+        for field in Fields::new(bytes) {
             match field? {
                 (1, Value::Varint(value)) => self.element = value as i64,
                 (2, Value::Bytes(shape)) => {
                     let mut sizes = Vec::new();
-                    for field in Fields::of(shape) {
+                    for field in Fields::new(shape) {
                         if let (1, Value::Bytes(dimension)) = field? {
                             if sizes.len() == DIMENSIONS_MAX {
                                 return Err(Malformed("it has too many dimensions"));
@@ -325,11 +325,11 @@ impl<'a> ValueInfo<'a> {
 
 /// Reads a `TensorProto`. Its elements must be inline and match its dimensions.
 pub(super) fn tensor(bytes: &[u8]) -> Result<Tensor> {
-    let place = format!("tensor {:?}", last_text(bytes, 8).unwrap_or_default());
-    let fault = malformed(&place);
+    let location = format!("tensor {:?}", last_text(bytes, 8).unwrap_or_default());
+    let to_error = malformed(&location);
     let (mut element, mut raw) = (0, None);
-    for field in Fields::of(bytes) {
-        match field.map_err(&fault)? {
+    for field in Fields::new(bytes) {
+        match field.map_err(&to_error)? {
             (2, Value::Varint(value)) => element = value as i64,
             (9, Value::Bytes(bytes)) => raw = Some(bytes),
             (13, _) | (14, Value::Varint(1)) => {
@@ -341,18 +341,18 @@ pub(super) fn tensor(bytes: &[u8]) -> Result<Tensor> {
             _ => {}
         }
     }
-    let values = elements(bytes, element, raw).map_err(&fault)?;
+    let values = elements(bytes, element, raw).map_err(&to_error)?;
     let values = values.ok_or_else(|| ImportError::Unsupported {
         format: "ONNX",
         what: format!("tensors of element type {element}"),
     })?;
-    let sizes = ints(bytes, 1).map_err(&fault)?;
+    let sizes = ints(bytes, 1).map_err(&to_error)?;
     let sizes: Option<Vec<usize>> = sizes.iter().map(|size| usize::try_from(*size).ok()).collect();
     let declared = sizes.as_ref().and_then(|sizes| shape_size(sizes));
     match sizes {
         Some(shape) if declared == Some(values.len()) => Ok(Tensor { shape, values }),
-        _ => Err(broken(
-            &place,
+        _ => Err(corrupt(
+            &location,
             format!("it has {} elements, which does not match its dimensions", values.len()),
         )),
     }
@@ -377,7 +377,7 @@ fn elements(
         (2, None) => Values::Int(ints(message, 5)?),
         (9, Some(raw)) => Values::Bool(raw.iter().map(|byte| *byte != 0).collect()),
         (9, None) => Values::Bool(ints(message, 5)?.iter().map(|value| *value != 0).collect()),
-        (8, None) => Values::Text(texts(message, 6)?.into_iter().map(Into::into).collect()),
+        (8, None) => Values::Text(strings(message, 6)?.into_iter().map(Into::into).collect()),
         _ => return Ok(None),
     }))
 }

@@ -1,7 +1,7 @@
 //! Operator dispatch and shared operator types.
 
 use super::message::Node;
-use super::tensor::{Done, Fault, Meter, Tensor, wrong};
+use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, wrong};
 use super::{
     activation, conversion, elementwise, encoder, indexing, layer, layout, linear, product, reduction,
     scaling, scan, search, svm, trees,
@@ -9,14 +9,14 @@ use super::{
 use crate::error::ImportError;
 
 /// An operator with its attributes bound.
-pub(super) type Compute = Box<dyn Fn(&Inputs<'_>, &Meter) -> Done<Vec<Tensor>> + Send + Sync>;
+pub(super) type Compute = Box<dyn Fn(&Inputs<'_>, &Meter) -> OperatorResult<Vec<Tensor>> + Send + Sync>;
 
 /// An operator's inputs. Optional ones may be absent.
 #[derive(Debug)]
 pub(super) struct Inputs<'a>(pub(super) Vec<Option<&'a Tensor>>);
 
 impl<'a> Inputs<'a> {
-    pub(super) fn get(&self, position: usize) -> Done<&'a Tensor> {
+    pub(super) fn get(&self, position: usize) -> OperatorResult<&'a Tensor> {
         match self.optional(position) {
             Some(tensor) => Ok(tensor),
             None => wrong(format!("input {position} is missing")),
@@ -28,19 +28,19 @@ impl<'a> Inputs<'a> {
     }
 
     /// The only input.
-    pub(super) fn only(&self) -> Done<&'a Tensor> {
+    pub(super) fn only(&self) -> OperatorResult<&'a Tensor> {
         self.get(0)
     }
 
     /// All inputs, which must all be present.
-    pub(super) fn all(&self) -> Done<Vec<&'a Tensor>> {
+    pub(super) fn all(&self) -> OperatorResult<Vec<&'a Tensor>> {
         (0..self.0.len()).map(|position| self.get(position)).collect()
     }
 }
 
 /// The context in which an operator is compiled.
 #[derive(Debug)]
-pub(super) struct Place<'a> {
+pub(super) struct OperatorContext<'a> {
     /// The opset version of its domain.
     pub(super) version: i64,
     /// The inputs that are the same for all rows.
@@ -53,32 +53,32 @@ pub(super) struct Place<'a> {
     pub(super) double: bool,
 }
 
-impl<'a> Place<'a> {
+impl<'a> OperatorContext<'a> {
     pub(super) fn constant(&self, input: usize) -> Option<&'a Tensor> {
         self.constants.get(input).copied().flatten()
     }
 }
 
-impl From<ImportError> for Fault {
-    fn from(error: ImportError) -> Fault {
-        Fault::Refused(error)
+impl From<ImportError> for OperatorError {
+    fn from(error: ImportError) -> OperatorError {
+        OperatorError::Import(error)
     }
 }
 
 /// An operator with one output.
-pub(super) fn one(
-    compute: impl Fn(&Inputs<'_>, &Meter) -> Done<Tensor> + Send + Sync + 'static,
-) -> Done<Compute> {
+pub(super) fn single_output(
+    compute: impl Fn(&Inputs<'_>, &Meter) -> OperatorResult<Tensor> + Send + Sync + 'static,
+) -> OperatorResult<Compute> {
     Ok(Box::new(move |inputs, meter| Ok(vec![compute(inputs, meter)?])))
 }
 
 /// The error for an unsupported feature.
-pub(super) fn unsupported<T>(what: impl Into<String>) -> Done<T> {
-    Err(Fault::Unsupported(what.into()))
+pub(super) fn unsupported<T>(what: impl Into<String>) -> OperatorResult<T> {
+    Err(OperatorError::Unsupported(what.into()))
 }
 
 /// Reads an operator.
-pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
+pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Compute> {
     let readers = match node.domain {
         "" | "ai.onnx" => [
             elementwise::read,
@@ -104,7 +104,7 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
         _ => &[],
     };
     for read in readers {
-        if let Some(compute) = read(node, place)? {
+        if let Some(compute) = read(node, context)? {
             return Ok(compute);
         }
     }

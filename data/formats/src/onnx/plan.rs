@@ -8,8 +8,8 @@ use std::collections::HashMap;
 
 use super::fusion::Fusions;
 use super::message::{Graph, Node, tensor};
-use super::operator::{Compute, Inputs, Place, read as read_operator};
-use super::tensor::{Done, Fault, Meter, Tensor, size, wrong};
+use super::operator::{Compute, Inputs, OperatorContext, read as read_operator};
+use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, size, wrong};
 use crate::error::{ImportError, Result};
 
 /// A graph, ready to compute its outputs from its inputs.
@@ -30,7 +30,7 @@ struct Step {
     /// The slots of the outputs that are used.
     outputs: Vec<Option<usize>>,
     /// Slots that no later step uses.
-    gone: Vec<usize>,
+    dead_slots: Vec<usize>,
 }
 
 impl std::fmt::Debug for Plan {
@@ -56,17 +56,17 @@ struct Sources<'a, 'b> {
 }
 
 impl<'a, 'b> Sources<'a, 'b> {
-    fn of(graph: &'b Graph<'a>) -> Done<Sources<'a, 'b>> {
+    fn new(graph: &'b Graph<'a>) -> OperatorResult<Sources<'a, 'b>> {
         let mut by_name = HashMap::new();
-        for (place, (name, _)) in graph.initializers.iter().enumerate() {
-            by_name.insert(*name, Source::Initializer(place));
+        for (index, (name, _)) in graph.initializers.iter().enumerate() {
+            by_name.insert(*name, Source::Initializer(index));
         }
-        for (place, input) in graph.inputs.iter().enumerate() {
-            by_name.entry(input.name).or_insert(Source::Input(place));
+        for (index, input) in graph.inputs.iter().enumerate() {
+            by_name.entry(input.name).or_insert(Source::Input(index));
         }
-        for (place, node) in graph.nodes.iter().enumerate() {
+        for (index, node) in graph.nodes.iter().enumerate() {
             for name in node.outputs.iter().filter(|name| !name.is_empty()) {
-                if by_name.insert(*name, Source::Node(place)).is_some() {
+                if by_name.insert(*name, Source::Node(index)).is_some() {
                     return wrong(format!("the value {name:?} is defined twice"));
                 }
             }
@@ -74,7 +74,7 @@ impl<'a, 'b> Sources<'a, 'b> {
         Ok(Sources { graph, by_name })
     }
 
-    fn find(&self, name: &str) -> Done<Source> {
+    fn find(&self, name: &str) -> OperatorResult<Source> {
         match self.by_name.get(name) {
             Some(source) => Ok(*source),
             None => wrong(format!("no operator produces the value {name:?}")),
@@ -82,17 +82,17 @@ impl<'a, 'b> Sources<'a, 'b> {
     }
 
     /// The nodes that the outputs depend on, in topological order.
-    fn order(&self, outputs: &[&'a str]) -> Done<Vec<usize>> {
+    fn order(&self, outputs: &[&'a str]) -> OperatorResult<Vec<usize>> {
         #[derive(Clone, Copy, PartialEq)]
-        enum Seen {
-            No,
-            Open,
+        enum VisitState {
+            Unvisited,
+            InProgress,
             Done,
         }
-        let mut seen = vec![Seen::No; self.graph.nodes.len()];
+        let mut states = vec![VisitState::Unvisited; self.graph.nodes.len()];
         let mut order = Vec::new();
         let mut path = Vec::new();
-        let need = |name: &str, path: &mut Vec<usize>| -> Done<()> {
+        let need = |name: &str, path: &mut Vec<usize>| -> OperatorResult<()> {
             if let Source::Node(node) = self.find(name)? {
                 path.push(node);
             }
@@ -101,25 +101,25 @@ impl<'a, 'b> Sources<'a, 'b> {
         for output in outputs {
             need(output, &mut path)?;
             while let Some(node) = path.last().copied() {
-                if seen[node] != Seen::No {
+                if states[node] != VisitState::Unvisited {
                     path.pop();
-                    if seen[node] == Seen::Open {
-                        seen[node] = Seen::Done;
+                    if states[node] == VisitState::InProgress {
+                        states[node] = VisitState::Done;
                         order.push(node);
                     }
                     continue;
                 }
-                seen[node] = Seen::Open;
+                states[node] = VisitState::InProgress;
                 for input in self.graph.nodes[node]
                     .inputs
                     .iter()
                     .filter(|name| !name.is_empty())
                 {
                     let from = self.find(input)?;
-                    if matches!(from, Source::Node(from) if seen[from] == Seen::Open) {
+                    if matches!(from, Source::Node(from) if states[from] == VisitState::InProgress) {
                         return wrong(format!("the value {input:?} depends on itself"));
                     }
-                    if matches!(from, Source::Node(from) if seen[from] == Seen::No) {
+                    if matches!(from, Source::Node(from) if states[from] == VisitState::Unvisited) {
                         need(input, &mut path)?;
                     }
                 }
@@ -136,13 +136,13 @@ impl Plan {
         versions: &[(&str, i64)],
         outputs: &[&'a str],
         meter: &Meter,
-    ) -> Done<Plan> {
-        let sources = Sources::of(graph)?;
+    ) -> OperatorResult<Plan> {
+        let sources = Sources::new(graph)?;
         let order = sources.order(outputs)?;
         let mut builder = Builder {
             sources: &sources,
-            fusions: Fusions::of(graph),
-            places: HashMap::new(),
+            fusions: Fusions::new(graph),
+            slots: HashMap::new(),
             plan: Plan {
                 inputs: vec![None; graph.inputs.len()],
                 constants: Vec::new(),
@@ -159,37 +159,37 @@ impl Plan {
                 node.outputs.first().unwrap_or(&"")
             );
             let added = builder.add(node, &name, versions, meter);
-            added.map_err(|fault| Fault::Refused(refuse(fault, &name)))?;
+            added.map_err(|failure| OperatorError::Import(to_import_error(failure, &name)))?;
         }
         for output in outputs {
-            let place = builder.place(output)?;
-            builder.plan.outputs.push(place);
+            let slot = builder.slot(output)?;
+            builder.plan.outputs.push(slot);
         }
         let mut plan = builder.plan;
-        plan.forget();
+        plan.prune();
         Ok(plan)
     }
 
     /// Records each value's last use, and drops unused steps and constants.
-    fn forget(&mut self) {
+    fn prune(&mut self) {
         let mut needed = vec![false; self.constants.len()];
         for output in &self.outputs {
             needed[*output] = true;
         }
         for step in self.steps.iter_mut().rev() {
             // An operator that was fused into the next one is dead.
-            if !step.outputs.iter().flatten().any(|place| needed[*place]) {
+            if !step.outputs.iter().flatten().any(|slot| needed[*slot]) {
                 continue;
             }
-            for place in step.inputs.iter().chain(&step.outputs).flatten() {
-                if !needed[*place] {
-                    needed[*place] = true;
-                    step.gone.push(*place);
+            for slot in step.inputs.iter().chain(&step.outputs).flatten() {
+                if !needed[*slot] {
+                    needed[*slot] = true;
+                    step.dead_slots.push(*slot);
                 }
             }
         }
         self.steps
-            .retain(|step| step.outputs.iter().flatten().any(|place| needed[*place]));
+            .retain(|step| step.outputs.iter().flatten().any(|slot| needed[*slot]));
         for (constant, needed) in self.constants.iter_mut().zip(needed) {
             if !needed {
                 *constant = None;
@@ -198,40 +198,40 @@ impl Plan {
     }
 
     /// Computes the outputs. `inputs` must include the unused ones.
-    pub(super) fn run(&self, inputs: &[Tensor], meter: &Meter) -> Done<Vec<Tensor>> {
-        let start = meter.left();
+    pub(super) fn run(&self, inputs: &[Tensor], meter: &Meter) -> OperatorResult<Vec<Tensor>> {
+        let start = meter.remaining();
         let mut values: Vec<Option<Tensor>> = vec![None; self.constants.len()];
-        let mut given: Vec<Option<&Tensor>> = self.constants.iter().map(Option::as_ref).collect();
-        for (place, input) in self.inputs.iter().zip(inputs) {
-            if let Some(place) = place {
-                given[*place] = Some(input);
+        let mut borrowed: Vec<Option<&Tensor>> = self.constants.iter().map(Option::as_ref).collect();
+        for (slot, input) in self.inputs.iter().zip(inputs) {
+            if let Some(slot) = slot {
+                borrowed[*slot] = Some(input);
             }
         }
         for step in &self.steps {
             let found =
-                |place: &Option<usize>| place.and_then(|place| values[place].as_ref().or(given[place]));
-            let taken = Inputs(step.inputs.iter().map(found).collect());
-            let left = meter.left();
-            let made = meter.count(&taken).and_then(|()| (step.compute)(&taken, meter));
-            let made = made.map_err(|fault| Fault::Refused(refuse(fault, &step.name)))?;
-            meter.settle(left, size(&made));
-            for (place, tensor) in step.outputs.iter().zip(made) {
-                if let Some(place) = place {
-                    values[*place] = Some(tensor);
+                |slot: &Option<usize>| slot.and_then(|slot| values[slot].as_ref().or(borrowed[slot]));
+            let operands = Inputs(step.inputs.iter().map(found).collect());
+            let remaining = meter.remaining();
+            let results = meter.charge_inputs(&operands).and_then(|()| (step.compute)(&operands, meter));
+            let results = results.map_err(|failure| OperatorError::Import(to_import_error(failure, &step.name)))?;
+            meter.release(remaining, size(&results));
+            for (slot, tensor) in step.outputs.iter().zip(results) {
+                if let Some(slot) = slot {
+                    values[*slot] = Some(tensor);
                 }
             }
-            for place in &step.gone {
-                if let Some(value) = values[*place].take() {
-                    meter.settle(meter.left() + value.values.len(), 0);
+            for slot in &step.dead_slots {
+                if let Some(value) = values[*slot].take() {
+                    meter.release(meter.remaining() + value.values.len(), 0);
                 }
             }
         }
-        let outputs = self.outputs.iter().map(|place| {
-            let value = values[*place].take().or_else(|| given[*place].cloned());
+        let outputs = self.outputs.iter().map(|slot| {
+            let value = values[*slot].take().or_else(|| borrowed[*slot].cloned());
             value.map_or_else(|| wrong("an output is not computed"), Ok)
         });
-        let outputs: Vec<Tensor> = outputs.collect::<Done<_>>()?;
-        meter.settle(start, size(&outputs));
+        let outputs: Vec<Tensor> = outputs.collect::<OperatorResult<_>>()?;
+        meter.release(start, size(&outputs));
         Ok(outputs)
     }
 }
@@ -240,50 +240,50 @@ impl Plan {
 struct Builder<'a, 'b> {
     sources: &'b Sources<'a, 'b>,
     fusions: Fusions<'a>,
-    places: HashMap<&'a str, usize>,
+    slots: HashMap<&'a str, usize>,
     plan: Plan,
     nested: bool,
 }
 
 impl<'a> Builder<'a, '_> {
     /// Returns a value's slot, loading it if it is an initializer.
-    fn place(&mut self, name: &'a str) -> Done<usize> {
-        if let Some(place) = self.places.get(name) {
-            return Ok(*place);
+    fn slot(&mut self, name: &'a str) -> OperatorResult<usize> {
+        if let Some(slot) = self.slots.get(name) {
+            return Ok(*slot);
         }
-        let place = self.plan.constants.len();
+        let slot = self.plan.constants.len();
         let constant = match self.sources.find(name)? {
             Source::Initializer(initializer) => Some(tensor(self.sources.graph.initializers[initializer].1)?),
             Source::Input(input) => {
-                self.plan.inputs[input] = Some(place);
+                self.plan.inputs[input] = Some(slot);
                 None
             }
             Source::Node(_) => None,
         };
         self.plan.constants.push(constant);
-        self.places.insert(name, place);
-        Ok(place)
+        self.slots.insert(name, slot);
+        Ok(slot)
     }
 
-    fn places(&mut self, names: &[&'a str]) -> Done<Vec<Option<usize>>> {
-        let place = |name: &&'a str| match name.is_empty() {
+    fn slots(&mut self, names: &[&'a str]) -> OperatorResult<Vec<Option<usize>>> {
+        let slot = |name: &&'a str| match name.is_empty() {
             true => Ok(None),
-            false => self.place(name).map(Some),
+            false => self.slot(name).map(Some),
         };
-        names.iter().map(place).collect()
+        names.iter().map(slot).collect()
     }
 
-    fn add(&mut self, node: &Node<'a>, name: &str, versions: &[(&str, i64)], meter: &Meter) -> Done<()> {
-        let mut inputs = self.places(&node.inputs)?;
-        let outputs = self.places(&node.outputs)?;
-        let (places, constants) = (&self.places, &self.plan.constants);
-        let joined = self
+    fn add(&mut self, node: &Node<'a>, name: &str, versions: &[(&str, i64)], meter: &Meter) -> OperatorResult<()> {
+        let mut inputs = self.slots(&node.inputs)?;
+        let outputs = self.slots(&node.outputs)?;
+        let (slots, constants) = (&self.slots, &self.plan.constants);
+        let fused = self
             .fusions
-            .join(node, |name| constants[*places.get(name)?].as_ref())?;
-        if let Some(joined) = &joined {
-            inputs = self.places(&joined.inputs)?;
+            .fuse(node, |name| constants[*slots.get(name)?].as_ref())?;
+        if let Some(fused) = &fused {
+            inputs = self.slots(&fused.inputs)?;
         }
-        let node = joined.as_ref().unwrap_or(node);
+        let node = fused.as_ref().unwrap_or(node);
         let standard = |domain: &str| matches!(domain, "" | "ai.onnx");
         let same = |known: &str| known == node.domain || standard(known) && standard(node.domain);
         let Some((_, version)) = versions.iter().find(|(known, _)| same(known)) else {
@@ -292,29 +292,29 @@ impl<'a> Builder<'a, '_> {
                 node.domain
             ));
         };
-        let constant = |place: &Option<usize>| place.and_then(|place| self.plan.constants[place].as_ref());
-        let place = Place {
+        let constant = |site: &Option<usize>| site.and_then(|site| self.plan.constants[site].as_ref());
+        let site = OperatorContext {
             version: *version,
             constants: inputs.iter().map(constant).collect(),
             meter,
             nested: self.nested,
             double: self.sources.graph.inputs.iter().any(|input| input.element == 11),
         };
-        let compute = read_operator(node, &place)?;
-        let fixed = place
+        let compute = read_operator(node, &site)?;
+        let fixed = site
             .constants
             .iter()
             .zip(&inputs)
             .all(|(constant, input)| constant.is_some() || input.is_none());
         if fixed {
-            let taken = Inputs(place.constants);
-            let left = meter.left();
-            meter.count(&taken)?;
-            let made = compute(&taken, meter)?;
-            meter.settle(left, size(&made));
-            for (place, tensor) in outputs.iter().zip(made) {
-                if let Some(place) = place {
-                    self.plan.constants[*place] = Some(tensor);
+            let operands = Inputs(site.constants);
+            let remaining = meter.remaining();
+            meter.charge_inputs(&operands)?;
+            let results = compute(&operands, meter)?;
+            meter.release(remaining, size(&results));
+            for (site, tensor) in outputs.iter().zip(results) {
+                if let Some(site) = site {
+                    self.plan.constants[*site] = Some(tensor);
                 }
             }
             return Ok(());
@@ -324,27 +324,27 @@ impl<'a> Builder<'a, '_> {
             compute,
             inputs,
             outputs,
-            gone: Vec::new(),
+            dead_slots: Vec::new(),
         });
         Ok(())
     }
 }
 
 /// Converts an operator error to an import error.
-pub(super) fn refuse(fault: Fault, place: &str) -> ImportError {
-    match fault {
-        Fault::Graph(reason) => ImportError::Broken {
+pub(super) fn to_import_error(failure: OperatorError, location: &str) -> ImportError {
+    match failure {
+        OperatorError::Graph(reason) => ImportError::Corrupt {
             format: "ONNX",
-            place: place.to_owned(),
+            place: location.to_owned(),
             reason,
         },
-        Fault::Unsupported(what) => ImportError::Unsupported { format: "ONNX", what },
-        Fault::Row(error) => ImportError::Rows(error),
-        Fault::Refused(error) => error,
+        OperatorError::Unsupported(what) => ImportError::Unsupported { format: "ONNX", what },
+        OperatorError::Row(error) => ImportError::Rows(error),
+        OperatorError::Import(error) => error,
     }
 }
 
 /// Converts the result of a computation outside any operator.
-pub(super) fn checked<T>(done: Done<T>, place: &str) -> Result<T> {
-    done.map_err(|fault| refuse(fault, place))
+pub(super) fn with_location<T>(result: OperatorResult<T>, location: &str) -> Result<T> {
+    result.map_err(|failure| to_import_error(failure, location))
 }

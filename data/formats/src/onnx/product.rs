@@ -6,14 +6,14 @@
 
 use super::function::fused;
 use super::message::Node;
-use super::operator::{Compute, Inputs, Place, one, unsupported};
-use super::tensor::{Done, Meter, Tensor, Values, broadcast, places, wrong};
+use super::operator::{Compute, Inputs, OperatorContext, single_output, unsupported};
+use super::tensor::{OperatorResult, Meter, Tensor, Values, broadcast, broadcast_offsets, wrong};
 
-pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
-        "MatMul" => matmul(place),
-        FUSED => normalised(node, place),
-        "Gemm" => gemm(node, place),
+        "MatMul" => matmul(context),
+        FUSED => fused_batch_norm(node, context),
+        "Gemm" => gemm(node, context),
         _ => return Ok(None),
     };
     compute.map(Some)
@@ -41,7 +41,7 @@ impl Matrix {
             inner,
             columns,
             values,
-            block: if packed { 256 } else { block(inner, columns) },
+            block: if packed { 256 } else { block_size(inner, columns) },
         }
     }
 
@@ -55,7 +55,7 @@ impl Matrix {
     /// Adds `scale * rows * self` to `sums`, which has `columns` values per row. `None` starts from zero.
     pub(super) fn apply(&self, rows: &[f32], scale: f32, sums: Option<Vec<f32>>) -> Vec<f32> {
         let count = rows.len().checked_div(self.inner).unwrap_or(0);
-        let begun = sums.is_some();
+        let has_initial = sums.is_some();
         let mut sums = sums.unwrap_or_else(|| vec![0.0; count * self.columns]);
         if self.columns == 0 || self.inner == 0 {
             return sums;
@@ -73,7 +73,7 @@ impl Matrix {
                     }
                 }
                 for (sum, product) in sums.iter_mut().zip(&products) {
-                    *sum = if begun || position > 0 {
+                    *sum = if has_initial || position > 0 {
                         fused(*product, scale, *sum)
                     } else {
                         product * scale
@@ -86,7 +86,7 @@ impl Matrix {
 }
 
 /// Rejects an empty inner dimension.
-fn some(inner: usize) -> Done<usize> {
+fn require_nonzero(inner: usize) -> OperatorResult<usize> {
     match inner {
         0 => wrong("a product of no columns"),
         _ => Ok(inner),
@@ -94,7 +94,7 @@ fn some(inner: usize) -> Done<usize> {
 }
 
 /// The block size of the inner dimension that ONNX Runtime chooses for a matrix that is not packed.
-fn block(inner: usize, columns: usize) -> usize {
+fn block_size(inner: usize, columns: usize) -> usize {
     let (mut block, mut width) = (128, 128);
     if columns < inner {
         while width > 16 && width / 2 >= columns {
@@ -106,10 +106,10 @@ fn block(inner: usize, columns: usize) -> usize {
 }
 
 /// `MatMul` of a tensor of any rank with a matrix or vector.
-fn matmul(place: &Place<'_>) -> Done<Compute> {
-    let fixed = place.constant(1).map(|right| matrix(right, false, true));
+fn matmul(context: &OperatorContext<'_>) -> OperatorResult<Compute> {
+    let fixed = context.constant(1).map(|right| matrix(right, false, true));
     let fixed = fixed.transpose()?.flatten();
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let (left, right) = (inputs.get(0)?, inputs.get(1)?);
         let (inner, columns, end) = match right.shape[..] {
             [inner] => (inner, 1, vec![]),
@@ -121,7 +121,7 @@ fn matmul(place: &Place<'_>) -> Done<Compute> {
             _ => return wrong(format!("the shapes {:?} and {:?}", left.shape, right.shape)),
         };
         let shape = [before, &end].concat();
-        meter.work(meter.fill(&shape)?.saturating_mul(some(inner)?))?;
+        meter.work(meter.reserve(&shape)?.saturating_mul(require_nonzero(inner)?))?;
         let values = match (&left.values, &right.values, &fixed) {
             (Values::Float(rows), Values::Float(_), Some(fixed)) => {
                 Values::Float(fixed.apply(rows, 1.0, None))
@@ -155,7 +155,7 @@ fn dot(row: &[f32], column: &[f32]) -> f32 {
 }
 
 /// A tensor as the right side of a product, if it is a matrix of `float`.
-fn matrix(tensor: &Tensor, transposed: bool, packed: bool) -> Done<Option<Matrix>> {
+fn matrix(tensor: &Tensor, transposed: bool, packed: bool) -> OperatorResult<Option<Matrix>> {
     let ([rows, columns], Values::Float(values)) = (&tensor.shape[..], &tensor.values) else {
         return Ok(None);
     };
@@ -180,8 +180,8 @@ fn double_products(rows: &[f64], weights: &[f64], (inner, columns): (usize, usiz
 }
 
 /// A product with a batch normalization folded into its weights, as in ONNX Runtime. Takes the inputs of both.
-fn normalised(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
-    let column = |input: usize| match place.constant(input).map(|tensor| &tensor.values) {
+fn fused_batch_norm(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Compute> {
+    let column = |input: usize| match context.constant(input).map(|tensor| &tensor.values) {
         Some(Values::Float(list)) => Ok(list),
         _ => unsupported("BatchNormalization of a product with non-float weights"),
     };
@@ -194,11 +194,11 @@ fn normalised(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
     if !same || !weights.len().is_multiple_of(columns.max(1)) {
         return wrong(format!("{columns} scales do not fit the other numbers"));
     }
-    let least = node.float("epsilon")?.unwrap_or(1e-5);
+    let epsilon = node.float("epsilon")?.unwrap_or(1e-5);
     let slopes = scales
         .iter()
         .zip(variances)
-        .map(|(scale, variance)| scale / (variance + least).sqrt());
+        .map(|(scale, variance)| scale / (variance + epsilon).sqrt());
     let slopes: Vec<f32> = slopes.collect();
     let weights = weights
         .iter()
@@ -208,27 +208,27 @@ fn normalised(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
     let start: Vec<f32> = start.collect();
     let weights: Vec<f32> = weights.collect();
     let matrix = Matrix::new((weights.len() / columns.max(1), columns), weights, true);
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let left = inputs.get(0)?;
-        let (Values::Float(rows), (count, width)) = (&left.values, left.table()?) else {
+        let (Values::Float(rows), (count, width)) = (&left.values, left.matrix_shape()?) else {
             return unsupported(format!("BatchNormalization of {}", left.values.kind()));
         };
         if width != matrix.inner {
             return wrong(format!("{width} columns for {} weights", matrix.inner));
         }
-        meter.work(meter.fill(&[count, columns])?.saturating_mul(some(width)?))?;
+        meter.work(meter.reserve(&[count, columns])?.saturating_mul(require_nonzero(width)?))?;
         let sums = matrix.apply(rows, 1.0, Some(start.repeat(count)));
         Ok(Tensor::floats(vec![count, columns], sums))
     })
 }
 
 /// `Gemm`: `alpha * A * B + beta * C`.
-fn gemm(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
+fn gemm(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Compute> {
     if node.int("transA")?.unwrap_or(0) != 0 {
         return unsupported("Gemm with a transposed first matrix");
     }
     let transposed = node.int("transB")?.unwrap_or(0) != 0;
-    let fixed = place
+    let fixed = context
         .constant(1)
         .map(|right| matrix(right, transposed, true))
         .transpose()?
@@ -237,16 +237,16 @@ fn gemm(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
         node.float("alpha")?.unwrap_or(1.0),
         node.float("beta")?.unwrap_or(1.0),
     );
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let (left, right) = (inputs.get(0)?, inputs.get(1)?);
         if let (Values::Double(_), Values::Double(_)) = (&left.values, &right.values) {
             return double_gemm(inputs, meter, transposed, (alpha, beta));
         }
-        let own = match fixed {
+        let dynamic = match fixed {
             Some(_) => None,
             None => matrix(right, transposed, false)?,
         };
-        let (Some(matrix), Values::Float(rows)) = (fixed.as_ref().or(own.as_ref()), &left.values) else {
+        let (Some(matrix), Values::Float(rows)) = (fixed.as_ref().or(dynamic.as_ref()), &left.values) else {
             return unsupported(format!(
                 "Gemm of {} with {}",
                 left.values.kind(),
@@ -257,9 +257,9 @@ fn gemm(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
             Some((inner, before)) if *inner == matrix.inner => [before, &[matrix.columns]].concat(),
             _ => return wrong(format!("the shapes {:?} and {:?}", left.shape, right.shape)),
         };
-        meter.work(meter.fill(&shape)?.saturating_mul(some(matrix.inner)?))?;
+        meter.work(meter.reserve(&shape)?.saturating_mul(require_nonzero(matrix.inner)?))?;
         let sums = match inputs.optional(2) {
-            Some(added) if beta != 0.0 => Some(start(added, beta, &shape)?),
+            Some(bias) if beta != 0.0 => Some(initial_sums(bias, beta, &shape)?),
             _ => None,
         };
         Ok(Tensor::floats(shape, matrix.apply(rows, alpha, sums)))
@@ -267,7 +267,7 @@ fn gemm(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
 }
 
 /// `Gemm` in `double`.
-fn double_gemm(inputs: &Inputs<'_>, meter: &Meter, transposed: bool, factors: (f32, f32)) -> Done<Tensor> {
+fn double_gemm(inputs: &Inputs<'_>, meter: &Meter, transposed: bool, factors: (f32, f32)) -> OperatorResult<Tensor> {
     let (left, right) = (inputs.get(0)?, inputs.get(1)?);
     let (Values::Double(rows), Values::Double(weights)) = (&left.values, &right.values) else {
         return wrong("it multiplies double by another type");
@@ -284,22 +284,22 @@ fn double_gemm(inputs: &Inputs<'_>, meter: &Meter, transposed: bool, factors: (f
         return wrong(format!("the shapes {:?} and {:?}", left.shape, right.shape));
     }
     let shape = vec![*count, columns];
-    meter.work(meter.fill(&shape)?.saturating_mul(some(inner)?))?;
+    meter.work(meter.reserve(&shape)?.saturating_mul(require_nonzero(inner)?))?;
     let (alpha, beta) = (f64::from(factors.0), f64::from(factors.1));
-    let turned: Vec<f64>;
+    let transposed_weights: Vec<f64>;
     let weights = if transposed {
         let row = |row: usize| (0..columns).map(move |column| weights[column * inner + row]);
-        turned = (0..inner).flat_map(row).collect();
-        &turned
+        transposed_weights = (0..inner).flat_map(row).collect();
+        &transposed_weights
     } else {
         weights
     };
     let mut sums = double_products(rows, weights, (inner, columns));
-    let added = match inputs.optional(2) {
+    let bias = match inputs.optional(2) {
         Some(Tensor {
-            shape: own,
+            shape: bias_shape,
             values: Values::Double(list),
-        }) if broadcast(own, &shape)? == shape => Some((list, places(own, &shape))),
+        }) if broadcast(bias_shape, &shape)? == shape => Some((list, broadcast_offsets(bias_shape, &shape))),
         Some(other) => {
             return wrong(format!(
                 "it adds {} {:?} to {shape:?}",
@@ -309,29 +309,29 @@ fn double_gemm(inputs: &Inputs<'_>, meter: &Meter, transposed: bool, factors: (f
         }
         None => None,
     };
-    for (place, sum) in sums.iter_mut().enumerate() {
+    for (index, sum) in sums.iter_mut().enumerate() {
         *sum *= alpha;
-        if let Some((list, places)) = &added {
-            *sum += beta * list[places[place]];
+        if let Some((list, places)) = &bias {
+            *sum += beta * list[places[index]];
         }
     }
     Ok(Tensor::new(shape, Values::Double(sums)))
 }
 
 /// The initial accumulator: `beta * C`, broadcast to `shape`.
-fn start(added: &Tensor, beta: f32, shape: &[usize]) -> Done<Vec<f32>> {
-    if broadcast(&added.shape, shape)? != shape {
-        return wrong(format!("it adds {:?} to {shape:?}", added.shape));
+fn initial_sums(bias: &Tensor, beta: f32, shape: &[usize]) -> OperatorResult<Vec<f32>> {
+    if broadcast(&bias.shape, shape)? != shape {
+        return wrong(format!("it adds {:?} to {shape:?}", bias.shape));
     }
-    let Values::Float(list) = &added.values else {
-        return wrong(format!("it adds {} to float", added.values.kind()));
+    let Values::Float(list) = &bias.values else {
+        return wrong(format!("it adds {} to float", bias.values.kind()));
     };
-    let value = |place: usize| {
+    let value = |index: usize| {
         if beta == 1.0 {
-            list[place]
+            list[index]
         } else {
-            list[place] * beta
+            list[index] * beta
         }
     };
-    Ok(places(&added.shape, shape).into_iter().map(value).collect())
+    Ok(broadcast_offsets(&bias.shape, shape).into_iter().map(value).collect())
 }

@@ -2,20 +2,20 @@
 
 use super::function;
 use super::message::Node;
-use super::operator::{Compute, Place, one, unsupported};
-use super::tensor::{Done, Meter, Tensor, Values, around, wrong};
+use super::operator::{Compute, OperatorContext, single_output, unsupported};
+use super::tensor::{OperatorResult, Meter, Tensor, Values, outer_and_inner, wrong};
 
-pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
         "ReduceSum" => reduce(node, |run| {
-            if run.last {
+            if run.contiguous {
                 function::sum(&run.values)
             } else {
                 run.fold(|a, b| a + b)
             }
         }),
         "ReduceMean" => reduce(node, |run| {
-            let sum = if run.last {
+            let sum = if run.contiguous {
                 function::sum(&run.values)
             } else {
                 run.fold(|a, b| a + b)
@@ -29,11 +29,11 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
         "ReduceL2" => reduce(node, |run| run.sum(|x| x * x).sqrt()),
         "ReduceSumSquare" => reduce(node, |run| run.sum(|x| x * x)),
         "ReduceLogSumExp" => reduce(node, |run| {
-            let greatest = run.fold(f32::max);
-            let greatest = if greatest.is_finite() { greatest } else { 0.0 };
-            run.sum(|x| (x - greatest).exp()).ln() + greatest
+            let max = run.fold(f32::max);
+            let max = if max.is_finite() { max } else { 0.0 };
+            run.sum(|x| (x - max).exp()).ln() + max
         }),
-        "Softmax" => softmax(node, place.version),
+        "Softmax" => softmax(node, context.version),
         "LpNormalization" => normalize(node),
         "BatchNormalization" => batch_normalize(node),
         _ => return Ok(None),
@@ -45,7 +45,7 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
 struct Run {
     values: Vec<f32>,
     /// Whether they are contiguous, because the last dimension is reduced.
-    last: bool,
+    contiguous: bool,
 }
 
 impl Run {
@@ -60,18 +60,18 @@ impl Run {
 }
 
 /// Reduces the axes that an attribute or, in later versions, an input names; all if there are none.
-fn reduce(node: &Node<'_>, combine: fn(&Run) -> f32) -> Done<Compute> {
-    let own = node.ints("axes")?;
-    let keeps = node.int("keepdims")?.unwrap_or(1) != 0;
-    let keeps_all = node.int("noop_with_empty_axes")?.unwrap_or(0) != 0;
-    one(move |inputs, meter| {
+fn reduce(node: &Node<'_>, combine: fn(&Run) -> f32) -> OperatorResult<Compute> {
+    let attribute_axes = node.ints("axes")?;
+    let keep_dims = node.int("keepdims")?.unwrap_or(1) != 0;
+    let noop_if_empty = node.int("noop_with_empty_axes")?.unwrap_or(0) != 0;
+    single_output(move |inputs, meter| {
         let input = inputs.get(0)?;
         let axes = match inputs.optional(1) {
             Some(axes) => axes.as_ints()?,
-            None => &own,
+            None => &attribute_axes,
         };
         let rank = input.shape.len();
-        let mut reduced = vec![axes.is_empty() && !keeps_all; rank];
+        let mut reduced = vec![axes.is_empty() && !noop_if_empty; rank];
         for axis in axes {
             reduced[input.axis(*axis)?] = true;
         }
@@ -83,16 +83,16 @@ fn reduce(node: &Node<'_>, combine: fn(&Run) -> f32) -> Done<Compute> {
                 false => Some(*size),
             })
         };
-        let answers = runs(input, &reduced, meter)?;
-        let last = reduced.last() == Some(&true);
-        let shape: Vec<usize> = shape(keeps).collect();
+        let groups = runs(input, &reduced, meter)?;
+        let contiguous = reduced.last() == Some(&true);
+        let shape: Vec<usize> = shape(keep_dims).collect();
         match &input.values {
             Values::Float(list) => {
-                let run = |places: Vec<usize>| Run {
-                    values: places.iter().map(|place| list[*place]).collect(),
-                    last,
+                let run = |positions: Vec<usize>| Run {
+                    values: positions.iter().map(|position| list[*position]).collect(),
+                    contiguous,
                 };
-                let values = answers.map(|places| combine(&run(places))).collect();
+                let values = groups.map(|positions| combine(&run(positions))).collect();
                 Ok(Tensor::floats(shape, values))
             }
             other => unsupported(format!("the reduction of {}", other.kind())),
@@ -101,18 +101,18 @@ fn reduce(node: &Node<'_>, combine: fn(&Run) -> f32) -> Done<Compute> {
 }
 
 /// For each output, the offsets of the elements reduced into it, in order.
-fn runs(input: &Tensor, reduced: &[bool], meter: &Meter) -> Done<impl Iterator<Item = Vec<usize>> + use<>> {
+fn runs(input: &Tensor, reduced: &[bool], meter: &Meter) -> OperatorResult<impl Iterator<Item = Vec<usize>> + use<>> {
     let kept = (0..reduced.len()).filter(|axis| !reduced[*axis]);
-    let gone = (0..reduced.len()).filter(|axis| reduced[*axis]);
+    let reduced_axes = (0..reduced.len()).filter(|axis| reduced[*axis]);
     let mut starts = vec![0];
     for axis in kept {
         starts = steps(input, axis, &starts);
     }
     let mut offsets = vec![0];
-    for axis in gone {
+    for axis in reduced_axes {
         offsets = steps(input, axis, &offsets);
     }
-    meter.fill(&[starts.len()])?;
+    meter.reserve(&[starts.len()])?;
     let run = move |start: usize| {
         offsets
             .iter()
@@ -122,26 +122,26 @@ fn runs(input: &Tensor, reduced: &[bool], meter: &Meter) -> Done<impl Iterator<I
     Ok(starts.into_iter().map(run))
 }
 
-fn steps(input: &Tensor, axis: usize, places: &[usize]) -> Vec<usize> {
-    let stride = around(&input.shape, axis).1;
+fn steps(input: &Tensor, axis: usize, positions: &[usize]) -> Vec<usize> {
+    let stride = outer_and_inner(&input.shape, axis).1;
     let indices = 0..input.shape[axis];
-    let next = |place: &usize| {
-        let place = *place;
-        indices.clone().map(move |index| place + index * stride)
+    let next = |position: &usize| {
+        let position = *position;
+        indices.clone().map(move |index| position + index * stride)
     };
-    places.iter().flat_map(next).collect()
+    positions.iter().flat_map(next).collect()
 }
 
 /// `Softmax` over one axis; before version 13 over it and all that follow.
-fn softmax(node: &Node<'_>, version: i64) -> Done<Compute> {
+fn softmax(node: &Node<'_>, version: i64) -> OperatorResult<Compute> {
     let axis = node.int("axis")?.unwrap_or(if version < 13 { 1 } else { -1 });
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
         let axis = input.axis(axis)?;
         if axis + 1 != input.shape.len() {
             return unsupported("Softmax over a dimension other than the last");
         }
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let width = input.shape[axis].max(1);
         let values = match &input.values {
             Values::Float(list) => {
@@ -161,39 +161,39 @@ fn softmax(node: &Node<'_>, version: i64) -> Done<Compute> {
 }
 
 fn double_softmax(row: &mut [f64]) {
-    let greatest = row.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    let max = row.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     row.iter_mut()
-        .for_each(|value| *value = (*value - greatest).exp());
+        .for_each(|value| *value = (*value - max).exp());
     let sum: f64 = row.iter().sum();
     row.iter_mut().for_each(|value| *value /= sum);
 }
 
 /// `LpNormalization`: each run divided by its norm.
-fn normalize(node: &Node<'_>) -> Done<Compute> {
+fn normalize(node: &Node<'_>) -> OperatorResult<Compute> {
     let axis = node.int("axis")?.unwrap_or(-1);
     let power = node.int("p")?.unwrap_or(2);
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
         let axis = input.axis(axis)?;
         let Values::Float(list) = &input.values else {
             return wrong(format!("it takes float, not {}", input.values.kind()));
         };
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let mut values = list.clone();
         let mut reduced = vec![false; input.shape.len()];
         reduced[axis] = true;
-        for places in runs(input, &reduced, meter)? {
+        for positions in runs(input, &reduced, meter)? {
             let run = Run {
-                values: places.iter().map(|place| list[*place]).collect(),
-                last: false,
+                values: positions.iter().map(|position| list[*position]).collect(),
+                contiguous: false,
             };
             let length = match power {
                 1 => run.sum(f32::abs),
                 _ => run.sum(|x| x * x).sqrt(),
             };
             if length != 0.0 {
-                for place in places {
-                    values[place] /= length;
+                for position in positions {
+                    values[position] /= length;
                 }
             }
         }
@@ -202,11 +202,11 @@ fn normalize(node: &Node<'_>) -> Done<Compute> {
 }
 
 /// `BatchNormalization` with the means and variances that were found in training.
-fn batch_normalize(node: &Node<'_>) -> Done<Compute> {
-    let least = node.float("epsilon")?.unwrap_or(1e-5);
-    one(move |inputs, meter| {
+fn batch_normalize(node: &Node<'_>) -> OperatorResult<Compute> {
+    let epsilon = node.float("epsilon")?.unwrap_or(1e-5);
+    single_output(move |inputs, meter| {
         let input = inputs.get(0)?;
-        let (_, width) = input.table()?;
+        let (_, width) = input.matrix_shape()?;
         let column = |position: usize| match inputs.get(position)? {
             Tensor {
                 values: Values::Float(list),
@@ -218,9 +218,9 @@ fn batch_normalize(node: &Node<'_>) -> Done<Compute> {
         let Values::Float(list) = &input.values else {
             return unsupported(format!("BatchNormalization of {}", input.values.kind()));
         };
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let line = |column: usize| {
-            let slope = scales[column] * (1.0 / (variances[column] + least).sqrt());
+            let slope = scales[column] * (1.0 / (variances[column] + epsilon).sqrt());
             (slope, offsets[column] - means[column] * slope)
         };
         let lines: Vec<(f32, f32)> = (0..width).map(line).collect();

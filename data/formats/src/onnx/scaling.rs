@@ -2,10 +2,10 @@
 //! `FeatureVectorizer`.
 
 use super::message::Node;
-use super::operator::{Compute, Inputs, Place, one, unsupported};
-use super::tensor::{Done, Fault, Meter, Tensor, Values, wrong};
+use super::operator::{Compute, Inputs, OperatorContext, single_output, unsupported};
+use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, Values, wrong};
 
-pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
         "Scaler" => scaler(node),
         "Imputer" => imputer(node),
@@ -18,18 +18,18 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
 }
 
 /// `(x - offset) * scale`, in the precision of the input.
-fn scaler(node: &Node<'_>) -> Done<Compute> {
+fn scaler(node: &Node<'_>) -> OperatorResult<Compute> {
     let (offsets, scales) = (node.floats("offset")?, node.floats("scale")?);
     if offsets.len() != scales.len() || scales.is_empty() {
         return wrong(format!("{} offsets and {} scales", offsets.len(), scales.len()));
     }
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
-        let (_, width) = input.table()?;
+        let (_, width) = input.matrix_shape()?;
         if scales.len() != 1 && scales.len() != width {
             return wrong(format!("{} scales for {width} columns", scales.len()));
         }
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let pairs = offsets.iter().zip(&scales).cycle();
         let values = match &input.values {
             Values::Double(list) => {
@@ -52,17 +52,17 @@ fn scaler(node: &Node<'_>) -> Done<Compute> {
 }
 
 /// Replaces one value, usually NaN, with the column's imputed value.
-fn imputer(node: &Node<'_>) -> Done<Compute> {
+fn imputer(node: &Node<'_>) -> OperatorResult<Compute> {
     let (floats, ints) = (
         node.floats("imputed_value_floats")?,
         node.ints("imputed_value_int64s")?,
     );
-    let gone_float = node.float("replaced_value_float")?.unwrap_or(0.0);
-    let gone_int = node.int("replaced_value_int64")?.unwrap_or(0);
-    one(move |inputs, meter| {
+    let replaced_float = node.float("replaced_value_float")?.unwrap_or(0.0);
+    let replaced_int = node.int("replaced_value_int64")?.unwrap_or(0);
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
-        let (_, width) = input.table()?;
-        meter.fill(&input.shape)?;
+        let (_, width) = input.matrix_shape()?;
+        meter.reserve(&input.shape)?;
         macro_rules! replace {
             ($list:ident, $by:ident, $gone:expr) => {{
                 if $by.is_empty() {
@@ -81,10 +81,10 @@ fn imputer(node: &Node<'_>) -> Done<Compute> {
         }
         let values = match &input.values {
             Values::Float(list) => {
-                let gone = |value: &f32| *value == gone_float || value.is_nan() && gone_float.is_nan();
+                let gone = |value: &f32| *value == replaced_float || value.is_nan() && replaced_float.is_nan();
                 Values::Float(replace!(list, floats, gone))
             }
-            Values::Int(list) => Values::Int(replace!(list, ints, |value: &i64| *value == gone_int)),
+            Values::Int(list) => Values::Int(replace!(list, ints, |value: &i64| *value == replaced_int)),
             other => return unsupported(format!("Imputer of {}", other.kind())),
         };
         Ok(Tensor::new(input.shape.clone(), values))
@@ -92,14 +92,14 @@ fn imputer(node: &Node<'_>) -> Done<Compute> {
 }
 
 /// Divides each row by its maximum, L1 or L2 norm. A row of zeros is unchanged.
-fn normalizer(node: &Node<'_>) -> Done<Compute> {
+fn normalizer(node: &Node<'_>) -> OperatorResult<Compute> {
     let norm = match node.text("norm")?.unwrap_or("MAX") {
         "MAX" => |row: &mut [f32]| {
-            let greatest = row
+            let max = row
                 .iter()
                 .copied()
                 .fold(f32::MIN, |best, next| if best < next { next } else { best });
-            divide(row, greatest);
+            divide(row, max);
         },
         "L1" => |row: &mut [f32]| {
             let sum = row.iter().fold(0.0, |sum, value| sum + value.abs());
@@ -116,10 +116,10 @@ fn normalizer(node: &Node<'_>) -> Done<Compute> {
         },
         other => return unsupported(format!("Normalizer with the norm {other}")),
     };
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
-        let (_, width) = input.table()?;
-        meter.fill(&input.shape)?;
+        let (_, width) = input.matrix_shape()?;
+        meter.reserve(&input.shape)?;
         let Values::Float(list) = &input.values else {
             return unsupported(format!("Normalizer of {}", input.values.kind()));
         };
@@ -138,16 +138,16 @@ fn divide(row: &mut [f32], by: f32) {
 }
 
 /// 1 above the threshold, else 0.
-fn binarizer(node: &Node<'_>) -> Done<Compute> {
+fn binarizer(node: &Node<'_>) -> OperatorResult<Compute> {
     let threshold = node.float("threshold")?.unwrap_or(0.0);
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let input = inputs.only()?;
-        meter.fill(&input.shape)?;
+        meter.reserve(&input.shape)?;
         let Values::Float(list) = &input.values else {
             return unsupported(format!("Binarizer of {}", input.values.kind()));
         };
         if list.iter().any(|value| value.is_nan()) {
-            return Err(Fault::Row(covey_ml::Error::NotFinite {
+            return Err(OperatorError::Row(covey_ml::Error::NotFinite {
                 what: "a number that the model compares with a threshold",
             }));
         }
@@ -157,13 +157,13 @@ fn binarizer(node: &Node<'_>) -> Done<Compute> {
 }
 
 /// Concatenates the columns of all inputs, each truncated or zero-padded to its declared width.
-fn vectorizer(node: &Node<'_>) -> Done<Compute> {
+fn vectorizer(node: &Node<'_>) -> OperatorResult<Compute> {
     let widths = node.ints("inputdimensions")?;
     let widths: Option<Vec<usize>> = widths.iter().map(|width| usize::try_from(*width).ok()).collect();
     let Some(widths) = widths else {
         return wrong("a negative width");
     };
-    one(move |inputs: &Inputs<'_>, meter: &Meter| {
+    single_output(move |inputs: &Inputs<'_>, meter: &Meter| {
         let inputs = inputs.all()?;
         let total = widths
             .iter()
@@ -171,19 +171,19 @@ fn vectorizer(node: &Node<'_>) -> Done<Compute> {
         let (Some(total), Some(first)) = (total, inputs.first()) else {
             return wrong("it has no input, or widths that are too large");
         };
-        let (rows, _) = first.table()?;
-        let mut values = vec![0.0; meter.fill(&[rows, total])?];
+        let (rows, _) = first.matrix_shape()?;
+        let mut values = vec![0.0; meter.reserve(&[rows, total])?];
         let mut start = 0;
         for (input, declared) in inputs.iter().zip(&widths) {
-            let (own_rows, width) = input.table()?;
-            if own_rows != rows || inputs.len() != widths.len() {
+            let (input_rows, width) = input.matrix_shape()?;
+            if input_rows != rows || inputs.len() != widths.len() {
                 return wrong("its inputs differ in row count, or do not match its widths");
             }
-            let kept = width.min(*declared);
+            let copied = width.min(*declared);
             let list = input.to_floats()?;
             for row in 0..rows {
-                let place = row * total + start;
-                values[place..place + kept].copy_from_slice(&list[row * width..row * width + kept]);
+                let offset = row * total + start;
+                values[offset..offset + copied].copy_from_slice(&list[row * width..row * width + copied]);
             }
             start += declared;
         }

@@ -1,15 +1,15 @@
 //! `Scan`: applies a subgraph to successive slices of its inputs. Converted nearest-neighbor models use it for distances.
 
 use super::message::Node;
-use super::operator::{Compute, Place, unsupported};
+use super::operator::{Compute, OperatorContext, unsupported};
 use super::plan::Plan;
-use super::tensor::{Done, Meter, Tensor, around, size, wrong};
+use super::tensor::{OperatorResult, Meter, Tensor, outer_and_inner, size, wrong};
 
 /// Overhead per iteration, in elementary operations and in elements.
 const STEP_WORK: usize = 1 << 10;
 const STEP_CELLS: usize = 1 << 6;
 
-pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     if node.operator != "Scan" {
         return Ok(None);
     }
@@ -37,10 +37,10 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
         return wrong("its inputs do not match those of its body");
     };
     let outputs: Vec<&str> = body.outputs.iter().map(|output| output.name).collect();
-    if place.nested {
+    if context.nested {
         return unsupported("Scan within Scan");
     }
-    let plan = Plan::read((&body, true), &[("", place.version)], &outputs, place.meter)?;
+    let plan = Plan::read((&body, true), &[("", context.version)], &outputs, context.meter)?;
     Ok(Some(Box::new(move |inputs, meter| {
         let inputs = inputs.all()?;
         if inputs.len() != states + parts || parts == 0 {
@@ -51,21 +51,21 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
         if length == 0 || scanned.iter().any(|input| input.shape.first() != Some(&length)) {
             return wrong("its inputs differ in length, or are empty");
         }
-        let mut taken: Vec<Tensor> = first.iter().map(|state| (*state).clone()).collect();
+        let mut operands: Vec<Tensor> = first.iter().map(|state| (*state).clone()).collect();
         let mut collected = Vec::new();
-        let (left, mut kept) = (meter.left(), 0);
+        let (remaining, mut retained) = (meter.remaining(), 0);
         for step in 0..length {
             meter.work(STEP_WORK)?;
-            taken.truncate(states);
-            taken.extend(scanned.iter().map(|input| part(input, step)));
-            let mut made = plan.run(&taken, meter)?;
-            let rest = made.split_off(states);
-            taken = made;
-            kept += size(&rest) + STEP_CELLS;
-            meter.settle(left, kept + size(&taken));
+            operands.truncate(states);
+            operands.extend(scanned.iter().map(|input| slice_at(input, step)));
+            let mut results = plan.run(&operands, meter)?;
+            let rest = results.split_off(states);
+            operands = results;
+            retained += size(&rest) + STEP_CELLS;
+            meter.release(remaining, retained + size(&operands));
             collected.push(rest);
         }
-        let mut outputs = taken;
+        let mut outputs = operands;
         for output in 0..collected[0].len() {
             outputs.push(stack(&collected, output, meter)?);
         }
@@ -74,17 +74,17 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
 }
 
 /// The slice at `index` along the first dimension.
-fn part(input: &Tensor, index: usize) -> Tensor {
-    let (_, size) = around(&input.shape, 0);
-    let places: Vec<usize> = (index * size..(index + 1) * size).collect();
-    Tensor::new(input.shape[1..].to_vec(), input.values.pick(&places))
+fn slice_at(input: &Tensor, index: usize) -> Tensor {
+    let (_, size) = outer_and_inner(&input.shape, 0);
+    let offsets: Vec<usize> = (index * size..(index + 1) * size).collect();
+    Tensor::new(input.shape[1..].to_vec(), input.values.pick(&offsets))
 }
 
 /// Stacks one output across all iterations.
-fn stack(steps: &[Vec<Tensor>], output: usize, meter: &Meter) -> Done<Tensor> {
+fn stack(steps: &[Vec<Tensor>], output: usize, meter: &Meter) -> OperatorResult<Tensor> {
     let first = &steps[0][output];
     let shape = [&[steps.len()], &first.shape[..]].concat();
-    let mut values = Vec::with_capacity(meter.fill(&shape)?);
+    let mut values = Vec::with_capacity(meter.reserve(&shape)?);
     for step in steps {
         if step[output].shape != first.shape {
             return wrong("the shape of an output changes from step to step");

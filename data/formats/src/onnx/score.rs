@@ -3,7 +3,7 @@
 use super::function;
 use super::message::Node;
 use super::operator::unsupported;
-use super::tensor::{Done, Values};
+use super::tensor::{OperatorResult, Values};
 
 /// `post_transform`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,11 +15,11 @@ pub(super) enum Transform {
 }
 
 impl Transform {
-    pub(super) fn read(node: &Node<'_>) -> Done<Transform> {
-        Transform::named(node.text("post_transform")?.unwrap_or("NONE"))
+    pub(super) fn read(node: &Node<'_>) -> OperatorResult<Transform> {
+        Transform::from_name(node.text("post_transform")?.unwrap_or("NONE"))
     }
 
-    pub(super) fn named(name: &str) -> Done<Transform> {
+    pub(super) fn from_name(name: &str) -> OperatorResult<Transform> {
         match name {
             "NONE" => Ok(Transform::None),
             "LOGISTIC" => Ok(Transform::Logistic),
@@ -53,16 +53,16 @@ impl Transform {
 }
 
 /// A classifier's labels: strings, or the integers in the attribute `ints`.
-pub(super) fn classes(node: &Node<'_>, ints: &str) -> Done<Values> {
-    let texts = node.texts("classlabels_strings")?;
-    Ok(match texts.is_empty() {
+pub(super) fn classes(node: &Node<'_>, ints: &str) -> OperatorResult<Values> {
+    let strings = node.strings("classlabels_strings")?;
+    Ok(match strings.is_empty() {
         true => Values::Int(node.ints(ints)?),
-        false => Values::Text(texts.into_iter().map(Into::into).collect()),
+        false => Values::Text(strings.into_iter().map(Into::into).collect()),
     })
 }
 
 /// The index of the highest score. Ties go to the first.
-pub(super) fn winner(scores: &[f32]) -> usize {
+pub(super) fn argmax(scores: &[f32]) -> usize {
     (1..scores.len()).fold(
         0,
         |best, next| if scores[next] > scores[best] { next } else { best },
@@ -76,7 +76,7 @@ pub(super) fn logistic(score: f32) -> f32 {
 }
 
 fn softmax(scores: &mut [f32]) {
-    let greatest = greatest(scores);
+    let greatest = max_score(scores);
     let mut sum = 0.0;
     for score in &mut *scores {
         *score = (*score - greatest).exp();
@@ -87,7 +87,7 @@ fn softmax(scores: &mut [f32]) {
 
 /// The softmax of the scores that are not zero.
 fn softmax_zero(scores: &mut [f32]) {
-    let greatest = greatest(scores);
+    let greatest = max_score(scores);
     let factor = (-greatest).exp();
     let mut sum = 0.0;
     for score in &mut *scores {
@@ -101,7 +101,7 @@ fn softmax_zero(scores: &mut [f32]) {
     scores.iter_mut().for_each(|score| *score /= sum);
 }
 
-fn greatest(scores: &[f32]) -> f32 {
+fn max_score(scores: &[f32]) -> f32 {
     scores
         .iter()
         .copied()

@@ -2,12 +2,12 @@
 
 use super::function;
 use super::message::Node;
-use super::operator::{Compute, Place, one, unsupported};
+use super::operator::{Compute, OperatorContext, single_output, unsupported};
 use super::product::Matrix;
-use super::score::{Transform, classes, logistic, winner};
-use super::tensor::{Done, Meter, Tensor, Values, wrong};
+use super::score::{Transform, classes, logistic, argmax};
+use super::tensor::{OperatorResult, Meter, Tensor, Values, wrong};
 
-pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
+pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     match node.operator {
         "SVMClassifier" => classifier(node).map(Some),
         "SVMRegressor" => regressor(node).map(Some),
@@ -28,7 +28,7 @@ enum Kernel {
 }
 
 /// Support vectors and their kernel.
-struct Supports {
+struct SupportVectors {
     kernel: Kernel,
     gamma: f32,
     constant: f32,
@@ -39,8 +39,8 @@ struct Supports {
     matrix: Matrix,
 }
 
-impl Supports {
-    fn read(node: &Node<'_>, count: usize) -> Done<Supports> {
+impl SupportVectors {
+    fn read(node: &Node<'_>, count: usize) -> OperatorResult<SupportVectors> {
         let vectors = node.floats("support_vectors")?;
         let width = vectors.len().checked_div(count).unwrap_or(0);
         if width == 0 || width * count != vectors.len() {
@@ -56,7 +56,7 @@ impl Supports {
         let [gamma, constant, degree] = node.floats("kernel_params")?[..] else {
             return wrong("it does not have three kernel parameters");
         };
-        Ok(Supports {
+        Ok(SupportVectors {
             kernel,
             gamma,
             constant,
@@ -68,13 +68,13 @@ impl Supports {
     }
 
     /// The kernel of each row with each support vector.
-    fn kernels(&self, input: &Tensor, meter: &Meter) -> Done<(usize, Vec<f32>)> {
-        let (rows, width) = input.table()?;
+    fn kernels(&self, input: &Tensor, meter: &Meter) -> OperatorResult<(usize, Vec<f32>)> {
+        let (rows, width) = input.matrix_shape()?;
         let (count, expected) = self.size;
         if width != expected {
             return wrong(format!("{width} columns for support vectors of {expected}"));
         }
-        meter.work(meter.fill(&[rows, count])?.saturating_mul(width))?;
+        meter.work(meter.reserve(&[rows, count])?.saturating_mul(width))?;
         let input = input.to_floats()?;
         if self.kernel == Kernel::Radial {
             let mut kernels = Vec::with_capacity(rows * count);
@@ -110,7 +110,7 @@ impl Supports {
     }
 }
 
-fn regressor(node: &Node<'_>) -> Done<Compute> {
+fn regressor(node: &Node<'_>) -> OperatorResult<Compute> {
     let count = usize::try_from(node.int("n_supports")?.unwrap_or(0)).unwrap_or(0);
     let coefficients = node.floats("coefficients")?;
     let [offset, ..] = node.floats("rho")?[..] else {
@@ -126,9 +126,9 @@ fn regressor(node: &Node<'_>) -> Done<Compute> {
         return unsupported("SVMRegressor with a transform");
     }
     let one_class = node.int("one_class")?.unwrap_or(0) != 0;
-    let supports = Supports::read(node, count)?;
+    let supports = SupportVectors::read(node, count)?;
     let weights = Matrix::new((count, 1), coefficients, false);
-    one(move |inputs, meter| {
+    single_output(move |inputs, meter| {
         let (rows, kernels) = supports.kernels(inputs.only()?, meter)?;
         let mut values = weights.apply(&kernels, 1.0, Some(vec![offset; rows]));
         if one_class {
@@ -141,8 +141,8 @@ fn regressor(node: &Node<'_>) -> Done<Compute> {
 }
 
 /// A one-vs-one classifier.
-struct Pairs {
-    supports: Supports,
+struct OneVsOne {
+    supports: SupportVectors,
     /// The first support vector of each class, and the end.
     starts: Vec<usize>,
     /// A row of weights for each class but one.
@@ -153,7 +153,7 @@ struct Pairs {
     classes: Values,
 }
 
-fn classifier(node: &Node<'_>) -> Done<Compute> {
+fn classifier(node: &Node<'_>) -> OperatorResult<Compute> {
     let classes = classes(node, "classlabels_ints")?;
     let count = classes.len();
     let mut starts = vec![0_usize];
@@ -187,8 +187,8 @@ fn classifier(node: &Node<'_>) -> Done<Compute> {
     if transform != Transform::None {
         return unsupported("SVMClassifier with a transform");
     }
-    let pairs = Pairs {
-        supports: Supports::read(node, vectors)?,
+    let pairs = OneVsOne {
+        supports: SupportVectors::read(node, vectors)?,
         starts,
         coefficients,
         offsets,
@@ -200,8 +200,8 @@ fn classifier(node: &Node<'_>) -> Done<Compute> {
     }))
 }
 
-impl Pairs {
-    fn classify(&self, input: &Tensor, meter: &Meter) -> Done<Vec<Tensor>> {
+impl OneVsOne {
+    fn classify(&self, input: &Tensor, meter: &Meter) -> OperatorResult<Vec<Tensor>> {
         let (rows, kernels) = self.supports.kernels(input, meter)?;
         let pairs = self.offsets.len() * if self.slopes.is_empty() { 1 } else { COUPLING_STEPS };
         meter.work(rows.saturating_mul(pairs))?;
@@ -209,7 +209,7 @@ impl Pairs {
         let mut labels = Vec::new();
         for kernels in kernels.chunks(self.supports.size.0) {
             let (pairs, votes) = self.decide(kernels);
-            labels.push(winner(&votes));
+            labels.push(argmax(&votes));
             if !self.slopes.is_empty() {
                 scores.extend(self.probabilities(&pairs));
             } else if let [only] = pairs[..] {
@@ -219,7 +219,7 @@ impl Pairs {
             }
         }
         let width = scores.len().checked_div(rows).unwrap_or(0);
-        meter.fill(&[rows, width])?;
+        meter.reserve(&[rows, width])?;
         let labels = Tensor::new(vec![rows], self.classes.pick(&labels));
         Ok(vec![labels, Tensor::floats(vec![rows, width], scores)])
     }
@@ -278,33 +278,33 @@ impl Pairs {
 /// The probabilities `p` that minimize `p' * weights * p`.
 fn couple(weights: &[Vec<f32>]) -> Vec<f32> {
     let count = weights.len();
-    let enough = 0.005 / count as f32;
-    let mut answers = vec![1.0 / count as f32; count];
+    let tolerance = 0.005 / count as f32;
+    let mut probabilities = vec![1.0 / count as f32; count];
     for _ in 0..COUPLING_STEPS {
         let product = |row: &Vec<f32>| {
             row.iter()
-                .zip(&answers)
-                .fold(0.0, |sum, (weight, answer)| sum + weight * answer)
+                .zip(&probabilities)
+                .fold(0.0, |sum, (weight, probability)| sum + weight * probability)
         };
         let mut products: Vec<f32> = weights.iter().map(product).collect();
-        let mut total = answers
+        let mut total = probabilities
             .iter()
             .zip(&products)
-            .fold(0.0, |sum, (answer, product)| sum + answer * product);
+            .fold(0.0, |sum, (probability, product)| sum + probability * product);
         // NaN counts as converged, so rows with missing values keep the initial probabilities.
-        if !products.iter().any(|product| (product - total).abs() >= enough) {
+        if !products.iter().any(|product| (product - total).abs() >= tolerance) {
             break;
         }
         for row in 0..count {
-            let own = weights[row][row];
-            let change = (total - products[row]) / own;
-            answers[row] += change;
-            total = (total + change * (change * own + 2.0 * products[row])) / (1.0 + change) / (1.0 + change);
+            let diagonal = weights[row][row];
+            let change = (total - products[row]) / diagonal;
+            probabilities[row] += change;
+            total = (total + change * (change * diagonal + 2.0 * products[row])) / (1.0 + change) / (1.0 + change);
             for column in 0..count {
                 products[column] = (products[column] + change * weights[row][column]) / (1.0 + change);
-                answers[column] /= 1.0 + change;
+                probabilities[column] /= 1.0 + change;
             }
         }
     }
-    answers
+    probabilities
 }

@@ -21,7 +21,7 @@ pub(super) struct Feed {
     /// The shape of one row, filled in row-major order.
     row: Vec<usize>,
     /// Whether it takes one row at a time.
-    pub(super) alone: bool,
+    pub(super) single_row: bool,
 }
 
 /// The type of its elements.
@@ -58,7 +58,7 @@ pub(super) fn feeds(inputs: &[ValueInfo<'_>]) -> Result<Vec<Feed>> {
         let Some(row) = row.iter().map(size).collect::<Option<Vec<usize>>>() else {
             return Err(unsupported(input, "a dynamic number of columns"));
         };
-        let alone = match *rows {
+        let single_row = match *rows {
             None | Some(..=0) => false,
             Some(1) => true,
             Some(rows) => return Err(unsupported(input, &format!("a fixed batch of {rows} rows"))),
@@ -76,7 +76,7 @@ pub(super) fn feeds(inputs: &[ValueInfo<'_>]) -> Result<Vec<Feed>> {
             kind,
             columns: start..end,
             row,
-            alone,
+            single_row,
         });
         start = end;
     }
@@ -116,11 +116,11 @@ impl Feed {
             Kind::Text => InputKind::Text,
             Kind::Float | Kind::Double | Kind::Int | Kind::Bool => InputKind::Number,
         };
-        (0..width).map(move |place| Input {
+        (0..width).map(move |index| Input {
             name: match (width, feeds) {
                 (1, _) => Some(self.name.clone()),
                 (_, 1) => None,
-                _ => Some(format!("{}_{place}", self.name)),
+                _ => Some(format!("{}_{index}", self.name)),
             },
             kind: kind.clone(),
         })
@@ -131,13 +131,13 @@ impl Feed {
     }
 
     /// Synthetic rows for shape inference: small numbers and empty strings.
-    pub(super) fn invent(&self, rows: usize) -> Tensor {
+    pub(super) fn synthetic_rows(&self, rows: usize) -> Tensor {
         let width = self.columns.len();
         let size = rows * width;
-        let number = |place: usize| (place / width) as f32 * 0.3;
+        let number = |index: usize| (index / width) as f32 * 0.3;
         let values = match self.kind {
             Kind::Float => Values::Float((0..size).map(number).collect()),
-            Kind::Double => Values::Double((0..size).map(|place| f64::from(number(place))).collect()),
+            Kind::Double => Values::Double((0..size).map(|index| f64::from(number(index))).collect()),
             Kind::Int => Values::Int(vec![0; size]),
             Kind::Bool => Values::Bool(vec![false; size]),
             Kind::Text => Values::Text(vec!["".into(); size]),
@@ -150,11 +150,11 @@ impl Feed {
         let columns = &frame.columns()[self.columns.clone()];
         let shape = self.shape(rows.len());
         if self.kind == Kind::Text {
-            let texts: Vec<_> = columns.iter().filter_map(|column| column.texts().ok()).collect();
+            let strings: Vec<_> = columns.iter().filter_map(|column| column.texts().ok()).collect();
             let row = |row: usize| {
-                texts
+                strings
                     .iter()
-                    .map(move |texts| texts.at(row).unwrap_or_default().into())
+                    .map(move |strings| strings.at(row).unwrap_or_default().into())
             };
             return Ok(Tensor::new(shape, Values::Text(rows.flat_map(row).collect())));
         }
@@ -162,7 +162,7 @@ impl Feed {
         for column in columns {
             if let ColumnValues::Float(values) = &column.values {
                 if self.kind == Kind::Int {
-                    check_whole(&column.name, &values[rows.clone()], rows.start)?;
+                    check_integers(&column.name, &values[rows.clone()], rows.start)?;
                 }
                 numbers.push(&values[..]);
             }
@@ -179,9 +179,9 @@ impl Feed {
     }
 }
 
-fn check_whole(name: &str, values: &[f64], start: usize) -> Result<()> {
-    let whole = |value: &f64| value.fract() == 0.0 && value.abs() < 9.0e18;
-    match values.iter().position(|value| !whole(value)) {
+fn check_integers(name: &str, values: &[f64], start: usize) -> Result<()> {
+    let is_integer = |value: &f64| value.fract() == 0.0 && value.abs() < 9.0e18;
+    match values.iter().position(|value| !is_integer(value)) {
         None => Ok(()),
         Some(row) => Err(ImportError::Rows(Error::Value {
             name: name.to_owned(),
@@ -204,7 +204,7 @@ pub(super) fn join(outputs: &[Tensor], rows: usize) -> Result<Vec<f64>> {
             Values::Text(_) => Vec::new(),
         };
         if output.shape.first() != Some(&rows) || numbers.is_empty() {
-            return Err(ImportError::Broken {
+            return Err(ImportError::Corrupt {
                 format: "ONNX",
                 place: "the outputs".to_owned(),
                 reason: format!(

@@ -33,7 +33,7 @@ pub(super) struct Tensor {
 
 /// An operator error.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Fault {
+pub(super) enum OperatorError {
     /// The graph is invalid for any input.
     Graph(String),
     /// The graph uses an unsupported feature.
@@ -41,15 +41,15 @@ pub(super) enum Fault {
     /// A row has a value that the model does not accept.
     Row(covey_ml::Error),
     /// Reading part of the file failed.
-    Refused(ImportError),
+    Import(ImportError),
 }
 
 /// The result of an operator.
-pub(super) type Done<T> = Result<T, Fault>;
+pub(super) type OperatorResult<T> = Result<T, OperatorError>;
 
 /// The error for an invalid graph.
-pub(super) fn wrong<T>(reason: impl Into<String>) -> Done<T> {
-    Err(Fault::Graph(reason.into()))
+pub(super) fn wrong<T>(reason: impl Into<String>) -> OperatorResult<T> {
+    Err(OperatorError::Graph(reason.into()))
 }
 
 /// Applies an expression to the elements, whatever their type.
@@ -113,7 +113,7 @@ impl Tensor {
     }
 
     /// The row count and width. A rank-1 tensor is one row.
-    pub(super) fn table(&self) -> Done<(usize, usize)> {
+    pub(super) fn matrix_shape(&self) -> OperatorResult<(usize, usize)> {
         match self.shape[..] {
             [width] => Ok((1, width)),
             [rows, width] => Ok((rows, width)),
@@ -122,7 +122,7 @@ impl Tensor {
     }
 
     /// The elements as `float`, converted if they are other numbers.
-    pub(super) fn to_floats(&self) -> Done<Vec<f32>> {
+    pub(super) fn to_floats(&self) -> OperatorResult<Vec<f32>> {
         match &self.values {
             Values::Float(list) => Ok(list.clone()),
             Values::Double(list) => Ok(list.iter().map(|value| *value as f32).collect()),
@@ -131,7 +131,7 @@ impl Tensor {
         }
     }
 
-    pub(super) fn as_ints(&self) -> Done<&[i64]> {
+    pub(super) fn as_ints(&self) -> OperatorResult<&[i64]> {
         match &self.values {
             Values::Int(list) => Ok(list),
             other => wrong(format!("it takes int64, not {}", other.kind())),
@@ -139,30 +139,30 @@ impl Tensor {
     }
 
     /// Resolves an axis. Negative values count from the end.
-    pub(super) fn axis(&self, axis: i64) -> Done<usize> {
-        axis_of(axis, self.shape.len())
+    pub(super) fn axis(&self, axis: i64) -> OperatorResult<usize> {
+        resolve_axis(axis, self.shape.len())
     }
 }
 
 /// Resolves an axis for a tensor of rank `rank`.
-pub(super) fn axis_of(axis: i64, rank: usize) -> Done<usize> {
+pub(super) fn resolve_axis(axis: i64, rank: usize) -> OperatorResult<usize> {
     let from_start = if axis < 0 { axis + rank as i64 } else { axis };
     let found = usize::try_from(from_start).ok().filter(|axis| *axis < rank);
-    found.ok_or_else(|| Fault::Graph(format!("axis {axis} of {rank} dimensions")))
+    found.ok_or_else(|| OperatorError::Graph(format!("axis {axis} of {rank} dimensions")))
 }
 
 /// The element count of a shape. `None` if the rank is too high or the product of its nonzero dimensions overflows.
 pub(super) fn shape_size(shape: &[usize]) -> Option<usize> {
     let product = |product: usize, size: &usize| product.checked_mul((*size).max(1));
-    let most = shape
+    let total = shape
         .iter()
         .try_fold(1, product)
         .filter(|_| shape.len() <= RANK_MAX)?;
-    Some(if shape.contains(&0) { 0 } else { most })
+    Some(if shape.contains(&0) { 0 } else { total })
 }
 
 /// The products of the dimensions before an axis and after it.
-pub(super) fn around(shape: &[usize], axis: usize) -> (usize, usize) {
+pub(super) fn outer_and_inner(shape: &[usize], axis: usize) -> (usize, usize) {
     (shape[..axis].iter().product(), shape[axis + 1..].iter().product())
 }
 
@@ -171,7 +171,7 @@ pub(super) fn around(shape: &[usize], axis: usize) -> (usize, usize) {
 pub(super) struct Meter {
     cells: Cell<usize>,
     /// The low-water mark of `cells`.
-    least: Cell<usize>,
+    min_remaining: Cell<usize>,
     work: Cell<usize>,
     /// Whether this is the shape inference run on synthetic rows, in which no row is rejected.
     pub(super) trial: bool,
@@ -182,27 +182,27 @@ impl Meter {
     pub(super) fn new(cells: usize, work: usize, trial: bool) -> Meter {
         Meter {
             cells: Cell::new(cells),
-            least: Cell::new(cells),
+            min_remaining: Cell::new(cells),
             work: Cell::new(work),
             trial,
         }
     }
 
     /// Reserves memory for a tensor of this shape and returns its element count.
-    pub(super) fn fill(&self, shape: &[usize]) -> Done<usize> {
+    pub(super) fn reserve(&self, shape: &[usize]) -> OperatorResult<usize> {
         let size = shape_size(shape);
         let left = size.and_then(|size| self.cells.get().checked_sub(size));
         let (Some(size), Some(left)) = (size, left) else {
             return wrong(format!("its output of shape {shape:?} would exceed the memory limit"));
         };
         self.cells.set(left);
-        self.least.set(self.least.get().min(left));
+        self.min_remaining.set(self.min_remaining.get().min(left));
         self.work(size)?;
         Ok(size)
     }
 
     /// Charges elementary operations.
-    pub(super) fn work(&self, steps: usize) -> Done<()> {
+    pub(super) fn work(&self, steps: usize) -> OperatorResult<()> {
         match self.work.get().checked_sub(steps) {
             Some(left) => {
                 self.work.set(left);
@@ -213,23 +213,23 @@ impl Meter {
     }
 
     /// Charges one operation per input element.
-    pub(super) fn count(&self, inputs: &Inputs<'_>) -> Done<()> {
+    pub(super) fn charge_inputs(&self, inputs: &Inputs<'_>) -> OperatorResult<()> {
         let elements = inputs.0.iter().flatten().map(|input| input.values.len());
         self.work(elements.sum::<usize>() + 1)
     }
 
-    pub(super) fn left(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         self.cells.get()
     }
 
-    /// Releases all but `kept` of the cells reserved since `left` remained.
-    pub(super) fn settle(&self, left: usize, kept: usize) {
-        self.cells.set(left.saturating_sub(kept));
+    /// Releases all but `retained` of the cells reserved since `remaining` remained.
+    pub(super) fn release(&self, remaining: usize, retained: usize) {
+        self.cells.set(remaining.saturating_sub(retained));
     }
 
     /// Peak live elements, given the initial budget `cells`.
-    pub(super) fn most(&self, cells: usize) -> usize {
-        cells - self.least.get()
+    pub(super) fn peak(&self, cells: usize) -> usize {
+        cells - self.min_remaining.get()
     }
 }
 
@@ -239,7 +239,7 @@ pub(super) fn size<'a>(tensors: impl IntoIterator<Item = &'a Tensor>) -> usize {
 }
 
 /// The broadcast shape of two operands.
-pub(super) fn broadcast(left: &[usize], right: &[usize]) -> Done<Vec<usize>> {
+pub(super) fn broadcast(left: &[usize], right: &[usize]) -> OperatorResult<Vec<usize>> {
     let rank = left.len().max(right.len());
     let size = |shape: &[usize], axis: usize| {
         let missing = rank - shape.len();
@@ -255,29 +255,29 @@ pub(super) fn broadcast(left: &[usize], right: &[usize]) -> Done<Vec<usize>> {
 }
 
 /// For each element of `shape`, the offset of the element of `from` that is broadcast to it.
-pub(super) fn places(from: &[usize], shape: &[usize]) -> Vec<usize> {
+pub(super) fn broadcast_offsets(from: &[usize], shape: &[usize]) -> Vec<usize> {
     let size: usize = shape.iter().product();
     if from == shape {
         return (0..size).collect();
     }
     let missing = shape.len() - from.len();
-    let mut places = vec![0];
+    let mut offsets = vec![0];
     let mut stride = 1;
     // Working from the last dimension, repeat the offsets so far for each index of the preceding one.
     for axis in (0..shape.len()).rev() {
-        let own = if axis < missing { 1 } else { from[axis - missing] };
-        let step = if own == 1 { 0 } else { stride };
-        let inner = places.len();
+        let source_size = if axis < missing { 1 } else { from[axis - missing] };
+        let step = if source_size == 1 { 0 } else { stride };
+        let inner = offsets.len();
         for index in 1..shape[axis] {
-            places.extend_from_within(..inner);
-            for place in &mut places[index * inner..] {
-                *place += index * step;
+            offsets.extend_from_within(..inner);
+            for offset in &mut offsets[index * inner..] {
+                *offset += index * step;
             }
         }
         if shape[axis] == 0 {
             return Vec::new();
         }
-        stride *= own;
+        stride *= source_size;
     }
-    places
+    offsets
 }

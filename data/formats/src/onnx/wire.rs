@@ -28,7 +28,7 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    pub(super) fn of(message: &'a [u8]) -> Fields<'a> {
+    pub(super) fn new(message: &'a [u8]) -> Fields<'a> {
         Fields { rest: message }
     }
 
@@ -85,9 +85,9 @@ pub(super) fn varint(bytes: &mut &[u8]) -> Result<u64, Malformed> {
 }
 
 fn take<'a, const N: usize>(bytes: &mut &'a [u8]) -> Result<&'a [u8; N], Malformed> {
-    let (taken, rest) = bytes.split_first_chunk().ok_or(TRUNCATED)?;
+    let (head, rest) = bytes.split_first_chunk().ok_or(TRUNCATED)?;
     *bytes = rest;
-    Ok(taken)
+    Ok(head)
 }
 
 /// Lazily iterates over a repeated integer field, packed or not. Stops after the first error.
@@ -99,9 +99,9 @@ pub(super) struct Ints<'a> {
 }
 
 impl<'a> Ints<'a> {
-    pub(super) fn of(message: &'a [u8], number: u32) -> Ints<'a> {
+    pub(super) fn new(message: &'a [u8], number: u32) -> Ints<'a> {
         Ints {
-            fields: Fields::of(message),
+            fields: Fields::new(message),
             number,
             packed: &[],
         }
@@ -117,24 +117,24 @@ impl Iterator for Ints<'_> {
                 Ok((number, Value::Bytes(bytes))) if number == self.number => self.packed = bytes,
                 Ok((number, Value::Varint(value))) if number == self.number => return Some(Ok(value as i64)),
                 Ok(_) => {}
-                Err(fault) => return Some(Err(fault)),
+                Err(error) => return Some(Err(error)),
             }
         }
         let value = varint(&mut self.packed);
         if value.is_err() {
             self.packed = &[];
-            self.fields = Fields::of(&[]);
+            self.fields = Fields::new(&[]);
         }
         Some(value.map(|value| value as i64))
     }
 }
 
 /// Lazily iterates over a repeated string field.
-pub(super) fn each_text(message: &[u8], number: u32) -> impl Iterator<Item = Result<&str, Malformed>> {
-    Fields::of(message).filter_map(move |field| match field {
+pub(super) fn iter_strings(message: &[u8], number: u32) -> impl Iterator<Item = Result<&str, Malformed>> {
+    Fields::new(message).filter_map(move |field| match field {
         Ok((found, Value::Bytes(bytes))) if found == number => Some(text(bytes)),
         Ok(_) => None,
-        Err(fault) => Some(Err(fault)),
+        Err(error) => Some(Err(error)),
     })
 }
 
@@ -152,12 +152,12 @@ fn collect<T>(values: impl Iterator<Item = Result<T, Malformed>>) -> Result<Vec<
 
 /// The values of a repeated `int32` or `int64`, at most [`LIST_MAX`].
 pub(super) fn ints(message: &[u8], number: u32) -> Result<Vec<i64>, Malformed> {
-    collect(Ints::of(message, number))
+    collect(Ints::new(message, number))
 }
 
 /// The values of a repeated `string`, at most [`LIST_MAX`].
-pub(super) fn texts(message: &[u8], number: u32) -> Result<Vec<&str>, Malformed> {
-    collect(each_text(message, number))
+pub(super) fn strings(message: &[u8], number: u32) -> Result<Vec<&str>, Malformed> {
+    collect(iter_strings(message, number))
 }
 
 /// The values of a repeated `float`.
@@ -183,7 +183,7 @@ fn fixed<const N: usize, T>(
     single: fn(Value<'_>) -> Option<[u8; N]>,
 ) -> Result<Vec<T>, Malformed> {
     let mut values = Vec::new();
-    for field in Fields::of(message) {
+    for field in Fields::new(message) {
         match field? {
             (found, Value::Bytes(bytes)) if found == number => values.extend(split(bytes, read)?),
             (found, value) if found == number => values.push(read(single(value).ok_or(TRUNCATED)?)),

@@ -15,7 +15,7 @@ use super::encode::{DOUBLE, FLOAT, Graph, INT, Node, TEXT};
 use crate::error::ExportError;
 
 /// Prefix for internal graph names, to avoid collisions with feature names.
-const OWN: &str = "covey:";
+const INTERNAL_PREFIX: &str = "covey:";
 
 /// Writes a model. A classifier outputs `label` and `probabilities`, others `prediction`.
 ///
@@ -24,36 +24,36 @@ const OWN: &str = "covey:";
 pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
     let Parameters::Grown(forest) = &model.parameters else {
         return Err(ExportError {
-            algorithm: model.algorithm.known().name,
+            algorithm: model.algorithm.info().name,
             library: "ONNX",
             written: "trees",
         });
     };
     let mut graph = Graph::default();
     let mut columns = Vec::with_capacity(forest.columns.len());
-    for (place, (feature, bins)) in model.features.iter().zip(&forest.columns).enumerate() {
-        columns.push(column(&mut graph, (place, &feature.name), bins));
+    for (index, (feature, bins)) in model.features.iter().zip(&forest.columns).enumerate() {
+        columns.push(column(&mut graph, (index, &feature.name), bins));
     }
     let columns: Vec<&str> = columns.iter().map(String::as_str).collect();
     graph.add(Node::new("Concat", &columns, "covey:columns").int("axis", 1));
     let aggregate = if forest.averaged > 0 { "AVERAGE" } else { "SUM" };
-    let trees = Lists::of(forest).node(("covey:columns", "covey:scores"), &forest.scores);
+    let trees = EnsembleArrays::from_forest(forest).node(("covey:columns", "covey:scores"), &forest.scores);
     graph.add(trees.text("aggregate_function", aggregate));
-    let taken: Vec<&str> = model
+    let reserved: Vec<&str> = model
         .features
         .iter()
         .map(|feature| feature.name.as_str())
         .collect();
     match model.output {
         Output::Probability | Output::Class => {
-            classes(&mut graph, (forest, model.algorithm.classes()), &taken);
+            classes(&mut graph, (forest, model.algorithm.classes()), &reserved);
         }
         Output::Number | Output::Cluster => {
             let operator = match forest.objective {
                 Objective::Poisson | Objective::Tweedie { .. } => "Exp",
                 _ => "Identity",
             };
-            let name = free("prediction", &taken);
+            let name = unique_name("prediction", &reserved);
             graph.add(Node::new(operator, &["covey:scores"], &name));
             graph.output(&name, FLOAT, Some(1));
         }
@@ -62,14 +62,14 @@ pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
 }
 
 /// Declares the input of a feature, and returns the name of its numeric column.
-fn column(graph: &mut Graph, (place, name): (usize, &str), bins: &ColumnBins) -> String {
+fn column(graph: &mut Graph, (index, name): (usize, &str), bins: &ColumnBins) -> String {
     if matches!(bins, ColumnBins::Numbers(_)) {
         graph.input(name, DOUBLE);
         return name.to_owned();
     }
     graph.input(name, TEXT);
-    let (code, column) = (format!("{OWN}code {place}"), format!("{OWN}column {place}"));
-    let known = bins.texts().filter(|(name, _)| !name.is_empty());
+    let (code, column) = (format!("{INTERNAL_PREFIX}code {index}"), format!("{INTERNAL_PREFIX}column {index}"));
+    let known = bins.categories().filter(|(name, _)| !name.is_empty());
     let (codes, names): (Vec<f32>, Vec<&str>) = known.map(|(name, bin)| (f32::from(bin - 1), name)).unzip();
     // An encoder without entries is rejected.
     let (codes, names) = if names.is_empty() {
@@ -77,9 +77,9 @@ fn column(graph: &mut Graph, (place, name): (usize, &str), bins: &ColumnBins) ->
     } else {
         (codes, names)
     };
-    let encoder = Node::classical("LabelEncoder", &[name], &code);
+    let encoder = Node::ml("LabelEncoder", &[name], &code);
     let encoder = encoder
-        .texts("keys_strings", names)
+        .strings("keys_strings", names)
         .floats("values_floats", codes);
     graph.add(encoder.float("default_float", f32::NAN));
     graph.add(Node::new("Cast", &[&code], &column).int("to", DOUBLE));
@@ -87,8 +87,8 @@ fn column(graph: &mut Graph, (place, name): (usize, &str), bins: &ColumnBins) ->
 }
 
 /// Adds the class probabilities and the most probable label: its name, or else its index.
-fn classes(graph: &mut Graph, (forest, names): (&GrownForest, &[String]), taken: &[&str]) {
-    let (label, probabilities) = (free("label", taken), free("probabilities", taken));
+fn classes(graph: &mut Graph, (forest, names): (&GrownForest, &[String]), reserved: &[&str]) {
+    let (label, probabilities) = (unique_name("label", reserved), unique_name("probabilities", reserved));
     let classes = i64::from(forest.objective.classes());
     if forest.scores.len() > 1 && forest.averaged > 0 {
         // Each class has trees of its own, so that their means add up to nearly 1.
@@ -116,15 +116,15 @@ fn classes(graph: &mut Graph, (forest, names): (&GrownForest, &[String]), taken:
     if names.is_empty() {
         graph.ints("covey:classes", &(0..classes).collect::<Vec<_>>());
         let winner = ["covey:classes", "covey:winner"];
-        graph.add(Node::classical("ArrayFeatureExtractor", &winner, "covey:label"));
+        graph.add(Node::ml("ArrayFeatureExtractor", &winner, "covey:label"));
         graph.ints("covey:flat", &[-1]);
         graph.add(Node::new("Reshape", &["covey:label", "covey:flat"], &label));
         graph.output(&label, INT, None);
     } else {
-        let namer = Node::classical("LabelEncoder", &["covey:winner"], &label);
+        let encoder = Node::ml("LabelEncoder", &["covey:winner"], &label);
         let numbers: Vec<i64> = (0..classes).collect();
-        let namer = namer.ints("keys_int64s", &numbers);
-        graph.add(namer.texts("values_strings", names.iter().map(String::as_str)));
+        let encoder = encoder.ints("keys_int64s", &numbers);
+        graph.add(encoder.strings("values_strings", names.iter().map(String::as_str)));
         graph.output(&label, TEXT, None);
     }
     graph.output(&probabilities, FLOAT, Some(classes));
@@ -151,13 +151,13 @@ fn positive(graph: &mut Graph, forest: &GrownForest) {
         }
         Some(Calibration::Isotonic { margins, shares }) => {
             // A tree selects the line segment: its start, its value there and its slope.
-            let mut lists = Lists::default();
-            lists.lines(margins, shares);
+            let mut lists = EnsembleArrays::default();
+            lists.add_segment_tree(margins, shares);
             graph.add(Node::new("Cast", &["covey:scores"], "covey:margins").int("to", DOUBLE));
             graph.add(lists.node(("covey:margins", "covey:lines"), &[0.0; 3]));
-            for (place, name) in ["covey:begin", "covey:height", line[0]].into_iter().enumerate() {
-                let column = format!("{OWN}{place}");
-                graph.ints(&column, &[place as i64]);
+            for (index, name) in ["covey:begin", "covey:height", line[0]].into_iter().enumerate() {
+                let column = format!("{INTERNAL_PREFIX}{index}");
+                graph.ints(&column, &[index as i64]);
                 graph.add(Node::new("Gather", &["covey:lines", &column], name).int("axis", 1));
             }
             graph.add(Node::new("Sub", &["covey:scores", "covey:begin"], "covey:way"));
@@ -172,9 +172,9 @@ fn positive(graph: &mut Graph, forest: &GrownForest) {
 }
 
 /// A name that no input has.
-fn free(name: &str, taken: &[&str]) -> String {
+fn unique_name(name: &str, reserved: &[&str]) -> String {
     let mut name = name.to_owned();
-    while taken.contains(&name.as_str()) {
+    while reserved.contains(&name.as_str()) {
         name.push('_');
     }
     name
@@ -182,7 +182,7 @@ fn free(name: &str, taken: &[&str]) -> String {
 
 /// All trees as the operator's parallel arrays.
 #[derive(Debug, Default)]
-struct Lists {
+struct EnsembleArrays {
     trees: Vec<i64>,
     nodes: Vec<i64>,
     columns: Vec<i64>,
@@ -195,9 +195,9 @@ struct Lists {
     leaves: (Vec<i64>, Vec<i64>, Vec<i64>, Vec<f64>),
 }
 
-impl Lists {
-    fn of(forest: &GrownForest) -> Lists {
-        let mut lists = Lists::default();
+impl EnsembleArrays {
+    fn from_forest(forest: &GrownForest) -> EnsembleArrays {
+        let mut lists = EnsembleArrays::default();
         for (number, tree) in forest.trees.iter().enumerate() {
             lists.add(number as i64, tree, &forest.columns);
         }
@@ -207,14 +207,14 @@ impl Lists {
     fn add(&mut self, number: i64, tree: &GrownTree, columns: &[ColumnBins]) {
         // Extra nodes for category sets follow the tree's own nodes.
         let mut next = tree.nodes.len() as i64;
-        for (place, node) in tree.nodes.iter().enumerate() {
-            let place = place as i64;
+        for (index, node) in tree.nodes.iter().enumerate() {
+            let index = index as i64;
             match node {
                 GrownNode::Leaf { value, .. } => {
-                    self.push((number, place), ("LEAF", 0, 0.0, false), (0, 0));
-                    self.leaf((number, place), (tree.output.into(), *value));
+                    self.push((number, index), ("LEAF", 0, 0.0, false), (0, 0));
+                    self.leaf((number, index), (tree.output.into(), *value));
                 }
-                GrownNode::Split { question, children } => {
+                GrownNode::Split { condition: question, children } => {
                     let (left, right) = (i64::from(*children), i64::from(*children) + 1);
                     let column = i64::from(question.column);
                     let bins = &columns[question.column as usize];
@@ -222,20 +222,20 @@ impl Lists {
                         let cut = cuts.get(usize::from(bin).saturating_sub(1));
                         let cut = cut.copied().unwrap_or(f64::INFINITY);
                         self.push(
-                            (number, place),
+                            (number, index),
                             ("BRANCH_LT", column, cut, missing),
                             (left, right),
                         );
                         continue;
                     }
-                    let mut here = place;
-                    let steps = steps(question.left);
+                    let mut current = index;
+                    let steps = category_runs(question.left);
                     for (step, (end, is_member)) in steps.iter().enumerate() {
                         let side = if *is_member { left } else { right };
                         let is_last = step + 1 == steps.len();
                         let after = if is_last { right } else { next };
-                        self.push((number, here), ("BRANCH_LT", column, *end, false), (side, after));
-                        here = next;
+                        self.push((number, current), ("BRANCH_LT", column, *end, false), (side, after));
+                        current = next;
                         next += i64::from(!is_last);
                     }
                 }
@@ -244,22 +244,22 @@ impl Lists {
     }
 
     /// Adds a binary search tree that returns the start, value and slope of the segment that contains a margin.
-    fn lines(&mut self, margins: &[f64], shares: &[f64]) {
+    fn add_segment_tree(&mut self, margins: &[f64], shares: &[f64]) {
         let last = margins.len();
-        let line = |place: usize| match place {
+        let line = |index: usize| match index {
             0 => [margins[0], shares[0], 0.0],
-            place if place == last => [margins[last - 1], shares[last - 1], 0.0],
-            place => {
+            index if index == last => [margins[last - 1], shares[last - 1], 0.0],
+            index => {
                 let (run, rise) = (
-                    margins[place] - margins[place - 1],
-                    shares[place] - shares[place - 1],
+                    margins[index] - margins[index - 1],
+                    shares[index] - shares[index - 1],
                 );
-                [margins[place - 1], shares[place - 1], rise / run]
+                [margins[index - 1], shares[index - 1], rise / run]
             }
         };
         // Each entry is a node and its remaining range of segments.
-        let (mut open, mut next) = (vec![(0, 0..last + 1)], 1);
-        while let Some((node, range)) = open.pop() {
+        let (mut pending, mut next) = (vec![(0, 0..last + 1)], 1);
+        while let Some((node, range)) = pending.pop() {
             if range.len() == 1 {
                 self.push((0, node), ("LEAF", 0, 0.0, false), (0, 0));
                 for (output, value) in line(range.start).into_iter().enumerate() {
@@ -273,8 +273,8 @@ impl Lists {
                 ("BRANCH_LT", 0, margins[middle - 1], false),
                 (next, next + 1),
             );
-            open.push((next, range.start..middle));
-            open.push((next + 1, middle..range.end));
+            pending.push((next, range.start..middle));
+            pending.push((next + 1, middle..range.end));
             next += 2;
         }
     }
@@ -304,7 +304,7 @@ impl Lists {
 
     /// Builds the operator.
     fn node(self, (input, output): (&str, &str), start: &[f64]) -> Node {
-        let node = Node::classical("TreeEnsembleRegressor", &[input], output);
+        let node = Node::ml("TreeEnsembleRegressor", &[input], output);
         let node = node
             .int("n_targets", start.len() as i64)
             .doubles("base_values_as_tensor", start);
@@ -313,7 +313,7 @@ impl Lists {
             .ints("nodes_nodeids", &self.nodes);
         let node = node
             .ints("nodes_featureids", &self.columns)
-            .texts("nodes_modes", self.modes);
+            .strings("nodes_modes", self.modes);
         let node = node.doubles("nodes_values_as_tensor", &self.values);
         let node = node.ints("nodes_missing_value_tracks_true", &self.missing);
         let node = node
@@ -328,9 +328,9 @@ impl Lists {
 
 /// Encodes a category set as runs of codes: each run's end and whether it is in the set. Codes after the last run are not in the
 /// set, and neither are missing values.
-fn steps(left: Left) -> Vec<(f64, bool)> {
+fn category_runs(left: Left) -> Vec<(f64, bool)> {
     // Bin 0 is for missing values, and the first category has bin 1.
-    let is_member = |code: usize| left.takes(code + 1);
+    let is_member = |code: usize| left.contains(code + 1);
     let ends = (1..256).filter(|code| is_member(*code) != is_member(code - 1));
     ends.map(|code| (code as f64, is_member(code - 1))).collect()
 }

@@ -4,8 +4,8 @@ use covey_ml::forest::{Forest, Precision};
 
 use super::file::{Booster, Model, Version};
 use super::scikit::Scikit;
-use super::tree::Trees;
-use super::{broken, excerpt, unsupported};
+use super::tree::TreeReader;
+use super::{corrupt, excerpt, unsupported};
 use crate::error::Result;
 
 /// Reads a booster with `columns` inputs and base margins `base`.
@@ -26,7 +26,7 @@ pub(super) fn read(
             weight_drop: booster.weight_drop,
             ..trees.model
         },
-        ("gbtree" | "dart", _, _) => return Err(broken("gradient_booster", "it has no model")),
+        ("gbtree" | "dart", _, _) => return Err(corrupt("gradient_booster", "it has no model")),
         (name, _, _) => return Err(unsupported(format!("the booster {:?}", excerpt(name)))),
     };
     let mut forest = Forest::new(Precision::Single, columns, base.len());
@@ -36,21 +36,21 @@ pub(super) fn read(
     } else {
         forest.start = base;
     }
-    let kept = scikit.trees(&model, forest.outputs())?;
-    let mut trees = Trees::new(forest.outputs());
+    let used = scikit.trees(&model, forest.outputs())?;
+    let mut trees = TreeReader::new(forest.outputs());
     let weights = weights(&model)?;
     let files = model.trees.into_iter().zip(model.tree_info).zip(weights);
-    for (place, ((file, output), weight)) in files.enumerate().take(kept) {
-        let tree = if file.id as usize == place {
+    for (index, ((file, output), weight)) in files.enumerate().take(used) {
+        let tree = if file.id as usize == index {
             trees.read(&file, output, weight)
         } else {
             Err(format!("its id is {}", file.id))
         };
-        let tree = tree.map_err(|reason| broken(format!("tree {place}"), reason))?;
+        let tree = tree.map_err(|reason| corrupt(format!("tree {index}"), reason))?;
         forest.trees.push(tree);
     }
     let checked = forest.check();
-    checked.map_err(|error| broken("gradient_booster", error.to_string()))?;
+    checked.map_err(|error| corrupt("gradient_booster", error.to_string()))?;
     Ok(forest)
 }
 
@@ -62,7 +62,7 @@ fn weights(model: &Model) -> Result<Vec<f32>> {
     }
     if outputs != trees || (weights != trees && weights != 0) {
         let reason = format!("there are {trees}, with {outputs} tree_info and {weights} weights");
-        return Err(broken("trees", reason));
+        return Err(corrupt("trees", reason));
     }
     Ok(match weights {
         0 => vec![1.0; trees],

@@ -158,8 +158,8 @@ pub(super) struct Flag(pub(super) bool);
 
 impl<'de> Deserialize<'de> for Flag {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Flag, D::Error> {
-        struct Either;
-        impl Visitor<'_> for Either {
+        struct FlagVisitor;
+        impl Visitor<'_> for FlagVisitor {
             type Value = Flag;
 
             fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -177,7 +177,7 @@ impl<'de> Deserialize<'de> for Flag {
                 }
             }
         }
-        deserializer.deserialize_any(Either)
+        deserializer.deserialize_any(FlagVisitor)
     }
 }
 

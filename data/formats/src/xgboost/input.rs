@@ -1,7 +1,7 @@
 //! The inputs of a model: their names, and since version 3.1 their categories.
 
 use super::file::{Encoding, Learner, Version};
-use super::{broken, unsupported};
+use super::{corrupt, unsupported};
 use crate::error::Result;
 use crate::lightgbm::Codes;
 use crate::model::{Input, InputKind};
@@ -33,13 +33,13 @@ pub(super) fn read(learner: &Learner, version: Version) -> Result<Inputs> {
     let mut codes = Vec::new();
     for (column, (input, encoding)) in inputs.iter_mut().zip(encodings).enumerate() {
         if encoding.offsets.is_some() {
-            let place = format!("feature {column}");
+            let location = format!("feature {column}");
             let texts =
-                texts(encoding).ok_or_else(|| broken(&place, "its categories are truncated or overlap"))?;
+                decode_strings(encoding).ok_or_else(|| corrupt(&location, "its categories are truncated or overlap"))?;
             // These versions split names by character count instead of byte count, and dropped the trailing bytes.
             if version < [3, 4, 0] && !texts.iter().all(|text| text.is_ascii()) {
                 let what = "categories that are not ASCII, which versions before 3.4 corrupt on save,";
-                return Err(unsupported(format!("{what} in {place}")));
+                return Err(unsupported(format!("{what} in {location}")));
             }
             if !texts.is_empty() {
                 input.kind = InputKind::Category(texts);
@@ -51,12 +51,12 @@ pub(super) fn read(learner: &Learner, version: Version) -> Result<Inputs> {
             ));
         }
     }
-    let codes = Codes::of(codes);
+    let codes = Codes::from_categories(codes);
     Ok(Inputs { inputs, codes })
 }
 
 /// Decodes string categories; `None` if their offsets are invalid.
-fn texts(encoding: &Encoding) -> Option<Vec<String>> {
+fn decode_strings(encoding: &Encoding) -> Option<Vec<String>> {
     let bytes: Vec<u8> = encoding.values.iter().map(|byte| *byte as u8).collect();
     // Overlapping strings could take much more memory than the file.
     let offsets = encoding

@@ -2,29 +2,29 @@
 
 use std::borrow::Cow;
 
-use super::token::{DEPTH_MAX, Fault, Source, Token};
+use super::token::{DEPTH_MAX, DocumentError, Source, Token};
 
 /// A JSON document.
 pub(super) struct Json<'a> {
     bytes: &'a [u8],
     at: usize,
-    open: Vec<Open>,
+    open: Vec<OpenContainer>,
 }
 
 /// An unclosed array or object.
-struct Open {
+struct OpenContainer {
     end: u8,
-    place: Place,
+    expected: Expect,
 }
 
 /// What comes next in a container.
 #[derive(PartialEq)]
-enum Place {
+enum Expect {
     First,
     /// The value of a key.
     Value,
     /// A comma or the end.
-    Later,
+    Separator,
 }
 
 impl<'a> Json<'a> {
@@ -37,37 +37,37 @@ impl<'a> Json<'a> {
     }
 
     /// The next non-whitespace byte.
-    fn peek(&mut self) -> Result<u8, Fault> {
+    fn peek(&mut self) -> Result<u8, DocumentError> {
         loop {
             match self.bytes.get(self.at) {
                 Some(b' ' | b'\t' | b'\r' | b'\n') => self.at += 1,
                 Some(byte) => return Ok(*byte),
-                None => return Err(Fault::new("the document is truncated")),
+                None => return Err(DocumentError::new("the document is truncated")),
             }
         }
     }
 
-    fn expect(&mut self, expected: u8) -> Result<(), Fault> {
+    fn expect(&mut self, expected: u8) -> Result<(), DocumentError> {
         let byte = self.peek()?;
         if byte != expected {
             let (expected, byte) = (char::from(expected), char::from(byte));
-            return Err(Fault::new(format!("expected {expected:?}, found {byte:?}")));
+            return Err(DocumentError::new(format!("expected {expected:?}, found {byte:?}")));
         }
         self.at += 1;
         Ok(())
     }
 
-    fn begin(&mut self, end: u8, token: Token<'a>) -> Result<Token<'a>, Fault> {
+    fn begin(&mut self, end: u8, token: Token<'a>) -> Result<Token<'a>, DocumentError> {
         if self.open.len() == DEPTH_MAX {
-            return Err(Fault::new(format!("values nest deeper than {DEPTH_MAX}")));
+            return Err(DocumentError::new(format!("values nest deeper than {DEPTH_MAX}")));
         }
         self.at += 1;
-        let place = Place::First;
-        self.open.push(Open { end, place });
+        let expected = Expect::First;
+        self.open.push(OpenContainer { end, expected });
         Ok(token)
     }
 
-    fn value(&mut self) -> Result<Token<'a>, Fault> {
+    fn value(&mut self) -> Result<Token<'a>, DocumentError> {
         match self.peek()? {
             b'{' => self.begin(b'}', Token::Object),
             b'[' => self.begin(b']', Token::Array),
@@ -77,7 +77,7 @@ impl<'a> Json<'a> {
     }
 
     /// Reads a quoted string, delegating escapes to `serde_json`.
-    fn text(&mut self) -> Result<Cow<'a, str>, Fault> {
+    fn text(&mut self) -> Result<Cow<'a, str>, DocumentError> {
         self.expect(b'"')?;
         let first = self.at;
         let mut escaped = false;
@@ -89,7 +89,7 @@ impl<'a> Json<'a> {
                     self.at += 2;
                 }
                 Some(_) => self.at += 1,
-                None => return Err(Fault::new("unterminated string")),
+                None => return Err(DocumentError::new("unterminated string")),
             }
         }
         self.at += 1;
@@ -97,18 +97,18 @@ impl<'a> Json<'a> {
             let text = serde_json::from_slice(&self.bytes[first - 1..self.at]);
             return text
                 .map(Cow::Owned)
-                .map_err(|error| Fault::new(error.to_string()));
+                .map_err(|error| DocumentError::new(error.to_string()));
         }
         let text = std::str::from_utf8(&self.bytes[first..self.at - 1]);
         text.map(Cow::Borrowed)
-            .map_err(|error| Fault::new(error.to_string()))
+            .map_err(|error| DocumentError::new(error.to_string()))
     }
 
     /// A number or a name without quotes.
-    fn word(&mut self) -> Result<Token<'a>, Fault> {
+    fn word(&mut self) -> Result<Token<'a>, DocumentError> {
         let rest = &self.bytes[self.at..];
-        let inside = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
-        let length = rest.iter().position(|byte| !inside(byte)).unwrap_or(rest.len());
+        let is_word_byte = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
+        let length = rest.iter().position(|byte| !is_word_byte(byte)).unwrap_or(rest.len());
         let word = std::str::from_utf8(&rest[..length]).unwrap_or_default();
         let token = match word {
             "null" => Token::Null,
@@ -124,7 +124,7 @@ impl<'a> Json<'a> {
     }
 
     /// Parses floats directly to `f32` to avoid double rounding.
-    fn number(&self, word: &str, rest: &[u8]) -> Result<Token<'a>, Fault> {
+    fn number(&self, word: &str, rest: &[u8]) -> Result<Token<'a>, DocumentError> {
         let digits = word.strip_prefix('-').unwrap_or(word);
         if digits.starts_with(|first: char| first.is_ascii_digit()) {
             if let Ok(value) = word.parse() {
@@ -135,18 +135,18 @@ impl<'a> Json<'a> {
             }
         }
         let start = String::from_utf8_lossy(&rest[..rest.len().min(16)]);
-        Err(Fault::new(format!("expected a value, found {start:?}")))
+        Err(DocumentError::new(format!("expected a value, found {start:?}")))
     }
 }
 
 impl<'a> Source<'a> for Json<'a> {
-    fn token(&mut self) -> Result<Token<'a>, Fault> {
-        let Some(Open { end, place }) = self.open.last_mut() else {
+    fn token(&mut self) -> Result<Token<'a>, DocumentError> {
+        let Some(OpenContainer { end, expected }) = self.open.last_mut() else {
             return self.value();
         };
         let end = *end;
-        let place = std::mem::replace(place, Place::Later);
-        if place == Place::Value {
+        let expected = std::mem::replace(expected, Expect::Separator);
+        if expected == Expect::Value {
             return self.value();
         }
         if self.peek()? == end {
@@ -154,7 +154,7 @@ impl<'a> Source<'a> for Json<'a> {
             self.open.pop();
             return Ok(Token::End);
         }
-        if place == Place::Later {
+        if expected == Expect::Separator {
             self.expect(b',')?;
         }
         if end == b']' {
@@ -163,7 +163,7 @@ impl<'a> Source<'a> for Json<'a> {
         let key = self.text()?;
         self.expect(b':')?;
         if let Some(open) = self.open.last_mut() {
-            open.place = Place::Value;
+            open.expected = Expect::Value;
         }
         Ok(Token::Text(key))
     }
@@ -177,7 +177,7 @@ impl<'a> Source<'a> for Json<'a> {
 mod tests {
     use super::*;
 
-    fn tokens(text: &str) -> Result<Vec<Token<'_>>, Fault> {
+    fn tokens(text: &str) -> Result<Vec<Token<'_>>, DocumentError> {
         let mut json = Json::new(text.as_bytes());
         let mut tokens = vec![json.token()?];
         while !json.open.is_empty() {
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_is_read_piece_by_piece() {
+    fn document_is_tokenized() {
         let text = |text: &'static str| Token::Text(text.into());
         let (number, end) = (Token::Number, Token::End);
         assert_eq!(
@@ -217,8 +217,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_refused() {
-        for broken in [
+    fn invalid_json_is_rejected() {
+        for invalid in [
             "",
             "{",
             "[1",
@@ -240,7 +240,7 @@ mod tests {
             "1-1",
             "\"\u{1}",
         ] {
-            assert!(tokens(broken).is_err(), "{broken}");
+            assert!(tokens(invalid).is_err(), "{invalid}");
         }
     }
 }

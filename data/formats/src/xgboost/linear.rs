@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use covey_ml::forest::transform::Transform;
 
-use super::broken;
+use super::corrupt;
 use super::file::Model;
 use crate::error::Result;
-use crate::model::Answers;
+use crate::model::PredictionMatrix;
 
 /// A linear model.
 #[derive(Debug, Clone)]
@@ -30,7 +30,7 @@ impl Linear {
         let (outputs, count) = (base.len(), weights.len());
         if count != (columns + 1) * outputs || !weights.iter().all(|weight| weight.is_finite()) {
             let reason = format!("{count} weights do not fit {columns} columns and {outputs} outputs");
-            return Err(broken("gradient_booster", reason));
+            return Err(corrupt("gradient_booster", reason));
         }
         let biases = weights.split_off(columns * outputs);
         Ok(Linear {
@@ -42,7 +42,7 @@ impl Linear {
     }
 
     /// Predicts rows given as columns. Missing values are skipped.
-    pub(crate) fn predict(&self, columns: &[Cow<'_, [f64]>], rows: usize) -> Answers {
+    pub(crate) fn predict(&self, columns: &[Cow<'_, [f64]>], rows: usize) -> PredictionMatrix {
         let width = self.start.len();
         let mut values = Vec::with_capacity(rows * width);
         for row in 0..rows {
@@ -59,6 +59,6 @@ impl Linear {
             values.extend(sums.into_iter().map(f64::from));
             self.transform.apply(&mut values[first..]);
         }
-        Answers { width, values }
+        PredictionMatrix { width, values }
     }
 }

@@ -5,9 +5,9 @@ use covey_ml::forest::transform::Transform;
 
 use super::file::Version;
 use super::json::Json;
-use super::{broken, excerpt, parse, unsupported};
+use super::{corrupt, excerpt, parse, unsupported};
 use crate::error::Result;
-use crate::model::Meaning;
+use crate::model::OutputSemantics;
 
 /// The minimum distance of a probability from 0 and 1: XGBoost's `kRtEps`.
 const PROBABILITY_MIN: f32 = 1e-6;
@@ -20,7 +20,7 @@ pub(super) struct Objective {
     /// Maps margins to predictions.
     pub(super) transform: Transform,
     /// How to interpret the outputs.
-    pub(super) meaning: Meaning,
+    pub(super) meaning: OutputSemantics,
     /// Maps a prediction to its margin.
     margin: Margin,
 }
@@ -30,15 +30,15 @@ impl Objective {
     ///
     /// # Errors
     /// [`crate::ImportError::Unsupported`] if the objective is not supported.
-    pub(super) fn named(name: &str, version: Version, outputs: usize) -> Result<Objective> {
+    pub(super) fn from_name(name: &str, version: Version, outputs: usize) -> Result<Objective> {
         let single = outputs == 1;
         let probability = if single {
-            Meaning::Probability
+            OutputSemantics::Probability
         } else {
-            Meaning::Numbers
+            OutputSemantics::Numbers
         };
         let logit = if version < [3, 2, 0] { logit } else { bounded_logit };
-        let (same, log): (Margin, Margin) = (|score| score, f32::ln);
+        let (identity, log): (Margin, Margin) = (|score| score, f32::ln);
         let link = Transform::Single;
         let (transform, meaning, margin) = match name {
             "reg:squarederror"
@@ -48,21 +48,21 @@ impl Objective {
             | "reg:absoluteerror"
             | "rank:pairwise"
             | "rank:ndcg"
-            | "rank:map" => (Transform::Identity, Meaning::Numbers, same),
+            | "rank:map" => (Transform::Identity, OutputSemantics::Numbers, identity),
             "reg:quantileerror" if version < [3, 4, 0] || single => {
-                (Transform::Identity, Meaning::Numbers, same)
+                (Transform::Identity, OutputSemantics::Numbers, identity)
             }
-            "reg:quantileerror" => (link(Link::Ascending), Meaning::Numbers, same),
-            "reg:expectileerror" if single => (Transform::Identity, Meaning::Numbers, same),
-            "binary:logitraw" if version <= [1, 3, 0] => (Transform::Identity, Meaning::Numbers, logit),
-            "binary:logitraw" => (Transform::Identity, Meaning::Numbers, same),
+            "reg:quantileerror" => (link(Link::Ascending), OutputSemantics::Numbers, identity),
+            "reg:expectileerror" if single => (Transform::Identity, OutputSemantics::Numbers, identity),
+            "binary:logitraw" if version <= [1, 3, 0] => (Transform::Identity, OutputSemantics::Numbers, logit),
+            "binary:logitraw" => (Transform::Identity, OutputSemantics::Numbers, identity),
             "binary:logistic" => (link(Link::Logistic), probability, logit),
-            "reg:logistic" => (link(Link::Logistic), Meaning::Numbers, logit),
-            "binary:hinge" => (link(Link::Positive), probability, same),
-            "multi:softprob" => (link(Link::Softmax), Meaning::Classes, same),
-            "multi:softmax" => (link(Link::Greatest), Meaning::Classes, same),
+            "reg:logistic" => (link(Link::Logistic), OutputSemantics::Numbers, logit),
+            "binary:hinge" => (link(Link::Positive), probability, identity),
+            "multi:softprob" => (link(Link::Softmax), OutputSemantics::Classes, identity),
+            "multi:softmax" => (link(Link::Argmax), OutputSemantics::Classes, identity),
             "count:poisson" | "reg:gamma" | "reg:tweedie" | "survival:cox" | "survival:aft" => {
-                (link(Link::Exponential), Meaning::Numbers, log)
+                (link(Link::Exponential), OutputSemantics::Numbers, log)
             }
             _ => {
                 let name = excerpt(name);
@@ -96,7 +96,7 @@ impl Objective {
         let margins: Vec<f64> = margins.collect();
         if margins.len() != outputs || !margins.iter().all(|margin| margin.is_finite()) {
             let start = &scores[..scores.len().min(4)];
-            return Err(broken(
+            return Err(corrupt(
                 "base_score",
                 format!("{start:?} is not a valid base for {outputs} outputs"),
             ));

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use super::file::{Attributes, Model};
 use super::json::Json;
-use super::{broken, parse, unsupported};
+use super::{corrupt, parse, unsupported};
 use crate::error::Result;
 
 /// The scikit-learn interface's metadata.
@@ -12,7 +12,7 @@ use crate::error::Result;
 pub(super) struct Scikit {
     /// The number of rounds up to the best one.
     rounds: Option<usize>,
-    notes: Notes,
+    metadata: Notes,
 }
 
 /// The part of its JSON object that matters here.
@@ -41,19 +41,19 @@ impl Scikit {
     /// # Errors
     /// [`crate::ImportError`] if an attribute is malformed or not supported.
     pub(super) fn read(attributes: Attributes) -> Result<Scikit> {
-        let Some(notes) = attributes.scikit_learn else {
+        let Some(metadata) = attributes.scikit_learn else {
             return Ok(Scikit::default());
         };
         let rounds = attributes.best_iteration.map(|best| match best.parse::<u32>() {
             Ok(best) => Ok(best as usize + 1),
-            Err(error) => Err(broken("best_iteration", error.to_string())),
+            Err(error) => Err(corrupt("best_iteration", error.to_string())),
         });
-        let notes: Notes = parse("scikit_learn", Json::new(notes.as_bytes()))?;
-        if let Some(missing) = notes.missing.filter(|missing| !missing.is_nan()) {
+        let metadata: Notes = parse("scikit_learn", Json::new(metadata.as_bytes()))?;
+        if let Some(missing) = metadata.missing.filter(|missing| !missing.is_nan()) {
             return Err(unsupported(format!("{missing} as the missing value")));
         }
         let rounds = rounds.transpose()?;
-        Ok(Scikit { rounds, notes })
+        Ok(Scikit { rounds, metadata })
     }
 
     /// The number of trees used for prediction.
@@ -67,18 +67,18 @@ impl Scikit {
         };
         let parallel = match &model.gbtree_model_param.num_parallel_tree {
             Some(parallel) => parallel.parse().ok(),
-            None => self.notes.num_parallel_tree,
+            None => self.metadata.num_parallel_tree,
         };
-        let together = model
+        let has_vector_leaves = model
             .trees
             .first()
             .is_some_and(|tree| tree.tree_param.size_leaf_vector > 1);
-        let outputs = if together { 1 } else { outputs };
-        let kept = rounds
+        let outputs = if has_vector_leaves { 1 } else { outputs };
+        let used = rounds
             .checked_mul(outputs)
-            .and_then(|kept| kept.checked_mul(parallel.unwrap_or(1)));
-        kept.filter(|kept| *kept <= trees)
-            .ok_or_else(|| broken("best_iteration", format!("{trees} trees do not reach it")))
+            .and_then(|used| used.checked_mul(parallel.unwrap_or(1)));
+        used.filter(|used| *used <= trees)
+            .ok_or_else(|| corrupt("best_iteration", format!("{trees} trees do not reach it")))
     }
 
     /// The output names.
@@ -86,10 +86,10 @@ impl Scikit {
         if outputs == 1 {
             return vec!["prediction".to_owned()];
         }
-        if self.notes.classes_.len() != outputs {
+        if self.metadata.classes_.len() != outputs {
             return (0..outputs).map(|output| output.to_string()).collect();
         }
-        let labels = self.notes.classes_.iter().map(|label| match label {
+        let labels = self.metadata.classes_.iter().map(|label| match label {
             Label::Text(text) => text.clone(),
             Label::Integer(value) => value.to_string(),
             Label::Number(value) => value.to_string(),

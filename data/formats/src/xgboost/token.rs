@@ -35,33 +35,33 @@ pub(super) enum Token<'a> {
 /// A stream of tokens.
 pub(super) trait Source<'a> {
     /// The next token.
-    fn token(&mut self) -> Result<Token<'a>, Fault>;
+    fn token(&mut self) -> Result<Token<'a>, DocumentError>;
     /// The number of bytes that were read.
     fn position(&self) -> usize;
 }
 
 /// A document parse error.
 #[derive(Debug, PartialEq)]
-pub(super) struct Fault(pub(super) String);
+pub(super) struct DocumentError(pub(super) String);
 
-impl Fault {
-    pub(super) fn new(reason: impl Into<String>) -> Fault {
-        Fault(reason.into())
+impl DocumentError {
+    pub(super) fn new(reason: impl Into<String>) -> DocumentError {
+        DocumentError(reason.into())
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for DocumentError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Fault {}
+impl std::error::Error for DocumentError {}
 
-impl de::Error for Fault {
-    fn custom<T: fmt::Display>(reason: T) -> Fault {
+impl de::Error for DocumentError {
+    fn custom<T: fmt::Display>(reason: T) -> DocumentError {
         // It may quote a string of any length.
-        Fault(reason.to_string().chars().take(200).collect())
+        DocumentError(reason.to_string().chars().take(200).collect())
     }
 }
 
@@ -69,33 +69,33 @@ impl de::Error for Fault {
 pub(super) struct Reader<'a, S> {
     /// The token stream.
     pub(super) source: S,
-    ahead: Option<Token<'a>>,
+    peeked: Option<Token<'a>>,
 }
 
 impl<'a, S: Source<'a>> Reader<'a, S> {
     pub(super) fn new(source: S) -> Reader<'a, S> {
-        Reader { source, ahead: None }
+        Reader { source, peeked: None }
     }
 
-    fn token(&mut self) -> Result<Token<'a>, Fault> {
-        match self.ahead.take() {
+    fn token(&mut self) -> Result<Token<'a>, DocumentError> {
+        match self.peeked.take() {
             Some(token) => Ok(token),
             None => self.source.token(),
         }
     }
 
     /// Consumes the end of the innermost container, if it is next.
-    fn ends(&mut self) -> Result<bool, Fault> {
+    fn ends(&mut self) -> Result<bool, DocumentError> {
         let token = self.token()?;
         if token == Token::End {
             return Ok(true);
         }
-        self.ahead = Some(token);
+        self.peeked = Some(token);
         Ok(false)
     }
 
     /// Reads past a value without recursion.
-    fn skip(&mut self) -> Result<(), Fault> {
+    fn skip(&mut self) -> Result<(), DocumentError> {
         let mut depth = 0_usize;
         loop {
             match self.token()? {
@@ -103,7 +103,7 @@ impl<'a, S: Source<'a>> Reader<'a, S> {
                 Token::End => {
                     depth = depth
                         .checked_sub(1)
-                        .ok_or_else(|| Fault::new("a value is missing"))?;
+                        .ok_or_else(|| DocumentError::new("a value is missing"))?;
                 }
                 Token::Null | Token::Bool(_) | Token::Integer(_) | Token::Number(_) | Token::Text(_) => {}
             }
@@ -115,9 +115,9 @@ impl<'a, S: Source<'a>> Reader<'a, S> {
 }
 
 impl<'a, S: Source<'a>> de::Deserializer<'a> for &mut Reader<'a, S> {
-    type Error = Fault;
+    type Error = DocumentError;
 
-    fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Fault> {
+    fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, DocumentError> {
         match self.token()? {
             Token::Null => visitor.visit_unit(),
             Token::Bool(value) => visitor.visit_bool(value),
@@ -135,21 +135,21 @@ impl<'a, S: Source<'a>> de::Deserializer<'a> for &mut Reader<'a, S> {
                 let value = visitor.visit_map(&mut inner)?;
                 inner.close(value)
             }
-            Token::End => Err(Fault::new("a value is missing")),
+            Token::End => Err(DocumentError::new("a value is missing")),
         }
     }
 
-    fn deserialize_option<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Fault> {
+    fn deserialize_option<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, DocumentError> {
         match self.token()? {
             Token::Null => visitor.visit_none(),
             token => {
-                self.ahead = Some(token);
+                self.peeked = Some(token);
                 visitor.visit_some(self)
             }
         }
     }
 
-    fn deserialize_ignored_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Fault> {
+    fn deserialize_ignored_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, DocumentError> {
         self.skip()?;
         visitor.visit_unit()
     }
@@ -173,23 +173,23 @@ impl<'r, 'a, S: Source<'a>> Container<'r, 'a, S> {
     }
 
     /// Rejects values that the visitor left unread.
-    fn close<T>(mut self, value: T) -> Result<T, Fault> {
+    fn close<T>(mut self, value: T) -> Result<T, DocumentError> {
         if self.ends()? {
             return Ok(value);
         }
-        Err(Fault::new("there are more values than expected"))
+        Err(DocumentError::new("there are more values than expected"))
     }
 
-    fn ends(&mut self) -> Result<bool, Fault> {
+    fn ends(&mut self) -> Result<bool, DocumentError> {
         self.ended = self.ended || self.reader.ends()?;
         Ok(self.ended)
     }
 }
 
 impl<'a, S: Source<'a>> SeqAccess<'a> for &mut Container<'_, 'a, S> {
-    type Error = Fault;
+    type Error = DocumentError;
 
-    fn next_element_seed<T: DeserializeSeed<'a>>(&mut self, seed: T) -> Result<Option<T::Value>, Fault> {
+    fn next_element_seed<T: DeserializeSeed<'a>>(&mut self, seed: T) -> Result<Option<T::Value>, DocumentError> {
         if self.ends()? {
             return Ok(None);
         }
@@ -198,13 +198,13 @@ impl<'a, S: Source<'a>> SeqAccess<'a> for &mut Container<'_, 'a, S> {
 }
 
 impl<'a, S: Source<'a>> MapAccess<'a> for &mut Container<'_, 'a, S> {
-    type Error = Fault;
+    type Error = DocumentError;
 
-    fn next_key_seed<K: DeserializeSeed<'a>>(&mut self, seed: K) -> Result<Option<K::Value>, Fault> {
+    fn next_key_seed<K: DeserializeSeed<'a>>(&mut self, seed: K) -> Result<Option<K::Value>, DocumentError> {
         self.next_element_seed(seed)
     }
 
-    fn next_value_seed<V: DeserializeSeed<'a>>(&mut self, seed: V) -> Result<V::Value, Fault> {
+    fn next_value_seed<V: DeserializeSeed<'a>>(&mut self, seed: V) -> Result<V::Value, DocumentError> {
         seed.deserialize(&mut *self.reader)
     }
 }

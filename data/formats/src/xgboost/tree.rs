@@ -12,16 +12,16 @@ use super::file;
 const CATEGORIES_BYTES_MAX: u64 = 32 << 20;
 
 /// Reads the trees of a model, one after another.
-pub(super) struct Trees {
+pub(super) struct TreeReader {
     outputs: usize,
     /// The size of the category sets so far.
     categories_bytes: u64,
 }
 
-impl Trees {
+impl TreeReader {
     /// Creates a reader for a model with `outputs` outputs.
-    pub(super) fn new(outputs: usize) -> Trees {
-        Trees {
+    pub(super) fn new(outputs: usize) -> TreeReader {
+        TreeReader {
             outputs,
             categories_bytes: 0,
         }
@@ -51,30 +51,30 @@ impl Trees {
         // The indices of the nodes in the file, in their new order.
         let mut order = vec![0];
         let mut reached = vec![false; file.left_children.len()];
-        while let Some(&place) = order.get(tree.nodes.len()) {
-            let node = if file.left_children[place] == -1 {
+        while let Some(&index) = order.get(tree.nodes.len()) {
+            let node = if file.left_children[index] == -1 {
                 let first = tree.values.len() as u32;
-                let values = leaf(file, place, width as usize);
-                let values = values.ok_or_else(|| format!("node {place} is a leaf without values"))?;
+                let values = leaf(file, index, width as usize);
+                let values = values.ok_or_else(|| format!("node {index} is a leaf without values"))?;
                 tree.values
                     .extend(values.iter().map(|value| f64::from(value * weight)));
                 Node::Leaf(Leaf::Constant { first })
             } else {
                 let left = order.len() as u32;
-                for child in children(file, place)? {
+                for child in children(file, index)? {
                     if child == 0 || std::mem::replace(&mut reached[child], true) {
                         return Err(format!(
-                            "node {place} has child {child}, which has a parent already"
+                            "node {index} has child {child}, which has a parent already"
                         ));
                     }
                     order.push(child);
                 }
-                split(file, place, left, sets.remove(&place))?
+                split(file, index, left, sets.remove(&index))?
             };
             tree.nodes.push(node);
         }
         if file.sum_hessian.len() == reached.len() {
-            let weight = |place: &usize| f64::from(file.sum_hessian[*place]);
+            let weight = |index: &usize| f64::from(file.sum_hessian[*index]);
             tree.cover = order.iter().map(weight).collect();
         }
         Ok(tree)
@@ -94,8 +94,8 @@ impl Trees {
             let part = end.and_then(|end| file.categories.get(*first..end));
             let part = part.ok_or_else(|| format!("node {node} has {size} categories from {first}"))?;
             next += size;
-            let greatest = part.iter().max().copied().unwrap_or(0);
-            self.categories_bytes += u64::from(greatest.min(CATEGORY_MAX)) / 8 + 8;
+            let max = part.iter().max().copied().unwrap_or(0);
+            self.categories_bytes += u64::from(max.min(CATEGORY_MAX)) / 8 + 8;
             if self.categories_bytes > CATEGORIES_BYTES_MAX {
                 return Err(format!(
                     "the sets of categories take more than {CATEGORIES_BYTES_MAX} bytes"
@@ -130,41 +130,41 @@ fn check_lengths(file: &file::Tree) -> Result<(), String> {
 }
 
 /// The values of a leaf.
-fn leaf(file: &file::Tree, place: usize, width: usize) -> Option<&[f32]> {
+fn leaf(file: &file::Tree, index: usize, width: usize) -> Option<&[f32]> {
     if width == 1 {
-        return file.split_conditions.get(place..place + 1);
+        return file.split_conditions.get(index..index + 1);
     }
     let (values, leaf) = match &file.leaf_weights {
-        Some(values) => (values, usize::try_from(file.right_children[place]).ok()?),
-        None => (&file.base_weights, place),
+        Some(values) => (values, usize::try_from(file.right_children[index]).ok()?),
+        None => (&file.base_weights, index),
     };
     let first = leaf.checked_mul(width)?;
     values.get(first..first.checked_add(width)?)
 }
 
 /// The indices of both children. XGBoost assumes that the right child follows the left, whatever the file says.
-fn children(file: &file::Tree, place: usize) -> Result<[usize; 2], String> {
-    let (left, right) = (file.left_children[place], file.right_children[place]);
+fn children(file: &file::Tree, index: usize) -> Result<[usize; 2], String> {
+    let (left, right) = (file.left_children[index], file.right_children[index]);
     let nodes = file.left_children.len();
     match usize::try_from(left) {
         Ok(first) if first + 1 < nodes && i64::from(right) == i64::from(left) + 1 => Ok([first, first + 1]),
         Ok(_) | Err(_) => Err(format!(
-            "node {place} has children {left} and {right}, which are not adjacent among {nodes} nodes"
+            "node {index} has children {left} and {right}, which are not adjacent among {nodes} nodes"
         )),
     }
 }
 
 /// A split whose children are at `left` and `left + 1`.
-fn split(file: &file::Tree, place: usize, left: u32, set: Option<Categories>) -> Result<Node, String> {
+fn split(file: &file::Tree, index: usize, left: u32, set: Option<Categories>) -> Result<Node, String> {
     let mut split = Split {
-        column: file.split_indices[place],
-        rule: Rule::Below(f64::from(file.split_conditions[place])),
-        missing_left: file.default_left[place].0,
+        column: file.split_indices[index],
+        rule: Rule::Below(f64::from(file.split_conditions[index])),
+        missing_left: file.default_left[index].0,
         zero_is_missing: false,
         left,
         right: left + 1,
     };
-    match (file.split_type.get(place).copied().unwrap_or(0), set) {
+    match (file.split_type.get(index).copied().unwrap_or(0), set) {
         (0, None) => {}
         // XGBoost sends the categories of the set to the right, and our forest to the left.
         (1, Some(set)) => {
@@ -175,7 +175,7 @@ fn split(file: &file::Tree, place: usize, left: u32, set: Option<Categories>) ->
         (kind, set) => {
             let set = if set.is_some() { "a set" } else { "no set" };
             return Err(format!(
-                "node {place} has split type {kind} and {set} of categories"
+                "node {index} has split type {kind} and {set} of categories"
             ));
         }
     }

@@ -2,22 +2,22 @@
 
 use std::borrow::Cow;
 
-use super::token::{DEPTH_MAX, Fault, Source, Token};
+use super::token::{DEPTH_MAX, DocumentError, Source, Token};
 
 /// A UBJSON document.
 pub(super) struct Ubjson<'a> {
     bytes: &'a [u8],
     at: usize,
-    open: Vec<Open>,
+    open: Vec<OpenContainer>,
 }
 
 /// An unclosed array or object.
 #[derive(Clone, Copy)]
-struct Open {
+struct OpenContainer {
     /// An object, else an array.
     object: bool,
     /// The remaining values if the container has a count; otherwise an end marker closes it.
-    left: Option<usize>,
+    remaining: Option<usize>,
     /// The element type, for a typed container.
     marker: Option<u8>,
     /// Whether a key was read and its value was not.
@@ -33,38 +33,38 @@ impl<'a> Ubjson<'a> {
         }
     }
 
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Fault> {
+    fn take(&mut self, length: usize) -> Result<&'a [u8], DocumentError> {
         let rest = &self.bytes[self.at..];
         if length > rest.len() {
-            let left = rest.len();
-            return Err(Fault::new(format!(
-                "{length} bytes should follow, there are {left}"
+            let remaining = rest.len();
+            return Err(DocumentError::new(format!(
+                "{length} bytes should follow, there are {remaining}"
             )));
         }
         self.at += length;
         Ok(&rest[..length])
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DocumentError> {
         let bytes = self.take(N)?;
         bytes
             .try_into()
-            .map_err(|_| Fault::new("the document is truncated"))
+            .map_err(|_| DocumentError::new("the document is truncated"))
     }
 
-    fn marker(&mut self) -> Result<u8, Fault> {
+    fn marker(&mut self) -> Result<u8, DocumentError> {
         let [marker] = self.array()?;
         Ok(marker)
     }
 
     /// Consumes `marker` if it is next.
-    fn follows(&mut self, marker: u8) -> bool {
+    fn consume(&mut self, marker: u8) -> bool {
         let found = self.bytes.get(self.at) == Some(&marker);
         self.at += usize::from(found);
         found
     }
 
-    fn value(&mut self, marker: u8) -> Result<Token<'a>, Fault> {
+    fn value(&mut self, marker: u8) -> Result<Token<'a>, DocumentError> {
         Ok(match marker {
             b'Z' => Token::Null,
             b'T' => Token::Bool(true),
@@ -81,35 +81,35 @@ impl<'a> Ubjson<'a> {
             b'{' => self.begin(true)?,
             _ => {
                 let marker = char::from(marker);
-                return Err(Fault::new(format!("expected a value, found {marker:?}")));
+                return Err(DocumentError::new(format!("expected a value, found {marker:?}")));
             }
         })
     }
 
-    fn length(&mut self) -> Result<usize, Fault> {
+    fn length(&mut self) -> Result<usize, DocumentError> {
         let marker = self.marker()?;
         if !b"iUIlL".contains(&marker) {
             let marker = char::from(marker);
-            return Err(Fault::new(format!("expected a length, found {marker:?}")));
+            return Err(DocumentError::new(format!("expected a length, found {marker:?}")));
         }
         match self.value(marker)? {
             Token::Integer(length) if length >= 0 => Ok(usize::try_from(length).unwrap_or(usize::MAX)),
-            other => Err(Fault::new(format!("{other:?} is not a valid length"))),
+            other => Err(DocumentError::new(format!("{other:?} is not a valid length"))),
         }
     }
 
-    fn text(&mut self) -> Result<Cow<'a, str>, Fault> {
+    fn text(&mut self) -> Result<Cow<'a, str>, DocumentError> {
         let length = self.length()?;
         let text = std::str::from_utf8(self.take(length)?);
         text.map(Cow::Borrowed)
-            .map_err(|error| Fault::new(error.to_string()))
+            .map_err(|error| DocumentError::new(error.to_string()))
     }
 
-    fn begin(&mut self, object: bool) -> Result<Token<'a>, Fault> {
+    fn begin(&mut self, object: bool) -> Result<Token<'a>, DocumentError> {
         if self.open.len() == DEPTH_MAX {
-            return Err(Fault::new(format!("values nest deeper than {DEPTH_MAX}")));
+            return Err(DocumentError::new(format!("values nest deeper than {DEPTH_MAX}")));
         }
-        let marker = if self.follows(b'$') {
+        let marker = if self.consume(b'$') {
             Some(self.marker()?)
         } else {
             None
@@ -117,23 +117,23 @@ impl<'a> Ubjson<'a> {
         // Typed containers must be numeric, so that each value takes at least one byte.
         if let Some(marker) = marker.filter(|marker| !b"iUIlLdD".contains(marker)) {
             let marker = char::from(marker);
-            return Err(Fault::new(format!("unsupported typed array of {marker:?}")));
+            return Err(DocumentError::new(format!("unsupported typed array of {marker:?}")));
         }
-        let left = if self.follows(b'#') {
+        let remaining = if self.consume(b'#') {
             Some(self.length()?)
         } else {
             None
         };
-        if marker.is_some() && left.is_none() {
-            return Err(Fault::new("a typed array has no length"));
+        if marker.is_some() && remaining.is_none() {
+            return Err(DocumentError::new("a typed array has no length"));
         }
         let rest = self.bytes.len() - self.at;
-        if let Some(left) = left.filter(|left| *left > rest) {
-            return Err(Fault::new(format!("{left} values should follow in {rest} bytes")));
+        if let Some(remaining) = remaining.filter(|remaining| *remaining > rest) {
+            return Err(DocumentError::new(format!("{remaining} values should follow in {rest} bytes")));
         }
-        self.open.push(Open {
+        self.open.push(OpenContainer {
             object,
-            left,
+            remaining,
             marker,
             keyed: false,
         });
@@ -142,7 +142,7 @@ impl<'a> Ubjson<'a> {
 }
 
 impl<'a> Source<'a> for Ubjson<'a> {
-    fn token(&mut self) -> Result<Token<'a>, Fault> {
+    fn token(&mut self) -> Result<Token<'a>, DocumentError> {
         let Some(mut open) = self.open.last().copied() else {
             let marker = self.marker()?;
             return self.value(marker);
@@ -150,11 +150,11 @@ impl<'a> Source<'a> for Ubjson<'a> {
         let mut key = None;
         if !open.keyed {
             let end = if open.object { b'}' } else { b']' };
-            if open.left == Some(0) || (open.left.is_none() && self.follows(end)) {
+            if open.remaining == Some(0) || (open.remaining.is_none() && self.consume(end)) {
                 self.open.pop();
                 return Ok(Token::End);
             }
-            open.left = open.left.map(|left| left - 1);
+            open.remaining = open.remaining.map(|remaining| remaining - 1);
             if open.object {
                 key = Some(self.text()?);
             }
@@ -182,7 +182,7 @@ impl<'a> Source<'a> for Ubjson<'a> {
 mod tests {
     use super::*;
 
-    fn tokens(bytes: &[u8]) -> Result<Vec<Token<'_>>, Fault> {
+    fn tokens(bytes: &[u8]) -> Result<Vec<Token<'_>>, DocumentError> {
         let mut ubjson = Ubjson::new(bytes);
         let mut tokens = vec![ubjson.token()?];
         while !ubjson.open.is_empty() {
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_is_read_piece_by_piece() {
+    fn document_is_tokenized() {
         let bytes = b"{i\x01a[$d#i\x02\x3f\x00\x00\x00\xbf\x00\x00\x00i\x01b[#i\x02TSi\x01xi\x01c[Z]}";
         let text = |text: &'static str| Token::Text(text.into());
         let (number, end) = (Token::Number, Token::End);
@@ -220,30 +220,30 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_lie_are_refused_before_anything_is_read() {
-        let most = b"\x7f\xff\xff\xff\xff\xff\xff\xff";
+    fn oversized_lengths_are_rejected_before_reading() {
+        let max_length = b"\x7f\xff\xff\xff\xff\xff\xff\xff";
         for start in [&b"[$d#L"[..], b"[#L", b"SL", b"{L", b"{#L"] {
-            let refused = tokens(&[start, most, b"abc"].concat()).unwrap_err();
-            assert!(refused.0.contains("should follow"), "{refused}");
+            let error = tokens(&[start, max_length, b"abc"].concat()).unwrap_err();
+            assert!(error.0.contains("should follow"), "{error}");
         }
         assert!(tokens(b"[#i\xff").is_err(), "a negative length");
     }
 
     #[test]
     fn a_length_is_a_number() {
-        let texts = b"S".repeat(1_000_000);
-        assert_eq!(tokens(&texts).unwrap_err().0, "expected a length, found 'S'");
+        let markers = b"S".repeat(1_000_000);
+        assert_eq!(tokens(&markers).unwrap_err().0, "expected a length, found 'S'");
     }
 
     #[test]
-    fn values_without_bytes_have_no_array_of_one_type() {
-        let refused = tokens(b"[$Z#l\x3b\x9a\xca\x00").unwrap_err();
-        assert!(refused.0.contains("unsupported typed array of 'Z'"), "{refused}");
+    fn typed_arrays_of_zero_size_values_are_rejected() {
+        let error = tokens(b"[$Z#l\x3b\x9a\xca\x00").unwrap_err();
+        assert!(error.0.contains("unsupported typed array of 'Z'"), "{error}");
     }
 
     #[test]
-    fn what_is_no_ubjson_is_refused() {
-        let broken: [&[u8]; 9] = [
+    fn invalid_ubjson_is_rejected() {
+        let invalid: [&[u8]; 9] = [
             b"",
             b"{",
             b"[",
@@ -254,8 +254,8 @@ mod tests {
             b"x",
             b"{i\x01aZ",
         ];
-        for broken in broken {
-            assert!(tokens(broken).is_err(), "{broken:?}");
+        for invalid in invalid {
+            assert!(tokens(invalid).is_err(), "{invalid:?}");
         }
     }
 }

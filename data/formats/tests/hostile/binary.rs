@@ -1,11 +1,11 @@
 //! Parses UBJSON and protobuf into mutable document trees.
 
-use crate::hostile::document::{Bond, Part};
+use crate::hostile::document::{Framing, Part};
 use crate::hostile::random::Random;
 
-const OBJECT: Bond = Bond::Joined("{", "", "}");
-const ARRAY: Bond = Bond::Joined("[", "", "]");
-const MEMBER: Bond = Bond::Joined("", "", "");
+const OBJECT: Framing = Framing::Joined("{", "", "}");
+const ARRAY: Framing = Framing::Joined("[", "", "]");
+const MEMBER: Framing = Framing::Joined("", "", "");
 
 /// Edge-case integers.
 const NUMBERS: [u64; 16] = [
@@ -41,9 +41,9 @@ const FLOATS: [f32; 10] = [
 ];
 
 fn take(rest: &mut &[u8], length: usize) -> Vec<u8> {
-    let (taken, left) = rest.split_at(length);
+    let (head, left) = rest.split_at(length);
     *rest = left;
-    taken.to_vec()
+    head.to_vec()
 }
 
 /// The parts of a UBJSON document as XGBoost writes it.
@@ -111,7 +111,7 @@ fn ubjson_array(rest: &mut &[u8]) -> Part {
     if rest[0] == b'#' {
         *rest = &rest[1..];
         let (_, count) = length(rest);
-        return Part::Group(Bond::Counted(marker), (0..count).map(|_| value(rest)).collect());
+        return Part::Group(Framing::Counted(marker), (0..count).map(|_| value(rest)).collect());
     }
     let mut parts = Vec::new();
     while rest[0] != b']' {
@@ -136,15 +136,15 @@ fn ubjson_object(rest: &mut &[u8]) -> Part {
 }
 
 /// An edge-case number or string. Numbers in a typed array have no marker and keep their width.
-pub(crate) fn odd_ubjson(random: &mut Random, old: &[u8]) -> Vec<u8> {
-    let (number, float) = (*random.one(&NUMBERS), *random.one(&FLOATS));
+pub(crate) fn mutate_ubjson(random: &mut Random, old: &[u8]) -> Vec<u8> {
+    let (number, float) = (*random.choose(&NUMBERS), *random.choose(&FLOATS));
     match (old.len(), random.below(8)) {
         (4, 0..4) => float.to_be_bytes().to_vec(),
         (length @ (1 | 2 | 4 | 8), 0..7) => number.to_be_bytes()[8 - length..].to_vec(),
         (_, 0) => [&b"d"[..], &float.to_be_bytes()].concat(),
         (_, 1) => [&b"L"[..], &number.to_be_bytes()].concat(),
         (_, 2) => [&b"Si"[..], &[number as u8]].concat(),
-        (_, 3) => vec![*random.one(b"ZTFN[]{}$#")],
+        (_, 3) => vec![*random.choose(b"ZTFN[]{}$#")],
         _ => {
             let digits = number.to_string();
             [&b"Si"[..], &[digits.len() as u8], digits.as_bytes()].concat()
@@ -160,9 +160,9 @@ pub(crate) fn protobuf(file: &[u8]) -> Part {
 /// Where the last field with this number ends.
 pub(crate) fn end_of(message: &[u8], number: u64) -> usize {
     let parts = fields(message).expect("a sample is a message");
-    let wanted = |part: &Part| matches!(part, Part::Group(Bond::Field(key), _) if key >> 3 == number);
-    let last = parts.iter().rposition(wanted).expect("the field is there");
-    parts[..=last].iter().map(|part| part.file().len()).sum()
+    let is_match = |part: &Part| matches!(part, Part::Group(Framing::Field(key), _) if key >> 3 == number);
+    let last = parts.iter().rposition(is_match).expect("the field is there");
+    parts[..=last].iter().map(|part| part.to_bytes().len()).sum()
 }
 
 fn fields(mut rest: &[u8]) -> Option<Vec<Part>> {
@@ -182,28 +182,28 @@ fn fields(mut rest: &[u8]) -> Option<Vec<Part>> {
         };
         let (content, left) = rest.split_at_checked(length)?;
         rest = left;
-        let whole = &before[..before.len() - rest.len()];
-        let group = || Some(Part::Group(Bond::Field(key), fields(content)?));
-        let group = group().filter(|group| key & 7 == 2 && !content.is_empty() && group.file() == whole);
-        parts.push(group.unwrap_or_else(|| Part::Bytes(whole.to_vec())));
+        let encoded = &before[..before.len() - rest.len()];
+        let group = || Some(Part::Group(Framing::Field(key), fields(content)?));
+        let group = group().filter(|group| key & 7 == 2 && !content.is_empty() && group.to_bytes() == encoded);
+        parts.push(group.unwrap_or_else(|| Part::Bytes(encoded.to_vec())));
     }
     Some(parts)
 }
 
 /// The same field with an edge-case value.
-pub(crate) fn odd_field(random: &mut Random, old: &[u8]) -> Vec<u8> {
+pub(crate) fn mutate_field(random: &mut Random, old: &[u8]) -> Vec<u8> {
     let mut content = old;
     let Ok(key) = prost::encoding::decode_varint(&mut content) else {
         return old.to_vec();
     };
     let mut field = old[..old.len() - content.len()].to_vec();
-    let number = *random.one(&NUMBERS);
+    let number = *random.choose(&NUMBERS);
     match key & 7 {
         0 => prost::encoding::encode_varint(number, &mut field),
-        1 => field.extend(f64::from(*random.one(&FLOATS)).to_le_bytes()),
-        5 => field.extend(random.one(&FLOATS).to_le_bytes()),
+        1 => field.extend(f64::from(*random.choose(&FLOATS)).to_le_bytes()),
+        5 => field.extend(random.choose(&FLOATS).to_le_bytes()),
         _ => {
-            let texts = [
+            let strings = [
                 "",
                 "x",
                 "BRANCH_LEQ",
@@ -214,7 +214,7 @@ pub(crate) fn odd_field(random: &mut Random, old: &[u8]) -> Vec<u8> {
                 "\0\0\0\0",
                 "\0\0\u{80}?",
             ];
-            let text = random.one(&texts).repeat(1 + random.below(4));
+            let text = random.choose(&strings).repeat(1 + random.below(4));
             prost::encoding::encode_varint(text.len() as u64, &mut field);
             field.extend(text.as_bytes());
         }

@@ -23,7 +23,7 @@ fn group<'a>(part: &'a mut Part, end: &[u8]) -> Option<&'a mut Vec<Part>> {
 }
 
 #[test]
-fn trees_of_one_node_a_thousand_times_do_not_fill_the_memory() {
+fn repeated_tree_roots_do_not_exhaust_memory() {
     let mut model = binary::protobuf(&fs::read(&samples("onnx", "trees_joined.onnx")[0]).unwrap());
     let roots = group(&mut model, b"tree_roots").unwrap();
     // The field with the last root.
@@ -32,12 +32,12 @@ fn trees_of_one_node_a_thousand_times_do_not_fill_the_memory() {
         .rfind(|part| matches!(part, Part::Bytes(bytes) if bytes[0] == 8 << 3));
     let root = root.unwrap().clone();
     roots.extend(vec![root; 200_000]);
-    let refused = budget::refusal(model.file());
-    assert!(refused.contains("shares nodes with other trees"), "{refused}");
+    let error = budget::import_error(model.to_bytes());
+    assert!(error.contains("shares nodes with other trees"), "{error}");
 }
 
 #[test]
-fn a_model_that_asks_for_many_categories_scores_in_little_memory() {
+fn model_with_many_categories_scores_in_little_memory() {
     let values: Vec<String> = (0..20_000).map(|value| value.to_string()).collect();
     let model = format!(
         r#"{{"features_info": {{"categorical_features": [{{"feature_index": 0, "flat_feature_index": 0, "values": [{}]}}]}},
@@ -46,6 +46,6 @@ fn a_model_that_asks_for_many_categories_scores_in_little_memory() {
     );
     let model = ImportedModel::read(model.as_bytes()).unwrap();
     let frame = Frame::new(vec![Column::text("city", vec![Some("Bern".to_owned()); 1000])]).unwrap();
-    let answers = budget::within(|| model.predict(&frame).unwrap()).unwrap();
-    assert_eq!(answers.values, [1.0; 1000]);
+    let predictions = budget::within(|| model.predict(&frame).unwrap()).unwrap();
+    assert_eq!(predictions.values, [1.0; 1000]);
 }

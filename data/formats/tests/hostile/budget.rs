@@ -2,7 +2,7 @@
 //!
 //! Both are measured per thread, so parallel tests and machine load do not affect them.
 
-#![allow(
+#![check_size(
     unsafe_code,
     reason = "GlobalAlloc is an unsafe trait; every call is forwarded to the system allocator"
 )]
@@ -19,7 +19,7 @@ const TIME_MAX: Duration = Duration::from_secs(1);
 /// Maximum memory.
 const BYTES_MAX: usize = 64 << 20;
 /// Maximum error message length, in characters.
-const WORDS_MAX: usize = 400;
+const MESSAGE_CHARS_MAX: usize = 400;
 
 thread_local! {
     static HELD: Cell<isize> = const { Cell::new(0) };
@@ -27,19 +27,19 @@ thread_local! {
 }
 
 /// Counts the thread's live bytes. A growing vector counts twice while it is copied.
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 fn count(bytes: isize) {
-    let held = HELD.get() + bytes;
-    HELD.set(held);
-    MOST.set(MOST.get().max(held));
+    let allocated = HELD.get() + bytes;
+    HELD.set(allocated);
+    MOST.set(MOST.get().max(allocated));
 }
 
 // SAFETY: memory comes from the system's allocator, unchanged, and counting allocates nothing.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
         // SAFETY: the caller upholds the contract of `alloc`.
@@ -60,7 +60,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 /// This thread's CPU time, or the wall time since `start` if the OS does not report it.
-fn computed(start: Instant) -> Duration {
+fn cpu_time(start: Instant) -> Duration {
     let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanoseconds = times.split(' ').next().and_then(|time| time.parse().ok());
     nanoseconds.map_or_else(|| start.elapsed(), Duration::from_nanos)
@@ -72,14 +72,14 @@ fn computed(start: Instant) -> Duration {
 /// Describes the usage if it exceeds the budget.
 pub(crate) fn within<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     let start = Instant::now();
-    let before = computed(start);
-    let held = HELD.get();
-    MOST.set(held);
+    let before = cpu_time(start);
+    let allocated = HELD.get();
+    MOST.set(allocated);
     let result = work();
-    let bytes = usize::try_from(MOST.get() - held).unwrap_or(0);
+    let bytes = usize::try_from(MOST.get() - allocated).unwrap_or(0);
     // Reading the time takes longer than reading a small file, so it is only read again if it matters.
     if start.elapsed() > TIME_MAX {
-        let time = computed(start).saturating_sub(before);
+        let time = cpu_time(start).saturating_sub(before);
         if time > TIME_MAX {
             return Err(format!("it took {time:?}"));
         }
@@ -97,7 +97,7 @@ pub(crate) fn within<T>(work: impl FnOnce() -> T) -> Result<T, String> {
 pub(crate) fn read(file: &[u8]) -> Result<covey_formats::Result<ImportedModel>, String> {
     let read = within(|| ImportedModel::read(file))?;
     match &read {
-        Err(error) if error.to_string().chars().count() > WORDS_MAX => {
+        Err(error) if error.to_string().chars().count() > MESSAGE_CHARS_MAX => {
             Err(format!("the error message is too long: {error}"))
         }
         Err(error @ ImportError::Rows(_)) => Err(format!("import failed with a row error: {error}")),
@@ -109,7 +109,7 @@ pub(crate) fn read(file: &[u8]) -> Result<covey_formats::Result<ImportedModel>, 
 ///
 /// # Panics
 /// If the file is accepted or exceeds the budget.
-pub(crate) fn refusal(file: impl AsRef<[u8]>) -> String {
+pub(crate) fn import_error(file: impl AsRef<[u8]>) -> String {
     match read(file.as_ref()) {
         Ok(Err(error)) => error.to_string(),
         Ok(Ok(model)) => panic!("the file was accepted as a {} model", model.format),

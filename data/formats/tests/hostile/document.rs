@@ -13,12 +13,12 @@ pub(crate) enum Part {
     /// An encoded number, string or key.
     Bytes(Vec<u8>),
     /// Child parts and their framing.
-    Group(Bond, Vec<Part>),
+    Group(Framing, Vec<Part>),
 }
 
 /// How a group's parts are encoded.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Bond {
+pub(crate) enum Framing {
     /// A prefix, separator and suffix.
     Joined(&'static str, &'static str, &'static str),
     /// A counted UBJSON array, with an optional element type.
@@ -28,40 +28,40 @@ pub(crate) enum Bond {
 }
 
 /// Replaces bytes with an edge-case value.
-pub(crate) type Odd = fn(&mut Random, &[u8]) -> Vec<u8>;
+pub(crate) type Mutator = fn(&mut Random, &[u8]) -> Vec<u8>;
 
 impl Part {
     /// Serializes the document.
-    pub(crate) fn file(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut file = Vec::new();
         self.write(&mut file);
         file
     }
 
     fn write(&self, file: &mut Vec<u8>) {
-        let (bond, parts) = match self {
+        let (framing, parts) = match self {
             Part::Bytes(bytes) => return file.extend(bytes),
-            Part::Group(bond, parts) => (bond, parts),
+            Part::Group(framing, parts) => (framing, parts),
         };
-        match bond {
-            Bond::Joined(open, between, close) => {
+        match framing {
+            Framing::Joined(open, separator, close) => {
                 file.extend(open.as_bytes());
-                for (place, part) in parts.iter().enumerate() {
-                    if place > 0 {
-                        file.extend(between.as_bytes());
+                for (index, part) in parts.iter().enumerate() {
+                    if index > 0 {
+                        file.extend(separator.as_bytes());
                     }
                     part.write(file);
                 }
                 file.extend(close.as_bytes());
             }
-            Bond::Counted(marker) => {
+            Framing::Counted(marker) => {
                 file.push(b'[');
                 file.extend(marker.iter().flat_map(|marker| [b'$', *marker]));
                 file.extend(b"#L");
                 file.extend((parts.len() as u64).to_be_bytes());
                 parts.iter().for_each(|part| part.write(file));
             }
-            Bond::Field(key) => {
+            Framing::Field(key) => {
                 let mut content = Vec::new();
                 parts.iter().for_each(|part| part.write(&mut content));
                 prost::encoding::encode_varint(*key, file);
@@ -88,50 +88,50 @@ impl Part {
     }
 
     /// Picks a random part. Short lists are chosen as often as long ones.
-    fn any(&self, random: &mut Random) -> &Part {
+    fn pick(&self, random: &mut Random) -> &Part {
         match self {
-            Part::Group(_, parts) if !self.ends(random) => random.one(parts).any(random),
+            Part::Group(_, parts) if !self.ends(random) => random.choose(parts).pick(random),
             Part::Group(..) | Part::Bytes(_) => self,
         }
     }
 
-    fn any_mut(&mut self, random: &mut Random) -> &mut Part {
+    fn pick_mut(&mut self, random: &mut Random) -> &mut Part {
         if self.ends(random) {
             return self;
         }
         match self {
             Part::Group(_, parts) => {
-                let place = random.below(parts.len());
-                parts[place].any_mut(random)
+                let index = random.below(parts.len());
+                parts[index].pick_mut(random)
             }
             Part::Bytes(_) => self,
         }
     }
 
     /// Mutates one part: inserts an edge case, splices from `other` or rearranges its children.
-    pub(crate) fn change(&mut self, random: &mut Random, other: &Part, odd: Odd) {
-        match self.any_mut(random) {
-            Part::Bytes(bytes) if random.below(4) > 0 => *bytes = odd(random, bytes),
-            part @ Part::Bytes(_) => *part = other.any(random).clone(),
-            Part::Group(bond, parts) => {
+    pub(crate) fn mutate(&mut self, random: &mut Random, other: &Part, mutator: Mutator) {
+        match self.pick_mut(random) {
+            Part::Bytes(bytes) if random.below(4) > 0 => *bytes = mutator(random, bytes),
+            part @ Part::Bytes(_) => *part = other.pick(random).clone(),
+            Part::Group(framing, parts) => {
                 if parts.is_empty() || random.below(5) == 0 {
-                    let place = random.below(parts.len() + 1);
-                    return parts.insert(place, other.any(random).clone());
+                    let index = random.below(parts.len() + 1);
+                    return parts.insert(index, other.pick(random).clone());
                 }
-                let (place, second) = (random.below(parts.len()), random.below(parts.len()));
+                let (index, second) = (random.below(parts.len()), random.below(parts.len()));
                 match random.below(10) {
-                    0 => drop(parts.remove(place)),
-                    1..4 => parts.swap(place, second),
-                    4..7 => parts[place] = parts[second].clone(),
-                    7 => parts.truncate(place),
+                    0 => drop(parts.remove(index)),
+                    1..4 => parts.swap(index, second),
+                    4..7 => parts[index] = parts[second].clone(),
+                    7 => parts.truncate(index),
                     8 => {
-                        let times = random.below(REPEATED_MAX / parts[place].size() + 2);
-                        let repeated = vec![parts[place].clone(); times];
-                        parts.splice(place..place, repeated);
+                        let times = random.below(REPEATED_MAX / parts[index].size() + 2);
+                        let repeated = vec![parts[index].clone(); times];
+                        parts.splice(index..index, repeated);
                     }
                     _ => {
                         for _ in 0..random.below(NESTED_MAX) {
-                            *parts = vec![Part::Group(*bond, std::mem::take(parts))];
+                            *parts = vec![Part::Group(*framing, std::mem::take(parts))];
                         }
                     }
                 }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use covey_formats::{Format, ImportedModel, InputKind};
 use covey_ml::{Column, Frame};
 
-use crate::hostile::document::{Odd, Part};
+use crate::hostile::document::{Mutator, Part};
 use crate::hostile::random::Random;
 use crate::hostile::{binary, budget, json, samples};
 
@@ -24,9 +24,9 @@ const SEED: &str = "COVEY_FUZZ_SEED";
 /// The fuzzer must get past the first checks within this many files, however long they take.
 const FILES_MAX: u64 = 20_000;
 /// Maximum corpus entries of each kind.
-const KEPT_MAX: usize = 200;
+const CORPUS_MAX: usize = 200;
 /// Maximum size of a corpus entry.
-const KEPT_BYTES_MAX: usize = 1 << 15;
+const ENTRY_BYTES_MAX: usize = 1 << 15;
 /// Number of letters that distinguish kinds of outcome.
 const KIND_MAX: usize = 60;
 /// Models with more columns are not scored.
@@ -52,7 +52,7 @@ struct Target {
     name: &'static str,
     samples: Vec<PathBuf>,
     parts: fn(&[u8]) -> Part,
-    odd: Odd,
+    mutator: Mutator,
 }
 
 fn setting(name: &str) -> u64 {
@@ -61,57 +61,57 @@ fn setting(name: &str) -> u64 {
 
 /// Classifies an outcome by its first letters, up to any quoted file content.
 fn kind(text: &str) -> String {
-    let own = text.split(['"', '`']).next().unwrap_or_default();
-    own.chars()
+    let prefix = text.split(['"', '`']).next().unwrap_or_default();
+    prefix.chars()
         .filter(|letter| letter.is_alphabetic())
         .take(KIND_MAX)
         .collect()
 }
 
 /// The documents to mutate.
-struct Kept {
+struct Corpus {
     /// Samples from the repository, smallest first.
     samples: Vec<Part>,
     /// Mutants that were accepted.
     models: Vec<Part>,
     /// Mutants that were rejected with a new message.
-    refused: Vec<Part>,
+    rejected: Vec<Part>,
 }
 
-impl Kept {
-    fn new(target: &Target) -> Kept {
+impl Corpus {
+    fn new(target: &Target) -> Corpus {
         let read = |path: &PathBuf| fs::read(path).unwrap();
         let mut files: Vec<Vec<u8>> = target.samples.iter().map(read).collect();
         files.sort_by_key(Vec::len);
-        Kept {
+        Corpus {
             samples: files.iter().map(|file| (target.parts)(file)).collect(),
             models: Vec::new(),
-            refused: Vec::new(),
+            rejected: Vec::new(),
         }
     }
 
     /// Picks a document, favoring small samples and rarely choosing a rejected mutant.
-    fn one(&self, random: &mut Random) -> &Part {
+    fn pick(&self, random: &mut Random) -> &Part {
         match random.below(8) {
-            0 if !self.refused.is_empty() => random.one(&self.refused),
-            1..4 if !self.models.is_empty() => random.one(&self.models),
+            0 if !self.rejected.is_empty() => random.choose(&self.rejected),
+            1..4 if !self.models.is_empty() => random.choose(&self.models),
             _ => {
                 let end = 1 + random.below(self.samples.len());
-                random.one(&self.samples[..end])
+                random.choose(&self.samples[..end])
             }
         }
     }
 
-    fn keep(&mut self, document: Part, scored: bool, random: &mut Random) {
+    fn insert(&mut self, document: Part, scored: bool, random: &mut Random) {
         let list = if scored {
             &mut self.models
         } else {
-            &mut self.refused
+            &mut self.rejected
         };
-        if list.len() < KEPT_MAX {
+        if list.len() < CORPUS_MAX {
             list.push(document);
         } else {
-            list[random.below(KEPT_MAX)] = document;
+            list[random.below(CORPUS_MAX)] = document;
         }
     }
 }
@@ -119,31 +119,31 @@ impl Kept {
 /// Fuzzes until the time is up or, on a slow machine, until it gets past the first checks.
 fn fuzz(target: &Target) {
     let (seed, time) = (setting(SEED), Duration::from_secs(setting(SECONDS)));
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let last = folder.join(format!("fuzz-{}-last", target.name));
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let last = directory.join(format!("fuzz-{}-last", target.name));
     let mut random = Random(seed);
-    let mut kept = Kept::new(target);
-    let (mut kinds, mut finds) = (HashSet::new(), BTreeMap::new());
+    let mut corpus = Corpus::new(target);
+    let (mut kinds, mut failures) = (HashSet::new(), BTreeMap::new());
     let (start, mut files, mut scored) = (Instant::now(), 0, 0);
     let is_deep = |scored: u64, kinds: usize| scored > 0 && kinds > 10;
     while start.elapsed() < time || (files < FILES_MAX && !is_deep(scored, kinds.len())) {
-        let (document, file) = changed(&kept, target.odd, &mut random);
+        let (document, file) = mutate(&corpus, target.mutator, &mut random);
         // Save the input in case the process crashes.
         fs::write(&last, &file).unwrap();
         files += 1;
-        let answer = catch_unwind(AssertUnwindSafe(|| answer(&file, &mut random.clone())));
-        match answer.unwrap_or_else(|panic| Err(format!("it panics: {}", words(&*panic)))) {
-            Ok(found) => {
-                let is_model = found.starts_with("scored");
+        let answer = catch_unwind(AssertUnwindSafe(|| run_case(&file, &mut random.clone())));
+        match answer.unwrap_or_else(|panic| Err(format!("it panics: {}", panic_message(&*panic)))) {
+            Ok(outcome) => {
+                let is_model = outcome.starts_with("scored");
                 scored += u64::from(is_model);
-                let new = kinds.insert(kind(&found)) || is_model && random.below(8) == 0;
-                if let Some(document) = document.filter(|_| new && file.len() < KEPT_BYTES_MAX) {
-                    kept.keep(document, is_model, &mut random);
+                let new = kinds.insert(kind(&outcome)) || is_model && random.below(8) == 0;
+                if let Some(document) = document.filter(|_| new && file.len() < ENTRY_BYTES_MAX) {
+                    corpus.insert(document, is_model, &mut random);
                 }
             }
             Err(reason) => {
-                let path = folder.join(format!("fuzz-{}-{}", target.name, finds.len()));
-                finds.entry(kind(&reason)).or_insert_with(|| {
+                let path = directory.join(format!("fuzz-{}-{}", target.name, failures.len()));
+                failures.entry(kind(&reason)).or_insert_with(|| {
                     fs::write(&path, &file).unwrap();
                     println!("{}: {reason}", path.display());
                     reason
@@ -153,7 +153,7 @@ fn fuzz(target: &Target) {
     }
     let (name, kinds) = (target.name, kinds.len());
     println!("{name}: seed {seed}, {files} files, {scored} of them scored rows, {kinds} kinds of outcome");
-    assert!(finds.is_empty(), "{finds:#?}");
+    assert!(failures.is_empty(), "{failures:#?}");
     assert!(
         is_deep(scored, kinds),
         "the fuzzer gets past the first checks"
@@ -161,13 +161,13 @@ fn fuzz(target: &Target) {
 }
 
 /// Returns a mutated document and its bytes; no document if the bytes were also scrambled.
-fn changed(kept: &Kept, odd: Odd, random: &mut Random) -> (Option<Part>, Vec<u8>) {
-    let mut document = kept.one(random).clone();
+fn mutate(corpus: &Corpus, mutator: Mutator, random: &mut Random) -> (Option<Part>, Vec<u8>) {
+    let mut document = corpus.pick(random).clone();
     for _ in 0..=random.below(4) / 2 {
-        let other = kept.one(random);
-        document.change(random, other, odd);
+        let other = corpus.pick(random);
+        document.mutate(random, other, mutator);
     }
-    let mut file = document.file();
+    let mut file = document.to_bytes();
     if random.below(8) > 0 {
         return (Some(document), file);
     }
@@ -175,7 +175,7 @@ fn changed(kept: &Kept, odd: Odd, random: &mut Random) -> (Option<Part>, Vec<u8>
     (None, file)
 }
 
-fn words(panic: &(dyn std::any::Any + Send)) -> &str {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("no message")
@@ -187,13 +187,13 @@ fn scramble(random: &mut Random, file: &mut Vec<u8>) {
         if file.is_empty() {
             return;
         }
-        let (place, byte) = (random.below(file.len()), random.next() as u8);
-        let end = file.len().min(place + random.below(9));
+        let (index, byte) = (random.below(file.len()), random.next() as u8);
+        let end = file.len().min(index + random.below(9));
         match random.below(5) {
-            0 | 1 => file[place] = byte,
-            2 => drop(file.drain(place..end)),
-            3 => file.insert(place, byte),
-            _ => file.truncate(place),
+            0 | 1 => file[index] = byte,
+            2 => drop(file.drain(index..end)),
+            3 => file.insert(index, byte),
+            _ => file.truncate(index),
         }
     }
 }
@@ -202,20 +202,20 @@ fn scramble(random: &mut Random, file: &mut Vec<u8>) {
 ///
 /// # Errors
 /// If it exceeds the budget, or is accepted but cannot score rows.
-fn answer(file: &[u8], random: &mut Random) -> Result<String, String> {
+fn run_case(file: &[u8], random: &mut Random) -> Result<String, String> {
     let model = match budget::read(file)? {
         Ok(model) => model,
-        Err(refusal) => return Ok(refusal.to_string()),
+        Err(rejection) => return Ok(rejection.to_string()),
     };
     let (inputs, outputs) = (model.inputs.len(), model.outputs.len());
     if inputs > COLUMNS_MAX {
         return Ok("read with very many columns".to_owned());
     }
     let frame = frame(&model, random);
-    let answers = budget::within(|| model.predict(&frame)).map_err(|reason| format!("scoring: {reason}"))?;
-    match answers {
-        Ok(answers) if answers.width == outputs && answers.values.len() == outputs * frame.rows() => {}
-        Ok(answers) => return Err(format!("{} values for {outputs} outputs", answers.values.len())),
+    let predictions = budget::within(|| model.predict(&frame)).map_err(|reason| format!("scoring: {reason}"))?;
+    match predictions {
+        Ok(predictions) if predictions.width == outputs && predictions.values.len() == outputs * frame.rows() => {}
+        Ok(predictions) => return Err(format!("{} values for {outputs} outputs", predictions.values.len())),
         // An operator can reject a value that no other row had.
         Err(_) if model.format == Format::Onnx => {}
         Err(error) => return Err(format!("it is accepted but rejects rows: {error}")),
@@ -231,11 +231,11 @@ fn answer(file: &[u8], random: &mut Random) -> Result<String, String> {
 
 /// Some rows for a model.
 pub(crate) fn frame(model: &ImportedModel, random: &mut Random) -> Frame {
-    let columns = model.inputs.iter().enumerate().map(|(place, input)| {
-        let name = place.to_string();
+    let columns = model.inputs.iter().enumerate().map(|(index, input)| {
+        let name = index.to_string();
         let known = match &input.kind {
             InputKind::Number => {
-                return Column::float(name, (0..4).map(|_| *random.one(&NUMBERS)).collect());
+                return Column::float(name, (0..4).map(|_| *random.choose(&NUMBERS)).collect());
             }
             InputKind::Category(known) => known.first().cloned(),
             InputKind::Text => Some("1".to_owned()),
@@ -255,51 +255,51 @@ pub(crate) fn frame(model: &ImportedModel, random: &mut Random) -> Frame {
 }
 
 #[test]
-fn changed_json_of_xgboost() {
+fn fuzz_xgboost_json() {
     fuzz(&Target {
         name: "xgboost-json",
         samples: samples("xgboost", ".json"),
         parts: json::parts,
-        odd: json::odd,
+        mutator: json::mutate_value,
     });
 }
 
 #[test]
-fn changed_ubjson_of_xgboost() {
+fn fuzz_xgboost_ubjson() {
     fuzz(&Target {
         name: "xgboost-ubjson",
         samples: samples("xgboost", ".ubj"),
         parts: binary::ubjson,
-        odd: binary::odd_ubjson,
+        mutator: binary::mutate_ubjson,
     });
 }
 
 #[test]
-fn changed_text_of_lightgbm() {
+fn fuzz_lightgbm_text() {
     fuzz(&Target {
         name: "lightgbm",
         samples: samples("lightgbm", ".txt"),
         parts: json::lines,
-        odd: json::odd_word,
+        mutator: json::mutate_word,
     });
 }
 
 #[test]
-fn changed_json_of_catboost() {
+fn fuzz_catboost_json() {
     fuzz(&Target {
         name: "catboost",
         samples: samples("catboost", ".json"),
         parts: json::parts,
-        odd: json::odd,
+        mutator: json::mutate_value,
     });
 }
 
 #[test]
-fn changed_onnx() {
+fn fuzz_onnx() {
     fuzz(&Target {
         name: "onnx",
         samples: samples("onnx", ".onnx"),
         parts: binary::protobuf,
-        odd: binary::odd_field,
+        mutator: binary::mutate_field,
     });
 }

@@ -1,14 +1,14 @@
 //! Parses JSON and LightGBM text into mutable document trees.
 
-use crate::hostile::document::{Bond, Part};
+use crate::hostile::document::{Framing, Part};
 use crate::hostile::random::Random;
 
-const OBJECT: Bond = Bond::Joined("{", ",", "}");
-const ARRAY: Bond = Bond::Joined("[", ",", "]");
-const MEMBER: Bond = Bond::Joined("", ":", "");
-const LINES: Bond = Bond::Joined("", "\n", "");
-const LINE: Bond = Bond::Joined("", "=", "");
-const WORDS: Bond = Bond::Joined("", " ", "");
+const OBJECT: Framing = Framing::Joined("{", ",", "}");
+const ARRAY: Framing = Framing::Joined("[", ",", "]");
+const MEMBER: Framing = Framing::Joined("", ":", "");
+const LINES: Framing = Framing::Joined("", "\n", "");
+const LINE: Framing = Framing::Joined("", "=", "");
+const WORDS: Framing = Framing::Joined("", " ", "");
 
 /// Edge-case replacements for a value or word.
 const VALUES: [&str; 36] = [
@@ -75,12 +75,12 @@ fn value(rest: &mut &[u8]) -> Part {
 }
 
 fn take(rest: &mut &[u8], length: usize) -> Part {
-    let (taken, left) = rest.split_at(length);
+    let (head, left) = rest.split_at(length);
     *rest = left;
-    Part::Bytes(taken.to_vec())
+    Part::Bytes(head.to_vec())
 }
 
-fn group(rest: &mut &[u8], bond: Bond, close: u8) -> Part {
+fn group(rest: &mut &[u8], framing: Framing, close: u8) -> Part {
     let mut parts = Vec::new();
     loop {
         // The opening bracket, a comma, or the end after one of them.
@@ -101,12 +101,12 @@ fn group(rest: &mut &[u8], bond: Bond, close: u8) -> Part {
         }
     }
     *rest = &rest[1..];
-    Part::Group(bond, parts)
+    Part::Group(framing, parts)
 }
 
 /// An edge-case value, sometimes quoted like XGBoost's numbers.
-pub(crate) fn odd(random: &mut Random, old: &[u8]) -> Vec<u8> {
-    let value = *random.one(&VALUES);
+pub(crate) fn mutate_value(random: &mut Random, old: &[u8]) -> Vec<u8> {
+    let value = *random.choose(&VALUES);
     if old.starts_with(b"\"") && !value.starts_with('"') && random.below(4) > 0 {
         return format!("\"{value}\"").into_bytes();
     }
@@ -127,8 +127,8 @@ pub(crate) fn lines(file: &[u8]) -> Part {
 }
 
 /// An edge-case word that keeps any `name:` prefix of the old one.
-pub(crate) fn odd_word(random: &mut Random, old: &[u8]) -> Vec<u8> {
-    let value = *random.one(&VALUES);
+pub(crate) fn mutate_word(random: &mut Random, old: &[u8]) -> Vec<u8> {
+    let value = *random.choose(&VALUES);
     match old.iter().position(|byte| *byte == b':') {
         Some(colon) => [&old[..=colon], value.as_bytes()].concat(),
         None => value.as_bytes().to_vec(),

@@ -19,7 +19,7 @@ impl Random {
     }
 
     /// A random element of a nonempty list.
-    pub(crate) fn one<'a, T>(&mut self, list: &'a [T]) -> &'a T {
+    pub(crate) fn choose<'a, T>(&mut self, list: &'a [T]) -> &'a T {
         &list[self.below(list.len())]
     }
 }

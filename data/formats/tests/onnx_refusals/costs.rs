@@ -3,7 +3,7 @@
 use crate::onnx_refusals::message::{
     AttributeProto, GraphProto, TensorProto, file, floats, ints, matrix, node,
 };
-use crate::onnx_refusals::refused;
+use crate::onnx_refusals::assert_rejected;
 
 /// A constant of that shape, as an input of the other operators.
 fn large(shape: &[i64]) -> (crate::onnx_refusals::message::NodeProto, TensorProto) {
@@ -14,25 +14,25 @@ fn large(shape: &[i64]) -> (crate::onnx_refusals::message::NodeProto, TensorProt
 }
 
 #[test]
-fn dimensions_of_nothing_whose_product_cannot_be_counted_are_refused() {
+fn empty_tensor_with_overflowing_dimensions_is_rejected() {
     let empty = floats("w", &[0, 1 << 40, 1 << 40], Vec::new());
-    refused(
+    assert_rejected(
         &file(vec![node("Transpose", &["w"], "y")], vec![empty]),
         &["tensor \"w\"", "0 elements"],
     );
 }
 
 #[test]
-fn a_hundred_thousand_dimensions_are_refused() {
+fn excessive_rank_is_rejected() {
     let axes = ints("axes", (0..300_000).collect());
-    refused(
+    assert_rejected(
         &file(vec![node("Unsqueeze", &["x", "axes"], "y")], vec![axes]),
         &["Unsqueeze", "300002 dimensions"],
     );
 }
 
 #[test]
-fn a_normalisation_whose_weights_are_a_matrix_is_refused() {
+fn normalization_with_matrix_weights_is_rejected() {
     let numbers = |name, dims: &[i64]| floats(name, dims, vec![1.0; dims.iter().product::<i64>() as usize]);
     let weights = vec![
         numbers("w", &[3, 2]),
@@ -46,22 +46,22 @@ fn a_normalisation_whose_weights_are_a_matrix_is_refused() {
         node("MatMul", &["x", "w"], "p"),
         node("BatchNormalization", &normalise, "y"),
     ];
-    refused(&file(nodes, weights), &["BatchNormalization", "4 scales"]);
+    assert_rejected(&file(nodes, weights), &["BatchNormalization", "4 scales"]);
 }
 
 #[test]
-fn a_slice_of_one_dimension_a_thousand_times_is_stopped() {
+fn slicing_one_axis_a_thousand_times_is_stopped() {
     let (constant, size) = large(&[500_000]);
     let list = |name, value| ints(name, vec![value; 1000]);
     let lists = vec![size, list("starts", 0), list("ends", i64::MAX), list("axes", 0)];
     let slice = node("Slice", &["large", "starts", "ends", "axes"], "y");
-    refused(&file(vec![constant, slice], lists), &["Slice", "too long"]);
+    assert_rejected(&file(vec![constant, slice], lists), &["Slice", "too long"]);
 }
 
 #[test]
-fn a_split_into_more_parts_than_outputs_is_refused() {
+fn split_with_more_parts_than_outputs_is_rejected() {
     let sizes = ints("sizes", vec![0; 500_000]);
-    refused(
+    assert_rejected(
         &file(vec![node("Split", &["x", "sizes"], "y")], vec![sizes]),
         &["Split", "500000 parts for 1 outputs"],
     );
@@ -91,14 +91,14 @@ fn a_scan_of_a_million_steps_is_stopped() {
             ..attribute("body")
         },
     ];
-    refused(
+    assert_rejected(
         &file(vec![constant, scan], vec![size]),
         &["would exceed the memory limit"],
     );
 }
 
 #[test]
-fn a_thousand_classes_whose_pairs_are_coupled_are_refused() {
+fn pairwise_coupling_of_a_thousand_classes_is_rejected() {
     let count = 1000;
     let pairs = count * (count - 1) / 2;
     let attribute = |name: &str| AttributeProto {
@@ -113,10 +113,10 @@ fn a_thousand_classes_whose_pairs_are_coupled_are_refused() {
         floats: vec![0.5; count],
         ..attribute(name)
     };
-    let mut machine = node("SVMClassifier", &["x"], "label");
-    machine.domain = "ai.onnx.ml".to_owned();
-    machine.output.push("y".to_owned());
-    machine.attribute = vec![
+    let mut svm = node("SVMClassifier", &["x"], "label");
+    svm.domain = "ai.onnx.ml".to_owned();
+    svm.output.push("y".to_owned());
+    svm.attribute = vec![
         ints("classlabels_ints", (0..count as i64).collect()),
         ints("vectors_per_class", vec![1; count]),
         numbers("support_vectors", 3 * count),
@@ -126,5 +126,5 @@ fn a_thousand_classes_whose_pairs_are_coupled_are_refused() {
         numbers("prob_a", pairs),
         numbers("prob_b", pairs),
     ];
-    refused(&file(vec![machine], Vec::new()), &["SVMClassifier", "too long"]);
+    assert_rejected(&file(vec![svm], Vec::new()), &["SVMClassifier", "too long"]);
 }

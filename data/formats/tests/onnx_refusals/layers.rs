@@ -1,7 +1,7 @@
 //! Layers that `tract` would compute incorrectly or at unbounded cost.
 
 use crate::onnx_refusals::message::{AttributeProto, TensorProto, file, floats, ints, node};
-use crate::onnx_refusals::refused;
+use crate::onnx_refusals::assert_rejected;
 
 fn named(name: &str) -> AttributeProto {
     AttributeProto {
@@ -25,29 +25,29 @@ fn weights(name: &str, dims: &[i64]) -> TensorProto {
 fn layer(
     operator: &str,
     shape: &[i64],
-    mut given: Vec<TensorProto>,
+    mut initializers: Vec<TensorProto>,
     attribute: Vec<AttributeProto>,
 ) -> Vec<u8> {
-    let names = given.iter().map(|weights| weights.name.as_str());
+    let names = initializers.iter().map(|weights| weights.name.as_str());
     let inputs: Vec<&str> = ["zeros"].into_iter().chain(names).collect();
     let mut layer = node(operator, &inputs, "y");
     layer.attribute = attribute;
-    given.push(ints("shape", shape.to_vec()));
-    file(vec![node("ConstantOfShape", &["shape"], "zeros"), layer], given)
+    initializers.push(ints("shape", shape.to_vec()));
+    file(vec![node("ConstantOfShape", &["shape"], "zeros"), layer], initializers)
 }
 
 fn recurrent(steps: i64, attributes: Vec<AttributeProto>) -> Vec<u8> {
-    let given = vec![weights("w", &[1, 2, 1]), weights("r", &[1, 2, 2])];
-    layer("RNN", &[steps, 1, 1], given, attributes)
+    let initializers = vec![weights("w", &[1, 2, 1]), weights("r", &[1, 2, 2])];
+    layer("RNN", &[steps, 1, 1], initializers, attributes)
 }
 
 #[test]
-fn attributes_that_tract_would_pass_over_are_refused_by_name() {
+fn attributes_that_tract_ignores_are_rejected_by_name() {
     let backwards = AttributeProto {
         s: Some("reverse".to_owned()),
         ..named("direction")
     };
-    refused(
+    assert_rejected(
         &recurrent(3, vec![backwards]),
         &["RNN with the direction \"reverse\""],
     );
@@ -55,44 +55,44 @@ fn attributes_that_tract_would_pass_over_are_refused_by_name() {
         strings: vec!["Relu".to_owned()],
         ..named("activations")
     };
-    refused(&recurrent(3, vec![rectified]), &["RNN with the activation Relu"]);
-    refused(&recurrent(3, vec![named("clip")]), &["RNN with clip"]);
+    assert_rejected(&recurrent(3, vec![rectified]), &["RNN with the activation Relu"]);
+    assert_rejected(&recurrent(3, vec![named("clip")]), &["RNN with clip"]);
     let unnamed = AttributeProto {
         s: Some("...c,cd->...d".to_owned()),
         ..named("equation")
     };
     let product = layer("Einsum", &[1, 4, 6], vec![weights("w", &[6, 2])], vec![unnamed]);
-    refused(&product, &["Einsum with the equation"]);
+    assert_rejected(&product, &["Einsum with the equation"]);
 }
 
 #[test]
-fn layers_that_would_take_too_much_are_refused_before_they_are_computed() {
-    refused(&recurrent(100_000, Vec::new()), &["RNN", "too long"]);
+fn expensive_layers_are_rejected_before_they_run() {
+    assert_rejected(&recurrent(100_000, Vec::new()), &["RNN", "too long"]);
     let repeats = vec![ints("repeats", vec![60_000, 60_000])];
-    refused(
+    assert_rejected(
         &layer("Tile", &[2, 2], repeats, Vec::new()),
         &["Tile", "exceed the memory limit"],
     );
     let window = vec![weights("w", &[1, 1, 40, 40])];
-    refused(
+    assert_rejected(
         &layer("Conv", &[1, 1, 500, 500], window, Vec::new()),
         &["Conv", "exceed the memory limit"],
     );
     let window = vec![sizes("kernel_shape", &[400, 400])];
-    refused(
+    assert_rejected(
         &layer("MaxPool", &[1, 1, 800, 800], Vec::new(), window),
         &["MaxPool", "too long"],
     );
 }
 
 #[test]
-fn windows_that_do_not_fit_their_input_are_refused() {
+fn kernels_that_do_not_fit_their_input_are_rejected() {
     let pool = |attributes| layer("MaxPool", &[1, 1, 8], Vec::new(), attributes);
-    refused(
+    assert_rejected(
         &pool(vec![sizes("kernel_shape", &[2]), sizes("strides", &[0])]),
         &["MaxPool", "strides"],
     );
-    refused(
+    assert_rejected(
         &pool(vec![sizes("kernel_shape", &[2]), sizes("pads", &[1])]),
         &["MaxPool"],
     );
@@ -101,7 +101,7 @@ fn windows_that_do_not_fit_their_input_are_refused() {
         ..named("auto_pad")
     };
     let dilated = vec![sizes("kernel_shape", &[2]), sizes("dilations", &[2]), same];
-    refused(&pool(dilated), &["MaxPool with auto_pad and dilations"]);
+    assert_rejected(&pool(dilated), &["MaxPool with auto_pad and dilations"]);
     let channels = vec![weights("w", &[1, 3, 2])];
-    refused(&layer("Conv", &[1, 2, 8], channels, Vec::new()), &["Conv"]);
+    assert_rejected(&layer("Conv", &[1, 2, 8], channels, Vec::new()), &["Conv"]);
 }

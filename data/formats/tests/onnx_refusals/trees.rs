@@ -4,7 +4,7 @@ use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
 
 use crate::onnx_refusals::message::{AttributeProto, NodeProto, file, node};
-use crate::onnx_refusals::refused;
+use crate::onnx_refusals::assert_rejected;
 
 /// Trees with one split and two leaves; each list may be changed.
 pub(crate) fn tree(change: impl Fn(&mut NodeProto)) -> Vec<u8> {
@@ -54,84 +54,84 @@ fn attribute<'a>(node: &'a mut NodeProto, name: &str) -> &'a mut AttributeProto 
         .unwrap()
 }
 
-fn answers(file: &[u8], row: [f64; 3]) -> Vec<f64> {
+fn predict(file: &[u8], row: [f64; 3]) -> Vec<f64> {
     let columns = row
         .iter()
         .enumerate()
-        .map(|(place, value)| Column::float(format!("x{place}"), vec![*value]));
+        .map(|(index, value)| Column::float(format!("x{index}"), vec![*value]));
     let frame = Frame::new(columns.collect()).unwrap();
     ImportedModel::read(file).unwrap().predict(&frame).unwrap().values
 }
 
 #[test]
-fn an_untouched_tree_is_read() {
+fn valid_tree_is_read() {
     let file = tree(|_| {});
     assert_eq!(
-        answers(&file, [9.0, 0.5, 9.0]),
+        predict(&file, [9.0, 0.5, 9.0]),
         [1.0],
         "a value at the threshold passes"
     );
-    assert_eq!(answers(&file, [9.0, 0.6, 9.0]), [2.0]);
-    assert_eq!(answers(&file, [9.0, f64::NAN, 9.0]), [2.0]);
+    assert_eq!(predict(&file, [9.0, 0.6, 9.0]), [2.0]);
+    assert_eq!(predict(&file, [9.0, f64::NAN, 9.0]), [2.0]);
 }
 
 #[test]
 fn an_infinite_threshold_is_passed_by_everything_but_missing_numbers() {
     let file = tree(|node| attribute(node, "nodes_values").floats[0] = f32::INFINITY);
-    assert_eq!(answers(&file, [9.0, f64::INFINITY, 9.0]), [1.0]);
-    assert_eq!(answers(&file, [9.0, f64::NAN, 9.0]), [2.0]);
+    assert_eq!(predict(&file, [9.0, f64::INFINITY, 9.0]), [1.0]);
+    assert_eq!(predict(&file, [9.0, f64::NAN, 9.0]), [2.0]);
 }
 
 #[test]
-fn trees_that_cannot_be_walked_are_refused_with_the_node() {
-    refused(
+fn invalid_trees_are_rejected_with_the_node() {
+    assert_rejected(
         &tree(|node| attribute(node, "nodes_truenodeids").ints[0] = 0),
         &["tree 0", "node 0 leads back"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "nodes_falsenodeids").ints[0] = 1 << 40),
         &["tree 0", "no node"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "nodes_falsenodeids").ints[0] = -1),
         &["tree 0", "no node -1"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "nodes_values").floats[0] = f32::NAN),
         &["NaN"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "target_weights").floats[0] = f32::NAN),
         &["tree 0", "NaN"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "nodes_featureids").ints[0] = 3),
         &["column 3 of 3"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "nodes_featureids").ints[0] = 1 << 31),
         &["column"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "n_targets").i = Some(1_000_000_000)),
         &["1000000000 outputs"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "target_nodeids").ints[1] = 7),
         &["leaf 2 has no weight"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| _ = attribute(node, "nodes_treeids").ints.pop()),
         &["differ in length"],
     );
-    refused(
+    assert_rejected(
         &tree(|node| attribute(node, "nodes_modes").strings[0] = "BRANCH_NEQ".into()),
         &["BRANCH_NEQ"],
     );
 }
 
 #[test]
-fn sets_of_one_large_category_do_not_fill_the_memory() {
+fn sets_with_a_large_category_do_not_exhaust_memory() {
     let file = tree(|node| {
         attribute(node, "nodes_modes").strings[0] = "BRANCH_EQ".into();
         attribute(node, "nodes_values").floats[0] = 16_777_215.0;
@@ -143,9 +143,9 @@ fn sets_of_one_large_category_do_not_fill_the_memory() {
             list.ints = list.ints.repeat(200);
             if list.name.ends_with("treeids") {
                 let numbers = list.ints.iter_mut().enumerate();
-                numbers.for_each(|(place, tree)| *tree = (place / length) as i64);
+                numbers.for_each(|(index, tree)| *tree = (index / length) as i64);
             }
         }
     });
-    refused(&file, &["category sets would exceed the memory limit"]);
+    assert_rejected(&file, &["category sets would exceed the memory limit"]);
 }

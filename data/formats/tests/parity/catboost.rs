@@ -7,20 +7,20 @@ use covey_formats::{Format, ImportedModel};
 use covey_ml::{Column, Frame};
 use serde::Deserialize;
 
-use crate::parity::steps::{Largest, same};
-use crate::parity::{Compared, files};
+use crate::parity::ulps::{MaxDifference, identical};
+use crate::parity::{Comparison, files};
 
 /// Input rows and the library's predictions. Non-finite numbers are null.
 #[derive(Deserialize)]
-struct Known {
-    columns: Vec<KnownColumn>,
+struct Fixture {
+    columns: Vec<FixtureColumn>,
     /// The sums of the leaves.
     raw: Vec<Vec<Option<f64>>>,
     answers: Vec<Vec<Option<f64>>>,
 }
 
 #[derive(Deserialize)]
-struct KnownColumn {
+struct FixtureColumn {
     name: String,
     values: Values,
 }
@@ -32,7 +32,7 @@ enum Values {
     Texts(Vec<String>),
 }
 
-impl Known {
+impl Fixture {
     fn frame(&self) -> Frame {
         let columns = self.columns.iter().map(|column| match &column.values {
             Values::Numbers(numbers) => {
@@ -54,29 +54,29 @@ fn numbers(rows: &[Vec<Option<f64>>]) -> Vec<f64> {
 }
 
 /// Compares the models in a directory.
-pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
-    let models = files(folder, ".rows.json").into_iter().map(|path| {
-        let known: Known = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+pub(crate) fn compare(directory: &Path) -> Vec<Comparison> {
+    let models = files(directory, ".rows.json").into_iter().map(|path| {
+        let fixture: Fixture = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         let name = path
             .file_name()
             .unwrap()
             .to_str()
             .unwrap()
             .replace(".rows.json", "");
-        let file = fs::read(folder.join(format!("{name}.json"))).unwrap();
+        let file = fs::read(directory.join(format!("{name}.json"))).unwrap();
         let model = ImportedModel::read(&file).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(model.format, Format::Catboost);
-        let frame = known.frame();
-        let answers = model.predict(&frame).unwrap();
-        assert_eq!(answers.width, model.outputs.len());
-        let answers = Largest::of(&answers.values, &numbers(&known.answers));
-        let (sums, raw) = (model.into_margins().predict(&frame).unwrap(), numbers(&known.raw));
-        Compared {
+        let frame = fixture.frame();
+        let predictions = model.predict(&frame).unwrap();
+        assert_eq!(predictions.width, model.outputs.len());
+        let predictions = MaxDifference::between(&predictions.values, &numbers(&fixture.answers));
+        let (sums, raw) = (model.into_margins().predict(&frame).unwrap(), numbers(&fixture.raw));
+        Comparison {
             name,
             rows: frame.rows(),
-            margins: Some(Largest::of(&sums.values, &raw)),
-            good: same(&sums.values, &raw) && answers.steps <= 1,
-            answers,
+            margins: Some(MaxDifference::between(&sums.values, &raw)),
+            passed: identical(&sums.values, &raw) && predictions.ulps <= 1,
+            predictions,
         }
     });
     models.collect()

@@ -7,13 +7,13 @@ use covey_formats::{Format, ImportError, ImportedModel};
 use covey_ml::{Column, Frame};
 use serde::Deserialize;
 
-use crate::parity::steps::{Largest, same};
-use crate::parity::{Compared, files};
+use crate::parity::ulps::{MaxDifference, identical};
+use crate::parity::{Comparison, files};
 
 /// Input rows and the library's predictions. Numbers are space-separated strings.
 #[derive(Deserialize)]
-struct Known {
-    columns: Vec<KnownColumn>,
+struct Fixture {
+    columns: Vec<FixtureColumn>,
     /// Raw scores, before the objective's transform.
     raw: String,
     answers: String,
@@ -21,7 +21,7 @@ struct Known {
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum KnownColumn {
+enum FixtureColumn {
     Numbers {
         name: String,
         numbers: String,
@@ -36,54 +36,54 @@ fn numbers(words: &str) -> Vec<f64> {
     words.split(' ').map(|word| word.parse().unwrap()).collect()
 }
 
-impl Known {
+impl Fixture {
     fn frame(&self) -> Frame {
         let columns = self.columns.iter().map(|column| match column {
-            KnownColumn::Numbers { name, numbers: words } => Column::float(name, numbers(words)),
-            KnownColumn::Texts { name, texts } => Column::text(name, texts.clone()),
+            FixtureColumn::Numbers { name, numbers: words } => Column::float(name, numbers(words)),
+            FixtureColumn::Texts { name, texts } => Column::text(name, texts.clone()),
         });
         Frame::new(columns.collect()).unwrap()
     }
 }
 
 /// Compares the models in a directory. Some from versions before 2.3 are ambiguous and are rejected.
-pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
-    files(folder, ".txt")
+pub(crate) fn compare(directory: &Path) -> Vec<Comparison> {
+    files(directory, ".txt")
         .iter()
-        .filter_map(|path| one(path))
+        .filter_map(|path| compare_model(path))
         .collect()
 }
 
-fn one(path: &Path) -> Option<Compared> {
+fn compare_model(path: &Path) -> Option<Comparison> {
     let name = path.file_stem().unwrap().to_string_lossy().into_owned();
     let text = fs::read_to_string(path).unwrap();
     let model = match ImportedModel::read(text.as_bytes()) {
         Ok(model) => model,
-        Err(refused @ ImportError::Unsupported { .. }) => {
+        Err(unsupported @ ImportError::Unsupported { .. }) => {
             assert!(
                 path.to_string_lossy().contains("lightgbm-2."),
-                "{name}: {refused}"
+                "{name}: {unsupported}"
             );
-            println!("{name}: {refused}");
+            println!("{name}: {unsupported}");
             return None;
         }
         Err(error) => panic!("{name}: {error}"),
     };
     assert_eq!(model.format, Format::Lightgbm);
-    let known = fs::read(path.with_extension("rows.json")).unwrap();
-    let known: Known = serde_json::from_slice(&known).unwrap();
-    let frame = known.frame();
-    let answers = model.predict(&frame).unwrap();
-    assert_eq!(answers.width, model.outputs.len());
-    let answers = Largest::of(&answers.values, &numbers(&known.answers));
+    let fixture = fs::read(path.with_extension("rows.json")).unwrap();
+    let fixture: Fixture = serde_json::from_slice(&fixture).unwrap();
+    let frame = fixture.frame();
+    let predictions = model.predict(&frame).unwrap();
+    assert_eq!(predictions.width, model.outputs.len());
+    let predictions = MaxDifference::between(&predictions.values, &numbers(&fixture.answers));
     // The raw scores of a random forest are sums.
     let sums = ImportedModel::read(text.replace("\naverage_output\n", "\n").as_bytes()).unwrap();
-    let (margins, raw) = (sums.into_margins().predict(&frame).unwrap(), numbers(&known.raw));
-    Some(Compared {
+    let (margins, raw) = (sums.into_margins().predict(&frame).unwrap(), numbers(&fixture.raw));
+    Some(Comparison {
         name,
         rows: frame.rows(),
-        margins: Some(Largest::of(&margins.values, &raw)),
-        good: same(&margins.values, &raw) && answers.steps <= 1,
-        answers,
+        margins: Some(MaxDifference::between(&margins.values, &raw)),
+        passed: identical(&margins.values, &raw) && predictions.ulps <= 1,
+        predictions,
     })
 }

@@ -7,8 +7,8 @@ use covey_formats::{Format, ImportedModel, InputKind};
 use covey_ml::{Column, Frame};
 use serde_json::Value;
 
-use crate::parity::steps::Largest;
-use crate::parity::{Compared, files};
+use crate::parity::ulps::MaxDifference;
+use crate::parity::{Comparison, files};
 
 fn number(value: &Value) -> f64 {
     let text = value.as_str().map(str::to_lowercase);
@@ -17,13 +17,13 @@ fn number(value: &Value) -> f64 {
 }
 
 /// The rows that the script wrote.
-fn frame(written: &Value) -> Frame {
-    let columns = written["inputs"].as_array().unwrap().iter().map(|column| {
+fn frame(fixture: &Value) -> Frame {
+    let columns = fixture["inputs"].as_array().unwrap().iter().map(|column| {
         let name = column["name"].as_str().unwrap();
         match column["texts"].as_array() {
-            Some(texts) => {
-                let texts = texts.iter().map(|text| text.as_str().map(str::to_owned));
-                Column::text(name, texts.collect())
+            Some(strings) => {
+                let strings = strings.iter().map(|text| text.as_str().map(str::to_owned));
+                Column::text(name, strings.collect())
             }
             None => {
                 let numbers = column["numbers"].as_array().unwrap();
@@ -35,17 +35,17 @@ fn frame(written: &Value) -> Frame {
 }
 
 /// Compares the models in a directory that Covey's own operators compute.
-pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
-    let own = files(folder, ".onnx")
+pub(crate) fn compare(directory: &Path) -> Vec<Comparison> {
+    let native = files(directory, ".onnx")
         .into_iter()
         .filter(|path| !has_layers(path));
-    own.map(|path| one(&path)).collect()
+    native.map(|path| compare_model(&path)).collect()
 }
 
 /// Compares those with layers that `tract` computes.
-pub(crate) fn compare_layers(folder: &Path) -> Vec<Compared> {
-    let layered = files(folder, ".onnx").into_iter().filter(|path| has_layers(path));
-    layered.map(|path| one(&path)).collect()
+pub(crate) fn compare_layers(directory: &Path) -> Vec<Comparison> {
+    let layered = files(directory, ".onnx").into_iter().filter(|path| has_layers(path));
+    layered.map(|path| compare_model(&path)).collect()
 }
 
 fn has_layers(path: &Path) -> bool {
@@ -59,49 +59,49 @@ fn near(actual: &[f64], expected: &[f64], digits: i64) -> bool {
     pairs.all(|(actual, expected)| (actual - expected).abs() <= allowed(*expected))
 }
 
-fn one(path: &Path) -> Compared {
+fn compare_model(path: &Path) -> Comparison {
     let name = path.file_stem().unwrap().to_string_lossy().into_owned();
     let model = ImportedModel::read(&fs::read(path).unwrap());
     let model = model.unwrap_or_else(|error| panic!("{name}: {error}"));
     assert_eq!(model.format, Format::Onnx);
-    let written = fs::read(path.with_extension("json")).unwrap();
-    let written: Value = serde_json::from_slice(&written).unwrap();
+    let fixture = fs::read(path.with_extension("json")).unwrap();
+    let fixture: Value = serde_json::from_slice(&fixture).unwrap();
     // Check the class names if the fixture has them.
-    if let Some(names) = written["names"].as_array() {
+    if let Some(names) = fixture["names"].as_array() {
         let names: Vec<&str> = names.iter().map(|name| name.as_str().unwrap()).collect();
         assert_eq!(model.outputs, names, "{name}: the classes");
     }
-    let frame = frame(&written);
-    let texts = frame.columns().iter().filter(|column| column.texts().is_ok());
+    let frame = frame(&fixture);
+    let strings = frame.columns().iter().filter(|column| column.texts().is_ok());
     let inputs = model.inputs.iter().filter(|input| input.kind == InputKind::Text);
-    assert_eq!(inputs.count(), texts.count(), "{name}: string inputs");
-    let answers = model.predict(&frame);
-    let answers = answers.unwrap_or_else(|error| panic!("{name}: {error}"));
-    let rows = written["answers"].as_array().unwrap().iter();
+    assert_eq!(inputs.count(), strings.count(), "{name}: string inputs");
+    let predictions = model.predict(&frame);
+    let predictions = predictions.unwrap_or_else(|error| panic!("{name}: {error}"));
+    let rows = fixture["answers"].as_array().unwrap().iter();
     let expected: Vec<f64> = rows.flat_map(|row| row.as_array().unwrap()).map(number).collect();
-    let digits = written["digits"].as_i64();
-    let is_near = digits.map(|digits| near(&answers.values, &expected, digits));
-    let answers = Largest::of(&answers.values, &expected);
-    Compared {
+    let digits = fixture["digits"].as_i64();
+    let is_near = digits.map(|digits| near(&predictions.values, &expected, digits));
+    let predictions = MaxDifference::between(&predictions.values, &expected);
+    Comparison {
         name,
         rows: frame.rows(),
         margins: None,
-        good: is_near.unwrap_or(answers.steps <= 1),
-        answers,
+        passed: is_near.unwrap_or(predictions.ulps <= 1),
+        predictions,
     }
 }
 
 #[test]
-fn a_missing_number_does_not_become_an_answer_in_a_recurrent_layer() {
+fn recurrent_layer_propagates_nan() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/onnx/layers_lstm.onnx");
     let model = ImportedModel::read(&fs::read(path).unwrap()).unwrap();
-    let column = |place: usize| {
-        let second = if place == 4 { f64::NAN } else { 0.5 };
-        Column::float(format!("x{place}"), vec![0.5, second, 0.5])
+    let column = |index: usize| {
+        let second = if index == 4 { f64::NAN } else { 0.5 };
+        Column::float(format!("x{index}"), vec![0.5, second, 0.5])
     };
     let frame = Frame::new((0..model.inputs.len()).map(column).collect()).unwrap();
-    let answers = model.predict(&frame).unwrap();
-    let rows: Vec<&[f64]> = answers.values.chunks(answers.width).collect();
-    assert!(rows[1].iter().all(|answer| answer.is_nan()), "{rows:?}");
+    let predictions = model.predict(&frame).unwrap();
+    let rows: Vec<&[f64]> = predictions.values.chunks(predictions.width).collect();
+    assert!(rows[1].iter().all(|prediction| prediction.is_nan()), "{rows:?}");
     assert_eq!(rows[0], rows[2], "nothing is carried over from row to row");
 }

@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use covey_formats::{Format, ImportedModel, InputKind, Meaning};
+use covey_formats::{Format, ImportedModel, InputKind, OutputSemantics};
 use covey_ml::{Column, Frame};
 use serde::Deserialize;
 
-use crate::parity::steps::Largest;
-use crate::parity::{Compared, files};
+use crate::parity::ulps::MaxDifference;
+use crate::parity::{Comparison, files};
 
 /// Input rows and the library's predictions.
 #[derive(Deserialize)]
@@ -30,53 +30,53 @@ enum Values {
 impl Case {
     fn frame(&self) -> Frame {
         let columns = self.columns.iter().enumerate();
-        let columns = columns.map(|(place, values)| match values {
+        let columns = columns.map(|(index, values)| match values {
             Values::Numbers(values) => {
                 let numbers = values.iter().map(|value| value.unwrap_or(f64::NAN));
-                Column::float(place.to_string(), numbers.collect())
+                Column::float(index.to_string(), numbers.collect())
             }
-            Values::Texts(values) => Column::text(place.to_string(), values.clone()),
+            Values::Texts(values) => Column::text(index.to_string(), values.clone()),
         });
         Frame::new(columns.collect()).unwrap()
     }
 }
 
 /// Compares the models in a directory.
-pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
-    let cases = files(folder, ".case").into_iter().map(|path| {
+pub(crate) fn compare(directory: &Path) -> Vec<Comparison> {
+    let cases = files(directory, ".case").into_iter().map(|path| {
         let case: Case = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
-        let model = ImportedModel::read(&fs::read(folder.join(&case.model)).unwrap());
+        let model = ImportedModel::read(&fs::read(directory.join(&case.model)).unwrap());
         let model = model.unwrap_or_else(|error| panic!("{}: {error}", case.model));
         assert_eq!(model.format, Format::Xgboost);
         let frame = case.frame();
-        let answers = model.predict(&frame).unwrap();
-        assert_eq!(answers.width, model.outputs.len());
-        let single = answers
+        let predictions = model.predict(&frame).unwrap();
+        assert_eq!(predictions.width, model.outputs.len());
+        let is_f32 = predictions
             .values
             .iter()
-            .all(|answer| *answer == f64::from(*answer as f32));
-        assert!(single, "{}: predictions are exact f32 values", case.model);
+            .all(|prediction| *prediction == f64::from(*prediction as f32));
+        assert!(is_f32, "{}: predictions are exact f32 values", case.model);
         let margins = model.into_margins().predict(&frame).unwrap();
-        let margins = Largest::of(&margins.values, &case.margins);
-        let answers = Largest::of(&answers.values, &case.answers);
-        Compared {
+        let margins = MaxDifference::between(&margins.values, &case.margins);
+        let predictions = MaxDifference::between(&predictions.values, &case.answers);
+        Comparison {
             name: case.model,
             rows: frame.rows(),
-            good: margins.steps == 0 && answers.steps == 0,
+            passed: margins.ulps == 0 && predictions.ulps == 0,
             margins: Some(margins),
-            answers,
+            predictions,
         }
     });
     cases.collect()
 }
 
 fn read(name: &str) -> ImportedModel {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/xgboost");
-    ImportedModel::read(&fs::read(folder.join(name)).unwrap()).unwrap()
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/xgboost");
+    ImportedModel::read(&fs::read(directory.join(name)).unwrap()).unwrap()
 }
 
 #[test]
-fn a_model_says_what_it_reads_and_what_its_answers_mean() {
+fn model_reports_its_inputs_and_output_semantics() {
     let model = read("3.2-names.json");
     let names: Vec<_> = model.inputs.iter().map(|input| input.name.as_deref()).collect();
     assert_eq!(names, [Some("x"), Some("town"), Some("floor")]);
@@ -86,12 +86,12 @@ fn a_model_says_what_it_reads_and_what_its_answers_mean() {
     assert_eq!(towns, &["Paris", "Rome", "a \"b\"", "Oslo", "Bonn"]);
     assert_eq!(
         (model.meaning, &*model.outputs),
-        (Meaning::Numbers, &["prediction".to_owned()][..])
+        (OutputSemantics::Numbers, &["prediction".to_owned()][..])
     );
     let classes = read("3.2-multi-softprob-3.json");
     assert_eq!(
         (classes.meaning, &*classes.outputs),
-        (Meaning::Classes, &["0", "1", "2"].map(String::from)[..])
+        (OutputSemantics::Classes, &["0", "1", "2"].map(String::from)[..])
     );
-    assert_eq!(read("3.2-binary-logistic.json").meaning, Meaning::Probability);
+    assert_eq!(read("3.2-binary-logistic.json").meaning, OutputSemantics::Probability);
 }

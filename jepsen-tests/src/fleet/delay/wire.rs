@@ -29,13 +29,13 @@ const LENGTH_MAX: u16 = 3;
 /// them.
 const MASK: u16 = 4;
 const FLAGS: u16 = 5;
-const UNCUT: u32 = 1 << 2;
+const GSO: u32 = 1 << 2;
 /// `NF_ACCEPT`.
 const ACCEPT: u32 = 1;
 
 /// A message from the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum KernelMessage {
     /// A packet waits for a verdict.
     Packet {
         /// The number of the queue.
@@ -44,16 +44,16 @@ pub(super) enum Told {
         id: u32,
     },
     /// The result of a request: 0, or a negative error number.
-    Answer(i32),
+    Ack(i32),
 }
 
-/// Binds a queue with a limit of packets. The kernel sends no packet contents, and responds with [`Told::Answer`].
+/// Binds a queue with a limit of packets. The kernel sends no packet contents, and responds with [`KernelMessage::Ack`].
 pub(super) fn bind(queue: u16, packets_max: u32) -> Vec<u8> {
     let mut attributes = attribute(COMMAND, &[1, 0, 0, 0]);
     attributes.extend(attribute(PARAMETERS, &[0, 0, 0, 0, 1]));
     attributes.extend(attribute(LENGTH_MAX, &packets_max.to_be_bytes()));
-    attributes.extend(attribute(MASK, &UNCUT.to_be_bytes()));
-    attributes.extend(attribute(FLAGS, &UNCUT.to_be_bytes()));
+    attributes.extend(attribute(MASK, &GSO.to_be_bytes()));
+    attributes.extend(attribute(FLAGS, &GSO.to_be_bytes()));
     message(CONFIG, REQUEST | ACKNOWLEDGE, queue, &attributes)
 }
 
@@ -64,23 +64,23 @@ pub(super) fn accept(queue: u16, id: u32) -> Vec<u8> {
 }
 
 /// Parses all messages of one read; those of other types are skipped.
-pub(super) fn parse(mut bytes: &[u8]) -> Vec<Told> {
-    let mut told = Vec::new();
+pub(super) fn parse(mut bytes: &[u8]) -> Vec<KernelMessage> {
+    let mut messages = Vec::new();
     while let Some(length) = u32_at(bytes, 0).map(|length| length as usize) {
         let Some(message) = bytes.get(..length).filter(|_| length >= HEADER) else {
             break;
         };
-        told.extend(parse_one(message));
+        messages.extend(parse_one(message));
         bytes = bytes.get(padded(length)..).unwrap_or_default();
     }
-    told
+    messages
 }
 
-fn parse_one(message: &[u8]) -> Option<Told> {
+fn parse_one(message: &[u8]) -> Option<KernelMessage> {
     let kind = u16_at(message, 4)?;
     let body = message.get(HEADER..)?;
     match kind {
-        ERROR => Some(Told::Answer(u32_at(body, 0)?.cast_signed())),
+        ERROR => Some(KernelMessage::Ack(u32_at(body, 0)?.cast_signed())),
         PACKET => {
             let queue = u16::from_be(u16_at(body, 2)?);
             let mut attributes = body.get(FAMILY..)?;
@@ -88,7 +88,7 @@ fn parse_one(message: &[u8]) -> Option<Told> {
                 let (length, kind) = (usize::from(u16_at(attributes, 0)?), u16_at(attributes, 2)?);
                 if kind == PACKET_HEADER {
                     let id = u32::from_be(u32_at(attributes, ATTRIBUTE)?);
-                    return Some(Told::Packet { queue, id });
+                    return Some(KernelMessage::Packet { queue, id });
                 }
                 attributes = attributes.get(padded(length.max(ATTRIBUTE))..)?;
             }
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_and_answers_are_read_one_after_the_other() {
+    fn consecutive_packets_and_acks_are_parsed() {
         let header = |id: u32| [id.to_be_bytes().as_slice(), &[8, 0, 1]].concat();
         let mut read = message(
             PACKET,
@@ -146,29 +146,29 @@ mod tests {
             &[attribute(9, &[7]), attribute(PACKET_HEADER, &header(41))].concat(),
         );
         read.extend(message(PACKET, 0, 258, &attribute(PACKET_HEADER, &header(42))));
-        let mut refused = 24_u32.to_ne_bytes().to_vec();
-        refused.extend(ERROR.to_ne_bytes());
-        refused.extend([0; 10]);
-        refused.extend((-1_i32).to_ne_bytes());
-        refused.extend([0; 4]);
-        read.extend(refused);
-        let told = [
-            Told::Packet { queue: 3, id: 41 },
-            Told::Packet { queue: 258, id: 42 },
-            Told::Answer(-1),
+        let mut error = 24_u32.to_ne_bytes().to_vec();
+        error.extend(ERROR.to_ne_bytes());
+        error.extend([0; 10]);
+        error.extend((-1_i32).to_ne_bytes());
+        error.extend([0; 4]);
+        read.extend(error);
+        let messages = [
+            KernelMessage::Packet { queue: 3, id: 41 },
+            KernelMessage::Packet { queue: 258, id: 42 },
+            KernelMessage::Ack(-1),
         ];
-        assert_eq!(parse(&read), told);
+        assert_eq!(parse(&read), messages);
     }
 
     #[test]
-    fn what_is_cut_off_or_of_no_length_is_left_out() {
+    fn truncated_and_empty_messages_are_skipped() {
         let whole = accept(1, 2);
         assert_eq!(parse(&whole[..whole.len() - 1]), []);
         assert_eq!(parse(&[0; 64]), []);
     }
 
     #[test]
-    fn a_verdict_is_as_long_as_it_says() {
+    fn verdict_length_matches_its_header() {
         let verdict = accept(2, 7);
         assert_eq!(u32_at(&verdict, 0), Some(verdict.len() as u32));
         assert_eq!(verdict.len(), 32);

@@ -4,7 +4,7 @@ use rand::Rng;
 
 /// The data that a power failure discarded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Lost {
+pub(crate) struct DataLoss {
     /// The number of written bytes that had not been synced.
     pub(crate) bytes: u64,
     /// The number of files whose unsynced bytes partly survived.
@@ -15,42 +15,42 @@ pub(crate) struct Lost {
 
 /// The content of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Bytes {
+pub(super) struct FileContent {
     /// The current content, as readers see it.
-    pub(super) now: Vec<u8>,
+    pub(super) current: Vec<u8>,
     /// The content that a power failure would leave.
     pub(super) synced: Vec<u8>,
     /// The length of the common prefix of both, or `None` if they are equal.
-    pub(super) same: Option<usize>,
+    pub(super) dirty_from: Option<usize>,
 }
 
-impl Bytes {
+impl FileContent {
     /// Records that both may differ from this offset on.
-    pub(super) fn differ_from(&mut self, offset: usize) {
-        let offset = offset.min(self.now.len());
-        self.same = Some(self.same.map_or(offset, |same| same.min(offset)));
+    pub(super) fn mark_dirty(&mut self, offset: usize) {
+        let offset = offset.min(self.current.len());
+        self.dirty_from = Some(self.dirty_from.map_or(offset, |dirty_from| dirty_from.min(offset)));
     }
 
     /// Makes the current content durable.
     pub(super) fn sync(&mut self) {
-        if let Some(same) = self.same.take() {
-            self.synced.truncate(same);
-            self.synced.extend_from_slice(&self.now[self.synced.len()..]);
+        if let Some(dirty_from) = self.dirty_from.take() {
+            self.synced.truncate(dirty_from);
+            self.synced.extend_from_slice(&self.current[self.synced.len()..]);
         }
     }
 
     /// Reverts to the synced content. If bytes were appended since, a random prefix of them survives.
-    pub(super) fn lose_power(&mut self, random: &mut impl Rng, lost: &mut Lost) {
-        let Some(same) = self.same.take() else { return };
-        let is_append = same >= self.synced.len();
-        let tail = self.now.len().saturating_sub(same);
-        let kept = if is_append { random.gen_range(0..=tail) } else { 0 };
-        lost.bytes += (tail - kept) as u64;
-        if kept > 0 {
+    pub(super) fn lose_power(&mut self, rng: &mut impl Rng, lost: &mut DataLoss) {
+        let Some(dirty_from) = self.dirty_from.take() else { return };
+        let is_append = dirty_from >= self.synced.len();
+        let tail = self.current.len().saturating_sub(dirty_from);
+        let surviving = if is_append { rng.gen_range(0..=tail) } else { 0 };
+        lost.bytes += (tail - surviving) as u64;
+        if surviving > 0 {
             lost.torn += 1;
             self.synced
-                .extend_from_slice(&self.now[self.synced.len()..same + kept]);
+                .extend_from_slice(&self.current[self.synced.len()..dirty_from + surviving]);
         }
-        self.now = self.synced.clone();
+        self.current = self.synced.clone();
     }
 }

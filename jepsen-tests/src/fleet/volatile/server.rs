@@ -12,15 +12,15 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 
 use super::volume::Volume;
-use super::wire::{Answer, Ask, Attributes, Request, WRITE_MAX, parse, refused};
+use super::wire::{FuseReply, FuseOp, Attributes, Request, WRITE_MAX, parse, error_reply};
 
 /// The largest request: a write with its header.
 const REQUEST_MAX: usize = WRITE_MAX as usize + 4_096;
 /// The number of free blocks to report while the disk is not full.
-const FREE: u64 = 1 << 23;
+const FREE_BLOCKS: u64 = 1 << 23;
 
 /// Mounts the file system on a directory. The returned file delivers the kernel's requests.
-pub(super) fn attach(place: &Path) -> Result<File> {
+pub(super) fn attach(mount_point: &Path) -> Result<File> {
     let device = File::options()
         .read(true)
         .write(true)
@@ -31,7 +31,7 @@ pub(super) fn attach(place: &Path) -> Result<File> {
     let options = CString::new(options).context("mount options contain a NUL byte")?;
     mount(
         "covey-jepsen",
-        place,
+        mount_point,
         "fuse.volatile",
         MountFlags::NODEV,
         options.as_c_str(),
@@ -55,13 +55,13 @@ pub(super) fn serve(mut device: &File, volume: &Mutex<Volume>) {
             continue;
         };
         let unique = request.unique;
-        let answer = match request.ask {
-            Ask::Sync => Some(sync(volume, request.node).map(|()| Answer::default())),
-            _ => answer(&mut locked(volume), request),
+        let reply = match request.operation {
+            FuseOp::Sync => Some(sync(volume, request.node).map(|()| FuseReply::default())),
+            _ => handle_request(&mut locked(volume), request),
         };
-        let bytes = match answer {
-            Some(Ok(answer)) => answer.framed(unique),
-            Some(Err(why)) => refused(unique, why),
+        let bytes = match reply {
+            Some(Ok(reply)) => reply.framed(unique),
+            Some(Err(errno)) => error_reply(unique, errno),
             None => continue,
         };
         // If a reply cannot be delivered, the kernel no longer expects it.
@@ -75,87 +75,87 @@ fn locked(volume: &Mutex<Volume>) -> MutexGuard<'_, Volume> {
 
 /// Syncs a file or directory after the configured delay. Other requests wait meanwhile, but the power may be cut.
 fn sync(volume: &Mutex<Volume>, node: u64) -> Result<(), Errno> {
-    let begun = locked(volume).pace.begin();
-    if !begun.takes.is_zero() {
-        #[allow(
+    let pending = locked(volume).hardware.begin();
+    if !pending.duration.is_zero() {
+        #[check_size(
             clippy::disallowed_methods,
             reason = "simulates a slow disk on its dedicated thread"
         )]
         // sleep: simulates a slow disk.
-        std::thread::sleep(begun.takes);
+        std::thread::sleep(pending.duration);
     }
     let mut volume = locked(volume);
-    volume.pace.end(&begun)?;
+    volume.hardware.end(&pending)?;
     volume.sync(node)
 }
 
 /// Handles a request. Returns `None` if it needs no reply.
-fn answer(volume: &mut Volume, request: Request<'_>) -> Option<Result<Answer, Errno>> {
-    match request.ask {
-        Ask::Forget(times) => {
-            volume.forget(request.node, times);
+fn handle_request(volume: &mut Volume, request: Request<'_>) -> Option<Result<FuseReply, Errno>> {
+    match request.operation {
+        FuseOp::Forget(count) => {
+            volume.forget(request.node, count);
             None
         }
-        Ask::ForgetMany(nodes) => {
-            for (node, times) in nodes {
-                volume.forget(node, times);
+        FuseOp::ForgetMany(nodes) => {
+            for (node, count) in nodes {
+                volume.forget(node, count);
             }
             None
         }
-        Ask::Interrupt => None,
-        ask => Some(carry_out(volume, request.node, ask)),
+        FuseOp::Interrupt => None,
+        operation => Some(execute(volume, request.node, operation)),
     }
 }
 
-fn carry_out(volume: &mut Volume, node: u64, ask: Ask<'_>) -> Result<Answer, Errno> {
-    let done = Answer::default();
-    match ask {
-        Ask::Init { readahead, flags } => Ok(Answer::init(readahead, flags)),
-        Ask::Lookup(name) => {
+fn execute(volume: &mut Volume, node: u64, operation: FuseOp<'_>) -> Result<FuseReply, Errno> {
+    let done = FuseReply::default();
+    match operation {
+        FuseOp::Init { readahead, flags } => Ok(FuseReply::init(readahead, flags)),
+        FuseOp::Lookup(name) => {
             let found = volume.find(node, name)?;
             entry(volume, found)
         }
-        Ask::Attributes => Ok(Answer::of(attributes(volume, node)?)),
-        Ask::Resize(length) => {
+        FuseOp::Attributes => Ok(FuseReply::from_attributes(attributes(volume, node)?)),
+        FuseOp::Resize(length) => {
             if let Some(length) = length {
                 volume.resize(node, length)?;
             }
-            Ok(Answer::of(attributes(volume, node)?))
+            Ok(FuseReply::from_attributes(attributes(volume, node)?))
         }
-        Ask::MakeDirectory(name) => {
-            let made = volume.make(node, name, true)?;
-            entry(volume, made)
+        FuseOp::MakeDirectory(name) => {
+            let created = volume.create(node, name, true)?;
+            entry(volume, created)
         }
-        Ask::Create(name) => {
-            let made = volume.make(node, name, false)?;
-            Ok(entry(volume, made)?.opened())
+        FuseOp::Create(name) => {
+            let created = volume.create(node, name, false)?;
+            Ok(entry(volume, created)?.opened())
         }
-        Ask::Unlink(name) => volume.unlink(node, name).map(|()| done),
+        FuseOp::Unlink(name) => volume.unlink(node, name).map(|()| done),
         // Flags would request an exchange, or forbid replacing a file; the nodes use neither.
-        Ask::Rename { flags, .. } if flags != 0 => Err(Errno::INVAL),
-        Ask::Rename { from, parent, to, .. } => volume.rename((node, from), (parent, to)).map(|()| done),
-        Ask::Link { node: old, name } => {
+        FuseOp::Rename { flags, .. } if flags != 0 => Err(Errno::INVAL),
+        FuseOp::Rename { from, parent, to, .. } => volume.rename((node, from), (parent, to)).map(|()| done),
+        FuseOp::Link { node: old, name } => {
             volume.link(old, (node, name))?;
             entry(volume, old)
         }
-        Ask::Open => Ok(done.opened()),
-        Ask::Read { offset, length } => Ok(Answer::bytes(volume.read(node, offset, length as usize)?)),
-        Ask::Write { offset, data } => {
+        FuseOp::Open => Ok(done.opened()),
+        FuseOp::Read { offset, length } => Ok(FuseReply::bytes(volume.read(node, offset, length as usize)?)),
+        FuseOp::Write { offset, data } => {
             volume.write(node, offset, data)?;
-            Ok(Answer::written(data.len()))
+            Ok(FuseReply::written(data.len()))
         }
-        Ask::Space => Ok(Answer::space(if volume.is_full() { 0 } else { FREE })),
-        Ask::Close => Ok(done),
-        Ask::List { offset, length } => Ok(Answer::list(&listed(volume, node)?, offset, length)),
-        Ask::Forget(_) | Ask::ForgetMany(_) | Ask::Interrupt | Ask::Sync | Ask::Other => Err(Errno::NOSYS),
+        FuseOp::Space => Ok(FuseReply::space(if volume.is_full() { 0 } else { FREE_BLOCKS })),
+        FuseOp::Close => Ok(done),
+        FuseOp::List { offset, length } => Ok(FuseReply::list(&list_entries(volume, node)?, offset, length)),
+        FuseOp::Forget(_) | FuseOp::ForgetMany(_) | FuseOp::Interrupt | FuseOp::Sync | FuseOp::Other => Err(Errno::NOSYS),
     }
 }
 
 /// An entry reply, which gives the kernel a reference to the node.
-fn entry(volume: &mut Volume, number: u64) -> Result<Answer, Errno> {
+fn entry(volume: &mut Volume, number: u64) -> Result<FuseReply, Errno> {
     let found = attributes(volume, number)?;
-    volume.tell(number);
-    Ok(Answer::entry(found))
+    volume.add_ref(number);
+    Ok(FuseReply::entry(found))
 }
 
 fn attributes(volume: &Volume, number: u64) -> Result<Attributes, Errno> {
@@ -168,7 +168,7 @@ fn attributes(volume: &Volume, number: u64) -> Result<Attributes, Errno> {
     })
 }
 
-fn listed(volume: &Volume, number: u64) -> Result<Vec<(OsString, u64, bool)>, Errno> {
+fn list_entries(volume: &Volume, number: u64) -> Result<Vec<(OsString, u64, bool)>, Errno> {
     let names = volume.list(number)?.into_iter();
     names
         .map(|(name, node)| Ok((name, node, volume.kind(node)?.0)))

@@ -8,24 +8,24 @@ use std::ffi::{OsStr, OsString};
 use rand::Rng;
 use rustix::io::Errno;
 
-use super::bytes::{Bytes, Lost};
-use super::pace::Pace;
+use super::bytes::{FileContent, DataLoss};
+use super::hardware::DiskHardware;
 
 /// The number of the root directory.
 pub(super) const ROOT: u64 = 1;
 
 /// The names in a directory, each with the number of its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Names {
-    now: BTreeMap<OsString, u64>,
+pub(super) struct DirEntries {
+    current: BTreeMap<OsString, u64>,
     synced: BTreeMap<OsString, u64>,
 }
 
 /// A file or a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Node {
-    File(Bytes),
-    Directory(Names),
+    File(FileContent),
+    Directory(DirEntries),
 }
 
 /// The file system.
@@ -33,22 +33,22 @@ pub(super) enum Node {
 pub(super) struct Volume {
     nodes: BTreeMap<u64, Node>,
     /// The kernel's reference count of each node.
-    known: BTreeMap<u64, u64>,
+    ref_counts: BTreeMap<u64, u64>,
     next: u64,
     full: bool,
     /// The delay of syncs, and the state of the power.
-    pub(super) pace: Pace,
+    pub(super) hardware: DiskHardware,
 }
 
 impl Volume {
     /// A file system with an empty root directory.
     pub(super) fn new() -> Self {
         Self {
-            nodes: BTreeMap::from([(ROOT, Node::Directory(Names::default()))]),
-            known: BTreeMap::new(),
+            nodes: BTreeMap::from([(ROOT, Node::Directory(DirEntries::default()))]),
+            ref_counts: BTreeMap::new(),
             next: ROOT + 1,
             full: false,
-            pace: Pace::default(),
+            hardware: DiskHardware::default(),
         }
     }
 
@@ -65,54 +65,54 @@ impl Volume {
     /// Whether the node is a directory, and the length of a file.
     pub(super) fn kind(&self, number: u64) -> Result<(bool, u64), Errno> {
         match self.nodes.get(&number).ok_or(Errno::NOENT)? {
-            Node::File(bytes) => Ok((false, bytes.now.len() as u64)),
+            Node::File(bytes) => Ok((false, bytes.current.len() as u64)),
             Node::Directory(_) => Ok((true, 0)),
         }
     }
 
     /// The number of names (hard links) of a file.
     pub(super) fn links(&self, number: u64) -> u32 {
-        let named = self.directories().flat_map(|names| names.now.values());
+        let named = self.directories().flat_map(|names| names.current.values());
         u32::try_from(named.filter(|named| **named == number).count()).unwrap_or(u32::MAX)
     }
 
     /// The number of the node with this name.
     pub(super) fn find(&self, parent: u64, name: &OsStr) -> Result<u64, Errno> {
-        self.names(parent)?.now.get(name).copied().ok_or(Errno::NOENT)
+        self.names(parent)?.current.get(name).copied().ok_or(Errno::NOENT)
     }
 
     /// The names in a directory with their nodes.
     pub(super) fn list(&self, number: u64) -> Result<Vec<(OsString, u64)>, Errno> {
-        let names = self.names(number)?.now.iter();
+        let names = self.names(number)?.current.iter();
         Ok(names.map(|(name, node)| (name.clone(), *node)).collect())
     }
 
     /// Creates an empty file or directory.
-    pub(super) fn make(&mut self, parent: u64, name: &OsStr, is_directory: bool) -> Result<u64, Errno> {
+    pub(super) fn create(&mut self, parent: u64, name: &OsStr, is_directory: bool) -> Result<u64, Errno> {
         if self.full {
             return Err(Errno::NOSPC);
         }
-        if self.names(parent)?.now.contains_key(name) {
+        if self.names(parent)?.current.contains_key(name) {
             return Err(Errno::EXIST);
         }
         let number = self.next;
         self.next += 1;
         let node = match is_directory {
-            true => Node::Directory(Names::default()),
-            false => Node::File(Bytes::default()),
+            true => Node::Directory(DirEntries::default()),
+            false => Node::File(FileContent::default()),
         };
         self.nodes.insert(number, node);
-        self.names_mut(parent)?.now.insert(name.to_owned(), number);
+        self.names_mut(parent)?.current.insert(name.to_owned(), number);
         Ok(number)
     }
 
     /// Creates another name (hard link) for a file.
     pub(super) fn link(&mut self, number: u64, (parent, name): (u64, &OsStr)) -> Result<(), Errno> {
         self.bytes(number)?;
-        match self.names_mut(parent)?.now.insert(name.to_owned(), number) {
+        match self.names_mut(parent)?.current.insert(name.to_owned(), number) {
             None => Ok(()),
-            Some(before) => {
-                self.names_mut(parent)?.now.insert(name.to_owned(), before);
+            Some(previous) => {
+                self.names_mut(parent)?.current.insert(name.to_owned(), previous);
                 Err(Errno::EXIST)
             }
         }
@@ -122,11 +122,11 @@ impl Volume {
     pub(super) fn unlink(&mut self, parent: u64, name: &OsStr) -> Result<(), Errno> {
         let number = self.find(parent, name)?;
         if let Some(Node::Directory(names)) = self.nodes.get(&number)
-            && !names.now.is_empty()
+            && !names.current.is_empty()
         {
             return Err(Errno::NOTEMPTY);
         }
-        self.names_mut(parent)?.now.remove(name);
+        self.names_mut(parent)?.current.remove(name);
         Ok(())
     }
 
@@ -135,18 +135,18 @@ impl Volume {
         let number = self.find(from.0, from.1)?;
         if let Ok(replaced) = self.find(to.0, to.1)
             && let Some(Node::Directory(names)) = self.nodes.get(&replaced)
-            && !names.now.is_empty()
+            && !names.current.is_empty()
         {
             return Err(Errno::NOTEMPTY);
         }
-        self.names_mut(from.0)?.now.remove(from.1);
-        self.names_mut(to.0)?.now.insert(to.1.to_owned(), number);
+        self.names_mut(from.0)?.current.remove(from.1);
+        self.names_mut(to.0)?.current.insert(to.1.to_owned(), number);
         Ok(())
     }
 
     /// Reads at most `length` bytes at an offset.
     pub(super) fn read(&self, number: u64, offset: u64, length: usize) -> Result<&[u8], Errno> {
-        let bytes = &self.bytes(number)?.now;
+        let bytes = &self.bytes(number)?.current;
         let from = usize::try_from(offset).map_or(bytes.len(), |offset| offset.min(bytes.len()));
         Ok(&bytes[from..bytes.len().min(from.saturating_add(length))])
     }
@@ -159,11 +159,11 @@ impl Volume {
         let bytes = self.bytes_mut(number)?;
         let from = usize::try_from(offset).map_err(|_| Errno::FBIG)?;
         let until = from.checked_add(data.len()).ok_or(Errno::FBIG)?;
-        bytes.differ_from(from);
-        if bytes.now.len() < until {
-            bytes.now.resize(until, 0);
+        bytes.mark_dirty(from);
+        if bytes.current.len() < until {
+            bytes.current.resize(until, 0);
         }
-        bytes.now[from..until].copy_from_slice(data);
+        bytes.current[from..until].copy_from_slice(data);
         Ok(())
     }
 
@@ -171,8 +171,8 @@ impl Volume {
     pub(super) fn resize(&mut self, number: u64, length: u64) -> Result<(), Errno> {
         let length = usize::try_from(length).map_err(|_| Errno::FBIG)?;
         let bytes = self.bytes_mut(number)?;
-        bytes.differ_from(length);
-        bytes.now.resize(length, 0);
+        bytes.mark_dirty(length);
+        bytes.current.resize(length, 0);
         Ok(())
     }
 
@@ -181,8 +181,8 @@ impl Volume {
         match self.nodes.get_mut(&number).ok_or(Errno::NOENT)? {
             Node::File(bytes) => bytes.sync(),
             Node::Directory(names) => {
-                let moved: Vec<u64> = names.now.values().copied().collect();
-                names.synced = names.now.clone();
+                let moved: Vec<u64> = names.current.values().copied().collect();
+                names.synced = names.current.clone();
                 for node in moved {
                     self.forget_old_names(node);
                 }
@@ -193,15 +193,15 @@ impl Volume {
     }
 
     fn sync_names_of(&mut self, number: u64) {
-        let mut above = Vec::new();
+        let mut parents = Vec::new();
         for (parent, node) in &mut self.nodes {
             let Node::Directory(names) = node else { continue };
-            for (name, _) in names.now.iter().filter(|(_, named)| **named == number) {
+            for (name, _) in names.current.iter().filter(|(_, named)| **named == number) {
                 names.synced.insert(name.clone(), number);
-                above.push(*parent);
+                parents.push(*parent);
             }
         }
-        for parent in above {
+        for parent in parents {
             self.forget_old_names(number);
             self.sync_names_of(parent);
         }
@@ -211,7 +211,7 @@ impl Volume {
     fn forget_old_names(&mut self, number: u64) {
         for node in self.nodes.values_mut() {
             if let Node::Directory(names) = node {
-                let now = &names.now;
+                let now = &names.current;
                 names
                     .synced
                     .retain(|name, named| *named != number || now.get(name) == Some(&number));
@@ -220,20 +220,20 @@ impl Volume {
     }
 
     /// Keeps only what was synced, and a part of unsynced appends.
-    pub(super) fn lose_power(&mut self, random: &mut impl Rng) -> Lost {
-        self.pace.restore_power();
-        let mut lost = Lost::default();
+    pub(super) fn lose_power(&mut self, rng: &mut impl Rng) -> DataLoss {
+        self.hardware.restore_power();
+        let mut lost = DataLoss::default();
         for node in self.nodes.values_mut() {
             match node {
-                Node::File(bytes) => bytes.lose_power(random, &mut lost),
+                Node::File(bytes) => bytes.lose_power(rng, &mut lost),
                 Node::Directory(names) => {
                     let changed = names
-                        .now
+                        .current
                         .iter()
                         .filter(|(name, node)| names.synced.get(*name) != Some(*node));
-                    let removed = names.synced.keys().filter(|name| !names.now.contains_key(*name));
+                    let removed = names.synced.keys().filter(|name| !names.current.contains_key(*name));
                     lost.names += (changed.count() + removed.count()) as u64;
-                    names.now = names.synced.clone();
+                    names.current = names.synced.clone();
                 }
             }
         }
@@ -243,68 +243,68 @@ impl Volume {
 
     fn drop_unreachable(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
-        let mut ahead = vec![ROOT];
-        while let Some(number) = ahead.pop() {
+        let mut stack = vec![ROOT];
+        while let Some(number) = stack.pop() {
             if let Some(Node::Directory(names)) = self.nodes.get(&number) {
-                let named = names.now.values().chain(names.synced.values());
-                ahead.extend(named.copied().filter(|named| reached.insert(*named)));
+                let named = names.current.values().chain(names.synced.values());
+                stack.extend(named.copied().filter(|named| reached.insert(*named)));
             }
         }
         self.nodes.retain(|number, _| reached.contains(number));
     }
 
     /// Counts a reference that the kernel has received to a node.
-    pub(super) fn tell(&mut self, number: u64) {
-        *self.known.entry(number).or_default() += 1;
+    pub(super) fn add_ref(&mut self, number: u64) {
+        *self.ref_counts.entry(number).or_default() += 1;
     }
 
     /// Releases kernel references. A node without references is deleted if it has no name, neither now nor after a power
     /// failure.
-    pub(super) fn forget(&mut self, number: u64, times: u64) {
-        let known = self.known.entry(number).or_default();
-        *known = known.saturating_sub(times);
-        if *known > 0 {
+    pub(super) fn forget(&mut self, number: u64, count: u64) {
+        let refs = self.ref_counts.entry(number).or_default();
+        *refs = refs.saturating_sub(count);
+        if *refs > 0 {
             return;
         }
-        self.known.remove(&number);
+        self.ref_counts.remove(&number);
         let named = self
             .directories()
-            .flat_map(|names| names.now.values().chain(names.synced.values()))
+            .flat_map(|names| names.current.values().chain(names.synced.values()))
             .any(|named| *named == number);
         if !named && number != ROOT {
             self.nodes.remove(&number);
         }
     }
 
-    fn directories(&self) -> impl Iterator<Item = &Names> {
+    fn directories(&self) -> impl Iterator<Item = &DirEntries> {
         self.nodes.values().filter_map(|node| match node {
             Node::Directory(names) => Some(names),
             Node::File(_) => None,
         })
     }
 
-    fn names(&self, number: u64) -> Result<&Names, Errno> {
+    fn names(&self, number: u64) -> Result<&DirEntries, Errno> {
         match self.nodes.get(&number).ok_or(Errno::NOENT)? {
             Node::Directory(names) => Ok(names),
             Node::File(_) => Err(Errno::NOTDIR),
         }
     }
 
-    fn names_mut(&mut self, number: u64) -> Result<&mut Names, Errno> {
+    fn names_mut(&mut self, number: u64) -> Result<&mut DirEntries, Errno> {
         match self.nodes.get_mut(&number).ok_or(Errno::NOENT)? {
             Node::Directory(names) => Ok(names),
             Node::File(_) => Err(Errno::NOTDIR),
         }
     }
 
-    fn bytes(&self, number: u64) -> Result<&Bytes, Errno> {
+    fn bytes(&self, number: u64) -> Result<&FileContent, Errno> {
         match self.nodes.get(&number).ok_or(Errno::NOENT)? {
             Node::File(bytes) => Ok(bytes),
             Node::Directory(_) => Err(Errno::ISDIR),
         }
     }
 
-    fn bytes_mut(&mut self, number: u64) -> Result<&mut Bytes, Errno> {
+    fn bytes_mut(&mut self, number: u64) -> Result<&mut FileContent, Errno> {
         match self.nodes.get_mut(&number).ok_or(Errno::NOENT)? {
             Node::File(bytes) => Ok(bytes),
             Node::Directory(_) => Err(Errno::ISDIR),
@@ -323,15 +323,15 @@ mod tests {
         OsStr::new(name)
     }
 
-    fn cut(volume: &mut Volume) -> Lost {
+    fn cut(volume: &mut Volume) -> DataLoss {
         volume.lose_power(&mut Xoshiro256PlusPlus::seed_from_u64(3))
     }
 
     #[test]
-    fn synced_bytes_stay_and_of_later_ones_a_prefix() {
+    fn synced_bytes_and_a_prefix_of_unsynced_bytes_survive() {
         for seed in 0..100 {
             let mut volume = Volume::new();
-            let file = volume.make(ROOT, name("log"), false).unwrap();
+            let file = volume.create(ROOT, name("log"), false).unwrap();
             volume.write(file, 0, b"synced").unwrap();
             volume.sync(file).unwrap();
             volume.write(file, 6, b"unsynced").unwrap();
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn an_unsynced_overwrite_is_undone() {
         let mut volume = Volume::new();
-        let file = volume.make(ROOT, name("a"), false).unwrap();
+        let file = volume.create(ROOT, name("a"), false).unwrap();
         volume.write(file, 0, b"before").unwrap();
         volume.sync(file).unwrap();
         volume.write(file, 1, b"EF").unwrap();
@@ -361,9 +361,9 @@ mod tests {
     #[test]
     fn a_file_whose_name_was_not_synced_is_gone() {
         let mut volume = Volume::new();
-        let kept = volume.make(ROOT, name("kept"), false).unwrap();
+        let kept = volume.create(ROOT, name("kept"), false).unwrap();
         volume.sync(kept).unwrap();
-        volume.make(ROOT, name("gone"), false).unwrap();
+        volume.create(ROOT, name("gone"), false).unwrap();
         volume.unlink(ROOT, name("kept")).unwrap();
         assert_eq!(cut(&mut volume).names, 2);
         assert_eq!(volume.find(ROOT, name("kept")), Ok(kept));
@@ -373,26 +373,26 @@ mod tests {
     #[test]
     fn a_synced_rename_leaves_one_name() {
         let mut volume = Volume::new();
-        let folder = volume.make(ROOT, name("folder"), true).unwrap();
-        let file = volume.make(ROOT, name("new"), false).unwrap();
+        let directory = volume.create(ROOT, name("folder"), true).unwrap();
+        let file = volume.create(ROOT, name("new"), false).unwrap();
         volume.sync(file).unwrap();
         volume
-            .rename((ROOT, name("new")), (folder, name("CURRENT")))
+            .rename((ROOT, name("new")), (directory, name("CURRENT")))
             .unwrap();
-        volume.sync(folder).unwrap();
+        volume.sync(directory).unwrap();
         cut(&mut volume);
-        assert_eq!(volume.find(folder, name("CURRENT")), Ok(file));
+        assert_eq!(volume.find(directory, name("CURRENT")), Ok(file));
         assert_eq!(volume.find(ROOT, name("new")), Err(Errno::NOENT));
         assert_eq!(volume.links(file), 1);
     }
 
     #[test]
-    fn a_full_disk_takes_nothing() {
+    fn full_disk_rejects_writes() {
         let mut volume = Volume::new();
-        let file = volume.make(ROOT, name("a"), false).unwrap();
+        let file = volume.create(ROOT, name("a"), false).unwrap();
         volume.set_full(true);
         assert_eq!(volume.write(file, 0, b"x"), Err(Errno::NOSPC));
-        assert_eq!(volume.make(ROOT, name("b"), false), Err(Errno::NOSPC));
+        assert_eq!(volume.create(ROOT, name("b"), false), Err(Errno::NOSPC));
         volume.set_full(false);
         assert_eq!(volume.write(file, 0, b"x"), Ok(()));
     }

@@ -26,12 +26,12 @@ pub(super) struct Request<'a> {
     /// The file or directory.
     pub(super) node: u64,
     /// The operation.
-    pub(super) ask: Ask<'a>,
+    pub(super) operation: FuseOp<'a>,
 }
 
 /// The operations of a file system.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Ask<'a> {
+pub(super) enum FuseOp<'a> {
     Init {
         readahead: u32,
         flags: u32,
@@ -79,51 +79,51 @@ pub(super) enum Ask<'a> {
 pub(super) fn parse(bytes: &[u8]) -> Option<Request<'_>> {
     let (opcode, unique, node) = (u32_at(bytes, 4)?, u64_at(bytes, 8)?, u64_at(bytes, 16)?);
     let body = bytes.get(HEADER..)?;
-    let ask = match opcode {
-        1 => Ask::Lookup(name(body)?),
-        2 => Ask::Forget(u64_at(body, 0)?),
-        3 => Ask::Attributes,
-        4 => Ask::Resize((u32_at(body, 0)? & SET_SIZE != 0).then_some(u64_at(body, 16)?)),
-        9 => Ask::MakeDirectory(name(body.get(8..)?)?),
-        10 | 11 => Ask::Unlink(name(body)?),
+    let operation = match opcode {
+        1 => FuseOp::Lookup(name(body)?),
+        2 => FuseOp::Forget(u64_at(body, 0)?),
+        3 => FuseOp::Attributes,
+        4 => FuseOp::Resize((u32_at(body, 0)? & SET_SIZE != 0).then_some(u64_at(body, 16)?)),
+        9 => FuseOp::MakeDirectory(name(body.get(8..)?)?),
+        10 | 11 => FuseOp::Unlink(name(body)?),
         12 => rename(body.get(8..)?, u64_at(body, 0)?, 0)?,
-        13 => Ask::Link {
+        13 => FuseOp::Link {
             node: u64_at(body, 0)?,
             name: name(body.get(8..)?)?,
         },
-        14 | 27 => Ask::Open,
-        15 => Ask::Read {
+        14 | 27 => FuseOp::Open,
+        15 => FuseOp::Read {
             offset: u64_at(body, 8)?,
             length: u32_at(body, 16)?,
         },
-        16 => Ask::Write {
+        16 => FuseOp::Write {
             offset: u64_at(body, 8)?,
             data: body.get(40..40 + u32_at(body, 16)? as usize)?,
         },
-        17 => Ask::Space,
-        18 | 25 | 29 | 38 => Ask::Close,
-        20 | 30 => Ask::Sync,
-        26 => Ask::Init {
+        17 => FuseOp::Space,
+        18 | 25 | 29 | 38 => FuseOp::Close,
+        20 | 30 => FuseOp::Sync,
+        26 => FuseOp::Init {
             readahead: u32_at(body, 8)?,
             flags: u32_at(body, 12)?,
         },
-        28 => Ask::List {
+        28 => FuseOp::List {
             offset: u64_at(body, 8)?,
             length: u32_at(body, 16)?,
         },
-        35 => Ask::Create(name(body.get(16..)?)?),
-        36 => Ask::Interrupt,
-        42 => Ask::ForgetMany(forgotten(body)?),
+        35 => FuseOp::Create(name(body.get(16..)?)?),
+        36 => FuseOp::Interrupt,
+        42 => FuseOp::ForgetMany(parse_batch_forget(body)?),
         45 => rename(body.get(16..)?, u64_at(body, 0)?, u32_at(body, 8)?)?,
-        _ => Ask::Other,
+        _ => FuseOp::Other,
     };
-    Some(Request { unique, node, ask })
+    Some(Request { unique, node, operation })
 }
 
-fn rename(names: &[u8], parent: u64, flags: u32) -> Option<Ask<'_>> {
+fn rename(names: &[u8], parent: u64, flags: u32) -> Option<FuseOp<'_>> {
     let from = name(names)?;
     let to = name(names.get(from.len() + 1..)?)?;
-    Some(Ask::Rename {
+    Some(FuseOp::Rename {
         from,
         parent,
         to,
@@ -132,10 +132,10 @@ fn rename(names: &[u8], parent: u64, flags: u32) -> Option<Ask<'_>> {
 }
 
 /// The nodes whose references the kernel releases, each with the number of references.
-fn forgotten(body: &[u8]) -> Option<Vec<(u64, u64)>> {
+fn parse_batch_forget(body: &[u8]) -> Option<Vec<(u64, u64)>> {
     let count = u32_at(body, 0)? as usize;
     (0..count)
-        .map(|place| Some((u64_at(body, 8 + 16 * place)?, u64_at(body, 16 + 16 * place)?)))
+        .map(|index| Some((u64_at(body, 8 + 16 * index)?, u64_at(body, 16 + 16 * index)?)))
         .collect()
 }
 
@@ -166,9 +166,9 @@ pub(super) struct Attributes {
 
 /// A reply under construction.
 #[derive(Debug, Default)]
-pub(super) struct Answer(Vec<u8>);
+pub(super) struct FuseReply(Vec<u8>);
 
-impl Answer {
+impl FuseReply {
     fn u32(mut self, number: u32) -> Self {
         self.0.extend(number.to_ne_bytes());
         self
@@ -182,41 +182,41 @@ impl Answer {
     /// The reply to the handshake.
     pub(super) fn init(readahead: u32, flags: u32) -> Self {
         let queues = 64 | 48 << 16;
-        let agreed = Self::default()
+        let negotiated = Self::default()
             .u32(MAJOR)
             .u32(MINOR)
             .u32(readahead)
             .u32(flags & BIG_WRITES);
-        let mut answer = agreed.u32(queues).u32(WRITE_MAX).u32(1).u32(0);
-        answer.0.resize(64, 0);
-        answer
+        let mut reply = negotiated.u32(queues).u32(WRITE_MAX).u32(1).u32(0);
+        reply.0.resize(64, 0);
+        reply
     }
 
     /// The attributes of a node that was found or created. The kernel must not cache them, because they may change at any time.
-    pub(super) fn entry(found: Attributes) -> Self {
+    pub(super) fn entry(attributes: Attributes) -> Self {
         let entry = Self::default()
-            .u64(found.number)
+            .u64(attributes.number)
             .u64(0)
             .u64(0)
             .u64(0)
             .u32(0)
             .u32(0);
-        entry.attributes(found)
+        entry.attributes(attributes)
     }
 
     /// The attributes of a node.
-    pub(super) fn of(found: Attributes) -> Self {
-        Self::default().u64(0).u32(0).u32(0).attributes(found)
+    pub(super) fn from_attributes(attributes: Attributes) -> Self {
+        Self::default().u64(0).u32(0).u32(0).attributes(attributes)
     }
 
-    fn attributes(self, found: Attributes) -> Self {
-        let mode = if found.is_directory { 0o040_755 } else { 0o100_644 };
+    fn attributes(self, attributes: Attributes) -> Self {
+        let mode = if attributes.is_directory { 0o040_755 } else { 0o100_644 };
         let sizes = self
-            .u64(found.number)
-            .u64(found.bytes)
-            .u64(found.bytes.div_ceil(512));
+            .u64(attributes.number)
+            .u64(attributes.bytes)
+            .u64(attributes.bytes.div_ceil(512));
         let times = sizes.u64(0).u64(0).u64(0).u32(0).u32(0).u32(0);
-        let links = if found.is_directory { 2 } else { found.links };
+        let links = if attributes.is_directory { 2 } else { attributes.links };
         times.u32(mode).u32(links).u32(0).u32(0).u32(0).u32(4_096).u32(0)
     }
 
@@ -246,29 +246,29 @@ impl Answer {
             .u64(free)
             .u64(1 << 20)
             .u64(1 << 20);
-        let mut answer = blocks.u32(4_096).u32(255).u32(4_096);
-        answer.0.resize(80, 0);
-        answer
+        let mut reply = blocks.u32(4_096).u32(255).u32(4_096);
+        reply.0.resize(80, 0);
+        reply
     }
 
     /// Directory entries starting at an offset, as many as fit into `length` bytes.
     pub(super) fn list(names: &[(OsString, u64, bool)], offset: u64, length: u32) -> Self {
-        let mut answer = Self::default();
+        let mut reply = Self::default();
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        for (place, (name, number, is_directory)) in names.iter().enumerate().skip(from) {
+        for (index, (name, number, is_directory)) in names.iter().enumerate().skip(from) {
             let name = name.clone().into_vec();
             let kind = if *is_directory { 4 } else { 8 };
             let padded = (24 + name.len()).next_multiple_of(8);
-            if answer.0.len() + padded > length as usize {
+            if reply.0.len() + padded > length as usize {
                 break;
             }
-            let end = answer.0.len() + padded;
+            let end = reply.0.len() + padded;
             let bytes = u32::try_from(name.len()).unwrap_or(0);
-            answer = answer.u64(*number).u64(place as u64 + 1).u32(bytes).u32(kind);
-            answer.0.extend(name);
-            answer.0.resize(end, 0);
+            reply = reply.u64(*number).u64(index as u64 + 1).u32(bytes).u32(kind);
+            reply.0.extend(name);
+            reply.0.resize(end, 0);
         }
-        answer
+        reply
     }
 
     /// Encodes a success reply.
@@ -278,8 +278,8 @@ impl Answer {
 }
 
 /// Encodes an error reply.
-pub(super) fn refused(unique: u64, why: Errno) -> Vec<u8> {
-    frame(unique, -why.raw_os_error(), &[])
+pub(super) fn error_reply(unique: u64, errno: Errno) -> Vec<u8> {
+    frame(unique, -errno.raw_os_error(), &[])
 }
 
 fn frame(unique: u64, error: i32, body: &[u8]) -> Vec<u8> {
@@ -309,44 +309,44 @@ mod tests {
     #[test]
     fn a_rename_has_two_names() {
         let body = [&9_u64.to_ne_bytes()[..], b"old\0new\0"].concat();
-        let expected = Ask::Rename {
+        let expected = FuseOp::Rename {
             from: OsStr::new("old"),
             parent: 9,
             to: OsStr::new("new"),
             flags: 0,
         };
-        assert_eq!(parse(&request(12, &body)).unwrap().ask, expected);
+        assert_eq!(parse(&request(12, &body)).unwrap().operation, expected);
     }
 
     #[test]
-    fn what_is_cut_off_is_no_request() {
+    fn truncated_requests_are_rejected() {
         assert_eq!(parse(&request(12, b"short")), None);
         assert_eq!(parse(&request(1, b"no end")), None);
         assert_eq!(parse(&[0; 10]), None);
     }
 
     #[test]
-    fn answers_have_the_lengths_that_the_kernel_expects() {
-        let found = Attributes {
+    fn replies_have_the_lengths_that_the_kernel_expects() {
+        let attributes = Attributes {
             number: 3,
             is_directory: false,
             bytes: 5,
             links: 1,
         };
-        assert_eq!(Answer::init(0, u32::MAX).framed(1).len(), 16 + 64);
-        assert_eq!(Answer::entry(found).framed(1).len(), 16 + 128);
-        assert_eq!(Answer::of(found).framed(1).len(), 16 + 104);
-        assert_eq!(Answer::entry(found).opened().framed(1).len(), 16 + 144);
-        assert_eq!(Answer::space(1).framed(1).len(), 16 + 80);
-        assert_eq!(Answer::written(1).framed(1).len(), 16 + 8);
+        assert_eq!(FuseReply::init(0, u32::MAX).framed(1).len(), 16 + 64);
+        assert_eq!(FuseReply::entry(attributes).framed(1).len(), 16 + 128);
+        assert_eq!(FuseReply::from_attributes(attributes).framed(1).len(), 16 + 104);
+        assert_eq!(FuseReply::entry(attributes).opened().framed(1).len(), 16 + 144);
+        assert_eq!(FuseReply::space(1).framed(1).len(), 16 + 80);
+        assert_eq!(FuseReply::written(1).framed(1).len(), 16 + 8);
     }
 
     #[test]
-    fn a_listing_goes_on_where_it_ended() {
+    fn listing_resumes_at_the_offset() {
         let names: Vec<(OsString, u64, bool)> = (1..10).map(|n| (OsString::from("name"), n, false)).collect();
-        let first = Answer::list(&names, 0, 100);
+        let first = FuseReply::list(&names, 0, 100);
         assert_eq!(first.0.len(), 96);
-        let rest = Answer::list(&names, 3, 1_000);
+        let rest = FuseReply::list(&names, 3, 1_000);
         assert_eq!(rest.0.len(), 6 * 32);
     }
 }

@@ -10,8 +10,8 @@
 
 use super::conditions::{Condition, Conditions, Right};
 use super::cuts::Cuts;
-use super::leaves::{BYTE_LEAVES, Leaves, Spot};
-use super::machine::Wide;
+use super::leaves::{BYTE_LEAVES, Leaves, NodeSpan};
+use super::simd::SimdLevel;
 use super::number::Number;
 use crate::forest::Forest;
 use crate::forest::tree::Node;
@@ -41,11 +41,11 @@ struct Step {
 
 /// A forest compiled for the bitset kernel.
 #[derive(Debug)]
-pub(super) struct Bits {
+pub(super) struct BitsetKernel {
     /// All conditions, by list of cuts.
     conditions: Vec<Condition>,
     steps: Vec<Step>,
-    wide: Wide,
+    simd: SimdLevel,
 }
 
 /// Scratch bitsets for one block.
@@ -74,38 +74,38 @@ impl<'batch> Block<'batch> {
     }
 }
 
-impl Bits {
+impl BitsetKernel {
     /// Returns `None` if a tree has too many leaves, or the forest too many conditions.
-    pub(super) fn of(
+    pub(super) fn compile(
         forest: &Forest,
-        shapes: &[Vec<Spot>],
+        shapes: &[Vec<NodeSpan>],
         conditions: &Conditions,
-        wide: Wide,
-    ) -> Option<Bits> {
-        let most = shapes.iter().map(|shape| shape[0].leaves).max()?;
-        if most > BYTE_LEAVES || conditions.all.len() > CONDITIONS_MAX {
+        simd: SimdLevel,
+    ) -> Option<BitsetKernel> {
+        let leaves_max = shapes.iter().map(|shape| shape[0].leaves).max()?;
+        if leaves_max > BYTE_LEAVES || conditions.all.len() > CONDITIONS_MAX {
             return None;
         }
         let mut steps = Vec::new();
         for (tree, shape) in forest.trees.iter().zip(shapes) {
             let mut children = 1;
-            for spot in shape {
-                let Node::Split(split) = &tree.nodes[spot.position] else {
+            for span in shape {
+                let Node::Split(split) = &tree.nodes[span.position] else {
                     continue;
                 };
                 steps.push(Step {
                     condition: conditions.all.binary_search(&conditions.condition(split)).ok()? as u32,
-                    after: (spot.first + shape[children].leaves - 1) as u8,
-                    low: spot.first as u8,
-                    high: (spot.first + spot.leaves - 1) as u8,
+                    after: (span.first + shape[children].leaves - 1) as u8,
+                    low: span.first as u8,
+                    high: (span.first + span.leaves - 1) as u8,
                 });
                 children += 2;
             }
         }
-        Some(Bits {
+        Some(BitsetKernel {
             conditions: conditions.all.clone(),
             steps,
-            wide,
+            simd,
         })
     }
 
@@ -134,16 +134,16 @@ impl Bits {
         sums: &mut [N],
         scratch: &mut Scratch,
     ) {
-        self.answer::<W>(cuts, block, scratch);
+        self.evaluate::<W>(cuts, block, scratch);
         let right: &[Rows<W>] = scratch.right.as_chunks().0;
         let mut after = [[0; W]; BYTE_LEAVES + 1];
         let mut steps = &self.steps[..];
         for tree in &leaves.trees {
-            let (these, others) = steps.split_at(tree.leaves - 1);
+            let (current, others) = steps.split_at(tree.leaves - 1);
             steps = others;
-            let numbers = self.wide.run(
+            let numbers = self.simd.run(
                 #[inline(always)]
-                || numbers(these, right, &mut after),
+                || find_leaves(current, right, &mut after),
             );
             for output in 0..tree.width {
                 let values = leaves.values(tree, output);
@@ -156,21 +156,21 @@ impl Bits {
     }
 
     /// Evaluates all conditions for the rows.
-    fn answer<const W: usize>(&self, cuts: &[Cuts], block: Block<'_>, scratch: &mut Scratch) {
+    fn evaluate<const W: usize>(&self, cuts: &[Cuts], block: Block<'_>, scratch: &mut Scratch) {
         let words = self.conditions.len() * W;
         if scratch.right.len() < words {
             scratch.right.resize(words, 0);
         }
-        let mut answers: &mut [Rows<W>] = scratch.right[..words].as_chunks_mut().0;
+        let mut results: &mut [Rows<W>] = scratch.right[..words].as_chunks_mut().0;
         let mut conditions = &self.conditions[..];
-        for (place, cuts) in cuts.iter().enumerate() {
-            let count = conditions.partition_point(|condition| condition.cuts == place);
-            let (these, others) = conditions.split_at(count);
-            let (right, rest) = answers.split_at_mut(count);
-            (conditions, answers) = (others, rest);
+        for (index, cuts) in cuts.iter().enumerate() {
+            let count = conditions.partition_point(|condition| condition.cuts == index);
+            let (current, others) = conditions.split_at(count);
+            let (right, rest) = results.split_at_mut(count);
+            (conditions, results) = (others, rest);
             let values = block.values(cuts.column);
             let mut bins = [0; ROWS];
-            cuts.bins(values, &mut bins[..values.len()], self.wide);
+            cuts.bins(values, &mut bins[..values.len()], self.simd);
             scratch.bins.clear();
             scratch.bins.resize((cuts.missing() as usize + 1) * W, 0);
             let rows: &mut [Rows<W>] = scratch.bins.as_chunks_mut().0;
@@ -178,9 +178,9 @@ impl Bits {
             for row in (0..8).flat_map(|first| (first..values.len()).step_by(8)) {
                 rows[bins[row] as usize][row % (8 * W) / 8] |= 1 << (row % 8 * 8 + row / (8 * W));
             }
-            self.wide.run(
+            self.simd.run(
                 #[inline(always)]
-                || answer(these, rows, right),
+                || evaluate_conditions(current, rows, right),
             );
         }
     }
@@ -193,7 +193,7 @@ impl Bits {
 
 /// Evaluates the conditions of a list of cuts, given the rows in each bin.
 #[inline(always)]
-fn answer<const W: usize>(conditions: &[Condition], bins: &[Rows<W>], right: &mut [Rows<W>]) {
+fn evaluate_conditions<const W: usize>(conditions: &[Condition], bins: &[Rows<W>], right: &mut [Rows<W>]) {
     let missing = bins[bins.len() - 1];
     let mut above = [0; W];
     let mut next = bins.len() - 2;
@@ -201,19 +201,19 @@ fn answer<const W: usize>(conditions: &[Condition], bins: &[Rows<W>], right: &mu
         match &condition.right {
             Right::Above(bin, missing_right) => {
                 while next > bin.0 as usize {
-                    join(&mut above, &bins[next]);
+                    union_into(&mut above, &bins[next]);
                     next -= 1;
                 }
                 *right = above;
                 if *missing_right {
-                    join(right, &missing);
+                    union_into(right, &missing);
                 }
             }
             Right::Among(bits) => {
                 *right = [0; W];
-                for (place, rows) in bins.iter().enumerate() {
-                    if bits[place / 64] >> (place % 64) & 1 == 1 {
-                        join(right, rows);
+                for (index, rows) in bins.iter().enumerate() {
+                    if bits[index / 64] >> (index % 64) & 1 == 1 {
+                        union_into(right, rows);
                     }
                 }
             }
@@ -222,7 +222,7 @@ fn answer<const W: usize>(conditions: &[Condition], bins: &[Rows<W>], right: &mu
 }
 
 #[inline(always)]
-fn join<const W: usize>(rows: &mut Rows<W>, others: &Rows<W>) {
+fn union_into<const W: usize>(rows: &mut Rows<W>, others: &Rows<W>) {
     for (rows, others) in rows.iter_mut().zip(others) {
         *rows |= others;
     }
@@ -230,7 +230,7 @@ fn join<const W: usize>(rows: &mut Rows<W>, others: &Rows<W>) {
 
 /// The leaf index of each row. Row `r` is at byte `r % (8 * W)` of array `r / (8 * W)`.
 #[inline(always)]
-fn numbers<const W: usize>(
+fn find_leaves<const W: usize>(
     steps: &[Step],
     right: &[Rows<W>],
     after: &mut [Rows<W>; BYTE_LEAVES + 1],
@@ -254,10 +254,10 @@ fn numbers<const W: usize>(
         for one in (0..8).filter(|one| one & shift == 0) {
             let other = one | shift;
             let mask = u64::from_ne_bytes([mask; 8]);
-            let (these, others) = (bits[one], bits[other]);
-            let swapped: Rows<W> = std::array::from_fn(|word| (these[word] >> shift ^ others[word]) & mask);
+            let (current, others) = (bits[one], bits[other]);
+            let swapped: Rows<W> = std::array::from_fn(|word| (current[word] >> shift ^ others[word]) & mask);
             bits[other] = std::array::from_fn(|word| others[word] ^ swapped[word]);
-            bits[one] = std::array::from_fn(|word| these[word] ^ swapped[word] << shift);
+            bits[one] = std::array::from_fn(|word| current[word] ^ swapped[word] << shift);
         }
     }
     bits

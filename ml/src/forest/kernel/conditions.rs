@@ -51,7 +51,7 @@ struct List {
 
 impl Right {
     /// Whether a bin goes right, given the bin of missing values.
-    pub(super) fn has(&self, bin: u16, missing: u16) -> bool {
+    pub(super) fn contains(&self, bin: u16, missing: u16) -> bool {
         match self {
             Right::Above(_, missing_right) if bin == missing => *missing_right,
             Right::Above(last, _) => bin > last.0,
@@ -62,19 +62,19 @@ impl Right {
 
 impl Conditions {
     /// Returns `None` if there are no conditions, too many cuts, or the sets are too large.
-    pub(super) fn of(forest: &Forest) -> Option<Conditions> {
-        let mut wanted: BTreeMap<Key, Vec<f64>> = BTreeMap::new();
+    pub(super) fn compile(forest: &Forest) -> Option<Conditions> {
+        let mut thresholds: BTreeMap<Key, Vec<f64>> = BTreeMap::new();
         let mut sets: BTreeMap<Key, Categories> = BTreeMap::new();
         for split in splits(forest) {
             match &split.rule {
-                Rule::Below(threshold) => wanted.entry(key(split)).or_default().push(*threshold),
-                Rule::Among(categories) => sets.entry(key(split)).or_default().join(categories),
+                Rule::Below(threshold) => thresholds.entry(key(split)).or_default().push(*threshold),
+                Rule::Among(categories) => sets.entry(key(split)).or_default().union_with(categories),
             }
         }
         for (key, categories) in sets {
             // Adjacent categories share a cut, so taking this many is enough to detect an overflow.
-            let cuts = categories.iter().flat_map(ends).take(2 * CUTS_MAX + 2);
-            wanted.insert(key, cuts.collect());
+            let cuts = categories.iter().flat_map(category_bounds).take(2 * CUTS_MAX + 2);
+            thresholds.insert(key, cuts.collect());
         }
         let round = forest.precision != Precision::Double;
         let mut conditions = Conditions {
@@ -82,7 +82,7 @@ impl Conditions {
             all: Vec::new(),
             lists: Vec::new(),
         };
-        for (key, mut cuts) in wanted {
+        for (key, mut cuts) in thresholds {
             cuts.sort_unstable_by(f64::total_cmp);
             cuts.dedup();
             let (is_set, column, zero_is_missing) = key;
@@ -157,7 +157,7 @@ impl Conditions {
         let mut clear = |bin: u16| bits[bin as usize / 64] &= !(1 << (bin % 64));
         for category in categories.iter() {
             // No cut falls inside a category, so each category is a single bin.
-            clear(cuts.below(ends(category)[0]) + 1);
+            clear(cuts.below(category_bounds(category)[0]) + 1);
         }
         if missing_left {
             clear(missing);
@@ -181,8 +181,8 @@ fn key(split: &Split) -> Key {
 }
 
 /// The half-open range of values that map to this category.
-fn ends(category: u32) -> [f64; 2] {
-    let least = if category == 0 {
+fn category_bounds(category: u32) -> [f64; 2] {
+    let start = if category == 0 {
         (-1.0_f64).next_up()
     } else {
         f64::from(category)
@@ -192,5 +192,5 @@ fn ends(category: u32) -> [f64; 2] {
     } else {
         f64::from(category + 1)
     };
-    [least, next]
+    [start, next]
 }

@@ -1,6 +1,6 @@
 //! Maps column values to bins: small integers that are sufficient to evaluate every split.
 
-use super::machine::Wide;
+use super::simd::SimdLevel;
 use crate::forest::tree::ZERO;
 
 /// Maximum cuts per list; a column with more has several lists.
@@ -10,7 +10,7 @@ pub(super) const CUTS_MAX: usize = 60_000;
 const BUCKETS_MAX: usize = 4096;
 
 /// Number of values binned per step.
-const PART: usize = 64;
+const CHUNK_LEN: usize = 64;
 
 /// The cuts of a column. A value's bin is the number of cuts at or below it. Missing values get the last bin.
 ///
@@ -29,7 +29,7 @@ pub(super) struct Cuts {
     /// The cuts in ascending order, padded with NaN to keep searches in bounds.
     cuts: Vec<f64>,
     /// The number of cuts before each bucket.
-    before: Vec<u16>,
+    offsets: Vec<u16>,
     /// The lower bound of the grid.
     low: f64,
     /// Buckets per unit.
@@ -55,15 +55,15 @@ impl Cuts {
         for cut in &cuts {
             counts[bucket(*cut, low, scale, last) as usize] += 1;
         }
-        let most = counts.iter().copied().max().unwrap_or(0) as usize;
+        let bucket_len_max = counts.iter().copied().max().unwrap_or(0) as usize;
         let mut sum = 0;
-        let before = counts.iter().map(|count| {
+        let offsets = counts.iter().map(|count| {
             sum += count;
             sum - count
         });
-        let before = before.collect();
+        let offsets = offsets.collect();
         let count = cuts.len() as u16;
-        let window = (most + 1).next_power_of_two();
+        let window = (bucket_len_max + 1).next_power_of_two();
         cuts.resize(cuts.len() + window, f64::NAN);
         Cuts {
             column,
@@ -71,7 +71,7 @@ impl Cuts {
             zero: if zero_is_missing { ZERO } else { -1.0 },
             count,
             cuts,
-            before,
+            offsets,
             low,
             scale,
             last,
@@ -103,10 +103,10 @@ impl Cuts {
     }
 
     /// Bins a slice of values. Uses separate passes, so that those without a search vectorize.
-    pub(super) fn bins(&self, values: &[f64], bins: &mut [u16], wide: Wide) {
-        for (values, bins) in values.chunks(PART).zip(bins.chunks_mut(PART)) {
-            let mut buckets = [(0.0, 0); PART];
-            wide.run(
+    pub(super) fn bins(&self, values: &[f64], bins: &mut [u16], simd: SimdLevel) {
+        for (values, bins) in values.chunks(CHUNK_LEN).zip(bins.chunks_mut(CHUNK_LEN)) {
+            let mut buckets = [(0.0, 0); CHUNK_LEN];
+            simd.run(
                 #[inline(always)]
                 || {
                     for (bucket, value) in buckets.iter_mut().zip(values) {
@@ -118,7 +118,7 @@ impl Cuts {
             for (bin, (value, bucket)) in bins.iter_mut().zip(buckets) {
                 *bin = self.search(value, bucket);
             }
-            wide.run(
+            simd.run(
                 #[inline(always)]
                 || {
                     for (bin, (value, _)) in bins.iter_mut().zip(buckets) {
@@ -136,15 +136,15 @@ impl Cuts {
     /// The bin of a value that is not missing, given its bucket.
     #[inline]
     fn search(&self, value: f64, bucket: u32) -> u16 {
-        let mut place = self.before[bucket as usize] as usize;
+        let mut position = self.offsets[bucket as usize] as usize;
         let mut stride = self.stride;
         while stride > 0 {
             // Comparisons with the NaN padding are false, so the search stays in bounds. Multiplying avoids an unpredictable
             // branch.
-            place += stride * usize::from(value >= self.cuts[place + stride - 1]);
+            position += stride * usize::from(value >= self.cuts[position + stride - 1]);
             stride /= 2;
         }
-        place as u16
+        position as u16
     }
 
     #[inline(always)]
@@ -163,7 +163,7 @@ impl Cuts {
 
     /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.cuts) + size_of_val(&*self.before)
+        size_of_val(&*self.cuts) + size_of_val(&*self.offsets)
     }
 }
 
@@ -171,9 +171,9 @@ impl Cuts {
 #[inline(always)]
 fn bucket(value: f64, low: f64, scale: f64, last: f64) -> u32 {
     /// Added to a number between 0 and 2^32, it leaves the nearest integer in the lowest bits.
-    const WHOLE: f64 = (1_u64 << 52) as f64;
-    let place = (value - low) * scale;
-    let place = if place > 0.0 { place } else { 0.0 };
-    let place = if place < last { place } else { last };
-    (place + WHOLE).to_bits() as u32
+    const ROUND: f64 = (1_u64 << 52) as f64;
+    let position = (value - low) * scale;
+    let position = if position > 0.0 { position } else { 0.0 };
+    let position = if position < last { position } else { last };
+    (position + ROUND).to_bits() as u32
 }

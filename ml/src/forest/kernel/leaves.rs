@@ -11,15 +11,15 @@ pub(super) const BYTE_LEAVES: usize = 256;
 #[derive(Debug)]
 pub(super) struct Leaves<N> {
     /// One for each tree.
-    pub trees: Vec<Place>,
+    pub trees: Vec<LeafLayout>,
     /// Whether the forest has a single output.
-    alone: bool,
+    single_output: bool,
     values: Vec<N>,
 }
 
 /// The location of a tree's leaf values, and the outputs that they add to.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct LeafLayout {
     /// The number of its leaves.
     pub leaves: usize,
     /// The first output to which they add.
@@ -32,33 +32,33 @@ pub(super) struct Place {
 
 impl<N: Number> Leaves<N> {
     /// Returns `None` if a leaf is linear, or if a leaf value or base score is not exactly representable as `N`.
-    pub(super) fn of(forest: &Forest, shapes: &[Vec<Spot>]) -> Option<Leaves<N>> {
+    pub(super) fn compile(forest: &Forest, shapes: &[Vec<NodeSpan>]) -> Option<Leaves<N>> {
         forest
             .start
             .iter()
             .try_for_each(|start| N::exactly(*start).map(|_| ()))?;
         let mut leaves = Leaves {
             trees: Vec::new(),
-            alone: forest.outputs() == 1,
+            single_output: forest.outputs() == 1,
             values: Vec::new(),
         };
         for (tree, shape) in forest.trees.iter().zip(shapes) {
-            let place = Place {
+            let layout = LeafLayout {
                 leaves: shape[0].leaves,
                 output: tree.output as usize,
                 width: tree.width as usize,
                 first: leaves.values.len(),
             };
-            leaves.trees.push(place);
+            leaves.trees.push(layout);
             leaves
                 .values
-                .resize(place.first + place.leaves * place.width, N::default());
-            for spot in shape {
-                match &tree.nodes[spot.position] {
+                .resize(layout.first + layout.leaves * layout.width, N::default());
+            for span in shape {
+                match &tree.nodes[span.position] {
                     Node::Leaf(Leaf::Constant { first }) => {
-                        let values = &tree.values[*first as usize..][..place.width];
+                        let values = &tree.values[*first as usize..][..layout.width];
                         for (output, value) in values.iter().enumerate() {
-                            leaves.values[place.first + output * place.leaves + spot.first] =
+                            leaves.values[layout.first + output * layout.leaves + span.first] =
                                 N::exactly(*value)?;
                         }
                     }
@@ -76,25 +76,25 @@ impl<N: Number> Leaves<N> {
 
     /// Adds the given leaves to a row's sums, one per tree starting at `first`.
     #[inline]
-    pub(super) fn add(&self, first: usize, numbers: impl Iterator<Item = usize>, sums: &mut [N]) {
-        let trees = self.trees[first..].iter().zip(numbers);
-        if self.alone {
+    pub(super) fn add(&self, first: usize, leaf_indices: impl Iterator<Item = usize>, sums: &mut [N]) {
+        let trees = self.trees[first..].iter().zip(leaf_indices);
+        if self.single_output {
             let mut sum = sums[0];
-            for (tree, number) in trees {
-                sum += self.values[tree.first + number];
+            for (tree, leaf) in trees {
+                sum += self.values[tree.first + leaf];
             }
             sums[0] = sum;
             return;
         }
-        for (tree, number) in trees {
+        for (tree, leaf) in trees {
             for (output, sum) in sums[tree.output..][..tree.width].iter_mut().enumerate() {
-                *sum += self.values[tree.first + output * tree.leaves + number];
+                *sum += self.values[tree.first + output * tree.leaves + leaf];
             }
         }
     }
 
     /// The values of a tree's leaves for one of its outputs, extended to a fixed length.
-    pub(super) fn values(&self, tree: &Place, output: usize) -> &[N; BYTE_LEAVES] {
+    pub(super) fn values(&self, tree: &LeafLayout, output: usize) -> &[N; BYTE_LEAVES] {
         let values = &self.values[tree.first + output * tree.leaves..];
         values
             .first_chunk()
@@ -109,7 +109,7 @@ impl<N: Number> Leaves<N> {
 
 /// A node and the range of leaves under it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Spot {
+pub(super) struct NodeSpan {
     /// Its position in the tree.
     pub position: usize,
     /// The index of the first leaf under it.
@@ -120,9 +120,9 @@ pub(super) struct Spot {
 
 /// The reachable nodes of a tree in breadth-first order: the children of the n-th split are at `2n + 1` and `2n + 2`. Returns
 /// `None` if two nodes share a child.
-pub(super) fn spots(tree: &Tree) -> Option<Vec<Spot>> {
+pub(super) fn node_spans(tree: &Tree) -> Option<Vec<NodeSpan>> {
     let mut leaves = vec![0; tree.nodes.len()];
-    let mut taken = vec![false; tree.nodes.len()];
+    let mut has_parent = vec![false; tree.nodes.len()];
     for (position, node) in tree.nodes.iter().enumerate().rev() {
         leaves[position] = match node {
             Node::Leaf(_) => 1,
@@ -130,7 +130,7 @@ pub(super) fn spots(tree: &Tree) -> Option<Vec<Spot>> {
                 let children = [split.left as usize, split.right as usize];
                 if children
                     .into_iter()
-                    .any(|child| std::mem::replace(&mut taken[child], true))
+                    .any(|child| std::mem::replace(&mut has_parent[child], true))
                 {
                     return None;
                 }
@@ -138,20 +138,20 @@ pub(super) fn spots(tree: &Tree) -> Option<Vec<Spot>> {
             }
         };
     }
-    let spot = |position: u32, first| Spot {
+    let span = |position: u32, first| NodeSpan {
         position: position as usize,
         first,
         leaves: leaves[position as usize],
     };
-    let mut spots = vec![spot(0, 0)];
+    let mut spans = vec![span(0, 0)];
     let mut next = 0;
-    while next < spots.len() {
-        let Spot { position, first, .. } = spots[next];
+    while next < spans.len() {
+        let NodeSpan { position, first, .. } = spans[next];
         if let Node::Split(split) = &tree.nodes[position] {
-            spots.push(spot(split.left, first));
-            spots.push(spot(split.right, first + leaves[split.left as usize]));
+            spans.push(span(split.left, first));
+            spans.push(span(split.right, first + leaves[split.left as usize]));
         }
         next += 1;
     }
-    Some(spots)
+    Some(spans)
 }

@@ -6,8 +6,8 @@
 //! one line per column, then the nodes between that line's bin and its own.
 
 use super::conditions::{Conditions, Right};
-use super::leaves::{Leaves, Spot};
-use super::machine::Wide;
+use super::leaves::{Leaves, NodeSpan};
+use super::simd::SimdLevel;
 use super::number::Number;
 use crate::forest::Forest;
 use crate::forest::tree::Node;
@@ -37,7 +37,7 @@ struct Block([u64; 8]);
 
 /// A forest compiled for the bitmask kernel.
 #[derive(Debug)]
-pub(super) struct Masks {
+pub(super) struct MaskKernel {
     columns: Vec<Column>,
     lines: Vec<Block>,
     /// The length of a line.
@@ -45,10 +45,10 @@ pub(super) struct Masks {
     /// Whether each word covers two trees.
     in_pairs: bool,
     /// The numeric splits, sorted by column and then by cut.
-    nodes: Vec<Ruling>,
+    nodes: Vec<NodeMask>,
     /// For each bin of each column, the number of nodes before the first one at which a row in it goes left.
-    before: Vec<u32>,
-    wide: Wide,
+    offsets: Vec<u32>,
+    simd: SimdLevel,
 }
 
 /// The layout of one cut list's lines.
@@ -59,15 +59,15 @@ struct Column {
     shift: u32,
     /// The bin of missing values.
     missing: usize,
-    /// Its first bin in `before`.
+    /// Its first bin in `offsets`.
     bin: usize,
 }
 
 /// The leaves that remain if a row goes right at a node.
 #[derive(Debug, Clone, Copy)]
-struct Ruling {
+struct NodeMask {
     /// The index of the word within a line.
-    place: u32,
+    word: u32,
     leaves: u64,
 }
 
@@ -98,90 +98,90 @@ impl Column {
     }
 }
 
-impl Ruling {
-    fn new(tree: usize, left: Spot, in_pairs: bool) -> Ruling {
+impl NodeMask {
+    fn new(tree: usize, left: NodeSpan, in_pairs: bool) -> NodeMask {
         let leaves = (u64::MAX >> (64 - left.leaves)) << left.first;
-        let (place, leaves) = match in_pairs {
+        let (word, leaves) = match in_pairs {
             true => (tree / 2, leaves << (tree % 2 * 32)),
             false => (tree, leaves),
         };
-        Ruling {
-            place: place as u32,
+        NodeMask {
+            word: word as u32,
             leaves: !leaves,
         }
     }
 }
 
-impl Masks {
+impl MaskKernel {
     /// Returns `None` if another kernel would be faster.
-    pub(super) fn of(
+    pub(super) fn compile(
         forest: &Forest,
-        shapes: &[Vec<Spot>],
+        shapes: &[Vec<NodeSpan>],
         conditions: &Conditions,
-        wide: Wide,
-    ) -> Option<Masks> {
-        let most = shapes.iter().map(|shape| shape[0].leaves).max()?;
-        if most > LEAVES_MAX || shapes.len() > TREES_MAX || conditions.cuts.len() > COLUMNS_MAX {
+        simd: SimdLevel,
+    ) -> Option<MaskKernel> {
+        let leaves_max = shapes.iter().map(|shape| shape[0].leaves).max()?;
+        if leaves_max > LEAVES_MAX || shapes.len() > TREES_MAX || conditions.cuts.len() > COLUMNS_MAX {
             return None;
         }
-        let in_pairs = most <= LEAVES_MAX / 2;
-        let numbers = if in_pairs {
+        let in_pairs = leaves_max <= LEAVES_MAX / 2;
+        let words = if in_pairs {
             shapes.len().div_ceil(2)
         } else {
             shapes.len()
         };
-        let width = numbers.div_ceil(8).next_multiple_of(BLOCKS);
-        let room = BYTES_MAX / size_of::<Block>() / width;
+        let width = words.div_ceil(8).next_multiple_of(BLOCKS);
+        let lines_max = BYTES_MAX / size_of::<Block>() / width;
         let (columns, count) = (0..=SHIFT_MAX)
             .map(|shift| columns(conditions, shift))
-            .find(|(_, count)| *count <= room)?;
-        let mut masks = Masks {
+            .find(|(_, count)| *count <= lines_max)?;
+        let mut masks = MaskKernel {
             lines: vec![Block([u64::MAX; 8]); count * width],
             columns,
             width,
             in_pairs,
             nodes: Vec::new(),
-            before: Vec::new(),
-            wide,
+            offsets: Vec::new(),
+            simd,
         };
-        masks.rule_out(forest, shapes, conditions);
+        masks.build_masks(forest, shapes, conditions);
         Some(masks)
     }
 
     /// Records the leaves that each node eliminates.
-    fn rule_out(&mut self, forest: &Forest, shapes: &[Vec<Spot>], conditions: &Conditions) {
+    fn build_masks(&mut self, forest: &Forest, shapes: &[Vec<NodeSpan>], conditions: &Conditions) {
         let mut nodes = Vec::new();
-        for (number, (tree, shape)) in forest.trees.iter().zip(shapes).enumerate() {
+        for (index, (tree, shape)) in forest.trees.iter().zip(shapes).enumerate() {
             let mut children = 1;
-            for spot in shape {
-                let Node::Split(split) = &tree.nodes[spot.position] else {
+            for span in shape {
+                let Node::Split(split) = &tree.nodes[span.position] else {
                     continue;
                 };
-                let ruling = Ruling::new(number, shape[children], self.in_pairs);
+                let mask = NodeMask::new(index, shape[children], self.in_pairs);
                 children += 2;
                 let condition = conditions.condition(split);
                 let column = self.columns[condition.cuts];
                 for line in 0..column.lines() {
                     if condition
                         .right
-                        .has(column.bin(line) as u16, column.missing as u16)
+                        .contains(column.bin(line) as u16, column.missing as u16)
                     {
                         let line = &mut self.lines[(column.line + line) * self.width..][..self.width];
-                        line[ruling.place as usize / 8].0[ruling.place as usize % 8] &= ruling.leaves;
+                        line[mask.word as usize / 8].0[mask.word as usize % 8] &= mask.leaves;
                     }
                 }
                 if let Right::Above(last, _) = condition.right {
-                    nodes.push((condition.cuts, last.0 as usize, ruling));
+                    nodes.push((condition.cuts, last.0 as usize, mask));
                 }
             }
         }
         nodes.sort_by_key(|(column, last, _)| (*column, *last));
-        for (number, column) in self.columns.iter().enumerate() {
-            let goes_left = |bin| nodes.partition_point(|(column, last, _)| (*column, *last) < (number, bin));
-            self.before
+        for (index, column) in self.columns.iter().enumerate() {
+            let goes_left = |bin| nodes.partition_point(|(column, last, _)| (*column, *last) < (index, bin));
+            self.offsets
                 .extend((0..=column.missing).map(|bin| goes_left(bin) as u32));
         }
-        self.nodes = nodes.into_iter().map(|(_, _, ruling)| ruling).collect();
+        self.nodes = nodes.into_iter().map(|(_, _, mask)| mask).collect();
     }
 
     /// Adds the leaves of the rows to their sums, both given row by row. A row has a bin for each list of cuts.
@@ -190,78 +190,78 @@ impl Masks {
         leaves: &Leaves<N>,
         bins: &[u16],
         sums: &mut [N],
-        left: &mut Vec<[u64; 8]>,
+        remaining: &mut Vec<[u64; 8]>,
     ) {
         let outputs = sums.len() / (bins.len() / self.columns.len());
-        left.resize(self.width, [0; 8]);
+        remaining.resize(self.width, [0; 8]);
         for (bins, sums) in bins
             .chunks_exact(self.columns.len())
             .zip(sums.chunks_exact_mut(outputs))
         {
-            self.wide.run(
+            self.simd.run(
                 #[inline(always)]
-                || self.leave_over(bins, left),
+                || self.apply_masks(bins, remaining),
             );
-            let left = left.as_flattened().iter();
+            let remaining = remaining.as_flattened().iter();
             if self.in_pairs {
-                let left = left.flat_map(|left| [*left as u32, (*left >> 32) as u32]);
-                leaves.add(0, left.map(|left| left.trailing_zeros() as usize), sums);
+                let remaining = remaining.flat_map(|remaining| [*remaining as u32, (*remaining >> 32) as u32]);
+                leaves.add(0, remaining.map(|remaining| remaining.trailing_zeros() as usize), sums);
             } else {
-                leaves.add(0, left.map(|left| left.trailing_zeros() as usize), sums);
+                leaves.add(0, remaining.map(|remaining| remaining.trailing_zeros() as usize), sums);
             }
         }
     }
 
     /// Computes the leaves that no column eliminates.
     #[inline(always)]
-    fn leave_over(&self, bins: &[u16], left: &mut [[u64; 8]]) {
+    fn apply_masks(&self, bins: &[u16], remaining: &mut [[u64; 8]]) {
         let mut lines = [0; COLUMNS_MAX];
         for ((line, column), bin) in lines.iter_mut().zip(&self.columns).zip(bins) {
             *line = column.line(*bin as usize) * self.width;
         }
-        for (place, left) in left.as_chunks_mut::<BLOCKS>().0.iter_mut().enumerate() {
+        for (index, remaining) in remaining.as_chunks_mut::<BLOCKS>().0.iter_mut().enumerate() {
             let mut blocks = [Block([u64::MAX; 8]); BLOCKS];
             for line in &lines[..bins.len()] {
-                let masks = &self.lines[line + place * BLOCKS..][..BLOCKS];
-                for (left, masks) in blocks.iter_mut().zip(masks) {
-                    for (left, mask) in left.0.iter_mut().zip(masks.0) {
-                        *left &= mask;
+                let masks = &self.lines[line + index * BLOCKS..][..BLOCKS];
+                for (remaining, masks) in blocks.iter_mut().zip(masks) {
+                    for (remaining, mask) in remaining.0.iter_mut().zip(masks.0) {
+                        *remaining &= mask;
                     }
                 }
             }
-            *left = blocks.map(|block| block.0);
+            *remaining = blocks.map(|block| block.0);
         }
-        let left = left.as_flattened_mut();
+        let remaining = remaining.as_flattened_mut();
         for (column, bin) in self.columns.iter().zip(bins) {
             let bin = *bin as usize;
             if column.shift == 0 || bin == column.missing {
                 continue;
             }
             let first = bin >> column.shift << column.shift;
-            let between = self.before[column.bin + first] as usize..self.before[column.bin + bin] as usize;
+            let between = self.offsets[column.bin + first] as usize..self.offsets[column.bin + bin] as usize;
             for node in &self.nodes[between] {
-                left[node.place as usize] &= node.leaves;
+                remaining[node.word as usize] &= node.leaves;
             }
         }
     }
 
     /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.lines) + size_of_val(&*self.nodes) + size_of_val(&*self.before)
+        size_of_val(&*self.lines) + size_of_val(&*self.nodes) + size_of_val(&*self.offsets)
     }
 }
 
 /// Lays out the columns with `1 << shift` bins per line, and returns the total line count. Set columns get one line per bin.
 fn columns(conditions: &Conditions, shift: u32) -> (Vec<Column>, usize) {
-    let has_sets = |place| {
-        let mut all = conditions.all.iter().filter(|condition| condition.cuts == place);
+    let has_sets = |index| {
+        let mut all = conditions.all.iter().filter(|condition| condition.cuts == index);
         all.any(|condition| matches!(condition.right, Right::Among(_)))
     };
     let (mut line, mut bin) = (0, 0);
-    let columns = conditions.cuts.iter().enumerate().map(|(place, cuts)| {
+    let columns = conditions.cuts.iter().enumerate().map(|(index, cuts)| {
         let column = Column {
             line,
-            shift: if has_sets(place) { 0 } else { shift },
+            shift: if has_sets(index) { 0 } else { shift },
             missing: cuts.missing() as usize,
             bin,
         };

@@ -7,11 +7,11 @@
 use std::collections::BinaryHeap;
 
 use super::conditions::Conditions;
-use super::leaves::{Leaves, Spot};
-use super::machine::page::{Bytes, Course, Page, Row};
-use super::machine::{Lookup, Wide};
+use super::leaves::{Leaves, NodeSpan};
+use super::simd::page::{Bytes, PageTraversal, Page, Row};
+use super::simd::{BytePermute, SimdLevel};
 use super::number::Number;
-use super::questions::{Asked, Questions};
+use super::byte_codes::{ByteTest, ByteCodes};
 use crate::forest::Forest;
 use crate::forest::tree::{Node, Tree};
 
@@ -26,35 +26,35 @@ const TREES: usize = 16;
 
 /// A forest compiled for the page kernel.
 #[derive(Debug)]
-pub(super) struct Pages {
-    questions: Questions,
+pub(super) struct PageKernel {
+    codes: ByteCodes,
     /// Each has the same number of trees, which is a power of two.
     pages: Vec<Page<PAGE>>,
-    shared: usize,
+    trees_per_page: usize,
     /// For each page, the slots of its roots.
     roots: Vec<[u8; TREES]>,
     /// The number of trees.
     trees: usize,
-    course: Course,
+    traversal: PageTraversal,
     /// The lower subtrees, if the trees are larger than a page.
-    below: Option<Below>,
-    wide: Wide,
+    subtrees: Option<Subtrees>,
+    simd: SimdLevel,
 }
 
 /// The lower parts of trees.
 #[derive(Debug, Default)]
-struct Below {
+struct Subtrees {
     pages: Vec<Page<SMALL>>,
     /// For each tree its first page, and the entry point for each exit of its upper part.
-    trees: Vec<(u32, [Start; PAGE + 1])>,
+    trees: Vec<(u32, [EntryPoint; PAGE + 1])>,
 }
 
 /// An entry point into a small page.
 #[derive(Debug, Clone, Copy, Default)]
-struct Start {
+struct EntryPoint {
     /// The small page, counted from the first one of the tree.
     page: u8,
-    place: u8,
+    slot: u8,
     /// Offset from the exit slot to the leaf index. It may be negative, so the addition wraps.
     leaf: u16,
 }
@@ -72,38 +72,38 @@ struct Split {
     depth: usize,
     /// The positions of its children among the splits.
     children: [Option<usize>; 2],
-    asked: Asked,
+    test: ByteTest,
 }
 
-impl Pages {
+impl PageKernel {
     /// Returns `None` if the CPU lacks byte permutes, a row needs too many bytes, or a tree is too large.
-    pub(super) fn of(
+    pub(super) fn compile(
         forest: &Forest,
-        shapes: &[Vec<Spot>],
+        shapes: &[Vec<NodeSpan>],
         conditions: &Conditions,
-        wide: Wide,
-    ) -> Option<Pages> {
-        let lookup = wide.lookup()?;
-        let most = shapes.iter().map(|shape| shape[0].leaves - 1).max()?;
-        let room = most.next_power_of_two().clamp(PAGE / TREES, PAGE);
-        let shared = PAGE / room;
-        let mut pages = Pages {
-            questions: Questions::of(conditions)?,
-            pages: vec![Page::default(); shapes.len().div_ceil(shared)],
-            shared,
-            roots: vec![[0; TREES]; shapes.len().div_ceil(shared)],
+        simd: SimdLevel,
+    ) -> Option<PageKernel> {
+        let lookup = simd.lookup()?;
+        let splits_max = shapes.iter().map(|shape| shape[0].leaves - 1).max()?;
+        let slots_per_tree = splits_max.next_power_of_two().clamp(PAGE / TREES, PAGE);
+        let trees_per_page = PAGE / slots_per_tree;
+        let mut pages = PageKernel {
+            codes: ByteCodes::compile(conditions)?,
+            pages: vec![Page::default(); shapes.len().div_ceil(trees_per_page)],
+            trees_per_page,
+            roots: vec![[0; TREES]; shapes.len().div_ceil(trees_per_page)],
             trees: 0,
-            course: Course {
+            traversal: PageTraversal {
                 lookup,
                 hops: 1,
-                before: Bytes(std::array::from_fn(|place| (place % room) as u8)),
+                before: Bytes(std::array::from_fn(|slot| (slot % slots_per_tree) as u8)),
             },
-            below: (most > PAGE).then(Below::default),
-            wide,
+            subtrees: (splits_max > PAGE).then(Subtrees::default),
+            simd,
         };
         for (tree, shape) in forest.trees.iter().zip(shapes) {
             let splits = splits(tree, shape, |split| {
-                pages.questions.asked(conditions, &conditions.condition(split))
+                pages.codes.byte_test(conditions, &conditions.condition(split))
             })?;
             pages.push(&splits)?;
         }
@@ -114,23 +114,23 @@ impl Pages {
     fn push(&mut self, splits: &[Split]) -> Option<()> {
         let tree = self.trees;
         self.trees += 1;
-        let base = tree % self.shared * (PAGE / self.shared);
+        let base = tree % self.trees_per_page * (PAGE / self.trees_per_page);
         let mut upper = Vec::new();
-        let mut open = BinaryHeap::new();
-        open.extend(splits.first().map(|root| (root.leaves, 0)));
+        let mut frontier = BinaryHeap::new();
+        frontier.extend(splits.first().map(|root| (root.leaves, 0)));
         while upper.len() < PAGE
-            && let Some((_, split)) = open.pop()
+            && let Some((_, split)) = frontier.pop()
         {
             upper.push(split);
             let children = splits[split].children.into_iter().flatten();
-            open.extend(children.map(|child| (splits[child].leaves, child)));
+            frontier.extend(children.map(|child| (splits[child].leaves, child)));
         }
         let depth = upper.iter().map(|split| splits[*split].depth).max();
-        self.course.hops = self.course.hops.max(depth.unwrap_or(0).div_ceil(16));
-        let root = write(&mut self.pages[tree / self.shared], base, splits, &mut upper);
-        self.roots[tree / self.shared][tree % self.shared] = root;
-        match &mut self.below {
-            Some(below) => below.push(splits, &upper, open.into_sorted_vec()),
+        self.traversal.hops = self.traversal.hops.max(depth.unwrap_or(0).div_ceil(16));
+        let root = write(&mut self.pages[tree / self.trees_per_page], base, splits, &mut upper);
+        self.roots[tree / self.trees_per_page][tree % self.trees_per_page] = root;
+        match &mut self.subtrees {
+            Some(subtrees) => subtrees.push(splits, &upper, frontier.into_sorted_vec()),
             None => Some(()),
         }
     }
@@ -143,16 +143,16 @@ impl Pages {
         sums: &mut [N],
         registers: &mut Vec<Bytes>,
     ) {
-        if self.questions.are_few() {
-            self.add_rows::<N, 1>(leaves, self.questions.answer(bins, registers), sums);
+        if self.codes.fits_one_register() {
+            self.add_rows::<N, 1>(leaves, self.codes.encode(bins, registers), sums);
         } else {
-            self.add_rows::<N, 4>(leaves, self.questions.answer(bins, registers), sums);
+            self.add_rows::<N, 4>(leaves, self.codes.encode(bins, registers), sums);
         }
     }
 
     fn add_rows<N: Number, const W: usize>(&self, leaves: &Leaves<N>, rows: &[Row<W>], sums: &mut [N]) {
         let outputs = sums.len() / rows.len();
-        self.wide.run(
+        self.simd.run(
             #[inline(always)]
             || {
                 // A page always writes `TREES` leaves, but only the first ones belong to its trees.
@@ -161,11 +161,11 @@ impl Pages {
                 for first in (0..self.trees).step_by(TREES) {
                     for (row, sums) in rows.iter().zip(sums.chunks_exact_mut(outputs)) {
                         self.find(first, row, &mut upper);
-                        let Some(below) = &self.below else {
+                        let Some(subtrees) = &self.subtrees else {
                             leaves.add(first, upper[..TREES].iter().map(|leaf| usize::from(*leaf)), sums);
                             continue;
                         };
-                        below.find(first, row, &upper, &mut lower, self.course.lookup);
+                        subtrees.find(first, row, &upper, &mut lower, self.traversal.lookup);
                         leaves.add(first, lower.iter().map(|leaf| usize::from(*leaf)), sums);
                     }
                 }
@@ -176,22 +176,22 @@ impl Pages {
     /// Finds where a row leaves the pages of the trees from `first` on.
     #[inline(always)]
     fn find<const W: usize>(&self, first: usize, row: &Row<W>, leaves: &mut [u8; 2 * TREES]) {
-        let pages = self.pages[first / self.shared..].iter();
-        let pages = pages.zip(&self.roots[first / self.shared..]);
-        for ((page, roots), at) in pages.zip((0..TREES).step_by(self.shared)) {
-            leaves[at..at + TREES].copy_from_slice(&page.leaves(row, roots, &self.course));
+        let pages = self.pages[first / self.trees_per_page..].iter();
+        let pages = pages.zip(&self.roots[first / self.trees_per_page..]);
+        for ((page, roots), at) in pages.zip((0..TREES).step_by(self.trees_per_page)) {
+            leaves[at..at + TREES].copy_from_slice(&page.leaves(row, roots, &self.traversal));
         }
     }
 
     /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let below = self.below.as_ref();
-        let below = below.map_or(0, |below| size_of_val(&*below.pages) + size_of_val(&*below.trees));
-        self.questions.bytes() + size_of_val(&*self.pages) + size_of_val(&*self.roots) + below
+        let subtrees = self.subtrees.as_ref();
+        let subtrees = subtrees.map_or(0, |subtrees| size_of_val(&*subtrees.pages) + size_of_val(&*subtrees.trees));
+        self.codes.bytes() + size_of_val(&*self.pages) + size_of_val(&*self.roots) + subtrees
     }
 }
 
-impl Below {
+impl Subtrees {
     /// Finds the leaves of the trees from `first` on, given where the row leaves their upper parts.
     #[inline(always)]
     fn find<const W: usize>(
@@ -200,26 +200,26 @@ impl Below {
         row: &Row<W>,
         upper: &[u8],
         leaves: &mut [u16; TREES],
-        lookup: Lookup,
+        lookup: BytePermute,
     ) {
         for (((page, starts), exit), leaf) in self.trees[first..].iter().zip(upper).zip(leaves) {
             let start = starts[*exit as usize];
             let page = &self.pages[*page as usize + start.page as usize];
-            *leaf = u16::from(page.exit(row, start.place, lookup)).wrapping_add(start.leaf);
+            *leaf = u16::from(page.exit(row, start.slot, lookup)).wrapping_add(start.leaf);
         }
     }
 
-    /// Adds a tree's lower subtrees. `open` holds their (leaf count, root split) pairs, the largest last.
-    fn push(&mut self, splits: &[Split], upper: &[usize], open: Vec<(usize, usize)>) -> Option<()> {
+    /// Adds a tree's lower subtrees. `frontier` holds their (leaf count, root split) pairs, the largest last.
+    fn push(&mut self, splits: &[Split], upper: &[usize], frontier: Vec<(usize, usize)>) -> Option<()> {
         let before = self.pages.len();
         // Leaves directly below the upper part go through an empty slot, which has a single exit.
         let mut used = vec![1];
         self.pages.push(Page::default());
-        let mut starts = [Start::default(); PAGE + 1];
+        let mut starts = [EntryPoint::default(); PAGE + 1];
         for (start, split) in starts[1..].iter_mut().zip(upper) {
             start.leaf = (splits[*split].after + 1) as u16;
         }
-        for (_, root) in open.into_iter().rev() {
+        for (_, root) in frontier.into_iter().rev() {
             let mut part = vec![root];
             let mut next = 0;
             while next < part.len() {
@@ -240,9 +240,9 @@ impl Below {
             let base = used[page];
             used[page] += part.len();
             let exit = upper.partition_point(|split| splits[*split].after < splits[root].after);
-            starts[exit] = Start {
+            starts[exit] = EntryPoint {
                 page: u8::try_from(page).ok()?,
-                place: write(&mut self.pages[before + page], base, splits, &mut part),
+                slot: write(&mut self.pages[before + page], base, splits, &mut part),
                 leaf: (splits[root].first as u16).wrapping_sub(base as u16),
             };
         }
@@ -255,46 +255,46 @@ impl Below {
 fn write<const N: usize>(page: &mut Page<N>, base: usize, splits: &[Split], part: &mut [usize]) -> u8 {
     let root = part.first().copied();
     part.sort_unstable_by_key(|split| splits[*split].after);
-    let place = |split: usize| {
+    let slot = |split: usize| {
         let found = part.binary_search_by_key(&splits[split].after, |other| splits[*other].after);
-        found.ok().map(|place| (base + place) as u8)
+        found.ok().map(|slot| (base + slot) as u8)
     };
     for (at, split) in (base..).zip(&*part) {
         let split = &splits[*split];
-        (page.asked[at], page.last[at]) = (split.asked.question, split.asked.last);
+        (page.byte_index[at], page.threshold[at]) = (split.test.code, split.test.last);
         let [left, right] = split
             .children
-            .map(|child| child.and_then(place).unwrap_or(at as u8));
+            .map(|child| child.and_then(slot).unwrap_or(at as u8));
         (page.left[at], page.right[at]) = (left, right);
     }
-    root.and_then(place).unwrap_or(base as u8)
+    root.and_then(slot).unwrap_or(base as u8)
 }
 
 /// The splits of a tree, parents before their children.
 fn splits(
     tree: &Tree,
-    shape: &[Spot],
-    asked: impl Fn(&crate::forest::tree::Split) -> Option<Asked>,
+    shape: &[NodeSpan],
+    byte_test: impl Fn(&crate::forest::tree::Split) -> Option<ByteTest>,
 ) -> Option<Vec<Split>> {
     let mut count = 0;
     let mut splits: Vec<Split> = Vec::new();
-    let mut numbers = Vec::new();
-    for spot in shape {
-        numbers.push((spot.leaves > 1).then_some(count));
-        count += usize::from(spot.leaves > 1);
+    let mut split_indices = Vec::new();
+    for span in shape {
+        split_indices.push((span.leaves > 1).then_some(count));
+        count += usize::from(span.leaves > 1);
     }
-    for spot in shape {
-        let Node::Split(split) = &tree.nodes[spot.position] else {
+    for span in shape {
+        let Node::Split(split) = &tree.nodes[span.position] else {
             continue;
         };
         let left = splits.len() * 2 + 1;
         splits.push(Split {
-            first: spot.first,
-            leaves: spot.leaves,
-            after: spot.first + shape[left].leaves - 1,
+            first: span.first,
+            leaves: span.leaves,
+            after: span.first + shape[left].leaves - 1,
             depth: 0,
-            children: [numbers[left], numbers[left + 1]],
-            asked: asked(split)?,
+            children: [split_indices[left], split_indices[left + 1]],
+            test: byte_test(split)?,
         });
     }
     for split in 0..splits.len() {

@@ -5,8 +5,8 @@
 
 use super::conditions::{Condition, Conditions, Right};
 use super::cuts::Cuts;
-use super::leaves::{Leaves, Spot};
-use super::machine::{Node, Nodes, STEPS};
+use super::leaves::{Leaves, NodeSpan};
+use super::simd::{Node, Nodes, STEPS};
 use super::number::Number;
 use crate::forest::Forest;
 use crate::forest::tree::Node as PlainNode;
@@ -15,7 +15,7 @@ use crate::forest::tree::Node as PlainNode;
 const LANES: usize = 8;
 
 /// Trees per lane before moving to the next row, so that their nodes stay in the L1 cache.
-const SHARE: usize = 16;
+const TREES_PER_LANE: usize = 16;
 
 /// A forest compiled for the traversal kernel.
 #[derive(Debug)]
@@ -43,9 +43,9 @@ pub(super) struct Scratch<B> {
 
 impl<T: Node> Walk<T> {
     /// Returns `None` if an index does not fit in a node.
-    pub(super) fn of(forest: &Forest, shapes: &[Vec<Spot>], conditions: &Conditions) -> Option<Walk<T>> {
-        let most = shapes.iter().map(|shape| shape[0].leaves).max();
-        let zeros = most.unwrap_or(0).div_ceil(1 << T::BIN_BITS);
+    pub(super) fn compile(forest: &Forest, shapes: &[Vec<NodeSpan>], conditions: &Conditions) -> Option<Walk<T>> {
+        let leaves_max = shapes.iter().map(|shape| shape[0].leaves).max();
+        let zeros = leaves_max.unwrap_or(0).div_ceil(1 << T::BIN_BITS);
         let first_set = conditions
             .all
             .partition_point(|condition| matches!(condition.right, Right::Above(..)));
@@ -54,28 +54,28 @@ impl<T: Node> Walk<T> {
         if width > 1 << T::BIN_BITS || !conditions.cuts.iter().all(fits) {
             return None;
         }
-        let question = |condition: &Condition| -> Option<u32> {
+        let pack_condition = |condition: &Condition| -> Option<u32> {
             let bins = zeros + condition.cuts * 2;
-            let (place, bin) = match &condition.right {
+            let (index, bin) = match &condition.right {
                 Right::Above(bin, missing) => (bins + usize::from(!missing), bin.0),
                 Right::Among(_) => {
                     let set = conditions.all.binary_search(condition).ok()? - first_set;
                     (zeros + conditions.cuts.len() * 2 + set, 0)
                 }
             };
-            Some((place as u32) << T::BIN_BITS | u32::from(bin))
+            Some((index as u32) << T::BIN_BITS | u32::from(bin))
         };
         let mut nodes = Vec::new();
         let mut roots = Vec::new();
         for (tree, shape) in forest.trees.iter().zip(shapes) {
             roots.push(u32::try_from(nodes.len()).ok()?);
             let mut children = 1;
-            for (position, spot) in shape.iter().enumerate() {
-                nodes.push(match &tree.nodes[spot.position] {
-                    PlainNode::Leaf(_) => T::new(shape.len() - position, spot.first as u32)?,
+            for (position, span) in shape.iter().enumerate() {
+                nodes.push(match &tree.nodes[span.position] {
+                    PlainNode::Leaf(_) => T::new(shape.len() - position, span.first as u32)?,
                     PlainNode::Split(split) => {
                         children += 2;
-                        T::new(children - 2 - position, question(&conditions.condition(split))?)?
+                        T::new(children - 2 - position, pack_condition(&conditions.condition(split))?)?
                     }
                 });
             }
@@ -122,22 +122,22 @@ impl<T: Node> Walk<T> {
             scratch.rows.extend(self.sets.iter().map(goes_right));
         }
         let all = self.roots.len().div_ceil(LANES);
-        let share = if rows > 1 { all.min(SHARE) } else { all };
-        let part = share + STEPS;
+        let trees_per_lane = if rows > 1 { all.min(TREES_PER_LANE) } else { all };
+        let part = trees_per_lane + STEPS;
         let end = self.nodes.end();
         scratch.ends.resize(part * LANES, 0);
-        for (block, trees) in self.roots.chunks(share * LANES).enumerate() {
+        for (block, trees) in self.roots.chunks(trees_per_lane * LANES).enumerate() {
             let roots: [u32; LANES] =
-                std::array::from_fn(|lane| trees.get(lane * share).copied().unwrap_or(end));
+                std::array::from_fn(|lane| trees.get(lane * trees_per_lane).copied().unwrap_or(end));
             for (row, sums) in scratch
                 .rows
                 .chunks_exact(self.width)
                 .zip(sums.chunks_exact_mut(outputs))
             {
                 self.nodes.walk(row, roots, &mut scratch.ends);
-                let ends = scratch.ends.chunks_exact(part).flat_map(|ends| &ends[..share]);
+                let ends = scratch.ends.chunks_exact(part).flat_map(|ends| &ends[..trees_per_lane]);
                 leaves.add(
-                    block * share * LANES,
+                    block * trees_per_lane * LANES,
                     ends.map(|end| *end as usize).take(trees.len()),
                     sums,
                 );

@@ -23,20 +23,20 @@ impl Encoder {
     pub fn means(&self, profile: &ReferenceProfile) -> Result<Vec<ColumnMean>> {
         let mut means = vec![ColumnMean::default(); self.columns];
         let rows = profile.reference.rows as f64;
-        let other = || Error::Unexplained {
+        let mismatch = || Error::Unexplained {
             reason: "the reference profile has different features".to_owned(),
         };
         if profile.features.len() != self.slots.len() || rows == 0.0 {
-            return Err(other());
+            return Err(mismatch());
         }
         let mut numeric = 0;
-        let known = profile.features.iter().zip(&profile.reference.features);
-        for (feature, (slot, (known, counts))) in self.slots.iter().zip(known).enumerate() {
+        let profiled = profile.features.iter().zip(&profile.reference.features);
+        for (feature, (slot, (profiled, counts))) in self.slots.iter().zip(profiled).enumerate() {
             let mut set = |column: usize, sum: f64| {
                 let mean = sum / rows;
                 means[column] = ColumnMean { feature, mean };
             };
-            match (slot, &known.shape, counts) {
+            match (slot, &profiled.shape, counts) {
                 (Slot::Numeric(slot), FeatureShape::Numeric(shape), FeatureCounts::Numeric(counts)) => {
                     slot.sum(shape, counts, numeric, &mut set);
                     numeric += 1;
@@ -46,10 +46,10 @@ impl Encoder {
                     FeatureShape::Categorical(shape),
                     FeatureCounts::Categorical(counts),
                 ) => slot.sum(&shape.categories, counts, &mut set),
-                _ => return Err(other()),
+                _ => return Err(mismatch()),
             }
-            if known.name != self.names[feature] {
-                return Err(other());
+            if profiled.name != self.names[feature] {
+                return Err(mismatch());
             }
         }
         Ok(means)
@@ -76,15 +76,15 @@ impl CategoricalSlot {
     /// The number of rows that set each of its columns.
     fn sum(&self, categories: &[String], counts: &CategoricalCounts, set: &mut dyn FnMut(usize, f64)) {
         let mut other = counts.other + counts.new;
-        let mut marked = vec![0; self.categories.len()];
+        let mut set_counts = vec![0; self.categories.len()];
         for (category, count) in categories.iter().zip(&counts.categories) {
             match self.categories.binary_search(category) {
-                Ok(place) => marked[place] = *count,
+                Ok(index) => set_counts[index] = *count,
                 Err(_) => other += count,
             }
         }
-        for (place, count) in marked.into_iter().enumerate() {
-            set(self.first as usize + place, count as f64);
+        for (index, count) in set_counts.into_iter().enumerate() {
+            set(self.first as usize + index, count as f64);
         }
         for (column, count) in [(self.other, other), (self.missing, counts.missing)] {
             if let Some(column) = column {

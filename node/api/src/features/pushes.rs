@@ -1,8 +1,8 @@
 //! Wire conversions for push requests and responses.
 
-use covey_features::push::{Push, PushId, Pushed};
+use covey_features::push::{Push, PushId, PushSummary};
 use covey_proto::v1;
-use covey_runtime::error::{Failure, readable};
+use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
 use covey_state::producer::SOURCE_PREFIX;
@@ -24,7 +24,7 @@ pub(crate) fn broken_stream(status: Status) -> Failure {
 }
 
 /// Converts a push request. `fallback` is the id to use if it has none.
-pub(crate) fn push_of(request: v1::PushRequest, fallback: u128) -> Result<Push, Failure> {
+pub(crate) fn parse_push(request: v1::PushRequest, fallback: u128) -> Result<Push, Failure> {
     let v1::PushRequest {
         view,
         rows,
@@ -34,7 +34,7 @@ pub(crate) fn push_of(request: v1::PushRequest, fallback: u128) -> Result<Push, 
         copies,
         load,
     } = request;
-    let rows = TableRows::as_given("rows", rows.unwrap_or_default())?;
+    let rows = TableRows::from_wire_lenient("rows", rows.unwrap_or_default())?;
     let id = match (producer.is_empty(), request_id.is_empty()) {
         (false, _) if producer.starts_with(SOURCE_PREFIX) => {
             let reason = format!("names that begin with `{SOURCE_PREFIX}` are reserved");
@@ -67,22 +67,22 @@ pub(crate) fn push_of(request: v1::PushRequest, fallback: u128) -> Result<Push, 
     })
 }
 
-pub(crate) fn push_reply(pushed: Pushed) -> v1::PushReply {
-    let refused = pushed.refused.into_iter().map(|(row, reason)| v1::RefusedRow {
+pub(crate) fn push_reply(outcome: PushSummary) -> v1::PushReply {
+    let rejected = outcome.rejected.into_iter().map(|(row, reason)| v1::RefusedRow {
         row,
-        reason: readable(&reason),
+        reason: format_timestamps(&reason),
     });
-    let warnings = pushed.warnings.into_iter().map(|(message, rows)| v1::RowWarning {
+    let warnings = outcome.warnings.into_iter().map(|(message, rows)| v1::RowWarning {
         message,
         rows: rows.count,
         first_row: rows.first,
     });
-    let positions = pushed.positions.into_iter();
+    let positions = outcome.positions.into_iter();
     v1::PushReply {
-        accepted: pushed.accepted,
-        present: pushed.present,
-        compared: pushed.compared,
-        refused: refused.collect(),
+        accepted: outcome.accepted,
+        present: outcome.present,
+        compared: outcome.compared,
+        refused: rejected.collect(),
         warnings: warnings.collect(),
         positions: positions
             .map(|(group, index)| v1::LogPosition {

@@ -1,6 +1,6 @@
 //! Encodes feature vectors as a message per value, a list per feature, or Arrow.
 
-use covey_auth::Sight;
+use covey_auth::PiiPolicy;
 use covey_features::group::FeatureStatus;
 use covey_features::online::OnlineRows;
 use covey_http::{arrow_table, masked};
@@ -11,10 +11,10 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::Budget;
 
 /// The response in the requested format, masking PII that the caller may not read.
-pub(super) fn reply(rows: OnlineRows, is_packed: bool, sight: &Sight) -> v1::GetOnlineFeaturesReply {
+pub(super) fn reply(rows: OnlineRows, is_packed: bool, pii_policy: &PiiPolicy) -> v1::GetOnlineFeaturesReply {
     match is_packed {
-        true => lists(rows, sight),
-        false => masked::online(tables(rows), sight),
+        true => lists(rows, pii_policy),
+        false => masked::online(tables(rows), pii_policy),
     }
 }
 
@@ -22,22 +22,22 @@ pub(super) fn reply(rows: OnlineRows, is_packed: bool, sight: &Sight) -> v1::Get
 pub(super) fn arrow(
     (budget, caller): (&Budget, &Caller),
     rows: OnlineRows,
-    sight: &Sight,
+    pii_policy: &PiiPolicy,
 ) -> Result<v1::GetOnlineFeaturesReply, Failure> {
     let (names, columns) = rows.features.into_parts();
-    let weights = rows.plan.data_types.iter().zip(&columns);
-    let weights = weights.map(|(data_type, values)| arrow_table::packing_weight(*data_type, values));
-    caller.take(budget, arrow_table::PACKING, weights.sum())?;
+    let sizes = rows.plan.data_types.iter().zip(&columns);
+    let sizes = sizes.map(|(data_type, values)| arrow_table::packing_bytes(*data_type, values));
+    caller.reserve(budget, arrow_table::PACKING, sizes.sum())?;
     let features = names.into_iter().zip(columns);
     let kinds = rows.plan.data_types.iter().zip(rows.statuses);
     let mut all_statuses = Vec::new();
     let columns = features
         .zip(kinds)
         .map(|((name, values), (data_type, statuses))| {
-            let is_hidden = sight.hides(&name);
+            let is_hidden = pii_policy.hides(&name);
             let statuses = match is_hidden {
                 true => vec![v1::FeatureStatus::Masked.into(); values.len()],
-                false => unless_whole(&statuses),
+                false => sparse_statuses(&statuses),
             };
             all_statuses.push(v1::FeatureStatuses { statuses });
             (name, (!is_hidden).then_some(*data_type), values)
@@ -52,7 +52,7 @@ pub(super) fn arrow(
 
 fn tables(rows: OnlineRows) -> v1::GetOnlineFeaturesReply {
     let list = |statuses: Vec<FeatureStatus>| v1::FeatureStatuses {
-        statuses: numbers(&statuses),
+        statuses: encode_statuses(&statuses),
     };
     v1::GetOnlineFeaturesReply {
         features: Some(rows.features.into_wire()),
@@ -62,14 +62,14 @@ fn tables(rows: OnlineRows) -> v1::GetOnlineFeaturesReply {
     }
 }
 
-fn lists(rows: OnlineRows, sight: &Sight) -> v1::GetOnlineFeaturesReply {
+fn lists(rows: OnlineRows, pii_policy: &PiiPolicy) -> v1::GetOnlineFeaturesReply {
     let (names, columns) = rows.features.into_parts();
     let features = names.into_iter().zip(columns);
     let kinds = rows.plan.data_types.iter().zip(rows.statuses);
     let packed = features
         .zip(kinds)
         .map(|((name, values), (data_type, statuses))| {
-            if sight.hides(&name) {
+            if pii_policy.hides(&name) {
                 return v1::PackedFeature {
                     name,
                     statuses: vec![v1::FeatureStatus::Masked.into(); values.len()],
@@ -77,7 +77,7 @@ fn lists(rows: OnlineRows, sight: &Sight) -> v1::GetOnlineFeaturesReply {
                 };
             }
             v1::PackedFeature {
-                statuses: unless_whole(&statuses),
+                statuses: sparse_statuses(&statuses),
                 ..packed::feature(name, *data_type, values)
             }
         });
@@ -89,12 +89,12 @@ fn lists(rows: OnlineRows, sight: &Sight) -> v1::GetOnlineFeaturesReply {
 }
 
 /// Encodes the statuses, or returns none if every row has a value.
-fn unless_whole(statuses: &[FeatureStatus]) -> Vec<i32> {
-    let is_whole = statuses.iter().all(|status| *status == FeatureStatus::Present);
-    if is_whole { Vec::new() } else { numbers(statuses) }
+fn sparse_statuses(statuses: &[FeatureStatus]) -> Vec<i32> {
+    let all_present = statuses.iter().all(|status| *status == FeatureStatus::Present);
+    if all_present { Vec::new() } else { encode_statuses(statuses) }
 }
 
-fn numbers(statuses: &[FeatureStatus]) -> Vec<i32> {
+fn encode_statuses(statuses: &[FeatureStatus]) -> Vec<i32> {
     let number = |status: &FeatureStatus| match status {
         FeatureStatus::Present => v1::FeatureStatus::Present.into(),
         FeatureStatus::Null => v1::FeatureStatus::Null.into(),

@@ -13,7 +13,7 @@ use covey_state::{Fault, GroupId, Key, StateReader};
 use covey_storage::GroupView;
 
 /// The records to read.
-enum Wanted {
+enum RecordQuery {
     Keys(Vec<Key>),
     Page(Key, usize),
 }
@@ -26,9 +26,9 @@ pub(super) async fn read(
 ) -> Result<node_v1::ReadRecordsReply, Failure> {
     let group = GroupId::new(request.group);
     let consistency = consistency_of(group, request.consistency.as_ref());
-    let (wanted, numbered) = (wanted(&request)?, request.numbered);
+    let (query, numbered) = (parse_query(&request)?, request.numbered);
     let (view, point) = groups.view(group, consistency, caller.deadline).await?;
-    let read = tokio::task::spawn_blocking(move || find(&view, &wanted, numbered)).await;
+    let read = tokio::task::spawn_blocking(move || find(&view, &query, numbered)).await;
     let (keys, records) =
         read.map_err(|error| Failure::internal("reading the state of a group", error))??;
     Ok(node_v1::ReadRecordsReply {
@@ -38,23 +38,23 @@ pub(super) async fn read(
     })
 }
 
-fn wanted(request: &node_v1::ReadRecordsRequest) -> Result<Wanted, Failure> {
+fn parse_query(request: &node_v1::ReadRecordsRequest) -> Result<RecordQuery, Failure> {
     if request.scan_from.is_empty() {
         let keys: Result<Vec<Key>, Failure> = request.keys.iter().map(|key| decode(key)).collect();
-        return Ok(Wanted::Keys(keys?));
+        return Ok(RecordQuery::Keys(keys?));
     }
     let limit = usize::try_from(request.limit)
         .unwrap_or(usize::MAX)
         .min(PAGE_RECORDS_MAX);
-    Ok(Wanted::Page(decode(&request.scan_from)?, limit))
+    Ok(RecordQuery::Page(decode(&request.scan_from)?, limit))
 }
 
 /// Keys and records, encoded.
-type Found = (Vec<Bytes>, Vec<Bytes>);
+type EncodedRecords = (Vec<Bytes>, Vec<Bytes>);
 
-fn find(view: &GroupView, wanted: &Wanted, numbered: bool) -> Result<Found, Fault> {
-    match wanted {
-        Wanted::Keys(keys) => {
+fn find(view: &GroupView, query: &RecordQuery, numbered: bool) -> Result<EncodedRecords, Fault> {
+    match query {
+        RecordQuery::Keys(keys) => {
             let found = view.get_many(keys)?;
             let records = found.iter().map(|record| match record {
                 Some(record) => encode_record(record, numbered),
@@ -62,7 +62,7 @@ fn find(view: &GroupView, wanted: &Wanted, numbered: bool) -> Result<Found, Faul
             });
             Ok((Vec::new(), records.collect()))
         }
-        Wanted::Page(from, limit) => {
+        RecordQuery::Page(from, limit) => {
             let found = collect(view, from, same_kind, *limit)?;
             Ok(found
                 .iter()

@@ -55,7 +55,7 @@ impl FileAccess {
             return Ok(self.unreadable(model));
         }
         let hidden = self
-            .sight
+            .pii_policy
             .hidden_in_model(&self.context, &self.caller, &version.spec)
             .await?;
         Ok(unless_hidden(model, &hidden.into_columns()))
@@ -68,7 +68,7 @@ impl FileAccess {
         }
         // The other file of a training set is its uploaded spine, which has no values from the feature store.
         match file.chunks == manifest.artifact.chunks {
-            true => unless_hidden(dataset, &self.sight.hidden_in_dataset(manifest)),
+            true => unless_hidden(dataset, &self.pii_policy.hidden_in_dataset(manifest)),
             false => Decision::Allow(dataset),
         }
     }

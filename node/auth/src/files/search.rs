@@ -8,7 +8,7 @@ use covey_cluster::Consistency;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::Object;
-use covey_state::erasure::files::places;
+use covey_state::erasure::files::scan_start_keys;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key, Record};
 
@@ -46,7 +46,7 @@ impl<'a> Search<'a> {
 
     /// Searches until no chunk is pending or all records have been read.
     pub(super) async fn find_owners(&mut self) -> Result<(), Failure> {
-        let cache = self.access.door.owner_cache();
+        let cache = self.access.authorizer.owner_cache();
         if !self.pending.is_empty()
             && let Some(key) = cache.get(self.file)
             && let Some(record) = self.access.record(&key).await?
@@ -57,7 +57,7 @@ impl<'a> Search<'a> {
         if self.is_for_audit && cache.is_full() {
             return Ok(());
         }
-        for kind in places() {
+        for kind in scan_start_keys() {
             if !self.pending.is_empty() {
                 self.scan(&kind).await?;
             }
@@ -79,7 +79,7 @@ impl<'a> Search<'a> {
         let FileAccess {
             context,
             caller,
-            door,
+            authorizer,
             ..
         } = self.access;
         // Local reads do not wait for groups without a quorum.
@@ -94,7 +94,7 @@ impl<'a> Search<'a> {
             while let Some(page) = pages.next().await? {
                 for (key, record) in &page {
                     for file in record.files() {
-                        door.owner_cache().insert(file, key);
+                        authorizer.owner_cache().insert(file, key);
                     }
                     self.visit(key, record).await?;
                 }

@@ -30,7 +30,7 @@ pub(super) enum Receipts {
 impl FileAccess {
     /// Records that the caller has uploaded a file.
     pub fn record_upload(&self, file: &Artifact) {
-        if self.visitor.is_proved() {
+        if self.requester.is_authenticated() {
             for chunk in &file.chunks {
                 self.context.upload_receipts.insert(self.receipt(*chunk));
             }
@@ -80,7 +80,7 @@ impl FileAccess {
     }
 
     fn receipt(&self, chunk: Digest) -> Digest {
-        let principal = &self.visitor.principal;
+        let principal = &self.requester.principal;
         let account = principal.method.account(&principal.name);
         UploadReceipts::receipt(account.as_deref().unwrap_or(&principal.name), chunk)
     }

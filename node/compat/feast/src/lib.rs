@@ -4,10 +4,10 @@
 //! and offline data, so nothing is materialized. The Feast client retries all requests on overload, so writes store only missing
 //! rows.
 
-mod answer;
-mod reading;
-mod refusal;
-mod writing;
+mod response;
+mod read;
+mod error;
+mod write;
 
 use axum::body::Body;
 use axum::extract::State;
@@ -24,9 +24,9 @@ use covey_runtime::memory::{Purpose, VALUE_BYTES};
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
-use reading::Asked;
-use refusal::Refused;
-use writing::{Pushed, Written};
+use read::OnlineFeaturesRequest;
+use error::FeastError;
+use write::{FeastPushRequest, WriteRequest};
 
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
@@ -64,10 +64,10 @@ async fn get_online_features(
     Extension(caller): Extension<Caller>,
     (headers, extensions): (HeaderMap, Extensions),
     body: Body,
-) -> Result<Response, Refused> {
-    let asked: Asked = received(&ctx, &caller, &headers, body).await?;
-    let found = reading::read(&ctx, &caller, asked).await?;
-    Ok(answer::written(&ctx, &caller, (found, &Guard::sight(&extensions)), headers).await?)
+) -> Result<Response, FeastError> {
+    let request: OnlineFeaturesRequest = read_json(&ctx, &caller, &headers, body).await?;
+    let features = read::read(&ctx, &caller, request).await?;
+    Ok(response::encode(&ctx, &caller, (features, &Guard::pii_policy(&extensions)), headers).await?)
 }
 
 async fn write_to_online_store(
@@ -75,12 +75,12 @@ async fn write_to_online_store(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    let Written {
+) -> Result<Response, FeastError> {
+    let WriteRequest {
         feature_view_name,
         df,
-    } = received(&ctx, &caller, &headers, body).await?;
-    writing::write(&ctx, &caller, feature_view_name, df).await?;
+    } = read_json(&ctx, &caller, &headers, body).await?;
+    write::write(&ctx, &caller, feature_view_name, df).await?;
     Ok(with_length("application/json", b"null".to_vec()))
 }
 
@@ -89,18 +89,18 @@ async fn push(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    let pushed: Pushed = received(&ctx, &caller, &headers, body).await?;
-    pushed.check_store()?;
-    writing::write(&ctx, &caller, pushed.push_source_name, pushed.df).await?;
+) -> Result<Response, FeastError> {
+    let request: FeastPushRequest = read_json(&ctx, &caller, &headers, body).await?;
+    request.check_store()?;
+    write::write(&ctx, &caller, request.push_source_name, request.df).await?;
     Ok(with_length("application/json", Vec::new()))
 }
 
-async fn materialize() -> Refused {
+async fn materialize() -> FeastError {
     Status::unimplemented(NOTHING_TO_MATERIALIZE).into()
 }
 
-async fn search() -> Refused {
+async fn search() -> FeastError {
     Status::unimplemented(NO_SEARCH).into()
 }
 
@@ -119,14 +119,14 @@ async fn wrong_method() -> Response {
 }
 
 /// Receives and parses a body, reserving memory for its values first.
-async fn received<T>(ctx: &Context, caller: &Caller, headers: &HeaderMap, body: Body) -> Result<T, Failure>
+async fn read_json<T>(ctx: &Context, caller: &Caller, headers: &HeaderMap, body: Body) -> Result<T, Failure>
 where
     T: DeserializeOwned + Send + 'static,
 {
-    let room = (&ctx.memory.requests, &ctx.compute);
-    let body = receive_within(room, caller, headers, body).await?;
+    let resources = (&ctx.memory.requests, &ctx.compute);
+    let body = receive_within(resources, caller, headers, body).await?;
     let values = body.len() / VALUE_TEXT_BYTES;
-    caller.take(&ctx.memory.requests, READING, VALUE_BYTES * values as u64)?;
+    caller.reserve(&ctx.memory.requests, READING, VALUE_BYTES * values as u64)?;
     let read = move || serde_json::from_slice(&body);
     let read = match values > INLINE_MAX {
         true => ctx.compute.run_now(read).await,

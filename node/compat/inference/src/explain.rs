@@ -1,6 +1,6 @@
 //! Prediction explanations for `:explain` in the KServe V1 protocol.
 
-use covey_auth::Sight;
+use covey_auth::PiiPolicy;
 use covey_http::masked;
 use covey_proto::convert::explanation::Margin;
 use covey_proto::convert::inference::request::InferRequest;
@@ -15,14 +15,14 @@ impl InferenceApi {
     /// Each row's prediction, with the base margin and each input's contribution.
     pub(super) async fn explain(
         &self,
-        (caller, sight): (&Caller, &Sight),
+        (caller, pii_policy): (&Caller, &PiiPolicy),
         mut request: InferRequest,
     ) -> Result<Json, Status> {
         let wire = v1::PredictRequest {
             explain: true,
             ..v1::PredictRequest::default()
         };
-        let reply = masked::prediction(self.predict(caller, &mut request, wire).await?, sight);
+        let reply = masked::prediction(self.predict(caller, &mut request, wire).await?, pii_policy);
         let explanations = reply.explanations.unwrap_or_default();
         let rows = explanations.rows().zip(&reply.predictions);
         let rows = rows.map(|(margins, prediction)| {

@@ -8,7 +8,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use covey_http::body::{self, refusal};
+use covey_http::body::{self, error_response};
 use covey_proto::convert::inference::error::InferError;
 use covey_runtime::error::Failure;
 use serde::Deserialize;
@@ -27,27 +27,27 @@ struct Model {
 }
 
 /// An error response.
-struct Refused(Status);
+struct InferenceHttpError(Status);
 
-impl IntoResponse for Refused {
+impl IntoResponse for InferenceHttpError {
     fn into_response(self) -> Response {
-        refusal(&self.0)
+        error_response(&self.0)
     }
 }
 
-impl From<Status> for Refused {
+impl From<Status> for InferenceHttpError {
     fn from(status: Status) -> Self {
         Self(status)
     }
 }
 
-impl From<Failure> for Refused {
+impl From<Failure> for InferenceHttpError {
     fn from(failure: Failure) -> Self {
         Self(failure.into())
     }
 }
 
-impl From<InferError> for Refused {
+impl From<InferError> for InferenceHttpError {
     fn from(error: InferError) -> Self {
         Self(error.into())
     }
@@ -56,11 +56,11 @@ impl From<InferError> for Refused {
 impl InferenceApi {
     /// The routes of the protocol.
     pub fn routes(self) -> Router {
-        table().with_state(self)
+        build_router().with_state(self)
     }
 }
 
-fn table() -> Router<InferenceApi> {
+fn build_router() -> Router<InferenceApi> {
     let mut router = Router::new()
         .route("/v2", get(settings::server))
         .route("/v2/health/live", get(settings::live))
@@ -73,18 +73,18 @@ fn table() -> Router<InferenceApi> {
         .route("/v1/models", get(models::names))
         .route("/v1/models/{call}", get(models::is_ready).post(predict::call))
         .merge(settings::routes());
-    let of_model = [
+    let model_routes = [
         ("", get(models::metadata)),
         ("/ready", get(models::ready)),
         ("/config", get(models::config)),
         ("/stats", get(models::statistics)),
         ("/infer", post(predict::infer)),
     ];
-    for (path, method) in of_model {
-        let of_version = format!("/v2/models/{{model}}/versions/{{version}}{path}");
+    for (path, method) in model_routes {
+        let version_path = format!("/v2/models/{{model}}/versions/{{version}}{path}");
         router = router
             .route(&format!("/v2/models/{{model}}{path}"), method.clone())
-            .route(&of_version, method);
+            .route(&version_path, method);
     }
     router
         .route("/v1/{*path}", get(unknown).post(unknown))
@@ -92,12 +92,12 @@ fn table() -> Router<InferenceApi> {
         .method_not_allowed_fallback(wrong_method)
 }
 
-async fn unknown() -> Refused {
-    Refused(Status::not_found("the protocol has no such path"))
+async fn unknown() -> InferenceHttpError {
+    InferenceHttpError(Status::not_found("the protocol has no such path"))
 }
 
 async fn wrong_method() -> Response {
-    body::of_json(
+    body::json_response(
         StatusCode::METHOD_NOT_ALLOWED,
         &json!({"error": "Method Not Allowed"}),
     )
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_routes_are_the_same() {
-        assert!(table().has_routes(), "the router panics on a conflict");
+    fn routes_do_not_conflict() {
+        assert!(build_router().has_routes(), "the router panics on a conflict");
     }
 }

@@ -1,6 +1,6 @@
 //! Converts tensor requests to serving requests, and their replies back to tensors.
 
-use covey_proto::convert::inference::answer::{InferAnswer, streamed};
+use covey_proto::convert::inference::response::{InferResponse, to_stream_response};
 use covey_proto::convert::inference::datatype::Datatype;
 use covey_proto::convert::inference::error::InferError;
 use covey_proto::convert::inference::outputs;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status, Streaming};
 
 use super::InferenceApi;
-use super::models::unknown;
+use super::models::unknown_model;
 
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
@@ -27,7 +27,7 @@ const READING: Purpose = Purpose {
 };
 
 /// The maximum number of concurrent requests per stream.
-const STREAMED_MAX: usize = 32;
+const STREAM_CONCURRENCY: usize = 32;
 
 /// A typical minimum element size, used to estimate the element count.
 pub(super) const ELEMENT_BYTES: usize = 4;
@@ -36,10 +36,10 @@ pub(super) const ELEMENT_BYTES: usize = 4;
 const INLINE_MAX: usize = 10_000;
 
 /// Estimates the number of tensor elements in a request before parsing it.
-fn elements(request: &ModelInferRequest) -> usize {
+fn estimate_elements(request: &ModelInferRequest) -> usize {
     let raw = request.raw_input_contents.iter().zip(&request.inputs);
     let raw = raw.map(|(bytes, input)| {
-        let size = Datatype::named(&input.datatype).and_then(Datatype::size);
+        let size = Datatype::from_name(&input.datatype).and_then(Datatype::size);
         bytes.len() / size.unwrap_or(ELEMENT_BYTES)
     });
     let contents = request.inputs.iter().filter_map(|input| input.contents.as_ref());
@@ -65,7 +65,7 @@ impl InferenceApi {
         read: impl FnOnce() -> Result<InferRequest, InferError> + Send + 'static,
     ) -> Result<InferRequest, Status> {
         let bytes = VALUE_BYTES.saturating_mul(elements as u64);
-        caller.take(&self.context.memory.requests, READING, bytes)?;
+        caller.reserve(&self.context.memory.requests, READING, bytes)?;
         Ok(self.convert(elements, read).await?)
     }
 
@@ -86,8 +86,8 @@ impl InferenceApi {
         &self,
         caller: &Caller,
         message: ModelInferRequest,
-    ) -> Result<InferAnswer, Status> {
-        let read = self.read(caller, elements(&message), || InferRequest::try_from(message));
+    ) -> Result<InferResponse, Status> {
+        let read = self.read(caller, estimate_elements(&message), || InferRequest::try_from(message));
         self.infer(caller, read.await?).await
     }
 
@@ -96,27 +96,27 @@ impl InferenceApi {
         &self,
         caller: &Caller,
         mut request: InferRequest,
-    ) -> Result<InferAnswer, Status> {
+    ) -> Result<InferResponse, Status> {
         let reply = self.predict(caller, &mut request, v1::PredictRequest::default());
         let reply = reply.await?;
         let InferRequest {
             model,
             id,
-            outputs: wanted,
+            outputs: requested,
             binary,
             ..
         } = request;
         let elements = reply.values.len().max(reply.predictions.len());
-        let answer = move || {
-            Ok::<_, InferError>(InferAnswer {
-                outputs: outputs::select(&reply, &model, &wanted)?,
+        let response = move || {
+            Ok::<_, InferError>(InferResponse {
+                outputs: outputs::select(&reply, &model, &requested)?,
                 version: reply.version,
                 model,
                 id,
                 binary,
             })
         };
-        Ok(self.convert(elements, answer).await?)
+        Ok(self.convert(elements, response).await?)
     }
 
     /// Runs a prediction, taking the request's columns. `wire` supplies the options that the protocol lacks.
@@ -126,7 +126,7 @@ impl InferenceApi {
         request: &mut InferRequest,
         wire: v1::PredictRequest,
     ) -> Result<v1::PredictReply, Status> {
-        self.known(&request.model)?;
+        self.check_exists(&request.model)?;
         let InferRequest {
             model,
             version,
@@ -138,10 +138,10 @@ impl InferenceApi {
         let (version, columns) = (*version, std::mem::take(columns));
         let mut caller = caller.clone();
         if let Some(timeout) = options.timeout {
-            caller = caller.by_deadline(Instant::now() + timeout);
+            caller = caller.with_deadline(Instant::now() + timeout);
         }
         let rows = match <[String; 1]>::try_from(columns.names) {
-            Ok([tensor]) if columns.values.len() > 1 => TableRows::of_tensor(tensor, columns.values),
+            Ok([tensor]) if columns.values.len() > 1 => TableRows::from_tensor(tensor, columns.values),
             Ok(name) => TableRows::new("inputs", name.into(), columns.values)?,
             Err(names) => TableRows::new("inputs", names, columns.values)?,
         };
@@ -157,27 +157,27 @@ impl InferenceApi {
             ..wire
         };
         let query = PredictQuery::new(rows, wire)?;
-        let asked = covey_serving::predict(&self.context, self.replicas().await?, &caller, &query);
-        let late = |_| Failure::DeadlineExceeded {
+        let prediction = covey_serving::predict(&self.context, self.replicas().await?, &caller, &query);
+        let deadline_error = |_| Failure::DeadlineExceeded {
             what: format!("predicting with `{model}`"),
         };
-        let reply = timeout_at(caller.deadline, asked).await.map_err(late)?;
+        let reply = timeout_at(caller.deadline, prediction).await.map_err(deadline_error)?;
         let reply = reply.map_err(|failure| match (Status::from(failure), version) {
             (status, Some(version)) if status.code() == Code::NotFound => {
-                unknown(format!("'{model}' version {version} is not found"))
+                unknown_model(format!("'{model}' version {version} is not found"))
             }
             (status, _) => status,
         })?;
-        match version.filter(|version| *version != reply.version && !self.has_others(model)) {
+        match version.filter(|version| *version != reply.version && !self.has_ensemble(model)) {
             // Older releases respond with whichever version they serve.
-            Some(version) => Err(unknown(format!("'{model}' version {version} is not found"))),
+            Some(version) => Err(unknown_model(format!("'{model}' version {version} is not found"))),
             None => Ok(reply),
         }
     }
 
     /// Whether other models, with their own versions, may serve a deployment. Nodes that support this check the version
     /// themselves.
-    fn has_others(&self, deployment: &str) -> bool {
+    fn has_ensemble(&self, deployment: &str) -> bool {
         let catalog = self.context.control.current();
         let record = catalog.deployments.get(deployment);
         record.is_some_and(|record| record.spec.ensemble.is_some())
@@ -188,10 +188,10 @@ impl InferenceApi {
     fn ids(&self, deployment: &str, id: &str, rows: usize) -> Vec<String> {
         let catalog = self.context.control.current();
         let record = catalog.deployments.get(deployment);
-        let is_kept = record.is_some_and(|record| record.spec.log_predictions);
+        let is_logged = record.is_some_and(|record| record.spec.log_predictions);
         match (id, rows) {
             ("", _) => Vec::new(),
-            _ if !is_kept => Vec::new(),
+            _ if !is_logged => Vec::new(),
             (id, 1) => vec![id.to_owned()],
             (id, rows) => (0..rows).map(|row| format!("{id}/{row}")).collect(),
         }
@@ -203,17 +203,17 @@ impl InferenceApi {
         caller: Caller,
         requests: Streaming<ModelInferRequest>,
     ) -> BoxStream<'static, Result<ModelStreamInferResponse, Status>> {
-        let answer = move |request: Result<ModelInferRequest, Status>| {
+        let response = move |request: Result<ModelInferRequest, Status>| {
             let (api, caller) = (self.clone(), caller.attempt());
             async move {
                 let request = request?;
                 let id = request.id.clone();
-                let caller = caller.by_deadline(Instant::now() + DEADLINE_DEFAULT);
-                let answer = api.infer_message(&caller, request).await;
-                let answer = answer.map_err(|status| status.message().to_owned());
-                Ok(streamed(answer, id))
+                let caller = caller.with_deadline(Instant::now() + DEADLINE_DEFAULT);
+                let response = api.infer_message(&caller, request).await;
+                let response = response.map_err(|status| status.message().to_owned());
+                Ok(to_stream_response(response, id))
             }
         };
-        requests.map(answer).buffered(STREAMED_MAX).boxed()
+        requests.map(response).buffered(STREAM_CONCURRENCY).boxed()
     }
 }

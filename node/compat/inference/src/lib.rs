@@ -90,9 +90,9 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<ModelMetadataRequest>,
     ) -> Result<Response<ModelMetadataResponse>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let ModelMetadataRequest { name, version } = request.into_inner();
-        let model = self.model(&caller, (&name, &version), &sight).await?;
+        let model = self.model(&caller, (&name, &version), &pii_policy).await?;
         Ok(Response::new((&model).into()))
     }
 
@@ -100,9 +100,9 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<ModelConfigRequest>,
     ) -> Result<Response<ModelConfigResponse>, Status> {
-        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let ModelConfigRequest { name, version } = request.into_inner();
-        let model = self.model(&caller, (&name, &version), &sight).await?;
+        let model = self.model(&caller, (&name, &version), &pii_policy).await?;
         let config = Some((&model).into());
         Ok(Response::new(ModelConfigResponse { config }))
     }
@@ -121,8 +121,8 @@ impl GrpcInferenceService for InferenceApi {
         request: Request<ModelInferRequest>,
     ) -> Result<Response<ModelInferResponse>, Status> {
         let caller = Caller::of(&request);
-        let answer = self.infer_message(&caller, request.into_inner()).await?;
-        Ok(Response::new(answer.into()))
+        let response = self.infer_message(&caller, request.into_inner()).await?;
+        Ok(Response::new(response.into()))
     }
 
     type ModelStreamInferStream = BoxStream<'static, Result<ModelStreamInferResponse, Status>>;
@@ -132,8 +132,8 @@ impl GrpcInferenceService for InferenceApi {
         request: Request<Streaming<ModelInferRequest>>,
     ) -> Result<Response<Self::ModelStreamInferStream>, Status> {
         let caller = Caller::of(&request);
-        let answers = self.clone().infer_each(caller, request.into_inner());
-        Ok(Response::new(answers))
+        let responses = self.clone().infer_each(caller, request.into_inner());
+        Ok(Response::new(responses))
     }
 
     async fn repository_index(
@@ -221,9 +221,9 @@ impl GrpcInferenceService for InferenceApi {
     ) -> Result<Response<TraceSettingResponse>, Status> {
         let TraceSettingRequest { settings, model_name } = request.into_inner();
         if !model_name.is_empty() {
-            self.known(&model_name)?;
+            self.check_exists(&model_name)?;
         }
-        settings::unchanged(settings.keys())?;
+        settings::reject_changes(settings.keys())?;
         Ok(Response::new(settings::trace()))
     }
 
@@ -231,7 +231,7 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<LogSettingsRequest>,
     ) -> Result<Response<LogSettingsResponse>, Status> {
-        settings::unchanged(request.into_inner().settings.keys())?;
+        settings::reject_changes(request.into_inner().settings.keys())?;
         Ok(Response::new(settings::log()))
     }
 }

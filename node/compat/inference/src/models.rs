@@ -1,6 +1,6 @@
 //! Model queries and repository changes.
 
-use covey_auth::Sight;
+use covey_auth::PiiPolicy;
 use covey_http::masked;
 use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::convert::inference::repository;
@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use super::InferenceApi;
 
 /// A model name and version from a request. An empty version selects the served one.
-pub(super) type Named<'a> = (&'a str, &'a str);
+pub(super) type NameAndVersion<'a> = (&'a str, &'a str);
 
 impl InferenceApi {
     /// The replicas of this node.
@@ -25,31 +25,31 @@ impl InferenceApi {
     }
 
     /// Rejects an unknown model.
-    pub(super) fn known(&self, name: &str) -> Result<(), Status> {
+    pub(super) fn check_exists(&self, name: &str) -> Result<(), Status> {
         let catalog = self.context.control.current();
         if catalog.deployments.contains_key(name) {
             return Ok(());
         }
         match Status::from(self.context.control.missing("deployment", name)) {
             // Use Triton's wording, which clients recognize.
-            status if status.code() == Code::NotFound => Err(unknown(format!("'{name}' is not found"))),
+            status if status.code() == Code::NotFound => Err(unknown_model(format!("'{name}' is not found"))),
             status => Err(status),
         }
     }
 
     /// Whether a replica can predict with this version.
-    pub(super) async fn is_ready(&self, caller: &Caller, (name, number): Named<'_>) -> Result<bool, Status> {
-        let wanted = version(number)?;
-        if self.known(name).is_err() {
+    pub(super) async fn is_ready(&self, caller: &Caller, (name, number): NameAndVersion<'_>) -> Result<bool, Status> {
+        let requested = version(number)?;
+        if self.check_exists(name).is_err() {
             return Ok(false);
         }
         let is_ready = |replica: &v1::Replica| {
-            replica.state == "ready" && wanted.is_none_or(|wanted| wanted == replica.version)
+            replica.state == "ready" && requested.is_none_or(|requested| requested == replica.version)
         };
         // Query other nodes only if needed, because an unreachable node delays the response.
-        let here = self.replicas().await?.report(self.context.groups.node());
-        let mut here = here.iter().filter(|report| report.deployment == name);
-        if here.any(|report| report.replicas.iter().any(is_ready)) {
+        let local = self.replicas().await?.report(self.context.groups.node());
+        let mut local = local.iter().filter(|report| report.deployment == name);
+        if local.any(|report| report.replicas.iter().any(is_ready)) {
             return Ok(true);
         }
         let deployments = covey_serving::list(&self.context, caller, name).await?;
@@ -61,28 +61,28 @@ impl InferenceApi {
     pub(super) async fn model(
         &self,
         caller: &Caller,
-        (name, number): Named<'_>,
-        sight: &Sight,
+        (name, number): NameAndVersion<'_>,
+        pii_policy: &PiiPolicy,
     ) -> Result<ServedModel, Status> {
-        let wanted = version(number)?;
-        self.known(name)?;
+        let requested = version(number)?;
+        self.check_exists(name)?;
         let model = covey_serving::describe(&self.context, caller, name).await?;
-        match wanted.filter(|wanted| !model.versions.contains(wanted)) {
-            None => Ok(masked::served_model(&self.context, caller, model, sight).await?),
-            Some(wanted) => Err(unknown(format!("'{name}' version {wanted} is not found"))),
+        match requested.filter(|requested| !model.versions.contains(requested)) {
+            None => Ok(masked::served_model(&self.context, caller, model, pii_policy).await?),
+            Some(requested) => Err(unknown_model(format!("'{name}' version {requested} is not found"))),
         }
     }
 
     /// The statistics of one model, or of all of them, on this node.
-    pub(super) async fn statistics(&self, (name, number): Named<'_>) -> Result<Vec<ModelStatistics>, Status> {
-        let wanted = version(number)?;
+    pub(super) async fn statistics(&self, (name, number): NameAndVersion<'_>) -> Result<Vec<ModelStatistics>, Status> {
+        let requested = version(number)?;
         if !name.is_empty() {
-            self.known(name)?;
+            self.check_exists(name)?;
         }
         let mut statistics = self.replicas().await?.statistics();
         statistics.retain(|model| {
-            let is_meant = name.is_empty() || model.name == name;
-            is_meant && wanted.is_none_or(|wanted| model.version == wanted.to_string())
+            let is_match = name.is_empty() || model.name == name;
+            is_match && requested.is_none_or(|requested| model.version == requested.to_string())
         });
         Ok(statistics)
     }
@@ -100,24 +100,24 @@ impl InferenceApi {
     /// Deploys a registered model.
     pub(super) async fn load(&self, caller: &Caller, name: &str) -> Result<(), Status> {
         let loaded = covey_serving::load(&self.context, caller, name).await;
-        loaded.map_err(|failure| in_context(failure, &format!("failed to load '{name}'")))
+        loaded.map_err(|failure| with_context(failure, &format!("failed to load '{name}'")))
     }
 
     /// Removes a deployment.
     pub(super) async fn unload(&self, caller: &Caller, name: &str) -> Result<(), Status> {
         let unloaded = covey_serving::unload(&self.context, caller, name).await;
-        unloaded.map_err(|failure| in_context(failure, &format!("failed to unload '{name}'")))
+        unloaded.map_err(|failure| with_context(failure, &format!("failed to unload '{name}'")))
     }
 }
 
 /// The error for a model or version that does not exist.
-pub(super) fn unknown(which: String) -> Status {
-    Status::not_found(format!("Request for unknown model: {which}"))
+pub(super) fn unknown_model(detail: String) -> Status {
+    Status::not_found(format!("Request for unknown model: {detail}"))
 }
 
 /// Converts a failure to a status, prefixing the message with the failed operation.
-fn in_context(failure: Failure, what: &str) -> Status {
+fn with_context(failure: Failure, operation: &str) -> Status {
     let status = Status::from(failure);
-    let message = format!("{what}, {}", status.message());
+    let message = format!("{operation}, {}", status.message());
     Status::with_metadata(status.code(), message, status.metadata().clone())
 }

@@ -31,7 +31,7 @@ pub(super) fn server() -> ServerMetadataResponse {
 }
 
 /// Rejects any settings change.
-pub(super) fn unchanged<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Status> {
+pub(super) fn reject_changes<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Status> {
     match names.next() {
         None => Ok(()),
         Some(name) => Err(Status::unimplemented(format!(

@@ -10,7 +10,7 @@ use axum::http::{Extensions, HeaderValue};
 use axum::response::Response;
 use covey_auth::FileAccess;
 use covey_http::front::Guard;
-use covey_http::idle::broken;
+use covey_http::idle::body_failure;
 use covey_registry::registry;
 use covey_runtime::artifacts::Upload;
 use covey_runtime::caller::Caller;
@@ -21,18 +21,18 @@ use covey_state::tracking::FileEntry;
 use futures::StreamExt as _;
 use serde_json::{Value as Json, json};
 
-use super::asked::{Asked, Fields};
+use super::request::{MlflowRequest, Fields};
 use super::location::artifact_uri;
 use super::logged_models::model;
-use super::names::{FILE_BYTES_MAX, escaped, own};
-use super::places::{Place, plain};
-use super::query::decoded;
-use super::refused::Refused;
-use super::reply::{Answer, Reply};
-use super::runs::run_of;
+use super::names::{FILE_BYTES_MAX, escape_path, to_internal_name};
+use super::artifact_path::{ArtifactPath, normalize_path};
+use super::query::url_decode;
+use super::error::MlflowError;
+use super::reply::{MlflowResult, Reply};
+use super::runs::load_run;
 
 /// The last path segment.
-pub(super) fn name_of(path: &str) -> &str {
+pub(super) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
@@ -42,12 +42,12 @@ pub(super) async fn upload(
     Extension(caller): Extension<Caller>,
     Path(path): Path<String>,
     body: Body,
-) -> Answer {
-    let (id, path) = match Place::read(&path)? {
-        Place::Run { id, path } if !path.is_empty() => (id, path),
-        Place::Run { .. } => return Err(Refused::invalid(format!("Invalid path: '{path}' is a directory"))),
-        Place::Version { .. } => {
-            return Err(Refused::invalid(
+) -> MlflowResult {
+    let (id, path) = match ArtifactPath::parse(&path)? {
+        ArtifactPath::Run { id, path } if !path.is_empty() => (id, path),
+        ArtifactPath::Run { .. } => return Err(MlflowError::invalid(format!("Invalid path: '{path}' is a directory"))),
+        ArtifactPath::Version { .. } => {
+            return Err(MlflowError::invalid(
                 "The files of a registered version are immutable; register a new one",
             ));
         }
@@ -59,13 +59,13 @@ pub(super) async fn upload(
         .is_some()
     {
         let reason = format!("The run {id} must be in the 'active' state. Current state is deleted.");
-        return Err(Refused::invalid(reason));
+        return Err(MlflowError::invalid(reason));
     }
-    let name: String = escaped(name_of(&path)).chars().take(FILE_BYTES_MAX).collect();
-    let mut upload = Upload::of_run(context.artifacts.clone(), &name);
+    let name: String = escape_path(file_name(&path)).chars().take(FILE_BYTES_MAX).collect();
+    let mut upload = Upload::for_run(context.artifacts.clone(), &name);
     let mut parts = body.into_data_stream();
     while let Some(part) = parts.next().await {
-        upload.push(part.map_err(broken)?).await?;
+        upload.push(part.map_err(body_failure)?).await?;
     }
     let content = upload.finish().await?;
     covey_tracking::put_file(&context, &caller, (&id, &path), content).await?;
@@ -73,39 +73,39 @@ pub(super) async fn upload(
 }
 
 /// The files of a registered version by their paths.
-pub(super) async fn of_version(
+pub(super) async fn version_files(
     context: &Context,
     caller: &Caller,
     (model, number): (&str, u64),
-) -> Result<BTreeMap<String, Artifact>, Refused> {
+) -> Result<BTreeMap<String, Artifact>, MlflowError> {
     let version = registry::version(context, caller, model, number).await?;
     let files = version.spec.artifacts.into_iter();
-    files.map(|file| Ok((decoded(&file.name)?, file))).collect()
+    files.map(|file| Ok((url_decode(&file.name)?, file))).collect()
 }
 
 /// The file at an artifact path.
-pub(super) async fn file(context: &Context, caller: &Caller, place: &Place) -> Result<Artifact, Refused> {
-    match place {
-        Place::Run { id, path } => Ok(covey_tracking::file(context, caller, id, path).await?.content),
-        Place::Version { model, number, path } => {
-            let mut files = of_version(context, caller, (model, *number)).await?;
-            let missing = || Refused::missing(format!("No such artifact: '{path}'"));
+pub(super) async fn file(context: &Context, caller: &Caller, artifact_path: &ArtifactPath) -> Result<Artifact, MlflowError> {
+    match artifact_path {
+        ArtifactPath::Run { id, path } => Ok(covey_tracking::file(context, caller, id, path).await?.content),
+        ArtifactPath::Version { model, number, path } => {
+            let mut files = version_files(context, caller, (model, *number)).await?;
+            let missing = || MlflowError::not_found(format!("No such artifact: '{path}'"));
             files.remove(path).ok_or_else(missing)
         }
     }
 }
 
 /// Streams a file as an attachment, so that browsers never render user-supplied HTML.
-async fn sent(
+async fn send_file(
     context: &Context,
     caller: &Caller,
     access: &FileAccess,
-    place: Place,
-) -> Result<Response, Refused> {
-    let file = file(context, caller, &place).await?;
-    let owner = match place {
-        Place::Run { id, path } => Key::RunFile(id, path),
-        Place::Version { model, number, .. } => Key::ModelVersion(model, number),
+    artifact_path: ArtifactPath,
+) -> Result<Response, MlflowError> {
+    let file = file(context, caller, &artifact_path).await?;
+    let owner = match artifact_path {
+        ArtifactPath::Run { id, path } => Key::RunFile(id, path),
+        ArtifactPath::Version { model, number, .. } => Key::ModelVersion(model, number),
     };
     let bytes = file.bytes;
     let mut response = Response::new(Body::from_stream(access.download_from(&owner, file).await?));
@@ -126,37 +126,37 @@ pub(super) async fn download(
     Extension(caller): Extension<Caller>,
     Path(path): Path<String>,
     extensions: Extensions,
-) -> Result<Response, Refused> {
-    sent(
+) -> Result<Response, MlflowError> {
+    send_file(
         &context,
         &caller,
         &Guard::files(&extensions)?,
-        Place::read(&path)?,
+        ArtifactPath::parse(&path)?,
     )
     .await
 }
 
 /// The browser download route for run artifacts.
-pub(super) async fn of_run(asked: Asked) -> Result<Response, Refused> {
-    let place = Place::Run {
-        id: asked.fields.run_id()?.to_owned(),
-        path: plain(asked.fields.text("path")?)?,
+pub(super) async fn download_run_artifact(request: MlflowRequest) -> Result<Response, MlflowError> {
+    let artifact_path = ArtifactPath::Run {
+        id: request.fields.run_id()?.to_owned(),
+        path: normalize_path(request.fields.string("path")?)?,
     };
-    sent(&asked.context, &asked.caller, &asked.files, place).await
+    send_file(&request.context, &request.caller, &request.files, artifact_path).await
 }
 
 /// The browser download route for model version artifacts.
-pub(super) async fn of_registered(asked: Asked) -> Result<Response, Refused> {
-    let number = asked
+pub(super) async fn download_version_artifact(request: MlflowRequest) -> Result<Response, MlflowError> {
+    let number = request
         .fields
-        .number("version")?
+        .integer("version")?
         .and_then(|number| u64::try_from(number).ok());
-    let place = Place::Version {
-        model: own(asked.fields.text("name")?),
-        number: number.ok_or_else(|| asked.fields.missing("version"))?,
-        path: plain(asked.fields.text("path")?)?,
+    let artifact_path = ArtifactPath::Version {
+        model: to_internal_name(request.fields.string("name")?),
+        number: number.ok_or_else(|| request.fields.missing("version"))?,
+        path: normalize_path(request.fields.string("path")?)?,
     };
-    sent(&asked.context, &asked.caller, &asked.files, place).await
+    send_file(&request.context, &request.caller, &request.files, artifact_path).await
 }
 
 /// Deletes a file or a directory's contents.
@@ -164,34 +164,34 @@ pub(super) async fn delete(
     State(context): State<Context>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<String>,
-) -> Answer {
-    let Place::Run { id, path } = Place::read(&path)? else {
-        return Err(Refused::invalid("The files of a registered version are immutable"));
+) -> MlflowResult {
+    let ArtifactPath::Run { id, path } = ArtifactPath::parse(&path)? else {
+        return Err(MlflowError::invalid("The files of a registered version are immutable"));
     };
-    let gone = match path.as_str() {
+    let targets = match path.as_str() {
         "" => covey_tracking::files(&context, &caller, &id, "").await?,
         _ => vec![FileEntry { path, bytes: None }],
     };
-    for entry in gone {
+    for entry in targets {
         covey_tracking::remove_file(&context, &caller, &id, &entry.path).await?;
     }
     Ok(Reply::empty())
 }
 
 /// A directory's immediate children, given the paths and sizes of all files.
-fn below<'f>(files: impl Iterator<Item = (&'f str, u64)>, folder: &str) -> Vec<FileEntry> {
+fn children<'f>(files: impl Iterator<Item = (&'f str, u64)>, directory: &str) -> Vec<FileEntry> {
     let mut found = BTreeMap::new();
     for (path, bytes) in files {
-        let inner = match folder {
+        let relative = match directory {
             "" => Some(path),
-            folder => path.strip_prefix(folder).and_then(|rest| rest.strip_prefix('/')),
+            directory => path.strip_prefix(directory).and_then(|rest| rest.strip_prefix('/')),
         };
-        let Some(inner) = inner else { continue };
-        let (end, bytes) = match inner.find('/') {
+        let Some(relative) = relative else { continue };
+        let (end, bytes) = match relative.find('/') {
             Some(end) => (end, None),
-            None => (inner.len(), Some(bytes)),
+            None => (relative.len(), Some(bytes)),
         };
-        found.insert(&path[..path.len() - inner.len() + end], bytes);
+        found.insert(&path[..path.len() - relative.len() + end], bytes);
     }
     let entry = |(path, bytes): (&str, Option<u64>)| FileEntry {
         path: path.to_owned(),
@@ -200,7 +200,7 @@ fn below<'f>(files: impl Iterator<Item = (&'f str, u64)>, folder: &str) -> Vec<F
     found.into_iter().map(entry).collect()
 }
 
-fn form(path: &str, bytes: Option<u64>) -> Json {
+fn entry_json(path: &str, bytes: Option<u64>) -> Json {
     match bytes {
         Some(bytes) => json!({"path": path, "is_dir": false, "file_size": bytes}),
         None => json!({"path": path, "is_dir": true}),
@@ -208,13 +208,13 @@ fn form(path: &str, bytes: Option<u64>) -> Json {
 }
 
 /// A directory's immediate children.
-pub(super) async fn entries(asked: &Asked, folder: Place) -> Result<Vec<FileEntry>, Refused> {
-    let (context, caller) = (&asked.context, &asked.caller);
-    Ok(match folder {
-        Place::Run { id, path } => covey_tracking::files(context, caller, &id, &path).await?,
-        Place::Version { model, number, path } => {
-            let files = of_version(context, caller, (&model, number)).await?;
-            below(
+pub(super) async fn entries(request: &MlflowRequest, directory: ArtifactPath) -> Result<Vec<FileEntry>, MlflowError> {
+    let (context, caller) = (&request.context, &request.caller);
+    Ok(match directory {
+        ArtifactPath::Run { id, path } => covey_tracking::files(context, caller, &id, &path).await?,
+        ArtifactPath::Version { model, number, path } => {
+            let files = version_files(context, caller, (&model, number)).await?;
+            children(
                 files.iter().map(|(path, file)| (path.as_str(), file.bytes)),
                 &path,
             )
@@ -223,25 +223,25 @@ pub(super) async fn entries(asked: &Asked, folder: Place) -> Result<Vec<FileEntr
 }
 
 /// Lists a directory by file name.
-pub(super) async fn list(asked: Asked) -> Answer {
-    let entries = entries(&asked, Place::read(asked.fields.any_text("path")?)?).await?;
+pub(super) async fn list(request: MlflowRequest) -> MlflowResult {
+    let entries = entries(&request, ArtifactPath::parse(request.fields.string_or_empty("path")?)?).await?;
     let files: Vec<Json> = entries
         .iter()
-        .map(|entry| form(name_of(&entry.path), entry.bytes))
+        .map(|entry| entry_json(file_name(&entry.path), entry.bytes))
         .collect();
     Ok(Reply::new(&json!({"files": files})))
 }
 
 /// The requested directory, which defaults to the root.
-fn folder(fields: &Fields, name: &str) -> Result<String, Refused> {
-    plain(fields.any_text(name)?)
+fn parse_directory(fields: &Fields, name: &str) -> Result<String, MlflowError> {
+    normalize_path(fields.string_or_empty(name)?)
 }
 
-async fn listed(asked: &Asked, run: &covey_state::tracking::Run, folder: &str) -> Answer {
-    let entries = covey_tracking::files(&asked.context, &asked.caller, &run.id, folder).await?;
+async fn list_directory(request: &MlflowRequest, run: &covey_state::tracking::Run, directory: &str) -> MlflowResult {
+    let entries = covey_tracking::files(&request.context, &request.caller, &run.id, directory).await?;
     let files: Vec<Json> = entries
         .iter()
-        .map(|entry| form(&entry.path, entry.bytes))
+        .map(|entry| entry_json(&entry.path, entry.bytes))
         .collect();
     Ok(Reply::new(
         &json!({"root_uri": artifact_uri(run), "files": files}),
@@ -249,18 +249,18 @@ async fn listed(asked: &Asked, run: &covey_state::tracking::Run, folder: &str) -
 }
 
 /// Lists a run's directory by full path.
-pub(super) async fn list_of_run(asked: Asked) -> Answer {
-    let found = run_of(&asked).await?;
-    listed(&asked, &found.run, &folder(&asked.fields, "path")?).await
+pub(super) async fn list_run_artifacts(request: MlflowRequest) -> MlflowResult {
+    let found = load_run(&request).await?;
+    list_directory(&request, &found.run, &parse_directory(&request.fields, "path")?).await
 }
 
 /// Lists a logged model's directory by full path.
-pub(super) async fn list_of_model(asked: Asked) -> Answer {
-    let found = model(&asked, asked.fields.text("model_id")?).await?;
-    listed(
-        &asked,
+pub(super) async fn list_model_artifacts(request: MlflowRequest) -> MlflowResult {
+    let found = model(&request, request.fields.string("model_id")?).await?;
+    list_directory(
+        &request,
         &found.run,
-        &folder(&asked.fields, "artifact_directory_path")?,
+        &parse_directory(&request.fields, "artifact_directory_path")?,
     )
     .await
 }
@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_has_its_files_and_folders_once() {
+    fn directory_lists_each_child_once() {
         let files = [
             ("MLmodel", 1),
             ("data/a", 2),
@@ -278,17 +278,17 @@ mod tests {
             ("data/b/d", 4),
             ("database", 5),
         ];
-        let in_folder = |folder| {
-            let entries = below(files.into_iter(), folder).into_iter();
+        let list_children = |directory| {
+            let entries = children(files.into_iter(), directory).into_iter();
             entries
                 .map(|entry| format!("{} {:?}", entry.path, entry.bytes))
                 .collect::<Vec<_>>()
         };
         assert_eq!(
-            in_folder(""),
+            list_children(""),
             ["MLmodel Some(1)", "data None", "database Some(5)"]
         );
-        assert_eq!(in_folder("data"), ["data/a Some(2)", "data/b None"]);
-        assert_eq!(in_folder("MLmodel"), Vec::<String>::new());
+        assert_eq!(list_children("data"), ["data/a Some(2)", "data/b None"]);
+        assert_eq!(list_children("MLmodel"), Vec::<String>::new());
     }
 }

@@ -5,21 +5,21 @@
 //!
 //! Traces, prompts, evaluation and other LLM features are not supported; see docs/integrations/mlflow.md.
 
-mod asked;
+mod request;
 mod experiments;
 mod files;
-mod forms;
-mod found;
+mod run_json;
+mod search;
 mod importer;
 mod location;
 mod logged_models;
 mod logging;
 mod models;
 mod names;
-mod places;
+mod artifact_path;
 mod query;
-mod readable;
-mod refused;
+mod servable;
+mod error;
 mod registered;
 mod renaming;
 mod reply;
@@ -32,19 +32,19 @@ use axum::routing::{any, delete, get, patch, post};
 use axum::{Extension, Router};
 use covey_runtime::context::Context;
 
-use refused::Refused;
-pub use refused::refusal;
+use error::MlflowError;
+pub use error::error_response;
 
 /// The MLflow release whose API is implemented.
 const RELEASE: &str = "3.17.2";
 
 /// The MLflow routes.
 pub fn routes(context: Context) -> Router {
-    let for_importer = all().layer(Extension(importer::Importing));
-    all().nest("/import", for_importer).with_state(context)
+    let for_importer = api_routes().layer(Extension(importer::Importing));
+    api_routes().nest("/import", for_importer).with_state(context)
 }
 
-fn all() -> Router<Context> {
+fn api_routes() -> Router<Context> {
     Router::new()
         .nest("/api/2.0/mlflow", tracking().merge(registry()))
         .route("/api/2.0/mlflow-artifacts/artifacts", get(files::list))
@@ -52,8 +52,8 @@ fn all() -> Router<Context> {
             "/api/2.0/mlflow-artifacts/artifacts/{*path}",
             get(files::download).put(files::upload).delete(files::delete),
         )
-        .route("/get-artifact", get(files::of_run))
-        .route("/model-versions/get-artifact", get(files::of_registered))
+        .route("/get-artifact", get(files::download_run_artifact))
+        .route("/model-versions/get-artifact", get(files::download_version_artifact))
         .route("/dbfs/{*path}", get(files::download).post(files::upload))
         .route("/api/2.0/dbfs/list", get(importer::list))
         .route("/api/2.0/dbfs/get-status", get(importer::status))
@@ -95,7 +95,7 @@ fn tracking() -> Router<Context> {
         .route("/runs/outputs", post(logging::log_outputs))
         .route("/runs/log-model", post(logging::log_model))
         .route("/metrics/get-history", get(logging::history))
-        .route("/artifacts/list", get(files::list_of_run))
+        .route("/artifacts/list", get(files::list_run_artifacts))
         .route("/logged-models", post(logged_models::create))
         .route("/logged-models/search", post(logged_models::search))
         .route(
@@ -115,7 +115,7 @@ fn tracking() -> Router<Context> {
         )
         .route(
             "/logged-models/{model_id}/artifacts/directories",
-            get(files::list_of_model),
+            get(files::list_model_artifacts),
         )
 }
 
@@ -152,7 +152,7 @@ fn registry() -> Router<Context> {
 /// Handles unsupported endpoints. Clients probe some of them to detect server capabilities.
 async fn unknown(request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
-    Refused::no_endpoint(format!(
+    MlflowError::no_endpoint(format!(
         "Covey does not support {method} {path}; see docs/integrations/mlflow.md for supported endpoints"
     ))
     .into_response()
@@ -163,7 +163,7 @@ mod tests {
     use covey_proto::access::calls;
 
     #[test]
-    fn every_route_has_its_row_in_the_table_of_rights() {
+    fn every_route_has_an_access_rule() {
         let source = include_str!("lib.rs");
         let source = source.split("#[cfg(test)]").next().unwrap();
         let literals = source.split('"').skip(1).step_by(2);
@@ -171,7 +171,7 @@ mod tests {
             .filter(|literal| literal.starts_with('/') && !["/api/2.0/mlflow", "/import"].contains(literal));
         let mut count = 0;
         for route in routes {
-            let is_whole = [
+            let is_absolute = [
                 "/api/",
                 "/dbfs/",
                 "/get-artifact",
@@ -180,7 +180,7 @@ mod tests {
             ]
             .iter()
             .any(|start| route.starts_with(start));
-            let name = if is_whole {
+            let name = if is_absolute {
                 route.trim_start_matches('/').to_owned()
             } else {
                 format!("api/2.0/mlflow{route}")

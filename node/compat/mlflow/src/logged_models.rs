@@ -2,17 +2,17 @@
 
 use covey_state::tracking::{
     Attribute, Batch, Column, Condition, Order, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search,
-    Test, filter,
+    ValuePredicate, filter,
 };
 use serde_json::{Value as Json, json};
 
-use super::asked::{Asked, Fields};
-use super::experiments::number;
-use super::forms::{millis, pairs, point};
+use super::request::{MlflowRequest, Fields};
+use super::experiments::parse_experiment_id;
+use super::run_json::{millis, pairs, point};
 use super::importer;
 use super::location::{self, artifact_uri};
-use super::refused::Refused;
-use super::reply::{Answer, Reply};
+use super::error::MlflowError;
+use super::reply::{MlflowResult, Reply};
 use super::runs::{conditions, experiments};
 
 /// The default and maximum page size.
@@ -33,7 +33,7 @@ fn status(name: &str) -> Option<RunStatus> {
     found.map(|(.., status)| status)
 }
 
-fn form(content: &RunContent) -> Json {
+fn to_json(content: &RunContent) -> Json {
     let run = &content.run;
     let state = STATES.into_iter().find(|(.., status)| *status == run.status);
     json!({
@@ -57,14 +57,14 @@ fn form(content: &RunContent) -> Json {
 }
 
 /// A model that a run has logged.
-pub(super) async fn model(asked: &Asked, id: &str) -> Result<RunContent, Refused> {
-    let missing = || Refused::missing(format!("Logged model with ID '{id}' not found."));
-    let found = covey_tracking::run(&asked.context, &asked.caller, id).await;
+pub(super) async fn model(request: &MlflowRequest, id: &str) -> Result<RunContent, MlflowError> {
+    let missing = || MlflowError::not_found(format!("Logged model with ID '{id}' not found."));
+    let found = covey_tracking::run(&request.context, &request.caller, id).await;
     let found = found
-        .map_err(Refused::from)
-        .map_err(|refused| match refused.is_missing() {
+        .map_err(MlflowError::from)
+        .map_err(|error| match error.is_not_found() {
             true => missing(),
-            false => refused,
+            false => error,
         })?;
     match found.run.kind {
         RunKind::Model if found.run.deleted_at.is_none() => Ok(found),
@@ -72,27 +72,27 @@ pub(super) async fn model(asked: &Asked, id: &str) -> Result<RunContent, Refused
     }
 }
 
-async fn answer(asked: &Asked) -> Answer {
-    let found = model(asked, asked.fields.text("model_id")?).await?;
+async fn respond(request: &MlflowRequest) -> MlflowResult {
+    let found = model(request, request.fields.string("model_id")?).await?;
     Ok(Reply::new(
-        &json!({"model": form(&importer::shown(asked, found))}),
+        &json!({"model": to_json(&importer::rewrite_artifact_uri(request, found))}),
     ))
 }
 
-pub(super) async fn create(asked: Asked) -> Answer {
-    let fields = &asked.fields;
-    let id = covey_tracking::new_id(&asked.caller, RunKind::Model);
-    let name = fields.some_text("name")?.map(str::to_owned);
+pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
+    let fields = &request.fields;
+    let id = covey_tracking::new_id(&request.caller, RunKind::Model);
+    let name = fields.optional_string("name")?.map(str::to_owned);
     let spec = RunSpec {
         kind: RunKind::Model,
-        experiment: number(fields.text("experiment_id")?)?,
+        experiment: parse_experiment_id(fields.string("experiment_id")?)?,
         name: name
             .unwrap_or_else(|| format!("model-{}", id.chars().skip(2).take(SHORT_ID).collect::<String>())),
         id,
-        user: asked.caller.by.to_string(),
+        user: request.caller.by.to_string(),
         started_at: None,
-        source: fields.some_text("source_run_id")?.map(str::to_owned),
-        model_type: fields.any_text("model_type")?.to_owned(),
+        source: fields.optional_string("source_run_id")?.map(str::to_owned),
+        model_type: fields.string_or_empty("model_type")?.to_owned(),
         logged: Batch {
             params: fields.pairs("params")?,
             tags: fields.pairs("tags")?,
@@ -100,74 +100,74 @@ pub(super) async fn create(asked: Asked) -> Answer {
         },
         files_at: None,
     };
-    let spec = location::placed(&asked, spec).await?;
-    let made = covey_tracking::create_run(&asked.context, &asked.caller, spec).await?;
+    let spec = location::with_location(&request, spec).await?;
+    let created = covey_tracking::create_run(&request.context, &request.caller, spec).await?;
     Ok(Reply::new(
-        &json!({"model": form(&importer::shown(&asked, made))}),
+        &json!({"model": to_json(&importer::rewrite_artifact_uri(&request, created))}),
     ))
 }
 
-pub(super) async fn get(asked: Asked) -> Answer {
-    answer(&asked).await
+pub(super) async fn get(request: MlflowRequest) -> MlflowResult {
+    respond(&request).await
 }
 
-pub(super) async fn finalize(asked: Asked) -> Answer {
-    let (id, name) = (asked.fields.text("model_id")?, asked.fields.text("status")?);
+pub(super) async fn finalize(request: MlflowRequest) -> MlflowResult {
+    let (id, name) = (request.fields.string("model_id")?, request.fields.string("status")?);
     let status = status(name).ok_or_else(|| {
         let known = STATES.map(|(_, long, _)| long).join(", ");
-        Refused::invalid(format!(
+        MlflowError::invalid(format!(
             "Invalid value \"{name}\" for parameter 'status' supplied: one of {known} is expected"
         ))
     })?;
-    model(&asked, id).await?;
+    model(&request, id).await?;
     let update = RunUpdate {
         status: Some(status),
         ..RunUpdate::default()
     };
-    covey_tracking::update_run(&asked.context, &asked.caller, id, update).await?;
-    answer(&asked).await
+    covey_tracking::update_run(&request.context, &request.caller, id, update).await?;
+    respond(&request).await
 }
 
-pub(super) async fn delete(asked: Asked) -> Answer {
-    let found = model(&asked, asked.fields.text("model_id")?).await?;
-    covey_tracking::delete_run(&asked.context, &asked.caller, &found.run.id).await?;
+pub(super) async fn delete(request: MlflowRequest) -> MlflowResult {
+    let found = model(&request, request.fields.string("model_id")?).await?;
+    covey_tracking::delete_run(&request.context, &request.caller, &found.run.id).await?;
     Ok(Reply::empty())
 }
 
-async fn log(asked: &Asked, batch: Batch) -> Result<(), Refused> {
-    let found = model(asked, asked.fields.text("model_id")?).await?;
-    Ok(covey_tracking::log(&asked.context, &asked.caller, &found.run.id, batch).await?)
+async fn log(request: &MlflowRequest, batch: Batch) -> Result<(), MlflowError> {
+    let found = model(request, request.fields.string("model_id")?).await?;
+    Ok(covey_tracking::log(&request.context, &request.caller, &found.run.id, batch).await?)
 }
 
-pub(super) async fn set_tags(asked: Asked) -> Answer {
-    let tags = asked.fields.pairs("tags")?;
+pub(super) async fn set_tags(request: MlflowRequest) -> MlflowResult {
+    let tags = request.fields.pairs("tags")?;
     let batch = Batch {
         tags,
         ..Batch::default()
     };
-    log(&asked, batch).await?;
-    answer(&asked).await
+    log(&request, batch).await?;
+    respond(&request).await
 }
 
-pub(super) async fn log_params(asked: Asked) -> Answer {
-    let params = asked.fields.pairs("params")?;
+pub(super) async fn log_params(request: MlflowRequest) -> MlflowResult {
+    let params = request.fields.pairs("params")?;
     let batch = Batch {
         params,
         ..Batch::default()
     };
-    log(&asked, batch).await?;
+    log(&request, batch).await?;
     Ok(Reply::empty())
 }
 
-pub(super) async fn delete_tag(asked: Asked) -> Answer {
-    let found = model(&asked, asked.fields.text("model_id")?).await?;
-    let key = asked.fields.text("tag_key")?;
-    covey_tracking::remove_tag(&asked.context, &asked.caller, &found.run.id, key).await?;
+pub(super) async fn delete_tag(request: MlflowRequest) -> MlflowResult {
+    let found = model(&request, request.fields.string("model_id")?).await?;
+    let key = request.fields.string("tag_key")?;
+    covey_tracking::remove_tag(&request.context, &request.caller, &found.run.id, key).await?;
     Ok(Reply::empty())
 }
 
 /// Parses the sort order, given as one object per column. Defaults to newest first.
-fn order(fields: &Fields) -> Result<Vec<Order>, Refused> {
+fn order(fields: &Fields) -> Result<Vec<Order>, MlflowError> {
     let columns = fields.objects("order_by")?;
     let mut order = Vec::new();
     for column in &columns {
@@ -178,57 +178,57 @@ fn order(fields: &Fields) -> Result<Vec<Order>, Refused> {
             true => "DESC",
             false => "ASC",
         };
-        order.push(format!("{} {direction}", column.text("field_name")?));
+        order.push(format!("{} {direction}", column.string("field_name")?));
     }
     if order.is_empty() {
         order.push("creation_timestamp DESC".to_owned());
     }
-    filter::order(&order).map_err(Refused::invalid)
+    filter::parse_run_order(&order).map_err(MlflowError::invalid)
 }
 
-fn no_datasets() -> Refused {
-    Refused::not_done(
+fn no_datasets() -> MlflowError {
+    MlflowError::unsupported(
         "searching models by per-dataset metrics is not supported; omit the datasets, or search runs",
     )
 }
 
 /// Parses a filter, translating model states to run statuses.
-fn wanted(text: &str) -> Result<Vec<Condition>, Refused> {
+fn parse_filter(text: &str) -> Result<Vec<Condition>, MlflowError> {
     let mut conditions = conditions(text)?;
     let translate = |name: &mut String| {
         if let Some(status) = status(name) {
             status.name().clone_into(name);
         }
     };
-    let of_states = conditions
+    let status_conditions = conditions
         .iter_mut()
         .filter(|condition| condition.column == Column::Attribute(Attribute::Status));
-    for condition in of_states {
+    for condition in status_conditions {
         match &mut condition.test {
-            Test::Is(name) | Test::IsNot(name) => translate(name),
-            Test::OneOf(names) | Test::NoneOf(names) => names.iter_mut().for_each(translate),
-            Test::Number(..) | Test::Like { .. } | Test::Missing | Test::Present => {}
+            ValuePredicate::Is(name) | ValuePredicate::IsNot(name) => translate(name),
+            ValuePredicate::OneOf(names) | ValuePredicate::NoneOf(names) => names.iter_mut().for_each(translate),
+            ValuePredicate::Number(..) | ValuePredicate::Like { .. } | ValuePredicate::Missing | ValuePredicate::Present => {}
         }
     }
     Ok(conditions)
 }
 
-pub(super) async fn search(asked: Asked) -> Answer {
-    let fields = &asked.fields;
+pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
+    let fields = &request.fields;
     if !fields.objects("datasets")?.is_empty() {
         return Err(no_datasets());
     }
     let search = Search {
         kind: RunKind::Model,
         experiments: experiments(fields)?,
-        conditions: wanted(fields.any_text("filter")?)?,
+        conditions: parse_filter(fields.string_or_empty("filter")?)?,
         order: order(fields)?,
         ..Search::default()
     };
     let limit = fields.count("max_results", PAGE_MAX, PAGE_MAX)?;
-    let from = (limit, fields.any_text("page_token")?);
-    let page = covey_tracking::search(&asked.context, &asked.caller, &search, from).await?;
-    Ok(Reply::page("models", page.items.iter().map(form), page.next))
+    let from = (limit, fields.string_or_empty("page_token")?);
+    let page = covey_tracking::search(&request.context, &request.caller, &search, from).await?;
+    Ok(Reply::page("models", page.items.iter().map(to_json), page.next))
 }
 
 #[cfg(test)]
@@ -236,11 +236,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_names_states_as_mlflow_does() {
+    fn filter_accepts_mlflow_state_names() {
         for name in ["READY", "LOGGED_MODEL_READY"] {
-            let found = wanted(&format!("status = '{name}' AND name = 'READY'")).unwrap();
-            assert_eq!(found[0].test, Test::Is("FINISHED".to_owned()));
-            assert_eq!(found[1].test, Test::Is("READY".to_owned()));
+            let found = parse_filter(&format!("status = '{name}' AND name = 'READY'")).unwrap();
+            assert_eq!(found[0].test, ValuePredicate::Is("FINISHED".to_owned()));
+            assert_eq!(found[1].test, ValuePredicate::Is("READY".to_owned()));
         }
     }
 }

@@ -6,11 +6,11 @@ use covey_state::tracking::{Batch, DatasetInput, DatasetRef, Links, MetricValue,
 use covey_tracking::PAGE_POINTS_MAX;
 use serde_json::{Value as Json, json};
 
-use super::asked::{Asked, Fields};
-use super::forms::point;
-use super::refused::Refused;
-use super::reply::{Answer, Reply};
-use super::runs::{NAME_TAG, run_of};
+use super::request::{MlflowRequest, Fields};
+use super::run_json::point;
+use super::error::MlflowError;
+use super::reply::{MlflowResult, Reply};
+use super::runs::{NAME_TAG, load_run};
 
 /// MLflow's per-batch limits on parameters, tags and metrics. The group also limits their total.
 const PARAMS_MAX: usize = 100;
@@ -19,10 +19,10 @@ const METRICS_MAX: usize = 1_000;
 /// The tag with the models that clients before MLflow 3 have logged.
 const HISTORY_TAG: &str = "mlflow.log-model.history";
 
-fn measured(fields: &Fields) -> Result<Point, Refused> {
+fn parse_point(fields: &Fields) -> Result<Point, MlflowError> {
     let dataset = match (
-        fields.some_text("dataset_name")?,
-        fields.some_text("dataset_digest")?,
+        fields.optional_string("dataset_name")?,
+        fields.optional_string("dataset_digest")?,
     ) {
         (None, None) => None,
         (name, digest) => Some(DatasetRef {
@@ -31,21 +31,21 @@ fn measured(fields: &Fields) -> Result<Point, Refused> {
         }),
     };
     Ok(Point {
-        metric: fields.text("key")?.to_owned(),
-        value: MetricValue::new(fields.value("value")?),
+        metric: fields.string("key")?.to_owned(),
+        value: MetricValue::new(fields.float("value")?),
         at: fields
-            .moment("timestamp")?
+            .timestamp("timestamp")?
             .ok_or_else(|| fields.missing("timestamp"))?,
-        step: fields.number("step")?.unwrap_or(0),
-        other: fields.some_text("model_id")?.map(str::to_owned),
+        step: fields.integer("step")?.unwrap_or(0),
+        other: fields.optional_string("model_id")?.map(str::to_owned),
         dataset,
     })
 }
 
 /// Logs a batch to a run, and also logs model metrics to their model. Each step is safe to retry.
-async fn log(asked: &Asked, batch: Batch) -> Answer {
-    let (context, caller, run) = (&asked.context, &asked.caller, asked.fields.run_id()?);
-    let mut of_models: BTreeMap<String, Vec<Point>> = BTreeMap::new();
+async fn log(request: &MlflowRequest, batch: Batch) -> MlflowResult {
+    let (context, caller, run) = (&request.context, &request.caller, request.fields.run_id()?);
+    let mut by_model: BTreeMap<String, Vec<Point>> = BTreeMap::new();
     for point in &batch.points {
         if let Some(model) = &point.other {
             let other = Some(run.to_owned());
@@ -53,13 +53,13 @@ async fn log(asked: &Asked, batch: Batch) -> Answer {
                 other,
                 ..point.clone()
             };
-            of_models.entry(model.clone()).or_default().push(point);
+            by_model.entry(model.clone()).or_default().push(point);
         }
     }
     let name = batch.tags.iter().rfind(|(key, _)| key == NAME_TAG);
     let name = name.map(|(_, name)| name.clone());
     covey_tracking::log(context, caller, run, batch).await?;
-    for (model, points) in of_models {
+    for (model, points) in by_model {
         let batch = Batch {
             points,
             ..Batch::default()
@@ -76,73 +76,73 @@ async fn log(asked: &Asked, batch: Batch) -> Answer {
     Ok(Reply::empty())
 }
 
-pub(super) async fn log_metric(asked: Asked) -> Answer {
-    let points = vec![measured(&asked.fields)?];
+pub(super) async fn log_metric(request: MlflowRequest) -> MlflowResult {
+    let points = vec![parse_point(&request.fields)?];
     let batch = Batch {
         points,
         ..Batch::default()
     };
-    log(&asked, batch).await
+    log(&request, batch).await
 }
 
 /// Parses the key and value of a parameter or tag. As in MLflow, errors are reported in field order.
-fn named_text(fields: &Fields) -> Result<(&str, &str), Refused> {
+fn parse_key_value(fields: &Fields) -> Result<(&str, &str), MlflowError> {
     fields.run_id()?;
-    Ok((fields.text("key")?, fields.any_text("value")?))
+    Ok((fields.string("key")?, fields.string_or_empty("value")?))
 }
 
-pub(super) async fn log_param(asked: Asked) -> Answer {
-    let (key, value) = named_text(&asked.fields)?;
+pub(super) async fn log_param(request: MlflowRequest) -> MlflowResult {
+    let (key, value) = parse_key_value(&request.fields)?;
     let batch = Batch {
         params: vec![(key.to_owned(), value.to_owned())],
         ..Batch::default()
     };
-    log(&asked, batch).await
+    log(&request, batch).await
 }
 
-pub(super) async fn set_tag(asked: Asked) -> Answer {
-    let (key, value) = named_text(&asked.fields)?;
+pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
+    let (key, value) = parse_key_value(&request.fields)?;
     let batch = Batch {
         tags: vec![(key.to_owned(), value.to_owned())],
         ..Batch::default()
     };
-    log(&asked, batch).await
+    log(&request, batch).await
 }
 
-pub(super) async fn delete_tag(asked: Asked) -> Answer {
-    let (run, key) = (asked.fields.run_id()?, asked.fields.text("key")?);
-    let removed = covey_tracking::remove_tag(&asked.context, &asked.caller, run, key).await;
-    removed.map_err(Refused::from)?;
+pub(super) async fn delete_tag(request: MlflowRequest) -> MlflowResult {
+    let (run, key) = (request.fields.run_id()?, request.fields.string("key")?);
+    let removed = covey_tracking::remove_tag(&request.context, &request.caller, run, key).await;
+    removed.map_err(MlflowError::from)?;
     Ok(Reply::empty())
 }
 
-pub(super) async fn log_batch(asked: Asked) -> Answer {
-    let fields = &asked.fields;
+pub(super) async fn log_batch(request: MlflowRequest) -> MlflowResult {
+    let fields = &request.fields;
     let metrics = fields.objects("metrics")?;
     let (params, tags) = (fields.pairs("params")?, fields.pairs("tags")?);
-    for (what, count, most) in [
+    for (kind, count, max) in [
         ("params", params.len(), PARAMS_MAX),
         ("tags", tags.len(), TAGS_MAX),
         ("metrics", metrics.len(), METRICS_MAX),
     ] {
-        if count > most {
-            return Err(Refused::invalid(format!(
-                "A batch logging request can contain at most {most} {what}. Got {count} {what}. \
-                 Please split up {what} across multiple requests and try again."
+        if count > max {
+            return Err(MlflowError::invalid(format!(
+                "A batch logging request can contain at most {max} {kind}. Got {count} {kind}. \
+                 Please split up {kind} across multiple requests and try again."
             )));
         }
     }
-    let points = metrics.iter().map(measured).collect::<Result<Vec<_>, _>>();
-    let points = points.map_err(|refused| fields.within("metrics", &refused))?;
-    log(&asked, Batch { params, tags, points }).await
+    let points = metrics.iter().map(parse_point).collect::<Result<Vec<_>, _>>();
+    let points = points.map_err(|error| fields.invalid_element("metrics", &error))?;
+    log(&request, Batch { params, tags, points }).await
 }
 
-fn dataset(fields: &Fields) -> Result<DatasetInput, Refused> {
+fn dataset(fields: &Fields) -> Result<DatasetInput, MlflowError> {
     let dataset = fields.object("dataset")?;
-    let text = |name: &str| dataset.any_text(name).map(str::to_owned);
+    let text = |name: &str| dataset.string_or_empty(name).map(str::to_owned);
     Ok(DatasetInput {
-        name: dataset.text("name")?.to_owned(),
-        digest: dataset.text("digest")?.to_owned(),
+        name: dataset.string("name")?.to_owned(),
+        digest: dataset.string("digest")?.to_owned(),
         source_type: text("source_type")?,
         source: text("source")?,
         schema: text("schema")?,
@@ -151,13 +151,13 @@ fn dataset(fields: &Fields) -> Result<DatasetInput, Refused> {
     })
 }
 
-pub(super) async fn log_inputs(asked: Asked) -> Answer {
-    let fields = &asked.fields;
+pub(super) async fn log_inputs(request: MlflowRequest) -> MlflowResult {
+    let fields = &request.fields;
     if !fields.has("datasets") && !fields.has("models") {
         return Err(fields.missing("datasets"));
     }
     let datasets = fields.objects("datasets")?;
-    let model = |fields: &Fields| Ok::<_, Refused>(fields.text("model_id")?.to_owned());
+    let model = |fields: &Fields| Ok::<_, MlflowError>(fields.string("model_id")?.to_owned());
     let links = Links {
         datasets: datasets.iter().map(dataset).collect::<Result<_, _>>()?,
         read: fields
@@ -167,15 +167,15 @@ pub(super) async fn log_inputs(asked: Asked) -> Answer {
             .collect::<Result<_, _>>()?,
         written: Vec::new(),
     };
-    covey_tracking::link(&asked.context, &asked.caller, fields.run_id()?, links).await?;
+    covey_tracking::link(&request.context, &request.caller, fields.run_id()?, links).await?;
     Ok(Reply::empty())
 }
 
-pub(super) async fn log_outputs(asked: Asked) -> Answer {
-    let fields = &asked.fields;
+pub(super) async fn log_outputs(request: MlflowRequest) -> MlflowResult {
+    let fields = &request.fields;
     let model = |fields: &Fields| {
-        let step = fields.number("step")?.unwrap_or(0);
-        Ok::<_, Refused>((fields.text("model_id")?.to_owned(), step))
+        let step = fields.integer("step")?.unwrap_or(0);
+        Ok::<_, MlflowError>((fields.string("model_id")?.to_owned(), step))
     };
     let links = Links {
         written: fields
@@ -185,39 +185,39 @@ pub(super) async fn log_outputs(asked: Asked) -> Answer {
             .collect::<Result<_, _>>()?,
         ..Links::default()
     };
-    covey_tracking::link(&asked.context, &asked.caller, fields.run_id()?, links).await?;
+    covey_tracking::link(&request.context, &request.caller, fields.run_id()?, links).await?;
     Ok(Reply::empty())
 }
 
 /// Appends a model's metadata to the run's history tag, which clients before MLflow 3 read.
-pub(super) async fn log_model(asked: Asked) -> Answer {
-    let described = asked.fields.text("model_json")?;
-    let described: Json = serde_json::from_str(described).map_err(|error| {
-        Refused::invalid(format!(
-            "Malformed model info. {described} is not valid JSON: {error}"
+pub(super) async fn log_model(request: MlflowRequest) -> MlflowResult {
+    let model_info = request.fields.string("model_json")?;
+    let model_info: Json = serde_json::from_str(model_info).map_err(|error| {
+        MlflowError::invalid(format!(
+            "Malformed model info. {model_info} is not valid JSON: {error}"
         ))
     })?;
-    let found = run_of(&asked).await?;
-    let known = found.tags.get(HISTORY_TAG);
-    let mut all: Vec<Json> = known
-        .and_then(|known| serde_json::from_str(known).ok())
+    let found = load_run(&request).await?;
+    let existing = found.tags.get(HISTORY_TAG);
+    let mut all: Vec<Json> = existing
+        .and_then(|existing| serde_json::from_str(existing).ok())
         .unwrap_or_default();
-    if !all.contains(&described) {
-        all.push(described);
+    if !all.contains(&model_info) {
+        all.push(model_info);
     }
     let batch = Batch {
         tags: vec![(HISTORY_TAG.to_owned(), json!(all).to_string())],
         ..Batch::default()
     };
-    log(&asked, batch).await
+    log(&request, batch).await
 }
 
-pub(super) async fn history(asked: Asked) -> Answer {
-    let (fields, found) = (&asked.fields, run_of(&asked).await?);
+pub(super) async fn history(request: MlflowRequest) -> MlflowResult {
+    let (fields, found) = (&request.fields, load_run(&request).await?);
     let limit = fields.count("max_results", PAGE_POINTS_MAX, PAGE_POINTS_MAX)?;
-    let (metric, token) = (fields.text("metric_key")?, fields.any_text("page_token")?);
+    let (metric, token) = (fields.string("metric_key")?, fields.string_or_empty("page_token")?);
     let from = (found.run.id.as_str(), metric);
-    let page = covey_tracking::history(&asked.context, &asked.caller, from, (limit, token)).await?;
-    let points = page.items.iter().map(|measured| point(&found.run, measured));
+    let page = covey_tracking::history(&request.context, &request.caller, from, (limit, token)).await?;
+    let points = page.items.iter().map(|entry| point(&found.run, entry));
     Ok(Reply::page("metrics", points, page.next))
 }

@@ -13,7 +13,7 @@ const HASH_CHARS: usize = 8;
 pub(super) const FILE_BYTES_MAX: usize = 255;
 
 /// Covey's name for a model or alias: unchanged if valid, and otherwise derived deterministically.
-pub(super) fn own(name: &str) -> String {
+pub(super) fn to_internal_name(name: &str) -> String {
     if check_name("name", name).is_ok() {
         return name.to_owned();
     }
@@ -41,7 +41,7 @@ pub(super) fn own(name: &str) -> String {
 }
 
 /// Escapes a path as a registry file name, which allows only printable characters.
-pub(super) fn escaped(path: &str) -> String {
+pub(super) fn escape_path(path: &str) -> String {
     let mut name = String::with_capacity(path.len());
     for byte in path.bytes() {
         match byte {
@@ -56,11 +56,11 @@ pub(super) fn escaped(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::decoded;
+    use crate::query::url_decode;
 
     #[test]
-    fn names_that_covey_allows_stay_and_others_become_some_that_it_does() {
-        assert_eq!(own("fraud-2_b"), "fraud-2_b");
+    fn valid_names_are_unchanged_and_others_map_to_valid_ones() {
+        assert_eq!(to_internal_name("fraud-2_b"), "fraud-2_b");
         let others = [
             "Iris Classifier",
             "iris classifier",
@@ -70,7 +70,7 @@ mod tests {
             "",
             &"x".repeat(200),
         ];
-        let mut names: Vec<String> = others.iter().map(|name| own(name)).collect();
+        let mut names: Vec<String> = others.iter().map(|name| to_internal_name(name)).collect();
         assert!(names[0].starts_with("iris-classifier-"), "{names:?}");
         assert!(
             names.iter().all(|name| check_name("name", name).is_ok()),
@@ -82,11 +82,11 @@ mod tests {
     }
 
     #[test]
-    fn paths_come_back_from_their_names() {
+    fn escaped_paths_round_trip() {
         for path in ["model/MLmodel", "my plot+1 100%.png", "é/ü"] {
-            let name = escaped(path);
+            let name = escape_path(path);
             assert!(name.bytes().all(|byte| byte.is_ascii_graphic()), "{name}");
-            assert_eq!(decoded(&name).unwrap(), path);
+            assert_eq!(url_decode(&name).unwrap(), path);
         }
     }
 }

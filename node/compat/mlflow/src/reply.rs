@@ -5,13 +5,13 @@ use covey_http::body::with_length;
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use super::refused::Refused;
+use super::error::MlflowError;
 
 /// A JSON response.
 pub(super) struct Reply(Vec<u8>);
 
 /// The result of a handler.
-pub(super) type Answer = Result<Reply, Refused>;
+pub(super) type MlflowResult = Result<Reply, MlflowError>;
 
 impl Reply {
     /// An object without fields.
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_json_with_the_token_of_the_next_one() {
+    fn page_includes_the_next_page_token() {
         let page = Reply::page("runs", [json!(1), json!("a")].into_iter(), Some("t\"".to_owned()));
         let read: Json = serde_json::from_slice(&page.0).unwrap();
         assert_eq!(read, json!({"runs": [1, "a"], "next_page_token": "t\""}));

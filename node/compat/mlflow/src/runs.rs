@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use covey_state::tracking::{
-    Attribute, Batch, Column, Condition, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search, Test,
+    Attribute, Batch, Column, Condition, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search, ValuePredicate,
     filter,
 };
 use covey_tracking::PAGE_RUNS_MAX;
 
-use super::asked::{Asked, Fields};
-use super::experiments::{number, view};
-use super::forms::{Form, Info};
-use super::refused::Refused;
-use super::reply::{Answer, Reply};
+use super::request::{MlflowRequest, Fields};
+use super::experiments::{parse_experiment_id, parse_view_type};
+use super::run_json::{RunJson, Info};
+use super::error::MlflowError;
+use super::reply::{MlflowResult, Reply};
 use super::{importer, location};
 
 /// The tag that mirrors a run's name.
@@ -21,27 +21,27 @@ pub(super) const NAME_TAG: &str = "mlflow.runName";
 const SHORT_ID: usize = 8;
 
 /// Loads the requested run. Logged models do not count as runs.
-pub(super) async fn run_of(asked: &Asked) -> Result<RunContent, Refused> {
-    let id = asked.fields.run_id()?;
-    let found = covey_tracking::run(&asked.context, &asked.caller, id).await?;
+pub(super) async fn load_run(request: &MlflowRequest) -> Result<RunContent, MlflowError> {
+    let id = request.fields.run_id()?;
+    let found = covey_tracking::run(&request.context, &request.caller, id).await?;
     match found.run.kind {
         RunKind::Run => Ok(found),
-        RunKind::Model => Err(Refused::missing(format!("Run with id={id} not found"))),
+        RunKind::Model => Err(MlflowError::not_found(format!("Run with id={id} not found"))),
     }
 }
 
-fn answer(asked: &Asked, run: RunContent) -> Reply {
-    let run = importer::shown(asked, run);
-    Reply::new(&BTreeMap::from([("run", Form::from(&run))]))
+fn respond(request: &MlflowRequest, run: RunContent) -> Reply {
+    let run = importer::rewrite_artifact_uri(request, run);
+    Reply::new(&BTreeMap::from([("run", RunJson::from(&run))]))
 }
 
-pub(super) async fn create(asked: Asked) -> Answer {
-    let fields = &asked.fields;
-    let id = covey_tracking::new_id(&asked.caller, RunKind::Run);
+pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
+    let fields = &request.fields;
+    let id = covey_tracking::new_id(&request.caller, RunKind::Run);
     let mut tags = fields.tags()?;
-    let name = match (fields.some_text("run_name")?, tags.get(NAME_TAG)) {
+    let name = match (fields.optional_string("run_name")?, tags.get(NAME_TAG)) {
         (Some(name), Some(tag)) if name != tag => {
-            return Err(Refused::invalid(format!(
+            return Err(MlflowError::invalid(format!(
                 "Both 'run_name' argument and '{NAME_TAG}' tag are specified, but with different values \
                  (run_name='{name}', {NAME_TAG}='{tag}')."
             )));
@@ -54,13 +54,13 @@ pub(super) async fn create(asked: Asked) -> Answer {
     let spec = RunSpec {
         id,
         kind: RunKind::Run,
-        experiment: number(fields.some_text("experiment_id")?.unwrap_or("0"))?,
+        experiment: parse_experiment_id(fields.optional_string("experiment_id")?.unwrap_or("0"))?,
         name,
         user: fields
-            .some_text("user_id")?
-            .unwrap_or(&asked.caller.by)
+            .optional_string("user_id")?
+            .unwrap_or(&request.caller.by)
             .to_owned(),
-        started_at: fields.moment("start_time")?,
+        started_at: fields.timestamp("start_time")?,
         source: None,
         model_type: String::new(),
         logged: Batch {
@@ -69,33 +69,33 @@ pub(super) async fn create(asked: Asked) -> Answer {
         },
         files_at: None,
     };
-    let spec = location::placed(&asked, spec).await?;
-    let made = covey_tracking::create_run(&asked.context, &asked.caller, spec).await?;
-    Ok(answer(&asked, made))
+    let spec = location::with_location(&request, spec).await?;
+    let created = covey_tracking::create_run(&request.context, &request.caller, spec).await?;
+    Ok(respond(&request, created))
 }
 
-pub(super) async fn get(asked: Asked) -> Answer {
-    let found = run_of(&asked).await?;
-    Ok(answer(&asked, found))
+pub(super) async fn get(request: MlflowRequest) -> MlflowResult {
+    let found = load_run(&request).await?;
+    Ok(respond(&request, found))
 }
 
-fn status(fields: &Fields) -> Result<Option<RunStatus>, Refused> {
-    let Some(name) = fields.some_text("status")? else {
+fn status(fields: &Fields) -> Result<Option<RunStatus>, MlflowError> {
+    let Some(name) = fields.optional_string("status")? else {
         return Ok(None);
     };
     let found = RunStatus::ALL.into_iter().find(|status| status.name() == name);
     let known = RunStatus::ALL.map(RunStatus::name).join(", ");
-    let refused =
+    let message =
         || format!("Invalid value \"{name}\" for parameter 'status' supplied: one of {known} is expected");
-    found.map(Some).ok_or_else(|| Refused::invalid(refused()))
+    found.map(Some).ok_or_else(|| MlflowError::invalid(message()))
 }
 
-pub(super) async fn update(asked: Asked) -> Answer {
-    let fields = &asked.fields;
-    let name = fields.some_text("run_name")?.map(str::to_owned);
+pub(super) async fn update(request: MlflowRequest) -> MlflowResult {
+    let fields = &request.fields;
+    let name = fields.optional_string("run_name")?.map(str::to_owned);
     let update = RunUpdate {
         status: status(fields)?,
-        ended_at: fields.moment("end_time")?,
+        ended_at: fields.timestamp("end_time")?,
         name: name.clone(),
     };
     let id = fields.run_id()?;
@@ -105,31 +105,31 @@ pub(super) async fn update(asked: Asked) -> Answer {
             tags,
             ..Batch::default()
         };
-        covey_tracking::log(&asked.context, &asked.caller, id, batch).await?;
+        covey_tracking::log(&request.context, &request.caller, id, batch).await?;
     }
-    let run = covey_tracking::update_run(&asked.context, &asked.caller, id, update).await?;
+    let run = covey_tracking::update_run(&request.context, &request.caller, id, update).await?;
     Ok(Reply::new(&BTreeMap::from([("run_info", Info::from(&run))])))
 }
 
-pub(super) async fn delete(asked: Asked) -> Answer {
-    covey_tracking::delete_run(&asked.context, &asked.caller, asked.fields.run_id()?).await?;
+pub(super) async fn delete(request: MlflowRequest) -> MlflowResult {
+    covey_tracking::delete_run(&request.context, &request.caller, request.fields.run_id()?).await?;
     Ok(Reply::empty())
 }
 
-pub(super) async fn restore(asked: Asked) -> Answer {
-    covey_tracking::restore_run(&asked.context, &asked.caller, asked.fields.run_id()?).await?;
+pub(super) async fn restore(request: MlflowRequest) -> MlflowResult {
+    covey_tracking::restore_run(&request.context, &request.caller, request.fields.run_id()?).await?;
     Ok(Reply::empty())
 }
 
 /// The experiment ids of a search. Malformed ids match no runs.
-pub(super) fn experiments(fields: &Fields) -> Result<Vec<u64>, Refused> {
-    let ids = fields.texts("experiment_ids")?;
+pub(super) fn experiments(fields: &Fields) -> Result<Vec<u64>, MlflowError> {
+    let ids = fields.strings("experiment_ids")?;
     Ok(ids.iter().filter_map(|id| id.parse().ok()).collect())
 }
 
 /// The conditions of a filter, in which times are milliseconds.
-pub(super) fn conditions(filter: &str) -> Result<Vec<Condition>, Refused> {
-    let mut conditions = filter::runs(filter).map_err(Refused::invalid)?;
+pub(super) fn conditions(filter: &str) -> Result<Vec<Condition>, MlflowError> {
+    let mut conditions = filter::parse_run_filter(filter).map_err(MlflowError::invalid)?;
     for condition in &mut conditions {
         let is_time = matches!(
             condition.column,
@@ -137,26 +137,26 @@ pub(super) fn conditions(filter: &str) -> Result<Vec<Condition>, Refused> {
                 Attribute::Started | Attribute::Ended | Attribute::Created | Attribute::Updated
             )
         );
-        if let (true, Test::Number(_, than)) = (is_time, &mut condition.test) {
-            *than *= 1_000.0;
+        if let (true, ValuePredicate::Number(_, operand)) = (is_time, &mut condition.test) {
+            *operand *= 1_000.0;
         }
     }
     Ok(conditions)
 }
 
-pub(super) async fn search(asked: Asked) -> Answer {
-    let fields = &asked.fields;
+pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
+    let fields = &request.fields;
     let search = Search {
         kind: RunKind::Run,
         experiments: experiments(fields)?,
-        conditions: conditions(fields.any_text("filter")?)?,
-        order: filter::order(&fields.texts("order_by")?).map_err(Refused::invalid)?,
-        lifecycle: view(fields, "run_view_type")?,
+        conditions: conditions(fields.string_or_empty("filter")?)?,
+        order: filter::parse_run_order(&fields.strings("order_by")?).map_err(MlflowError::invalid)?,
+        lifecycle: parse_view_type(fields, "run_view_type")?,
     };
     let limit = fields.count("max_results", 1_000, PAGE_RUNS_MAX)?;
-    let from = (limit, fields.any_text("page_token")?);
-    let page = covey_tracking::search(&asked.context, &asked.caller, &search, from).await?;
-    Ok(Reply::page("runs", page.items.iter().map(Form::from), page.next))
+    let from = (limit, fields.string_or_empty("page_token")?);
+    let page = covey_tracking::search(&request.context, &request.caller, &search, from).await?;
+    Ok(Reply::page("runs", page.items.iter().map(RunJson::from), page.next))
 }
 
 #[cfg(test)]
@@ -167,7 +167,7 @@ mod tests {
     fn times_in_filters_are_milliseconds() {
         let found = conditions("start_time >= 1664067852747 AND metrics.a > 3").unwrap();
         let numbers = found.iter().map(|condition| match condition.test {
-            Test::Number(_, than) => than,
+            ValuePredicate::Number(_, operand) => operand,
             _ => f64::NAN,
         });
         assert_eq!(numbers.collect::<Vec<_>>(), [1_664_067_852_747_000.0, 3.0]);

@@ -23,9 +23,9 @@ use super::examples::{ExampleSource, Examples};
 use super::file_spine::FileSpine;
 use super::layout::{Layout, partition_sizes};
 use super::served_spine::ServedSpine;
-use super::{Fixed, unhurried, view_spine};
+use super::{BuildInputs, with_step_deadline, view_spine};
 use crate::group::{self, Bounds, Query, Reply};
-use crate::lookup::{self, Moments, Times, Vectors};
+use crate::lookup::{self, ReadTimes, Times, Vectors};
 use crate::{retention, transform};
 
 /// The purpose of the reserved memory, for error messages.
@@ -48,7 +48,7 @@ const WRITTEN_BYTES: u64 = 8;
 const OTHER_COLUMNS: usize = 4;
 
 /// The content of a finished file.
-pub(super) struct Built {
+pub(super) struct BuildSummary {
     pub(super) rows: u64,
     pub(super) columns: Vec<String>,
     pub(super) partitions: Vec<u64>,
@@ -58,16 +58,16 @@ pub(super) struct Built {
 pub(super) async fn assemble(
     ctx: &Context,
     caller: &Caller,
-    (spec, fixed): (&DatasetSpec, &Fixed),
+    (spec, inputs): (&DatasetSpec, &BuildInputs),
     destination: &mut impl Destination,
     progress: &(impl Fn(u64, u64) + Sync),
-) -> Result<Built, Failure> {
-    let mut table = Table::new(ctx, caller, fixed).await?;
+) -> Result<BuildSummary, Failure> {
+    let mut table = Table::new(ctx, caller, inputs).await?;
     let mut examples = match &spec.spine {
-        Spine::View { .. } => ExampleSource::View(view_spine::read(ctx, caller, spec, fixed).await?),
-        Spine::File { .. } => ExampleSource::File(FileSpine::open(ctx, caller, spec, &fixed.plan).await?),
+        Spine::View { .. } => ExampleSource::View(view_spine::read(ctx, caller, spec, inputs).await?),
+        Spine::File { .. } => ExampleSource::File(FileSpine::open(ctx, caller, spec, &inputs.plan).await?),
         Spine::Served { .. } => {
-            ExampleSource::Served(Box::new(ServedSpine::open(ctx, caller, spec, fixed).await?))
+            ExampleSource::Served(Box::new(ServedSpine::open(ctx, caller, spec, inputs).await?))
         }
     };
     let total = examples.rows() as u64;
@@ -84,7 +84,7 @@ pub(super) async fn assemble(
     let mut complete = Vec::new();
     while file.rows < total {
         let written = file.write(ctx, complete, destination, |rows| progress(rows, total));
-        complete = if table.has_room() {
+        complete = if table.can_pipeline() {
             try_join(table.partitions(&mut examples, &mut sizes), written)
                 .await?
                 .0
@@ -96,7 +96,7 @@ pub(super) async fn assemble(
     if let Some(writer) = file.writer {
         destination.push(writer.finish()?).await?;
     }
-    Ok(Built {
+    Ok(BuildSummary {
         rows: total,
         columns: table.layout.map(|layout| layout.names()).unwrap_or_default(),
         partitions,
@@ -140,7 +140,7 @@ impl File {
 struct Table<'a> {
     ctx: &'a Context,
     caller: &'a Caller,
-    fixed: &'a Fixed,
+    inputs: &'a BuildInputs,
     /// The columns of the file; known after the first examples.
     layout: Option<Layout>,
     /// Rows that are joined and in no partition yet.
@@ -158,19 +158,19 @@ struct Table<'a> {
 
 impl<'a> Table<'a> {
     /// Waits for the memory of one slice. This is the first step, because a request that waits for memory must not hold any.
-    async fn new(ctx: &'a Context, caller: &'a Caller, fixed: &'a Fixed) -> Result<Self, Failure> {
-        let row_bytes = memory::of_table(1, fixed.plan.names.len() + OTHER_COLUMNS);
+    async fn new(ctx: &'a Context, caller: &'a Caller, inputs: &'a BuildInputs) -> Result<Self, Failure> {
+        let row_bytes = memory::estimate_table(1, inputs.plan.names.len() + OTHER_COLUMNS);
         let budget = &ctx.memory.requests;
         let reserved = SLICE_BYTES
-            .min(budget.share() / 4)
+            .min(budget.caller_limit() / 4)
             .clamp(SLICE_ROWS_MIN * row_bytes, SLICE_ROWS_MAX * row_bytes);
         let memory = budget
-            .take_in_turn(caller.holder(), BUILDING, reserved, caller.deadline)
+            .reserve_or_wait(caller.holder(), BUILDING, reserved, caller.deadline)
             .await?;
         Ok(Self {
             ctx,
             caller,
-            fixed,
+            inputs,
             layout: None,
             joined: VecDeque::new(),
             slice_rows: reserved / row_bytes,
@@ -185,22 +185,22 @@ impl<'a> Table<'a> {
     fn reserve(&mut self, total: u64, partition: u64) -> Result<(), Failure> {
         self.partition_rows = partition;
         self.limit_slices(total);
-        self.memory.settle(BUILDING, self.reserved.0 + self.reserved.1)
+        self.memory.resize(BUILDING, self.reserved.0 + self.reserved.1)
     }
 
     /// Caps the slice length at `rows`, and recomputes the reservation.
     fn limit_slices(&mut self, rows: u64) {
-        let columns = self.fixed.plan.names.len() + OTHER_COLUMNS;
+        let columns = self.inputs.plan.names.len() + OTHER_COLUMNS;
         self.slice_rows = self.slice_rows.min(rows);
         let waiting = self.partition_rows.max(self.slice_rows);
         self.reserved = (
-            self.slice_rows * memory::of_table(1, columns),
+            self.slice_rows * memory::estimate_table(1, columns),
             waiting * columns as u64 * WRITTEN_BYTES * WRITTEN_COPIES,
         );
     }
 
     /// Whether the rows so far are small enough to overlap joining and writing. Long strings are handled one partition at a time.
-    fn has_room(&self) -> bool {
+    fn can_pipeline(&self) -> bool {
         let (vectors, written) = self.reserved;
         self.row_bytes
             .is_some_and(|bytes| WRITTEN_COPIES * bytes * self.partition_rows <= vectors + written)
@@ -212,8 +212,8 @@ impl<'a> Table<'a> {
         examples: &mut ExampleSource,
         sizes: &mut VecDeque<u64>,
     ) -> Result<Vec<RecordBatch>, Failure> {
-        let copies = WRITTEN_COPIES - u64::from(!self.has_room());
-        while let Some(missing) = sizes.front().map(|size| size.saturating_sub(self.waiting()))
+        let copies = WRITTEN_COPIES - u64::from(!self.can_pipeline());
+        while let Some(missing) = sizes.front().map(|size| size.saturating_sub(self.pending_rows()))
             && missing > 0
         {
             let slice = examples.next(self.ctx, self.next_slice(missing)).await?;
@@ -224,23 +224,23 @@ impl<'a> Table<'a> {
             let row_bytes = batch.get_array_memory_size().div_ceil(batch.num_rows());
             self.row_bytes = self.row_bytes.max(Some(row_bytes as u64));
             self.joined.push_back(batch);
-            if !self.has_room() {
+            if !self.can_pipeline() {
                 self.limit_slices(self.partition_rows);
             }
             // Strings may need more than was reserved.
             let (vectors, written) = self.reserved;
             let joined: usize = self.joined.iter().map(RecordBatch::get_array_memory_size).sum();
             self.memory
-                .settle(BUILDING, vectors + written.max(copies * joined as u64))?;
+                .resize(BUILDING, vectors + written.max(copies * joined as u64))?;
         }
         let mut partitions = Vec::new();
-        while let Some(size) = sizes.pop_front_if(|size| *size <= self.waiting()) {
+        while let Some(size) = sizes.pop_front_if(|size| *size <= self.pending_rows()) {
             partitions.push(self.partition(size)?);
         }
         Ok(partitions)
     }
 
-    fn waiting(&self) -> u64 {
+    fn pending_rows(&self) -> u64 {
         self.joined.iter().map(|batch| batch.num_rows() as u64).sum()
     }
 
@@ -250,7 +250,7 @@ impl<'a> Table<'a> {
         let (vectors, _) = self.reserved;
         let fitting = self
             .row_bytes
-            .filter(|_| self.has_room())
+            .filter(|_| self.can_pipeline())
             .map_or(0, |bytes| vectors / (WRITTEN_COPIES * bytes).max(1));
         usize::try_from(missing.max(fitting).min(self.slice_rows)).unwrap_or(usize::MAX)
     }
@@ -284,22 +284,22 @@ impl<'a> Table<'a> {
     async fn join(&mut self, examples: Examples) -> Result<RecordBatch, Failure> {
         let layout = match &self.layout {
             Some(layout) => layout.clone(),
-            None => Layout::new(&self.fixed.plan, &examples)?.masked(&self.fixed.masked),
+            None => Layout::new(&self.inputs.plan, &examples)?.masked(&self.inputs.masked),
         };
         self.layout = Some(layout.clone());
         let rows = 0..examples.len();
-        let moments = Moments {
+        let timestamps = ReadTimes {
             times: Times::Each(examples.at),
-            cutoff: self.fixed.cutoff,
+            cutoff: self.inputs.cutoff,
         };
-        let slice = Arc::new((examples.table, moments));
+        let slice = Arc::new((examples.table, timestamps));
         let vectors = match examples.features {
             Some(columns) => Vectors {
                 columns,
                 statuses: Vec::new(),
             },
             None => {
-                retention::check(&self.fixed.plan, &slice.1, rows.clone(), self.ctx.clock.now())?;
+                retention::check(&self.inputs.plan, &slice.1, rows.clone(), self.ctx.clock.now())?;
                 self.vectors(&slice, rows.len()).await?
             }
         };
@@ -308,20 +308,20 @@ impl<'a> Table<'a> {
     }
 
     /// The feature vectors of `rows` examples, read like online features, but only up to the fixed log indexes.
-    async fn vectors(&self, slice: &Arc<(TableRows, Moments)>, rows: usize) -> Result<Vectors, Failure> {
-        let (ctx, fixed) = (self.ctx, self.fixed);
+    async fn vectors(&self, slice: &Arc<(TableRows, ReadTimes)>, rows: usize) -> Result<Vectors, Failure> {
+        let (ctx, inputs) = (self.ctx, self.inputs);
         // The memory that this step reserves for strings is released after it.
-        let caller = &unhurried(self.caller);
-        let (plan, asked) = (Arc::clone(&fixed.plan), Arc::clone(slice));
+        let caller = &with_step_deadline(self.caller);
+        let (plan, shared) = (Arc::clone(&inputs.plan), Arc::clone(slice));
         let cut = move || {
-            let (examples, moments) = &*asked;
+            let (examples, timestamps) = &*shared;
             let vectors = Vectors::new(&plan, examples, 0..rows)?;
-            Ok::<_, Failure>((vectors, lookup::cut(&plan, examples, 0..rows, moments)?))
+            Ok::<_, Failure>((vectors, lookup::split_by_group(&plan, examples, 0..rows, timestamps)?))
         };
         let (mut vectors, reads) = ctx.compute.run(cut).await?;
-        let answers = try_join_all(reads.into_iter().map(async |reads| {
-            let through = fixed.log_indexes.get(&reads.group).copied().unwrap_or(0);
-            match group::ask(
+        let responses = try_join_all(reads.into_iter().map(async |reads| {
+            let through = inputs.log_indexes.get(&reads.group).copied().unwrap_or(0);
+            match group::run_query(
                 ctx,
                 caller,
                 reads.group,
@@ -330,7 +330,7 @@ impl<'a> Table<'a> {
             )
             .await?
             {
-                (Reply::Vectors(values), _) => Ok((reads.places, values)),
+                (Reply::Vectors(values), _) => Ok((reads.destinations, values)),
                 _ => Err(Failure::internal(
                     "building a dataset",
                     "unexpected response type from a group",
@@ -339,12 +339,12 @@ impl<'a> Table<'a> {
         }))
         .await?;
         let place = move || {
-            answers
+            responses
                 .into_iter()
-                .for_each(|(places, values)| vectors.place(places, values));
+                .for_each(|(positions, values)| vectors.fill(positions, values));
             vectors
         };
         let vectors = ctx.compute.run(place).await;
-        transform::complete(ctx, caller, (&fixed.plan, &slice.1, rows), vectors).await
+        transform::apply(ctx, caller, (&inputs.plan, &slice.1, rows), vectors).await
     }
 }

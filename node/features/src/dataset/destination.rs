@@ -20,16 +20,16 @@ impl Destination for Upload {
 
 /// Computes the digest of the bytes and discards them.
 #[derive(Default)]
-pub(super) struct Digested(Sha256);
+pub(super) struct HashingSink(Sha256);
 
-impl Digested {
+impl HashingSink {
     /// The digest of all bytes.
     pub(super) fn finish(self) -> Digest {
         Digest::new(self.0.finalize().into())
     }
 }
 
-impl Destination for Digested {
+impl Destination for HashingSink {
     async fn push(&mut self, bytes: Bytes) -> Result<(), Failure> {
         self.0.update(&bytes);
         Ok(())

@@ -7,18 +7,18 @@ mod columns;
 
 use std::sync::Arc;
 
-use covey_runtime::artifacts::KEPT_BYTES;
+use covey_runtime::artifacts::CHUNK_CACHE_BYTES;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, Purpose};
-use covey_runtime::rows::moments;
+use covey_runtime::rows::to_timestamps;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::{DataType, Timestamp, Value};
 
 use super::examples::{ExampleColumn, Examples};
-use columns::{Columns, WantedColumn};
+use columns::{Columns, RequiredColumn};
 
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
@@ -51,11 +51,11 @@ impl FileSpine {
         let Spine::File { artifact, timestamp } = &spec.spine else {
             return Err(Failure::internal("reading a spine", "it is not a file"));
         };
-        let file = ctx.artifacts.stored(artifact).await?;
-        let wanted = wanted(plan, timestamp, spec.label.as_deref());
-        let columns = ctx.compute.run(move || Columns::open(file, &wanted)).await?;
-        let pages = columns.pages + KEPT_BYTES.min(artifact.bytes);
-        let memory = ctx.memory.requests.take(caller.holder(), READING, pages)?;
+        let file = ctx.artifacts.open_verified(artifact).await?;
+        let required = required_columns(plan, timestamp, spec.label.as_deref());
+        let columns = ctx.compute.run(move || Columns::open(file, &required)).await?;
+        let pages = columns.pages + CHUNK_CACHE_BYTES.min(artifact.bytes);
+        let memory = ctx.memory.requests.reserve(caller.holder(), READING, pages)?;
         let column = |name: &String| columns.column(name);
         Ok(Self {
             keys: key_names(plan).iter().map(column).collect(),
@@ -91,7 +91,7 @@ impl FileSpine {
             let reason = format!("row {row}, column `{name}` is empty; every example needs a timestamp");
             return Err(Failure::invalid("spine.file", reason));
         }
-        let at: Vec<Timestamp> = moments("spine.file", &self.timestamp, times)?;
+        let at: Vec<Timestamp> = to_timestamps("spine.file", &self.timestamp, times)?;
         self.done += at.len();
         Ok(Examples {
             table,
@@ -106,7 +106,7 @@ impl FileSpine {
 
 /// The needed columns, without duplicates: the service's inputs and the time with their declared types, the label with the type
 /// in the file.
-fn wanted(plan: &ServicePlan, timestamp: &str, label: Option<&str>) -> Vec<WantedColumn> {
+fn required_columns(plan: &ServicePlan, timestamp: &str, label: Option<&str>) -> Vec<RequiredColumn> {
     let keys = plan.views.iter().flat_map(|plan| &plan.keys);
     let keys = keys.map(|key| (key.name.as_str(), Some(key.data_type)));
     let request = plan.request.iter();
@@ -116,13 +116,13 @@ fn wanted(plan: &ServicePlan, timestamp: &str, label: Option<&str>) -> Vec<Wante
         .chain(request)
         .chain(others)
         .chain(label.map(|label| (label, None)));
-    let mut wanted: Vec<WantedColumn> = Vec::new();
+    let mut required: Vec<RequiredColumn> = Vec::new();
     for (name, data_type) in all {
-        if !wanted.iter().any(|(known, _)| known == name) {
-            wanted.push((name.to_owned(), data_type));
+        if !required.iter().any(|(known, _)| known == name) {
+            required.push((name.to_owned(), data_type));
         }
     }
-    wanted
+    required
 }
 
 /// The join keys of the service's views, without duplicates.

@@ -12,7 +12,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::{DataType, Value};
 
 use super::examples::Examples;
-use crate::lookup::{Moments, Vectors};
+use crate::lookup::{ReadTimes, Vectors};
 
 /// The number of rows in a logical partition, unless that would make too many partitions.
 const PARTITION_ROWS: u64 = 8_192;
@@ -34,7 +34,7 @@ enum Source {
     /// A column of the examples.
     Example(String),
     /// The time of the example.
-    Moment,
+    EventTime,
     /// The feature at this position of the vector.
     Feature(usize),
     /// A masked column, which is all null.
@@ -67,7 +67,7 @@ impl Layout {
         let features = plan.names.iter().zip(&plan.data_types).enumerate();
         let features = features
             .map(|(position, (name, data_type))| (name.clone(), *data_type, Source::Feature(position)));
-        let time = (examples.timestamp.clone(), DataType::Timestamp, Source::Moment);
+        let time = (examples.timestamp.clone(), DataType::Timestamp, Source::EventTime);
         for column in std::iter::once(time).chain(features) {
             // A join key that is also a request feature is a single column.
             if !columns.iter().any(|(name, _, _)| *name == column.0) {
@@ -116,7 +116,7 @@ impl Layout {
     pub(super) fn batch(
         &self,
         examples: &TableRows,
-        moments: &Moments,
+        timestamps: &ReadTimes,
         range: Range<usize>,
         vectors: Vectors,
     ) -> Result<RecordBatch, Failure> {
@@ -127,10 +127,10 @@ impl Layout {
                     let values = examples.column(column).unwrap_or_default();
                     arrow_array(name, *data_type, &values[range.clone()])?
                 }
-                Source::Moment => {
+                Source::EventTime => {
                     let at = range
                         .clone()
-                        .map(|row| Value::Timestamp(moments.at(row)))
+                        .map(|row| Value::Timestamp(timestamps.at(row)))
                         .collect::<Vec<_>>();
                     arrow_array(name, *data_type, &at)?
                 }
@@ -189,11 +189,11 @@ mod tests {
     }
 
     #[test]
-    fn a_file_holds_keys_time_features_and_label_and_its_bytes_are_the_same_again() {
+    fn file_has_the_expected_columns_and_is_deterministic() {
         let examples = examples("late");
         let layout = Layout::new(&plan(), &examples).unwrap();
         assert_eq!(layout.names(), ["origin", "departure", "weather__wind", "late"]);
-        let moments = Moments {
+        let timestamps = ReadTimes {
             times: Times::Each(examples.at.clone()),
             cutoff: Cutoff::Before,
         };
@@ -204,7 +204,7 @@ mod tests {
         };
         let build = || {
             let batch = layout
-                .batch(&examples.table, &moments, 0..2, vectors.clone())
+                .batch(&examples.table, &timestamps, 0..2, vectors.clone())
                 .unwrap();
             encode::parquet(&[batch]).unwrap()
         };
@@ -218,11 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn a_masked_column_stays_in_its_place_without_a_value() {
+    fn masked_column_is_present_but_null() {
         let examples = examples("late");
         let layout = Layout::new(&plan(), &examples).unwrap();
         let layout = layout.masked(&["weather__wind".to_owned()]);
-        let moments = Moments {
+        let timestamps = ReadTimes {
             times: Times::Each(examples.at.clone()),
             cutoff: Cutoff::Before,
         };
@@ -230,13 +230,13 @@ mod tests {
             columns: vec![vec![Value::Float64(0.5); 2], vec![Value::Null; 2]],
             statuses: Vec::new(),
         };
-        let batch = layout.batch(&examples.table, &moments, 0..2, vectors).unwrap();
+        let batch = layout.batch(&examples.table, &timestamps, 0..2, vectors).unwrap();
         let nulls = |name: &str| batch.column_by_name(name).unwrap().null_count();
         assert_eq!((nulls("weather__wind"), nulls("late")), (2, 0));
     }
 
     #[test]
-    fn a_label_that_the_model_would_be_given_is_refused() {
+    fn label_that_is_also_an_input_is_rejected() {
         let error = Layout::new(&plan(), &examples("origin")).unwrap_err();
         let expected = "label is invalid: `origin` is also an input, which would cause label leakage";
         assert_eq!(error.to_string(), expected);

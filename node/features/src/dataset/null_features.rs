@@ -53,7 +53,7 @@ async fn by_cause(
     dataset: &DatasetManifest,
     exclude: &[String],
 ) -> Result<BTreeMap<String, Vec<String>>, Failure> {
-    let plan = ServicePlan::declared(&ctx.control.current(), &dataset.spec.service)?;
+    let plan = ServicePlan::from_catalog(&ctx.control.current(), &dataset.spec.service)?;
     let footer = timeout(FOOTER_TIMEOUT, footer(ctx, &dataset.artifact)).await;
     let footer = footer.map_err(|_| Failure::DeadlineExceeded {
         what: "reading its footer".to_owned(),
@@ -122,7 +122,7 @@ fn cause(dataset: &DatasetManifest, plan: &ServicePlan, position: usize) -> Stri
             return cause_in_view(dataset, &read.view.definition, *source);
         }
     }
-    match position < plan.stored() + plan.request.len() {
+    match position < plan.stored_count() + plan.request.len() {
         true => "request features come from the spine, which has no values for them".to_owned(),
         false => "the transformation returned only nulls; check its expression and inputs".to_owned(),
     }

@@ -11,13 +11,13 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::dataset::{DatasetSpec, Spine};
-use covey_state::served::ServedRows;
+use covey_state::prediction_log::ServedRows;
 use covey_state::{DataType, Timestamp, Value};
 
 use super::examples::{ExampleColumn, Examples};
-use super::{Fixed, unhurried};
+use super::{BuildInputs, with_step_deadline};
 use crate::push::EVENT_TIME;
-use crate::served::{Labelled, Reach, Reader};
+use crate::served::{LabelledRows, PredictionLogRange, Reader};
 
 /// The unread examples.
 pub(super) struct ServedSpine {
@@ -25,7 +25,7 @@ pub(super) struct ServedSpine {
     plan: Arc<ServicePlan>,
     reader: Reader,
     /// Rows that were read but not returned yet.
-    read: Option<Labelled>,
+    buffered: Option<LabelledRows>,
     rows: usize,
     keys: Vec<ExampleColumn>,
     label: Option<ExampleColumn>,
@@ -37,7 +37,7 @@ impl ServedSpine {
         ctx: &Context,
         caller: &Caller,
         spec: &DatasetSpec,
-        fixed: &Fixed,
+        fixed: &BuildInputs,
     ) -> Result<Self, Failure> {
         let Spine::Served {
             deployment,
@@ -48,7 +48,7 @@ impl ServedSpine {
             return Err(Failure::internal("reading a spine", "the spine is not a deployment"));
         };
         let group = ctx.groups.group_of_name(deployment);
-        let reach = Reach {
+        let range = PredictionLogRange {
             deployment: deployment.clone(),
             from: *from,
             until: *until,
@@ -70,16 +70,16 @@ impl ServedSpine {
         let mut spine = Self {
             caller: caller.clone(),
             plan: Arc::clone(&fixed.plan),
-            reader: Reader::new(reach.clone()),
-            read: None,
+            reader: Reader::new(range.clone()),
+            buffered: None,
             rows: 0,
             keys,
             label,
         };
-        while let Some(found) = spine.read(ctx).await? {
-            spine.rows += found.rows.len();
+        while let Some(batch) = spine.read(ctx).await? {
+            spine.rows += batch.rows.len();
         }
-        spine.reader = Reader::new(reach);
+        spine.reader = Reader::new(range);
         Ok(spine)
     }
 
@@ -89,42 +89,42 @@ impl ServedSpine {
     }
 
     /// Reads the next part of the log that contains examples.
-    async fn read(&mut self, ctx: &Context) -> Result<Option<Labelled>, Failure> {
+    async fn read(&mut self, ctx: &Context) -> Result<Option<LabelledRows>, Failure> {
         loop {
-            let caller = unhurried(&self.caller);
-            let Some(mut found) = self.reader.next_labelled(ctx, &caller).await? else {
+            let caller = with_step_deadline(&self.caller);
+            let Some(mut batch) = self.reader.next_labelled(ctx, &caller).await? else {
                 return Ok(None);
             };
             if self.label.is_some() {
-                let labelled: Vec<bool> = found.labels.iter().map(Option::is_some).collect();
-                found.rows.keep(&labelled);
-                found.labels.retain(Option::is_some);
+                let labelled: Vec<bool> = batch.labels.iter().map(Option::is_some).collect();
+                batch.rows.retain_by_mask(&labelled);
+                batch.labels.retain(Option::is_some);
             }
-            if !found.rows.is_empty() {
-                return Ok(Some(found));
+            if !batch.rows.is_empty() {
+                return Ok(Some(batch));
             }
         }
     }
 
     /// The next examples with their features.
     pub(super) async fn next(&mut self, ctx: &Context, rows: usize) -> Result<Examples, Failure> {
-        let read = match self.read.take() {
+        let read = match self.buffered.take() {
             Some(read) => Some(read),
             None => self.read(ctx).await?,
         };
-        let Some(Labelled {
-            rows: mut left,
+        let Some(LabelledRows {
+            rows: mut remaining,
             mut labels,
         }) = read
         else {
             let reason = "predictions expired while the log was being read: rebuild the training set";
             return Err(Failure::invalid("spine.served", reason));
         };
-        let first = left.take_first(rows);
-        let later = labels.split_off(first.len());
-        self.read = (!left.is_empty()).then_some(Labelled {
-            rows: left,
-            labels: later,
+        let first = remaining.take_first(rows);
+        let remaining_labels = labels.split_off(first.len());
+        self.buffered = (!remaining.is_empty()).then_some(LabelledRows {
+            rows: remaining,
+            labels: remaining_labels,
         });
         self.examples(first, labels)
     }
@@ -163,7 +163,7 @@ fn column(rows: &ServedRows, name: &str, data_type: DataType) -> Result<Vec<Valu
     let Some(column) = columns.find(|column| column.name == name) else {
         return Ok(vec![Value::Null; rows.len()]);
     };
-    let each = column.values.iter().map(|value| {
+    let converted = column.values.iter().map(|value| {
         value.as_type(data_type).ok_or_else(|| {
             let served = column.data_type;
             let reason =
@@ -171,5 +171,5 @@ fn column(rows: &ServedRows, name: &str, data_type: DataType) -> Result<Vec<Valu
             Failure::invalid("spine.served", reason)
         })
     });
-    each.collect()
+    converted.collect()
 }

@@ -16,7 +16,7 @@ use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::{DataType, GroupId, Timestamp, Value};
 use futures::future::try_join_all;
 
-use super::Fixed;
+use super::BuildInputs;
 use super::assembly::BUILDING;
 use super::examples::{ExampleColumn, Examples};
 use crate::group::{self, Bounds, Query, Reply, SpinePage, SpineRow};
@@ -62,7 +62,7 @@ pub(super) async fn read(
     ctx: &Context,
     caller: &Caller,
     spec: &DatasetSpec,
-    fixed: &Fixed,
+    fixed: &BuildInputs,
 ) -> Result<ViewSpine, Failure> {
     let Spine::View {
         view: name,
@@ -77,7 +77,7 @@ pub(super) async fn read(
         .schemas
         .get(name)
         .ok_or_else(|| Failure::not_found("view", name))?;
-    let columns = wanted_columns(view, &fixed.plan, spec.label.as_deref())?;
+    let columns = required_columns(view, &fixed.plan, spec.label.as_deref())?;
     let first = SpinePage {
         view: view.id,
         timestamp: timestamp
@@ -89,9 +89,9 @@ pub(super) async fn read(
         columns: columns.clone(),
         after: None,
     };
-    let of_the_view = |(group, _): &(&GroupId, &u64)| view.span.contains(**group);
-    let groups = fixed.log_indexes.iter().filter(of_the_view);
-    let memory = ctx.memory.requests.take(caller.holder(), BUILDING, 0)?;
+    let in_span = |(group, _): &(&GroupId, &u64)| view.span.contains(**group);
+    let groups = fixed.log_indexes.iter().filter(in_span);
+    let memory = ctx.memory.requests.reserve(caller.holder(), BUILDING, 0)?;
     let read = try_join_all(
         groups.map(|(group, index)| read_group(ctx, caller, (*group, *index), first.clone(), &memory)),
     );
@@ -104,7 +104,7 @@ pub(super) async fn read(
 }
 
 /// The positions of the columns with the service's inputs and the label.
-fn wanted_columns(
+fn required_columns(
     view: &InstalledView,
     plan: &ServicePlan,
     label: Option<&str>,
@@ -136,10 +136,10 @@ fn wanted_columns(
 
 fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
     let known = &view.definition.columns;
-    let is_it = |column: &covey_state::catalog::Column| {
+    let is_match = |column: &covey_state::catalog::Column| {
         column.name == name && column.data_type == DataType::Timestamp
     };
-    known.iter().position(is_it).ok_or_else(|| {
+    known.iter().position(is_match).ok_or_else(|| {
         let reason = format!("view `{}` has no timestamp column `{name}`", view.definition.name);
         Failure::invalid("spine.view.timestamp", reason)
     })
@@ -158,7 +158,7 @@ async fn read_group(
         let query = Query::Spine(page.clone());
         // Memory for a page from another node is released after the page has been read.
         let step = &caller.attempt();
-        let (reply, _) = group::ask(ctx, step, group, Bounds::through(index), query).await?;
+        let (reply, _) = group::run_query(ctx, step, group, Bounds::through(index), query).await?;
         let Reply::Spine(found) = reply else {
             return Err(Failure::internal(
                 "reading a spine",

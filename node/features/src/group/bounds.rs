@@ -12,7 +12,7 @@ pub struct Bounds {
     /// The last log index whose rows are visible; `None` for all rows.
     pub through: Option<u64>,
     /// A replica that has not applied this index has only part of a bulk load, regardless of the consistency level.
-    pub(super) whole_from: u64,
+    pub(super) min_index: u64,
 }
 
 impl Bounds {
@@ -21,7 +21,7 @@ impl Bounds {
         Self {
             consistency,
             through: None,
-            whole_from: 0,
+            min_index: 0,
         }
     }
 
@@ -37,15 +37,15 @@ impl Bounds {
     pub(crate) fn with_load_of(self, view: &InstalledView, group: GroupId) -> Self {
         let loaded = view.loads.whole_from.get(&group).copied().unwrap_or(0);
         Self {
-            whole_from: self.whole_from.max(loaded),
+            min_index: self.min_index.max(loaded),
             ..self
         }
     }
 
     /// The bounds to retry with after a reply as of `index`; `None` if the reply is recent enough.
-    pub(super) fn beyond(self, index: u64) -> Option<Self> {
-        (index < self.whole_from).then_some(Self {
-            consistency: Consistency::AtLeast(self.whole_from),
+    pub(super) fn for_retry(self, index: u64) -> Option<Self> {
+        (index < self.min_index).then_some(Self {
+            consistency: Consistency::AtLeast(self.min_index),
             ..self
         })
     }
@@ -58,17 +58,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_that_has_only_a_part_of_a_load_is_waited_for() {
+    fn read_waits_for_replica_with_partial_load() {
         let (mut view, group) = (sample::weather(), GroupId::new(1));
         view.loads.whole_from.insert(group, 40);
         let local = Bounds::fresh(Consistency::Local);
-        let again = |group, index| {
+        let retry = |group, index| {
             local
                 .with_load_of(&view, group)
-                .beyond(index)
+                .for_retry(index)
                 .map(|it| it.consistency)
         };
-        assert_eq!(again(group, 39), Some(Consistency::AtLeast(40)));
-        assert_eq!((again(group, 40), again(GroupId::new(2), 39)), (None, None));
+        assert_eq!(retry(group, 39), Some(Consistency::AtLeast(40)));
+        assert_eq!((retry(group, 40), retry(GroupId::new(2), 39)), (None, None));
     }
 }

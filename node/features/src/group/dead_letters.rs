@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// A dead letter and its position in the log of its group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct FoundLetter {
+pub struct DeadLetterEntry {
     /// The log index of the command, and the row's position within the command.
     pub place: (u64, u32),
     /// The row with the reason.
@@ -21,27 +21,27 @@ pub struct FoundLetter {
 const BYTES_MAX: usize = 1 << 20;
 
 /// The newest dead letters of the view, at most `limit` of them and about [`BYTES_MAX`]; oldest first.
-pub(super) fn newest(group: &dyn StateReader, view: ViewId, limit: usize) -> Result<Vec<FoundLetter>, Fault> {
-    let mut kept: VecDeque<FoundLetter> = VecDeque::new();
+pub(super) fn newest(group: &dyn StateReader, view: ViewId, limit: usize) -> Result<Vec<DeadLetterEntry>, Fault> {
+    let mut letters: VecDeque<DeadLetterEntry> = VecDeque::new();
     let mut bytes = 0;
     group.scan(
         &Key::DeadLetter(view, 0, 0),
         &mut |key, record| match (key, record) {
-            (Key::DeadLetter(of, index, ordinal), Record::DeadLetter(letter)) if of == view => {
+            (Key::DeadLetter(key_view, index, ordinal), Record::DeadLetter(letter)) if key_view == view => {
                 bytes += size(&letter);
-                kept.push_back(FoundLetter {
+                letters.push_back(DeadLetterEntry {
                     place: (index, ordinal),
                     letter,
                 });
-                while kept.len() > limit || (kept.len() > 1 && bytes > BYTES_MAX) {
-                    bytes -= kept.pop_front().map_or(0, |found| size(&found.letter));
+                while letters.len() > limit || (letters.len() > 1 && bytes > BYTES_MAX) {
+                    bytes -= letters.pop_front().map_or(0, |found| size(&found.letter));
                 }
                 ControlFlow::Continue(())
             }
             _ => ControlFlow::Break(()),
         },
     )?;
-    Ok(kept.into())
+    Ok(letters.into())
 }
 
 fn size(letter: &DeadLetter) -> usize {
@@ -49,7 +49,7 @@ fn size(letter: &DeadLetter) -> usize {
     let bytes = |value: &Value| match value.content() {
         Content::Text(text) => text.len(),
         Content::Bytes(bytes) => bytes.len(),
-        Content::Nothing | Content::Bits(_) => 8,
+        Content::Null | Content::Bits(_) => 8,
     };
     letter.reason.len() + values.map(bytes).sum::<usize>()
 }
@@ -59,11 +59,11 @@ mod tests {
     use covey_testkit::sample;
 
     use super::*;
-    use crate::group::replay::Replay;
+    use crate::group::replay::TestGroup;
 
     #[test]
-    fn the_newest_letters_are_kept_in_the_order_in_which_they_came() {
-        let mut replay = Replay::of(sample::weather());
+    fn newest_dead_letters_are_kept_in_arrival_order() {
+        let mut replay = TestGroup::new(sample::weather());
         for number in 0..3 {
             replay.push(Value::Int64(number), 10, vec![Value::Float64(1.0), Value::Null]);
         }
@@ -84,8 +84,8 @@ mod tests {
     }
 
     #[test]
-    fn large_letters_do_not_fill_a_nodes_memory() {
-        let mut replay = Replay::of(sample::weather());
+    fn large_dead_letters_are_limited_by_size() {
+        let mut replay = TestGroup::new(sample::weather());
         for letter in 0..3 {
             let large = char::from(b'a' + letter).to_string().repeat(BYTES_MAX / 2);
             replay.push(Value::String(large), 10, vec![Value::Float64(1.0), Value::Null]);

@@ -12,21 +12,21 @@ use covey_state::{Fault, StateReader};
 use covey_storage::GroupView;
 use futures::future::join_all;
 
-use super::books::Books;
-use super::{Query, READING, Reply, ViewRead, answer};
+use super::usage::UsageRecorder;
+use super::{Query, READING, Reply, ViewRead, execute_query};
 
 /// Queries for at most this many rows in total run inline, because a thread handoff would take longer.
-const ROWS_AT_ONCE: usize = 16;
+const INLINE_ROWS_MAX: usize = 16;
 /// Queries for stored columns whose records are all cached also run inline, up to this many rows and reply bytes (excluding
 /// strings).
-const HOT_ROWS_AT_ONCE: usize = 512;
-const HOT_BYTES_AT_ONCE: u64 = 1 << 20;
+const INLINE_HOT_ROWS_MAX: usize = 512;
+const INLINE_HOT_BYTES_MAX: u64 = 1 << 20;
 /// The minimum number of rows that justifies another CPU.
-const ROWS_PER_PROCESSOR: usize = 32;
+const ROWS_PER_CPU: usize = 32;
 
 /// A query with a consistent local view of its group.
 #[derive(Clone)]
-pub(super) struct Hosted {
+pub(super) struct LocalQuery {
     pub(super) view: GroupView,
     /// The last log index whose rows are visible; `None` for all rows.
     pub(super) through: Option<u64>,
@@ -37,61 +37,61 @@ pub(super) struct Hosted {
 pub(super) async fn read(
     ctx: &Context,
     caller: &Caller,
-    mut asked: Vec<Hosted>,
+    mut queries: Vec<LocalQuery>,
 ) -> Vec<Result<Reply, Failure>> {
-    let books = Books::of(ctx);
-    let pay = |bytes| {
+    let usage = UsageRecorder::new(ctx);
+    let reserve = |bytes| {
         caller
-            .take(&ctx.memory.requests, READING, bytes)
+            .reserve(&ctx.memory.requests, READING, bytes)
             .map_err(Fault::from)
     };
-    let weight: Option<u64> = asked.iter().map(Hosted::weight_if_plain).sum();
-    let rows: Vec<Option<usize>> = asked.iter().map(|hosted| hosted.query.rows()).collect();
-    let are_within = |rows: &[Option<usize>], most| {
-        let all: Option<usize> = rows.iter().copied().sum();
-        all.is_some_and(|all| all <= most)
+    let weight: Option<u64> = queries.iter().map(LocalQuery::plain_reply_bytes).sum();
+    let rows: Vec<Option<usize>> = queries.iter().map(|hosted| hosted.query.rows()).collect();
+    let are_within = |rows: &[Option<usize>], limit| {
+        let total: Option<usize> = rows.iter().copied().sum();
+        total.is_some_and(|total| total <= limit)
     };
-    let mut answers = Vec::with_capacity(asked.len());
-    if are_within(&rows, HOT_ROWS_AT_ONCE) && weight.is_some_and(|weight| weight <= HOT_BYTES_AT_ONCE) {
-        let hot = |hosted: &Hosted| hosted.answer(&hosted.view.hot(), &pay, &books).ok();
-        answers.extend(asked.iter().map_while(hot).map(Ok));
+    let mut replies = Vec::with_capacity(queries.len());
+    if are_within(&rows, INLINE_HOT_ROWS_MAX) && weight.is_some_and(|weight| weight <= INLINE_HOT_BYTES_MAX) {
+        let hot = |hosted: &LocalQuery| hosted.execute(&hosted.view.hot(), &reserve, &usage).ok();
+        replies.extend(queries.iter().map_while(hot).map(Ok));
     }
-    let (cold, rows) = (asked.split_off(answers.len()), &rows[answers.len()..]);
-    if are_within(rows, ROWS_AT_ONCE) {
-        answers.extend(
+    let (cold, rows) = (queries.split_off(replies.len()), &rows[replies.len()..]);
+    if are_within(rows, INLINE_ROWS_MAX) {
+        replies.extend(
             cold.iter()
-                .map(|hosted| hosted.answer(&hosted.view.session(), &pay, &books)),
+                .map(|hosted| hosted.execute(&hosted.view.session(), &reserve, &usage)),
         );
     } else {
-        answers.extend(read_apart(ctx, caller, (cold, rows), &books).await);
+        replies.extend(read_parallel(ctx, caller, (cold, rows), &usage).await);
     }
-    answers
+    replies
 }
 
 /// Executes queries on other threads, given the row count of each.
-async fn read_apart(
+async fn read_parallel(
     ctx: &Context,
     caller: &Caller,
-    (asked, rows): (Vec<Hosted>, &[Option<usize>]),
-    books: &Books,
+    (queries, rows): (Vec<LocalQuery>, &[Option<usize>]),
+    usage: &UsageRecorder,
 ) -> Vec<Result<Reply, Failure>> {
-    let mut asked: Vec<Option<Hosted>> = asked.into_iter().map(Some).collect();
-    let mut answers: Vec<Option<Result<Reply, Failure>>> = asked.iter().map(|_| None).collect();
-    let shares = deal(rows, ctx.compute.slots()).into_iter().map(|places| {
-        let share: Vec<(usize, Hosted)> = places
+    let mut queries: Vec<Option<LocalQuery>> = queries.into_iter().map(Some).collect();
+    let mut replies: Vec<Option<Result<Reply, Failure>>> = queries.iter().map(|_| None).collect();
+    let batches = assign_to_cpus(rows, ctx.compute.slots()).into_iter().map(|indexes| {
+        let batch: Vec<(usize, LocalQuery)> = indexes
             .into_iter()
-            .filter_map(|place| Some((place, asked[place].take()?)))
+            .filter_map(|index| Some((index, queries[index].take()?)))
             .collect();
         let (caller, budget) = (caller.clone(), ctx.memory.requests.clone());
         // Online requests must not queue behind jobs, and training set builds are jobs.
-        let is_job = share.iter().any(|(_, hosted)| hosted.through.is_some());
-        let books = books.clone();
+        let is_job = batch.iter().any(|(_, hosted)| hosted.through.is_some());
+        let usage = usage.clone();
         let work = move || {
-            let pay = |bytes| caller.take(&budget, READING, bytes).map_err(Fault::from);
-            let answers = share
+            let reserve = |bytes| caller.reserve(&budget, READING, bytes).map_err(Fault::from);
+            let replies = batch
                 .into_iter()
-                .map(|(place, hosted)| (place, hosted.answer(&hosted.view.session(), &pay, &books)));
-            answers.collect::<Vec<_>>()
+                .map(|(index, hosted)| (index, hosted.execute(&hosted.view.session(), &reserve, &usage)));
+            replies.collect::<Vec<_>>()
         };
         async move {
             match is_job {
@@ -100,48 +100,48 @@ async fn read_apart(
             }
         }
     });
-    for (place, answer) in join_all(shares).await.into_iter().flatten() {
-        answers[place] = Some(answer);
+    for (index, reply) in join_all(batches).await.into_iter().flatten() {
+        replies[index] = Some(reply);
     }
-    let answer = |answer: Option<_>| answer.expect("every query is in one batch");
-    answers.into_iter().map(answer).collect()
+    let reply = |reply: Option<_>| reply.expect("every query is in one batch");
+    replies.into_iter().map(reply).collect()
 }
 
-impl Hosted {
+impl LocalQuery {
     /// The reply's memory excluding strings, if this is an online read of stored columns only.
-    fn weight_if_plain(&self) -> Option<u64> {
+    fn plain_reply_bytes(&self) -> Option<u64> {
         let is_plain =
             matches!(&*self.query, Query::Vectors(reads) if !reads.iter().any(ViewRead::has_windows));
-        (is_plain && self.through.is_none()).then(|| self.query.weight())
+        (is_plain && self.through.is_none()).then(|| self.query.reply_bytes())
     }
 
-    fn answer(&self, group: &dyn StateReader, pay: super::Pay<'_>, books: &Books) -> Result<Reply, Failure> {
+    fn execute(&self, group: &dyn StateReader, reserve: super::ReserveMemory<'_>, usage: &UsageRecorder) -> Result<Reply, Failure> {
         fail::fail_point!("features::read", |_| Err(Failure::Storage(
             covey_storage::Error::Injected("features::read")
         )));
-        let begun = Instant::now();
-        let reply = answer(group, &self.query, self.through, pay)?;
-        books.answered(&self.query, &reply, begun.elapsed());
+        let started = Instant::now();
+        let reply = execute_query(group, &self.query, self.through, reserve)?;
+        usage.record_reply(&self.query, &reply, started.elapsed());
         Ok(reply)
     }
 }
 
 /// Assigns queries by row count, largest first, each to the least loaded CPU. A query with an unknown row count is treated as
 /// large.
-fn deal(rows: &[Option<usize>], processors: usize) -> Vec<Vec<usize>> {
-    let weight = |rows: &Option<usize>| rows.unwrap_or(ROWS_PER_PROCESSOR);
-    let all: usize = rows.iter().map(weight).sum();
-    let mut shares = vec![(0, Vec::new()); (all / ROWS_PER_PROCESSOR).clamp(1, processors)];
+fn assign_to_cpus(rows: &[Option<usize>], cpus: usize) -> Vec<Vec<usize>> {
+    let weight = |rows: &Option<usize>| rows.unwrap_or(ROWS_PER_CPU);
+    let total: usize = rows.iter().map(weight).sum();
+    let mut batches = vec![(0, Vec::new()); (total / ROWS_PER_CPU).clamp(1, cpus)];
     let mut order: Vec<usize> = (0..rows.len()).collect();
-    order.sort_by_key(|place| Reverse(weight(&rows[*place])));
-    for place in order {
-        if let Some((load, share)) = shares.iter_mut().min_by_key(|(load, _)| *load) {
-            *load += weight(&rows[place]).max(1);
-            share.push(place);
+    order.sort_by_key(|index| Reverse(weight(&rows[*index])));
+    for index in order {
+        if let Some((load, batch)) = batches.iter_mut().min_by_key(|(load, _)| *load) {
+            *load += weight(&rows[index]).max(1);
+            batch.push(index);
         }
     }
-    let shares = shares.into_iter().map(|(_, share)| share);
-    shares.filter(|share| !share.is_empty()).collect()
+    let batches = batches.into_iter().map(|(_, batch)| batch);
+    batches.filter(|batch| !batch.is_empty()).collect()
 }
 
 #[cfg(test)]
@@ -149,22 +149,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processors_get_equal_shares_and_every_query_is_in_one() {
-        let shares = deal(&[Some(10), Some(40), Some(12), Some(38), Some(0)], 2);
+    fn load_is_balanced_and_every_query_is_assigned_once() {
+        let batches = assign_to_cpus(&[Some(10), Some(40), Some(12), Some(38), Some(0)], 2);
         let rows = [10, 40, 12, 38, 0];
-        let sums: Vec<usize> = shares
+        let sums: Vec<usize> = batches
             .iter()
-            .map(|share| share.iter().map(|place| rows[*place]).sum())
+            .map(|batch| batch.iter().map(|index| rows[*index]).sum())
             .collect();
         assert_eq!(sums, [50, 50]);
-        let mut places: Vec<usize> = shares.into_iter().flatten().collect();
-        places.sort_unstable();
-        assert_eq!(places, [0, 1, 2, 3, 4]);
+        let mut indexes: Vec<usize> = batches.into_iter().flatten().collect();
+        indexes.sort_unstable();
+        assert_eq!(indexes, [0, 1, 2, 3, 4]);
     }
 
     #[test]
-    fn little_work_stays_together() {
-        assert_eq!(deal(&[Some(9), Some(20)], 8), [[1, 0]]);
-        assert_eq!(deal(&[None, None], 8).len(), 2);
+    fn small_queries_share_one_cpu() {
+        assert_eq!(assign_to_cpus(&[Some(9), Some(20)], 8), [[1, 0]]);
+        assert_eq!(assign_to_cpus(&[None, None], 8).len(), 2);
     }
 }

@@ -8,11 +8,11 @@ use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of rows scanned, including those of other views. Beyond it, the search fails.
-pub(crate) const LOOKED_AT_MAX: u64 = 2_000_000;
+pub(crate) const SCANNED_ROWS_MAX: u64 = 2_000_000;
 
 /// A nearest neighbor query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct NearestQuery {
     pub view: ViewId,
     /// The position of the column with the vectors.
     pub column: usize,
@@ -41,48 +41,48 @@ pub struct Neighbours {
     pub found: Vec<Neighbour>,
     /// How many vectors were compared.
     pub compared: u64,
-    /// Whether there were more than [`LOOKED_AT_MAX`] rows, in which case the rest were skipped.
+    /// Whether there were more than [`SCANNED_ROWS_MAX`] rows, in which case the rest were skipped.
     pub(crate) is_cut: bool,
 }
 
-impl Wanted {
+impl NearestQuery {
     /// Compares the vectors of all current rows.
     pub(super) fn search(&self, group: &dyn StateReader) -> Result<Neighbours, Fault> {
         let mut nearest = Neighbours::default();
-        let mut looked_at = 0;
+        let mut scanned = 0;
         let from = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
         group.glance(&from, &mut |key, record| {
-            let (Key::Latest(entity, of), Record::Row(row)) = (key, record) else {
+            let (Key::Latest(entity, row_view), Record::Row(row)) = (key, record) else {
                 return ControlFlow::Break(());
             };
-            looked_at += 1;
-            if looked_at > LOOKED_AT_MAX {
+            scanned += 1;
+            if scanned > SCANNED_ROWS_MAX {
                 nearest.is_cut = true;
                 return ControlFlow::Break(());
             }
-            let is_meant = *of == self.view
+            let is_candidate = *row_view == self.view
                 && self.since.is_none_or(|since| since <= row.event_time)
                 && self.but.as_ref() != Some(entity);
-            if let Some(Value::Vector(vector)) = row.values.get(self.column).filter(|_| is_meant) {
+            if let Some(Value::Vector(vector)) = row.values.get(self.column).filter(|_| is_candidate) {
                 nearest.compared += 1;
                 nearest.found.push(Neighbour {
                     entity: entity.clone(),
-                    similarity: self.similarity.of(&self.vector, vector),
+                    similarity: self.similarity.compute(&self.vector, vector),
                 });
                 // Sorting periodically is cheaper than maintaining the order on every row.
                 if nearest.found.len() > 2 * self.count {
-                    self.shorten(&mut nearest.found);
+                    self.keep_top_k(&mut nearest.found);
                 }
             }
             ControlFlow::Continue(())
         })?;
-        self.shorten(&mut nearest.found);
+        self.keep_top_k(&mut nearest.found);
         Ok(nearest)
     }
 
     /// Sorts the neighbors and keeps the nearest.
-    pub fn shorten(&self, found: &mut Vec<Neighbour>) {
-        let nearness = |neighbour: &Neighbour| self.similarity.nearness(neighbour.similarity);
+    pub fn keep_top_k(&self, found: &mut Vec<Neighbour>) {
+        let nearness = |neighbour: &Neighbour| self.similarity.ranking_score(neighbour.similarity);
         found.sort_by(|one, other| {
             let by_nearness = nearness(other).total_cmp(&nearness(one));
             by_nearness.then_with(|| one.entity.cmp(&other.entity))
@@ -97,25 +97,25 @@ mod tests {
     use covey_testkit::sample;
 
     use super::*;
-    use crate::group::replay::Replay;
+    use crate::group::replay::TestGroup;
 
     #[test]
-    fn the_nearest_are_found_among_current_rows_and_in_order() {
+    fn search_returns_nearest_current_rows_in_order() {
         let mut view = sample::weather();
         view.definition.columns[1].data_type = DataType::Vector(2);
-        let mut replay = Replay::of(view);
+        let mut replay = TestGroup::new(view);
         let vector = |numbers: [f32; 2]| Vector::new(&numbers).unwrap();
-        for (entity, at, place) in [
+        for (entity, at, point) in [
             ("a", 10, [1.0, 0.0]),
             ("b", 20, [3.0, 0.0]),
             ("c", 30, [5.0, 0.0]),
             ("d", 30, [1.0, 0.0]),
             ("a", 40, [2.0, 0.0]),
         ] {
-            let values = vec![Value::Float64(0.5), Value::Vector(vector(place))];
+            let values = vec![Value::Float64(0.5), Value::Vector(vector(point))];
             replay.push(Value::String(entity.to_owned()), at, values);
         }
-        let mut wanted = Wanted {
+        let mut query = NearestQuery {
             view: ViewId::new(1),
             column: 1,
             vector: vector([0.0, 0.0]),
@@ -124,19 +124,19 @@ mod tests {
             since: None,
             but: None,
         };
-        let names = |wanted: &Wanted| {
-            let found = wanted.search(&replay.group).unwrap().found;
+        let names = |query: &NearestQuery| {
+            let found = query.search(&replay.group).unwrap().found;
             let names = found.iter().map(|neighbour| neighbour.entity.to_string());
             names.collect::<Vec<_>>()
         };
-        assert_eq!(names(&wanted), ["d", "a"]);
-        wanted.but = Some(EntityKey::text("d"));
-        assert_eq!(names(&wanted), ["a", "b"]);
-        wanted.since = Some(Timestamp::from_micros(30));
-        assert_eq!(names(&wanted), ["a", "c"]);
-        wanted.similarity = Similarity::DotProduct;
+        assert_eq!(names(&query), ["d", "a"]);
+        query.but = Some(EntityKey::text("d"));
+        assert_eq!(names(&query), ["a", "b"]);
+        query.since = Some(Timestamp::from_micros(30));
+        assert_eq!(names(&query), ["a", "c"]);
+        query.similarity = Similarity::DotProduct;
         assert_eq!(
-            names(&wanted),
+            names(&query),
             ["a", "c"],
             "ties are in key order"
         );

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::answer::Answer;
+use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;
 use covey_state::row::IncomingRow;
 use covey_state::{
@@ -10,22 +10,22 @@ use covey_state::{
 };
 
 /// A group with a single view.
-pub(super) struct Replay {
+pub(super) struct TestGroup {
     /// The state of the group.
     pub group: MemoryState,
     view: InstalledView,
     index: u64,
 }
 
-impl Replay {
+impl TestGroup {
     /// A group that has installed the view's schema at log index 1.
-    pub(super) fn of(view: InstalledView) -> Self {
+    pub(super) fn new(view: InstalledView) -> Self {
         let mut replay = Self {
             group: MemoryState::default(),
             view: view.clone(),
             index: 0,
         };
-        replay.decide(Command::InstallSchema(view));
+        replay.apply(Command::InstallSchema(view));
         replay
     }
 
@@ -39,7 +39,7 @@ impl Replay {
             values,
         };
         let (view, schema_version) = (self.view.id, self.view.schema_version);
-        let answer = self.decide(Command::PushRows {
+        let response = self.apply(Command::PushRows {
             view,
             schema_version,
             rows: vec![row],
@@ -47,11 +47,11 @@ impl Replay {
             copies: Vec::new(),
             deleted: BTreeSet::new(),
         });
-        assert!(matches!(answer, Answer::Rows { .. }), "{answer:?}");
+        assert!(matches!(response, CommandOutput::Rows { .. }), "{response:?}");
         self.index
     }
 
-    fn decide(&mut self, command: Command) -> Answer {
+    fn apply(&mut self, command: Command) -> CommandOutput {
         self.index += 1;
         let position = Position {
             group: GroupId::new(1),

@@ -55,8 +55,8 @@ impl SpineRow {
             KeyPart::Int64(_) => size_of::<KeyPart>(),
         };
         let key: usize = self.entity.0.iter().map(key).sum();
-        let texts = usize::try_from(memory::text_bytes(&self.values)).unwrap_or(usize::MAX);
-        size_of::<Self>() + key + self.values.len() * size_of::<Value>() + texts
+        let string_bytes = usize::try_from(memory::string_bytes(&self.values)).unwrap_or(usize::MAX);
+        size_of::<Self>() + key + self.values.len() * size_of::<Value>() + string_bytes
     }
 }
 
@@ -85,7 +85,7 @@ pub(super) fn read_page(
     };
     let start = Key::history_from(EntityKey(Vec::new()), ViewId::new(0), Timestamp::MAX);
     let from = page.after.as_ref().unwrap_or(&start);
-    let mut found = SpineRows::default();
+    let mut result = SpineRows::default();
     let mut bytes = 0;
     // The fact of the previous row. Further rows with the same fact are older versions, which have been corrected.
     let mut fact: Option<(EntityKey, Timestamp)> = None;
@@ -93,7 +93,7 @@ pub(super) fn read_page(
         let Key::History(entity, ..) = key else {
             return ControlFlow::Break(());
         };
-        let is_same = |(of, at): &(EntityKey, Timestamp)| of == entity && *at == row.event_time;
+        let is_same = |(previous, at): &(EntityKey, Timestamp)| previous == entity && *at == row.event_time;
         let same = !has_versions && fact.as_ref().is_some_and(is_same);
         if same || page.after.as_ref() == Some(key) {
             fact = Some((entity.clone(), row.event_time));
@@ -102,39 +102,39 @@ pub(super) fn read_page(
         fact = Some((entity.clone(), row.event_time));
         if let Some(example) = example(page, entity, row) {
             bytes += example.bytes();
-            found.rows.push(example);
+            result.rows.push(example);
         }
-        if found.rows.len() < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
+        if result.rows.len() < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
             return ControlFlow::Continue(());
         }
-        found.next = Some(key.clone());
+        result.next = Some(key.clone());
         ControlFlow::Break(())
     })?;
-    Ok(found)
+    Ok(result)
 }
 
 /// Reads a page of the newest row of each entity.
 pub(super) fn read_newest(group: &dyn StateReader, page: &SpinePage) -> Result<SpineRows, Fault> {
     let start = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
-    let (mut found, mut bytes, mut looked_at) = (SpineRows::default(), 0, 0);
+    let (mut result, mut bytes, mut scanned) = (SpineRows::default(), 0, 0);
     group.glance(page.after.as_ref().unwrap_or(&start), &mut |key, record| {
         let (Key::Latest(entity, view), Record::Row(row)) = (key, record) else {
             return ControlFlow::Break(());
         };
-        let is_wanted = *view == page.view && page.after.as_ref() != Some(key);
-        if let Some(example) = is_wanted.then(|| example(page, entity, row)).flatten() {
+        let is_match = *view == page.view && page.after.as_ref() != Some(key);
+        if let Some(example) = is_match.then(|| example(page, entity, row)).flatten() {
             bytes += example.bytes();
-            found.rows.push(example);
+            result.rows.push(example);
         }
         // Rows of other views also count, which bounds the time per page.
-        looked_at += 1;
-        if looked_at < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
+        scanned += 1;
+        if scanned < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
             return ControlFlow::Continue(());
         }
-        found.next = Some(key.clone());
+        result.next = Some(key.clone());
         ControlFlow::Break(())
     })?;
-    Ok(found)
+    Ok(result)
 }
 
 /// The newest schema of a view that the group has.
@@ -180,7 +180,7 @@ mod tests {
     use covey_testkit::sample;
 
     use super::*;
-    use crate::group::replay::Replay;
+    use crate::group::replay::TestGroup;
 
     fn page(from: i64, until: i64) -> SpinePage {
         let (from, until) = (Timestamp::from_micros(from), Timestamp::from_micros(until));
@@ -194,8 +194,8 @@ mod tests {
         }
     }
 
-    fn wind(found: &SpineRows) -> Vec<(i64, Value)> {
-        found
+    fn wind(result: &SpineRows) -> Vec<(i64, Value)> {
+        result
             .rows
             .iter()
             .map(|row| (row.at.micros(), row.values[0].clone()))
@@ -203,38 +203,38 @@ mod tests {
     }
 
     #[test]
-    fn a_corrected_fact_is_one_example_as_it_was_corrected_last() {
-        let mut replay = Replay::of(sample::weather());
+    fn corrected_fact_yields_one_example_with_latest_correction() {
+        let mut replay = TestGroup::new(sample::weather());
         let jfk = || Value::String("JFK".to_owned());
         let values = |number| vec![Value::Float64(number), Value::Null];
         let first = replay.push(jfk(), 10, values(1.0));
         replay.push(jfk(), 10, values(2.0));
         replay.push(jfk(), 20, values(3.0));
-        let found = |through| wind(&read_page(&replay.group, &page(0, 20), through).unwrap());
-        assert_eq!(found(None), [(10, Value::Float64(2.0))]);
-        assert_eq!(found(Some(first)), [(10, Value::Float64(1.0))]);
+        let result = |through| wind(&read_page(&replay.group, &page(0, 20), through).unwrap());
+        assert_eq!(result(None), [(10, Value::Float64(2.0))]);
+        assert_eq!(result(Some(first)), [(10, Value::Float64(1.0))]);
     }
 
     #[test]
-    fn a_page_of_long_texts_ends_before_its_rows_are_many() {
-        let mut replay = Replay::of(sample::weather());
+    fn page_of_long_strings_is_limited_by_bytes() {
+        let mut replay = TestGroup::new(sample::weather());
         let long = |number: i64| Value::String(format!("{number:01000}"));
         for number in 0..10_000 {
             replay.push(long(number), 10, vec![Value::Float64(1.0), Value::Null]);
         }
-        let found = read_page(&replay.group, &page(0, 20), None).unwrap();
+        let result = read_page(&replay.group, &page(0, 20), None).unwrap();
         assert!(
-            found.next.is_some() && found.rows.len() > 1_000,
+            result.next.is_some() && result.rows.len() > 1_000,
             "{}",
-            found.rows.len()
+            result.rows.len()
         );
-        let bytes: usize = found.rows.iter().map(SpineRow::bytes).sum();
+        let bytes: usize = result.rows.iter().map(SpineRow::bytes).sum();
         assert!(bytes < PAGE_BYTES_MAX + 2_000, "{bytes}");
     }
 
     #[test]
-    fn pages_neither_lose_a_row_nor_give_one_twice() {
-        let mut group = Replay::of(sample::weather()).group;
+    fn pagination_neither_skips_nor_repeats_rows() {
+        let mut group = TestGroup::new(sample::weather()).group;
         let rows = 2 * PAGE_ROWS_MAX + 1;
         for number in 0..i64::try_from(rows).unwrap() {
             let event_time = Timestamp::from_micros(number / 2);
@@ -256,19 +256,19 @@ mod tests {
             let key = Key::History(EntityKey::integer(number % 2), ViewId::new(1), Reverse(version));
             group.apply(Change::Put(key, Record::Row(row)));
         }
-        let mut asked = page(0, i64::MAX);
+        let mut request = page(0, i64::MAX);
         let mut seen = Vec::new();
         loop {
-            let found = read_page(&group, &asked, None).unwrap();
+            let result = read_page(&group, &request, None).unwrap();
             seen.extend(
-                found
+                result
                     .rows
                     .iter()
                     .map(|row| row.values[0].as_number().unwrap() as usize),
             );
-            match found.next {
+            match result.next {
                 None => break,
-                after => asked.after = after,
+                after => request.after = after,
             }
         }
         seen.sort_unstable();

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{ServedPlace, TRACES_MAX};
-use covey_state::served::ServedRows;
+use covey_state::erasure::{PredictionLogPosition, ERASURE_BATCH_MAX};
+use covey_state::prediction_log::ServedRows;
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 const PREDICTIONS_PER_PAGE: usize = 200_000;
 
 /// Join keys of entities, as strings, each in the same order.
-pub(super) type KeyTexts = BTreeSet<Vec<String>>;
+pub(super) type KeyStrings = BTreeSet<Vec<String>>;
 
 /// What to look for.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,16 +32,16 @@ pub enum Search {
         /// The view.
         view: ViewId,
         /// The entities.
-        keys: KeyTexts,
+        keys: KeyStrings,
     },
     /// The logged predictions for these entities, across all deployments.
     Predictions {
         /// The names of the join keys.
         names: Vec<String>,
         /// The entities.
-        keys: KeyTexts,
+        keys: KeyStrings,
         /// The position where the previous page ended.
-        after: ServedPlace,
+        after: PredictionLogPosition,
     },
     /// The outcomes of predictions.
     Outcomes {
@@ -54,24 +54,24 @@ pub enum Search {
 
 /// A search result. The variant matches the search.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Found {
+pub enum TraceMatches {
     /// See [`Search::Rows`].
     Rows(u64),
-    /// See [`Search::DeadLetters`]: at most [`TRACES_MAX`], each by its log index and its position there.
+    /// See [`Search::DeadLetters`]: at most [`ERASURE_BATCH_MAX`], each by its log index and its position there.
     DeadLetters(BTreeSet<(u64, u32)>),
     /// See [`Search::Predictions`].
     Predictions {
         /// The prediction ids by log position.
-        found: Vec<(ServedPlace, BTreeSet<String>)>,
+        found: Vec<(PredictionLogPosition, BTreeSet<String>)>,
         /// Where to resume; `None` at the end.
-        next: Option<ServedPlace>,
+        next: Option<PredictionLogPosition>,
     },
-    /// See [`Search::Outcomes`]: at most [`TRACES_MAX`], each by the start of its window and its id.
+    /// See [`Search::Outcomes`]: at most [`ERASURE_BATCH_MAX`], each by the start of its window and its id.
     Outcomes(BTreeSet<(Timestamp, String)>),
 }
 
 /// The string form in which a join key value is compared.
-pub fn text_of(value: &Value) -> String {
+pub fn key_to_string(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         other => other.to_string(),
@@ -79,12 +79,12 @@ pub fn text_of(value: &Value) -> String {
 }
 
 /// Searches a view of the group.
-pub(super) fn find(group: &dyn StateReader, search: &Search) -> Result<Found, Fault> {
+pub(super) fn find(group: &dyn StateReader, search: &Search) -> Result<TraceMatches, Fault> {
     match search {
-        Search::Rows { view, entity } => count_rows(group, *view, entity).map(Found::Rows),
-        Search::DeadLetters { view, keys } => dead_letters(group, *view, keys).map(Found::DeadLetters),
+        Search::Rows { view, entity } => count_rows(group, *view, entity).map(TraceMatches::Rows),
+        Search::DeadLetters { view, keys } => dead_letters(group, *view, keys).map(TraceMatches::DeadLetters),
         Search::Predictions { names, keys, after } => predictions(group, (names, keys), after),
-        Search::Outcomes { deployment, ids } => outcomes(group, deployment, ids).map(Found::Outcomes),
+        Search::Outcomes { deployment, ids } => outcomes(group, deployment, ids).map(TraceMatches::Outcomes),
     }
 }
 
@@ -96,8 +96,8 @@ fn count_rows(group: &dyn StateReader, view: ViewId, entity: &EntityKey) -> Resu
     let mut rows = 0;
     for from in [history, Key::Replaced(entity.clone(), view, newest)] {
         group.glance(&from, &mut |key, _| match key {
-            Key::History(of, in_view, _) | Key::Replaced(of, in_view, _)
-                if of == entity
+            Key::History(owner, in_view, _) | Key::Replaced(owner, in_view, _)
+                if owner == entity
                     && *in_view == view
                     && std::mem::discriminant(key) == std::mem::discriminant(&from) =>
             {
@@ -113,17 +113,17 @@ fn count_rows(group: &dyn StateReader, view: ViewId, entity: &EntityKey) -> Resu
 fn dead_letters(
     group: &dyn StateReader,
     view: ViewId,
-    keys: &KeyTexts,
+    keys: &KeyStrings,
 ) -> Result<BTreeSet<(u64, u32)>, Fault> {
     let mut found = BTreeSet::new();
     group.glance(
         &Key::DeadLetter(view, 0, 0),
         &mut |key, record| match (key, record) {
-            (Key::DeadLetter(of, index, ordinal), Record::DeadLetter(letter))
-                if *of == view && found.len() < TRACES_MAX =>
+            (Key::DeadLetter(owner, index, ordinal), Record::DeadLetter(letter))
+                if *owner == view && found.len() < ERASURE_BATCH_MAX =>
             {
-                let texts: Vec<String> = letter.row.key.iter().map(text_of).collect();
-                if keys.contains(&texts) {
+                let strings: Vec<String> = letter.row.key.iter().map(key_to_string).collect();
+                if keys.contains(&strings) {
                     found.insert((*index, *ordinal));
                 }
                 ControlFlow::Continue(())
@@ -136,39 +136,39 @@ fn dead_letters(
 
 fn predictions(
     group: &dyn StateReader,
-    of: (&[String], &KeyTexts),
-    after: &ServedPlace,
-) -> Result<Found, Fault> {
-    let (mut found, mut next, mut seen) = (Vec::new(), None, 0);
+    entities: (&[String], &KeyStrings),
+    after: &PredictionLogPosition,
+) -> Result<TraceMatches, Fault> {
+    let (mut found, mut next, mut scanned) = (Vec::new(), None, 0);
     group.glance(&after.key(), &mut |key, record| {
         let (Key::Served(deployment, day, index, ordinal), Record::Served(rows)) = (key, record) else {
             return ControlFlow::Break(());
         };
-        let place = ServedPlace {
+        let position = PredictionLogPosition {
             deployment: deployment.clone(),
             day: *day,
             index: *index,
             ordinal: *ordinal,
         };
-        if place == *after {
+        if position == *after {
             return ControlFlow::Continue(());
         }
-        let ids = ids_of(rows, of);
+        let ids = matching_ids(rows, entities);
         if !ids.is_empty() {
-            found.push((place.clone(), ids));
+            found.push((position.clone(), ids));
         }
-        seen += rows.len();
-        if seen < PREDICTIONS_PER_PAGE {
+        scanned += rows.len();
+        if scanned < PREDICTIONS_PER_PAGE {
             return ControlFlow::Continue(());
         }
-        next = Some(place);
+        next = Some(position);
         ControlFlow::Break(())
     })?;
-    Ok(Found::Predictions { found, next })
+    Ok(TraceMatches::Predictions { found, next })
 }
 
 /// The ids of the predictions for these entities. Empty if the deployment's requests lack one of the join keys.
-fn ids_of(rows: &ServedRows, (names, keys): (&[String], &KeyTexts)) -> BTreeSet<String> {
+fn matching_ids(rows: &ServedRows, (names, keys): (&[String], &KeyStrings)) -> BTreeSet<String> {
     let column = |name: &String| {
         let mut columns = rows.keys.iter().chain(&rows.features);
         columns.find(|column| column.name == *name)
@@ -176,12 +176,12 @@ fn ids_of(rows: &ServedRows, (names, keys): (&[String], &KeyTexts)) -> BTreeSet<
     let Some(columns) = names.iter().map(column).collect::<Option<Vec<_>>>() else {
         return BTreeSet::new();
     };
-    let is_wanted = |row: &usize| {
-        let texts = columns.iter().map(|column| text_of(&column.values[*row]));
-        keys.contains(&texts.collect::<Vec<_>>())
+    let is_match = |row: &usize| {
+        let strings = columns.iter().map(|column| key_to_string(&column.values[*row]));
+        keys.contains(&strings.collect::<Vec<_>>())
     };
-    let wanted = (0..rows.len()).filter(is_wanted);
-    wanted.map(|row| rows.ids[row].clone()).collect()
+    let matching = (0..rows.len()).filter(is_match);
+    matching.map(|row| rows.ids[row].clone()).collect()
 }
 
 fn outcomes(
@@ -192,7 +192,7 @@ fn outcomes(
     let mut found = BTreeSet::new();
     let first = Key::Outcome(deployment.to_owned(), Timestamp::MIN, String::new());
     group.glance(&first, &mut |key, _| match key {
-        Key::Outcome(of, start, id) if of == deployment && found.len() < TRACES_MAX => {
+        Key::Outcome(owner, start, id) if owner == deployment && found.len() < ERASURE_BATCH_MAX => {
             if ids.contains(id) {
                 found.insert((*start, id.clone()));
             }
@@ -206,36 +206,36 @@ fn outcomes(
 #[cfg(test)]
 mod tests {
     use covey_state::registry::VersionId;
-    use covey_state::served::ServedColumn;
+    use covey_state::prediction_log::ServedColumn;
     use covey_state::{DataType, MemoryState};
     use covey_testkit::sample;
 
     use super::*;
-    use crate::group::replay::Replay;
+    use crate::group::replay::TestGroup;
 
-    fn keys(texts: &[&str]) -> KeyTexts {
-        texts.iter().map(|text| vec![(*text).to_owned()]).collect()
+    fn keys(strings: &[&str]) -> KeyStrings {
+        strings.iter().map(|text| vec![(*text).to_owned()]).collect()
     }
 
     #[test]
-    fn rows_and_refused_rows_of_an_entity_are_found_and_no_others() {
-        let mut replay = Replay::of(sample::weather());
+    fn search_finds_only_rows_and_dead_letters_of_the_entity() {
+        let mut replay = TestGroup::new(sample::weather());
         let wind = |wind| vec![Value::Float64(wind), Value::Null];
         for (origin, at) in [("12", 1), ("12", 2), ("120", 3)] {
             replay.push(Value::String(origin.to_owned()), at, wind(1.0));
         }
         // A key of the wrong type is still the key of this entity.
-        let refused = replay.push(Value::Int64(12), 4, wind(1.0));
+        let rejected = replay.push(Value::Int64(12), 4, wind(1.0));
         replay.push(Value::Int64(120), 5, wind(1.0));
         let view = ViewId::new(1);
         let rows = |entity| find(&replay.group, &Search::Rows { view, entity }).unwrap();
-        assert_eq!(rows(EntityKey::text("12")), Found::Rows(2));
-        assert_eq!(rows(EntityKey::text("1")), Found::Rows(0));
+        assert_eq!(rows(EntityKey::text("12")), TraceMatches::Rows(2));
+        assert_eq!(rows(EntityKey::text("1")), TraceMatches::Rows(0));
         let letters = Search::DeadLetters {
             view,
             keys: keys(&["12"]),
         };
-        let expected = Found::DeadLetters([(refused, 0)].into());
+        let expected = TraceMatches::DeadLetters([(rejected, 0)].into());
         assert_eq!(find(&replay.group, &letters).unwrap(), expected);
     }
 
@@ -254,30 +254,30 @@ mod tests {
             keys: vec![cards],
             features: Vec::new(),
         };
-        let place = |index| ServedPlace {
+        let position = |index| PredictionLogPosition {
             deployment: "live".to_owned(),
             day: Timestamp::from_micros(0),
             index,
             ordinal: 0,
         };
         let group: MemoryState = [3, 4]
-            .map(|index| (place(index).key(), rows.clone().into()))
+            .map(|index| (position(index).key(), rows.clone().into()))
             .into_iter()
             .collect();
         let search = |name: &str, after| {
             let names = vec![name.to_owned()];
             let keys = keys(&["7"]);
             match find(&group, &Search::Predictions { names, keys, after }).unwrap() {
-                Found::Predictions { found, next: None } => found,
+                TraceMatches::Predictions { found, next: None } => found,
                 other => panic!("{other:?}"),
             }
         };
         let ids: BTreeSet<String> = ["a", "c"].map(str::to_owned).into();
         assert_eq!(
-            search("card", ServedPlace::first()),
-            [(place(3), ids.clone()), (place(4), ids.clone())]
+            search("card", PredictionLogPosition::first()),
+            [(position(3), ids.clone()), (position(4), ids.clone())]
         );
-        assert_eq!(search("card", place(3)), [(place(4), ids)]);
-        assert_eq!(search("shop", ServedPlace::first()), []);
+        assert_eq!(search("card", position(3)), [(position(4), ids)]);
+        assert_eq!(search("shop", PredictionLogPosition::first()), []);
     }
 }

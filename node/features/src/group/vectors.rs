@@ -2,22 +2,22 @@
 //!
 //! Only this module converts stored rows to feature values, for online reads as well as for training sets.
 
-mod answer;
+mod builder;
 mod request;
 
 use std::iter::repeat_with;
 
 use covey_runtime::service_plan::FeatureSource;
 use covey_state::entity::EntityKey;
-use covey_state::read::{self, AsOf, Cover, Moment, Sweep, WindowPlan, Windows};
+use covey_state::read::{self, AsOf, Cover, ReadTime, Sweep, WindowPlan, Windows};
 use covey_state::row::Columns;
 use covey_state::window::Hop;
 use covey_state::{Fault, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::group::Pay;
-use crate::group::nearby::Nearby;
-use answer::Answer;
+use crate::group::ReserveMemory;
+use crate::group::scan_cache::ScanCache;
+use builder::ViewValuesBuilder;
 pub use request::ViewRead;
 
 /// The status of a feature value.
@@ -54,39 +54,39 @@ impl ViewValues {
 }
 
 /// Records are cached between reads if an entity is read at this many timestamps or more.
-const KEEP_MOMENTS_MIN: usize = 8;
+const CACHE_TIMESTAMPS_MIN: usize = 8;
 /// If an entity is read at this many timestamps or more, a sweep over its rows is tried before its tiles.
-const SWEPT_MOMENTS_MIN: usize = 4;
+const SWEEP_TIMESTAMPS_MIN: usize = 4;
 /// The maximum number of timestamps per sweep.
-const SWEPT_MOMENTS_MAX: usize = 16_384;
+const SWEEP_TIMESTAMPS_MAX: usize = 16_384;
 /// The maximum number of runs that an entity's timestamps are split into at gaps.
 const RUNS_MAX: i64 = 3;
 
 /// Reads the values. Rows after the log index `through` are not visible. Memory for strings is reserved as they are read.
 pub(super) fn read_values(
     group: &dyn StateReader,
-    wanted: &ViewRead,
+    request: &ViewRead,
     through: Option<u64>,
-    pay: Pay<'_>,
+    reserve: ReserveMemory<'_>,
 ) -> Result<ViewValues, Fault> {
-    let order = wanted.reading_order();
-    let is_same_entity = |one: &usize, other: &usize| wanted.rows[*one].0 == wanted.rows[*other].0;
+    let order = request.reading_order();
+    let is_same_entity = |one: &usize, other: &usize| request.rows[*one].0 == request.rows[*other].0;
     let mut entities: Vec<&[usize]> = order.chunk_by(is_same_entity).collect();
-    entities.sort_unstable_by_key(|places| wanted.entity(places[0]));
-    let mut answer = Answer::new(wanted, pay);
-    let reader = Reader::new(wanted, through);
+    entities.sort_unstable_by_key(|indexes| request.entity(indexes[0]));
+    let mut builder = ViewValuesBuilder::new(request, reserve);
+    let reader = Reader::new(request, through);
     if reader.reads_current() {
-        entities = reader.read_current(group, &entities, &mut answer)?;
+        entities = reader.read_current(group, &entities, &mut builder)?;
     }
     if !entities.is_empty() {
-        reader.read_moments(group, &entities, &mut answer)?;
+        reader.read_as_of(group, &entities, &mut builder)?;
     }
-    answer.finish()
+    builder.finish()
 }
 
 /// Executes a [`ViewRead`].
 struct Reader<'a> {
-    wanted: &'a ViewRead,
+    request: &'a ViewRead,
     through: Option<u64>,
     /// The positions of the requested columns and aggregates, in feature order.
     columns: Vec<usize>,
@@ -96,9 +96,9 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn new(wanted: &'a ViewRead, through: Option<u64>) -> Self {
+    fn new(request: &'a ViewRead, through: Option<u64>) -> Self {
         let (mut columns, mut aggregates) = (Vec::new(), Vec::new());
-        for source in wanted.sources.iter() {
+        for source in request.sources.iter() {
             match source {
                 FeatureSource::Column(position) => columns.push(*position),
                 FeatureSource::Aggregate(position) => aggregates.push(*position),
@@ -106,18 +106,18 @@ impl<'a> Reader<'a> {
             }
         }
         Self {
-            wanted,
+            request,
             through,
             columns,
-            shares_sums: !aggregates.is_empty() && wanted.is_within(Hop::FiveMinutes.micros()),
+            shares_sums: !aggregates.is_empty() && request.is_within(Hop::FiveMinutes.micros()),
             aggregates,
         }
     }
 
     /// Whether a bulk read of each entity's newest row is likely to suffice. Window reads find that row anyway.
     fn reads_current(&self) -> bool {
-        let is_now = |(_, moment): &(usize, Moment)| !matches!(moment, Moment::AsOf(_));
-        self.aggregates.is_empty() && self.through.is_none() && self.wanted.rows.iter().all(is_now)
+        let is_now = |(_, moment): &(usize, ReadTime)| !matches!(moment, ReadTime::AsOf(_));
+        self.aggregates.is_empty() && self.through.is_none() && self.request.rows.iter().all(is_now)
     }
 
     /// Reads each entity's newest row. Returns the entities for which it is not current at all requested timestamps.
@@ -125,54 +125,54 @@ impl<'a> Reader<'a> {
         &self,
         group: &dyn StateReader,
         entities: &[&'p [usize]],
-        answer: &mut Answer<'_>,
+        builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<Vec<&'p [usize]>, Fault> {
-        let view = &*self.wanted.view;
-        let keys = entities.iter().map(|places| self.wanted.entity(places[0]));
+        let view = &*self.request.view;
+        let keys = entities.iter().map(|indexes| self.request.entity(indexes[0]));
         let (keys, mut earlier): (Vec<&EntityKey>, _) = (keys.collect(), Vec::new());
         let columns = Columns::Only(&self.columns);
         group.newest_rows((&keys, view.id), columns, &mut |entity, newest| {
-            let places = entities[entity];
+            let indexes = entities[entity];
             // A row that is current at the oldest timestamp is current at all later ones.
-            if read::is_current(group, (keys[entity], view), newest, self.as_of(places[0]))? {
-                return places
+            if read::is_current(group, (keys[entity], view), newest, self.as_of(indexes[0]))? {
+                return indexes
                     .iter()
-                    .try_for_each(|place| answer.fill(*place, newest, []));
+                    .try_for_each(|index| builder.fill(*index, newest, []));
             }
-            earlier.push(places);
+            earlier.push(indexes);
             Ok(())
         })?;
         Ok(earlier)
     }
 
     /// Reads each entity as of all its timestamps.
-    fn read_moments(
+    fn read_as_of(
         &self,
         group: &dyn StateReader,
         entities: &[&[usize]],
-        answer: &mut Answer<'_>,
+        builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<(), Fault> {
-        let plan = WindowPlan::new(group, &self.wanted.view, &self.aggregates, &self.columns)?;
-        let mut cover = plan.cover(Moment::Before(Timestamp::MIN));
+        let plan = WindowPlan::new(group, &self.request.view, &self.aggregates, &self.columns)?;
+        let mut cover = plan.cover(ReadTime::Before(Timestamp::MIN));
         let runs = entities
             .iter()
-            .flat_map(|places| self.runs(places, plan.reach_micros()));
-        for places in runs.flat_map(|places| places.chunks(SWEPT_MOMENTS_MAX)) {
-            if places.len() < SWEPT_MOMENTS_MIN || !self.sweep(group, &plan, places, answer)? {
-                self.read_tiles(group, (&plan, &mut cover), places, answer)?;
+            .flat_map(|indexes| self.runs(indexes, plan.lookback_micros()));
+        for indexes in runs.flat_map(|indexes| indexes.chunks(SWEEP_TIMESTAMPS_MAX)) {
+            if indexes.len() < SWEEP_TIMESTAMPS_MIN || !self.sweep(group, &plan, indexes, builder)? {
+                self.read_tiles(group, (&plan, &mut cover), indexes, builder)?;
             }
         }
         Ok(())
     }
 
     /// Splits an entity's timestamps at large gaps that no window spans, so that the rows in the gaps are skipped.
-    fn runs<'p>(&self, places: &'p [usize], reach_micros: i64) -> impl Iterator<Item = &'p [usize]> {
-        let apart = |one: &usize, next: &usize| {
-            let [one, next] = [one, next].map(|place| self.wanted.rows[*place].1.at().micros());
+    fn runs<'p>(&self, indexes: &'p [usize], reach_micros: i64) -> impl Iterator<Item = &'p [usize]> {
+        let distance = |one: &usize, next: &usize| {
+            let [one, next] = [one, next].map(|index| self.request.rows[*index].1.at().micros());
             next.saturating_sub(one)
         };
-        let gap = reach_micros.max(apart(&places[0], &places[places.len() - 1]) / RUNS_MAX);
-        places.chunk_by(move |one, next| apart(one, next) <= gap)
+        let gap = reach_micros.max(distance(&indexes[0], &indexes[indexes.len() - 1]) / RUNS_MAX);
+        indexes.chunk_by(move |one, next| distance(one, next) <= gap)
     }
 
     /// Reads an entity in one pass over its rows. Returns `false` without output if a sweep is not worthwhile.
@@ -180,17 +180,17 @@ impl<'a> Reader<'a> {
         &self,
         group: &dyn StateReader,
         plan: &WindowPlan<'_>,
-        places: &[usize],
-        answer: &mut Answer<'_>,
+        indexes: &[usize],
+        builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<bool, Fault> {
-        let rows = &self.wanted.rows;
-        let moments: Vec<Moment> = places.iter().map(|place| rows[*place].1).collect();
+        let rows = &self.request.rows;
+        let moments: Vec<ReadTime> = indexes.iter().map(|index| rows[*index].1).collect();
         if moments.first() == moments.last() {
             return Ok(false);
         }
         let Some(sweep) = Sweep::read(
             group,
-            (self.wanted.entity(places[0]), plan),
+            (self.request.entity(indexes[0]), plan),
             &moments,
             self.through,
         )?
@@ -198,7 +198,7 @@ impl<'a> Reader<'a> {
             return Ok(false);
         };
         sweep.visit(&mut |moment, newest, aggregates| {
-            answer.fill(places[moment], newest, aggregates.drain(..))
+            builder.fill(indexes[moment], newest, aggregates.drain(..))
         })?;
         Ok(true)
     }
@@ -208,46 +208,46 @@ impl<'a> Reader<'a> {
         &self,
         group: &dyn StateReader,
         (plan, cover): (&WindowPlan<'_>, &mut Cover),
-        places: &[usize],
-        answer: &mut Answer<'_>,
+        indexes: &[usize],
+        builder: &mut ViewValuesBuilder<'_>,
     ) -> Result<(), Fault> {
-        let (rows, view) = (&self.wanted.rows, &*self.wanted.view);
-        let moments = places.chunk_by(|one, other| rows[*one].1 == rows[*other].1);
-        let (count, nearby) = (moments.clone().count(), Nearby::new(group));
-        let group: &dyn StateReader = match count < KEEP_MOMENTS_MIN {
+        let (rows, view) = (&self.request.rows, &*self.request.view);
+        let moments = indexes.chunk_by(|one, other| rows[*one].1 == rows[*other].1);
+        let (count, cache) = (moments.clone().count(), ScanCache::new(group));
+        let group: &dyn StateReader = match count < CACHE_TIMESTAMPS_MIN {
             true => group,
-            false => &nearby,
+            false => &cache,
         };
-        let entity = self.wanted.entity(places[0]);
-        let windows = Windows::new(group, entity, plan, self.through).walking();
+        let entity = self.request.entity(indexes[0]);
+        let windows = Windows::new(group, entity, plan, self.through).with_row_scan();
         let mut windows = match count {
             1 if self.shares_sums => windows,
-            1 => windows.unshared(),
-            _ => windows.keeping(),
+            1 => windows.without_shared_cache(),
+            _ => windows.with_tile_cache(),
         };
         for same in moments.rev() {
-            let (place, moment) = (same[0], rows[same[0]].1);
-            if cover.moment() != moment {
+            let (index, moment) = (same[0], rows[same[0]].1);
+            if cover.read_time() != moment {
                 *cover = plan.cover(moment);
             }
             let aggregates = windows.at(cover)?;
-            if let Moment::Now(_) = moment {
+            if let ReadTime::Now(_) = moment {
                 // The current row may have an event time in the future, outside every window.
-                let found = read::latest_row(group, entity, view, self.as_of(place))?;
-                answer.fill(place, found.as_ref(), aggregates)?;
+                let row = read::latest_row(group, entity, view, self.as_of(index))?;
+                builder.fill(index, row.as_ref(), aggregates)?;
             } else {
-                answer.fill(place, windows.newest(), aggregates)?;
+                builder.fill(index, windows.newest(), aggregates)?;
             }
             same[1..]
                 .iter()
-                .try_for_each(|other| answer.copy(place, *other))?;
+                .try_for_each(|other| builder.copy(index, *other))?;
         }
         Ok(())
     }
 
-    fn as_of(&self, place: usize) -> AsOf {
+    fn as_of(&self, index: usize) -> AsOf {
         AsOf {
-            moment: self.wanted.rows[place].1,
+            read_time: self.request.rows[index].1,
             through: self.through,
         }
     }
@@ -261,7 +261,7 @@ mod tests {
     use covey_testkit::sample;
 
     use super::*;
-    use crate::group::replay::Replay;
+    use crate::group::replay::TestGroup;
 
     const NOON: i64 = 12 * HOUR;
 
@@ -275,9 +275,9 @@ mod tests {
 
     /// Reads `wind`, `gust` and the mean of `wind` over three hours.
     fn read(
-        replay: &Replay,
+        replay: &TestGroup,
         entity: &str,
-        moment: Moment,
+        moment: ReadTime,
         through: Option<u64>,
     ) -> Vec<(Value, FeatureStatus)> {
         let sources = [
@@ -286,24 +286,24 @@ mod tests {
             FeatureSource::Aggregate(0),
         ];
         let rows = vec![(EntityKey::text(entity), moment)];
-        let wanted = ViewRead::of_rows(Arc::new(sample::weather()), sources.into(), rows);
-        let values = read_values(&replay.group, &wanted, through, &|_| Ok(())).unwrap();
+        let request = ViewRead::from_rows(Arc::new(sample::weather()), sources.into(), rows);
+        let values = read_values(&replay.group, &request, through, &|_| Ok(())).unwrap();
         let columns = values.columns.into_iter().zip(values.statuses);
         columns
             .map(|(column, statuses)| (column[0].clone(), statuses[0]))
             .collect()
     }
 
-    fn as_of(at: i64) -> Moment {
-        Moment::AsOf(Timestamp::from_micros(at))
+    fn as_of(at: i64) -> ReadTime {
+        ReadTime::AsOf(Timestamp::from_micros(at))
     }
 
     #[test]
     fn a_training_read_sees_what_an_online_read_saw_before_the_correction() {
-        let mut replay = Replay::of(sample::weather());
+        let mut replay = TestGroup::new(sample::weather());
         replay.push(jfk(), NOON - HOUR, wind(2.0));
         let through = replay.push(jfk(), NOON, wind(4.0));
-        let served = read(&replay, "JFK", Moment::Now(Timestamp::from_micros(NOON)), None);
+        let served = read(&replay, "JFK", ReadTime::Now(Timestamp::from_micros(NOON)), None);
         replay.push(jfk(), NOON, wind(9.0));
         replay.push(jfk(), NOON - 2 * HOUR, wind(100.0));
         assert_eq!(read(&replay, "JFK", as_of(NOON), Some(through)), served);
@@ -314,8 +314,8 @@ mod tests {
     }
 
     #[test]
-    fn nothing_after_the_moment_is_seen() {
-        let mut replay = Replay::of(sample::weather());
+    fn rows_after_the_timestamp_are_invisible() {
+        let mut replay = TestGroup::new(sample::weather());
         replay.push(jfk(), NOON, wind(2.0));
         replay.push(jfk(), NOON + 1, wind(4.0));
         let values = read(&replay, "JFK", as_of(NOON), None);
@@ -324,8 +324,8 @@ mod tests {
     }
 
     #[test]
-    fn a_row_beyond_its_age_yields_null_and_an_unknown_entity_is_not_found() {
-        let mut replay = Replay::of(sample::weather());
+    fn expired_row_yields_null_and_unknown_entity_is_not_found() {
+        let mut replay = TestGroup::new(sample::weather());
         replay.push(jfk(), NOON, wind(2.0));
         let (fresh, stale) = (as_of(NOON + HOUR), as_of(NOON + HOUR + MINUTE));
         assert_eq!(read(&replay, "JFK", fresh, None)[0].1, FeatureStatus::Present);
@@ -344,8 +344,8 @@ mod tests {
     }
 
     #[test]
-    fn equal_rows_of_one_read_get_equal_values_in_their_own_places() {
-        let mut replay = Replay::of(sample::weather());
+    fn duplicate_rows_in_one_read_get_equal_values() {
+        let mut replay = TestGroup::new(sample::weather());
         replay.push(jfk(), NOON, wind(2.0));
         let (jfk, lga) = (EntityKey::text("JFK"), EntityKey::text("LGA"));
         let rows = [&jfk, &lga, &jfk].map(|entity| (entity.clone(), as_of(NOON)));
@@ -355,22 +355,22 @@ mod tests {
         );
     }
 
-    fn winds(replay: &Replay, rows: Vec<(EntityKey, Moment)>) -> Vec<Value> {
+    fn winds(replay: &TestGroup, rows: Vec<(EntityKey, ReadTime)>) -> Vec<Value> {
         let sources = [FeatureSource::Column(0)].into();
-        let wanted = ViewRead::of_rows(Arc::new(sample::weather()), sources, rows);
-        let values = read_values(&replay.group, &wanted, None, &|_| Ok(())).unwrap();
+        let request = ViewRead::from_rows(Arc::new(sample::weather()), sources, rows);
+        let values = read_values(&replay.group, &request, None, &|_| Ok(())).unwrap();
         values.columns.concat()
     }
 
     #[test]
-    fn the_newest_row_answers_only_the_moments_after_it() {
-        let mut replay = Replay::of(sample::weather());
+    fn newest_row_applies_only_to_later_timestamps() {
+        let mut replay = TestGroup::new(sample::weather());
         replay.push(jfk(), NOON, wind(2.0));
         replay.push(jfk(), NOON + 10, wind(4.0));
         let row = |after| {
             (
                 EntityKey::text("JFK"),
-                Moment::Before(Timestamp::from_micros(NOON + after)),
+                ReadTime::Before(Timestamp::from_micros(NOON + after)),
             )
         };
         let (old, new) = (Value::Float64(2.0), Value::Float64(4.0));

@@ -21,7 +21,7 @@ pub(super) fn key_columns<'a>(plan: &'a ViewPlan, table: &'a TableRows) -> Resul
     let mut columns = Vec::with_capacity(plan.keys.len());
     for key in &plan.keys {
         let column = table.column(&key.name).ok_or_else(|| {
-            let (view, given) = (&plan.view.definition.name, table.names_text());
+            let (view, given) = (&plan.view.definition.name, table.quoted_names());
             let (name, data_type) = (&key.name, key.data_type);
             let reason =
                 format!("join key `{name}` ({data_type}) of view `{view}` is missing; given: {given}");

@@ -6,7 +6,7 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::due::ANSWERS_SPAN_MICROS;
+use covey_state::expiry::RESPONSE_BUCKET_MICROS;
 use covey_state::request::RETENTION_MICROS;
 use covey_state::{Key, RequestId, Timestamp};
 
@@ -29,26 +29,26 @@ pub(super) async fn admit(
         Err(Failure::Rejected(_)) => {}
         admitted => return admitted,
     }
-    let mut new = 0;
+    let mut new_rows = 0;
     for part in parts {
-        let places = answer_places(id.part(part.number), now);
-        let answers = ctx
+        let keys = response_keys(id.part(part.number), now);
+        let responses = ctx
             .groups
-            .get_many(caller, part.group, places, Consistency::Linearizable)
+            .get_many(caller, part.group, keys, Consistency::Linearizable)
             .await?;
-        if answers.iter().all(Option::is_none) {
-            new += part.rows.len();
+        if responses.iter().all(Option::is_none) {
+            new_rows += part.rows.len();
         }
     }
-    admit(new).await
+    admit(new_rows).await
 }
 
 /// The keys under which a group may have stored its response to a request at `now`. Its clock may be slightly ahead.
-fn answer_places(id: RequestId, now: Timestamp) -> Vec<Key> {
-    let spans = -1..=RETENTION_MICROS / ANSWERS_SPAN_MICROS + 1;
+fn response_keys(id: RequestId, now: Timestamp) -> Vec<Key> {
+    let spans = -1..=RETENTION_MICROS / RESPONSE_BUCKET_MICROS + 1;
     let spans = spans.map(|back| {
-        now.plus_micros(-back * ANSWERS_SPAN_MICROS)
-            .floor_to(ANSWERS_SPAN_MICROS)
+        now.plus_micros(-back * RESPONSE_BUCKET_MICROS)
+            .floor_to(RESPONSE_BUCKET_MICROS)
     });
     spans.map(|span| Key::Answer(span, id.clone())).collect()
 }

@@ -19,11 +19,11 @@ pub const EVENT_TIME: &str = "event_time";
 /// The column with the time at which the producer created the row.
 pub(super) const CREATED_TIME: &str = "created_time";
 /// The number of characters of a rejected value that are kept.
-const SHOWN_MAX: usize = 100;
+const PREVIEW_CHARS_MAX: usize = 100;
 
 /// The converted rows, and the errors that do not depend on the schema.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(super) struct Mapped {
+pub(super) struct MappedRows {
     /// The rows, with their values in the positions of the view's schema.
     pub rows: Vec<IncomingRow>,
     /// The error of each invalid row, by row number.
@@ -33,33 +33,33 @@ pub(super) struct Mapped {
 }
 
 /// Converts the rows of `table`.
-pub(crate) fn incoming_rows(view: &InstalledView, table: &TableRows) -> Result<Mapped, Failure> {
-    refuse_unknown(view, table)?;
+pub(crate) fn incoming_rows(view: &InstalledView, table: &TableRows) -> Result<MappedRows, Failure> {
+    reject_unknown_columns(view, table)?;
     let mut keys = Vec::with_capacity(view.join_keys.len());
     for join_key in &view.join_keys {
-        let wanted = (join_key.name.as_str(), join_key.data_type);
-        keys.push((wanted, required(view, table, &join_key.name)?));
+        let expected_type = (join_key.name.as_str(), join_key.data_type);
+        keys.push((expected_type, require_column(view, table, &join_key.name)?));
     }
-    let event_times = required(view, table, EVENT_TIME)?;
+    let event_times = require_column(view, table, EVENT_TIME)?;
     let created_times = table.column(CREATED_TIME);
     let columns = schema_columns(view, table)?;
-    let deletions = marks_deletions(view).then(|| table.column(DELETED)).flatten();
+    let deletions = supports_deletions(view).then(|| table.column(DELETED)).flatten();
     let (mut faults, mut deleted) = (BTreeMap::new(), BTreeSet::new());
     let mut rows = Vec::with_capacity(table.len());
     for (number, event_time) in event_times.iter().enumerate() {
-        let mut judge = Judge::default();
-        let event_time = judge.moment(EVENT_TIME, event_time);
+        let mut validator = RowValidator::default();
+        let event_time = validator.timestamp(EVENT_TIME, event_time);
         let created_time = match created_times {
-            Some(column) => judge.moment(CREATED_TIME, &column[number]),
+            Some(column) => validator.timestamp(CREATED_TIME, &column[number]),
             None => event_time,
         };
         let mut key = Vec::with_capacity(keys.len());
-        for (wanted, column) in &keys {
-            key.push(judge.value(*wanted, &column[number]));
+        for (expected_type, column) in &keys {
+            key.push(validator.value(*expected_type, &column[number]));
         }
         let mut values = Vec::with_capacity(columns.len());
-        for (wanted, column) in &columns {
-            values.push(column.map_or(Value::Null, |column| judge.value(*wanted, &column[number])));
+        for (expected_type, column) in &columns {
+            values.push(column.map_or(Value::Null, |column| validator.value(*expected_type, &column[number])));
         }
         rows.push(IncomingRow {
             key,
@@ -70,13 +70,13 @@ pub(crate) fn incoming_rows(view: &InstalledView, table: &TableRows) -> Result<M
         match deletions.map(|column| &column[number]) {
             None | Some(Value::Null | Value::Bool(false)) => {}
             Some(Value::Bool(true)) => drop(deleted.insert(number)),
-            Some(other) => judge.blame(|| format!("`{DELETED}` must be true or false and is `{other}`")),
+            Some(other) => validator.reject(|| format!("`{DELETED}` must be true or false and is `{other}`")),
         }
-        if let Some(fault) = judge.fault {
+        if let Some(fault) = validator.fault {
             faults.insert(number, fault);
         }
     }
-    Ok(Mapped {
+    Ok(MappedRows {
         rows,
         faults,
         deleted,
@@ -84,57 +84,57 @@ pub(crate) fn incoming_rows(view: &InstalledView, table: &TableRows) -> Result<M
 }
 
 /// Whether rows of the view may delete events.
-fn marks_deletions(view: &InstalledView) -> bool {
+fn supports_deletions(view: &InstalledView) -> bool {
     !view.definition.event_key.is_empty()
 }
 
 /// Finds values that no schema accepts, and replaces them with values that can be stored in the dead letter.
 #[derive(Default)]
-struct Judge {
+struct RowValidator {
     /// The first error in the row.
     fault: Option<String>,
 }
 
-impl Judge {
-    fn moment(&mut self, name: &str, value: &Value) -> Timestamp {
+impl RowValidator {
+    fn timestamp(&mut self, name: &str, value: &Value) -> Timestamp {
         if let Value::Timestamp(at) = value {
             return *at;
         }
         let found = match value.data_type() {
-            Some(data_type) => format!("{data_type} `{}`", shortened(&value.to_string())),
+            Some(data_type) => format!("{data_type} `{}`", truncate(&value.to_string())),
             None => "null".to_owned(),
         };
-        self.blame(|| format!("`{name}` must be a timestamp and is {found}"));
+        self.reject(|| format!("`{name}` must be a timestamp and is {found}"));
         Timestamp::default()
     }
 
-    fn value(&mut self, (name, wanted): (&str, DataType), value: &Value) -> Value {
-        let is_late = |data_type: DataType| !data_type.is_early();
+    fn value(&mut self, (name, expected_type): (&str, DataType), value: &Value) -> Value {
+        let is_newer_type = |data_type: DataType| !data_type.is_legacy();
         match value {
             Value::Float64(number) if !number.is_finite() => {
-                self.blame(|| {
+                self.reject(|| {
                     format!("`{name}` is {number}, which is no finite number; leave it out for null")
                 });
                 Value::Null
             }
             Value::String(text) if text.len() > VALUE_BYTES_MAX => {
                 let bytes = text.len();
-                self.blame(|| format!("`{name}` has {bytes} bytes, at most {VALUE_BYTES_MAX} are taken"));
-                Value::String(shortened(text))
+                self.reject(|| format!("`{name}` has {bytes} bytes, at most {VALUE_BYTES_MAX} are taken"));
+                Value::String(truncate(text))
             }
             // Release 0.1 cannot read newer value types. Views with such columns exist only once no 0.1 node remains.
-            late if wanted.is_early() && late.data_type().is_some_and(is_late) => {
-                late.stored_as(wanted).unwrap_or_else(|| {
-                    let found = shortened(&late.to_string());
-                    self.blame(|| format!("`{name}` must be {wanted} and is `{found}`"));
+            newer if expected_type.is_legacy() && newer.data_type().is_some_and(is_newer_type) => {
+                newer.stored_as(expected_type).unwrap_or_else(|| {
+                    let found = truncate(&newer.to_string());
+                    self.reject(|| format!("`{name}` must be {expected_type} and is `{found}`"));
                     Value::Null
                 })
             }
-            fine => fine.clone(),
+            valid => valid.clone(),
         }
     }
 
-    fn blame(&mut self, reason: impl FnOnce() -> String) {
+    fn reject(&mut self, reason: impl FnOnce() -> String) {
         if self.fault.is_none() {
             self.fault = Some(reason());
         }
@@ -142,11 +142,11 @@ impl Judge {
 }
 
 /// Truncates a string for display.
-fn shortened(text: &str) -> String {
-    text.chars().take(SHOWN_MAX).collect()
+fn truncate(text: &str) -> String {
+    text.chars().take(PREVIEW_CHARS_MAX).collect()
 }
 
-fn refuse_unknown(view: &InstalledView, table: &TableRows) -> Result<(), Failure> {
+fn reject_unknown_columns(view: &InstalledView, table: &TableRows) -> Result<(), Failure> {
     let known = known_columns(view);
     match table.names().iter().find(|name| !known.contains(&name.as_str())) {
         None => Ok(()),
@@ -165,13 +165,13 @@ fn known_columns(view: &InstalledView) -> Vec<&str> {
     let mut known: Vec<&str> = view.join_keys.iter().map(|key| key.name.as_str()).collect();
     known.extend([EVENT_TIME, CREATED_TIME]);
     known.extend(view.definition.columns.iter().map(|column| column.name.as_str()));
-    known.extend(marks_deletions(view).then_some(DELETED));
+    known.extend(supports_deletions(view).then_some(DELETED));
     known
 }
 
-fn required<'a>(view: &InstalledView, table: &'a TableRows, name: &str) -> Result<&'a [Value], Failure> {
+fn require_column<'a>(view: &InstalledView, table: &'a TableRows, name: &str) -> Result<&'a [Value], Failure> {
     table.column(name).ok_or_else(|| {
-        let (view, given) = (&view.definition.name, table.names_text());
+        let (view, given) = (&view.definition.name, table.quoted_names());
         Failure::invalid(
             "rows",
             format!("column `{name}` of view `{view}` is missing; given: {given}"),
@@ -186,10 +186,10 @@ fn schema_columns<'a>(view: &'a InstalledView, table: &'a TableRows) -> Result<S
     let mut columns = Vec::with_capacity(view.definition.columns.len());
     for column in &view.definition.columns {
         // A deletion needs only the columns that identify its event.
-        let may_be_left_out = column.nullable || marks_deletions(view) && table.column(DELETED).is_some();
-        let values = match may_be_left_out {
+        let is_optional = column.nullable || supports_deletions(view) && table.column(DELETED).is_some();
+        let values = match is_optional {
             true => table.column(&column.name),
-            false => Some(required(view, table, &column.name)?),
+            false => Some(require_column(view, table, &column.name)?),
         };
         columns.push(((column.name.as_str(), column.data_type), values));
     }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nullable_column_may_be_left_out_and_no_other() {
+    fn only_nullable_columns_may_be_omitted() {
         let view = sample::weather();
         let without_gust = table(&[
             ("event_time", at(7)),
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_column_is_named_with_the_known_ones() {
+    fn unknown_column_error_lists_known_columns() {
         let rows = table(&[
             ("event_time", at(7)),
             ("origin", Value::Null),
@@ -286,19 +286,19 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_a_later_type_becomes_one_of_the_column() {
+    fn value_of_newer_type_is_converted_to_column_type() {
         let row = |wind: Value| {
             let columns = [("event_time", at(7)), ("origin", Value::Null), ("wind", wind)];
             incoming_rows(&sample::weather(), &table(&columns)).unwrap()
         };
         assert_eq!(row(Value::Float32(0.5)).rows[0].values[0], Value::Float64(0.5));
-        let refused = row(Value::Date(3));
-        assert_eq!(refused.rows[0].values[0], Value::Null);
-        assert_eq!(refused.faults[&0], "`wind` must be float64 and is `3 days`");
+        let rejected = row(Value::Date(3));
+        assert_eq!(rejected.rows[0].values[0], Value::Null);
+        assert_eq!(rejected.faults[&0], "`wind` must be float64 and is `3 days`");
     }
 
     #[test]
-    fn what_is_wrong_with_one_row_is_no_fault_of_the_others() {
+    fn invalid_row_does_not_affect_other_rows() {
         let column = |good: Value, bad: Value| vec![good.clone(), bad, good];
         let faults = |event_time: Value, wind: Value| {
             let names = ["origin", "event_time", "wind"].map(str::to_owned).to_vec();

@@ -43,7 +43,7 @@ pub fn entity_key<'a>(
 /// The size of each row in a request, independent of the schema.
 pub(crate) fn row_sizes(table: &TableRows) -> Vec<usize> {
     let size = |value: &Value| match value.content() {
-        Content::Nothing => 1,
+        Content::Null => 1,
         Content::Bits(_) if matches!(value, Value::Bool(_)) => 1,
         Content::Bits(_) => 9,
         Content::Text(text) => 5 + text.len(),
@@ -57,7 +57,7 @@ pub(crate) fn row_sizes(table: &TableRows) -> Vec<usize> {
 /// Splits rows into parts: group by group in ascending order, with the rows of each group in the order of the request.
 ///
 /// A row whose key is invalid belongs to no group; the group `keyless` stores it as a dead letter.
-pub(super) fn cut(
+pub(super) fn split(
     rows: Vec<IncomingRow>,
     sizes: &[usize],
     group_of: impl Fn(&IncomingRow) -> Option<GroupId>,
@@ -127,8 +127,8 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_cut_by_group_and_keep_their_order() {
-        let parts = cut((0..5).map(row).collect(), &[1; 5], by_parity, GroupId::new(9));
+    fn rows_are_split_by_group_in_order() {
+        let parts = split((0..5).map(row).collect(), &[1; 5], by_parity, GroupId::new(9));
         let shape: Vec<_> = parts
             .iter()
             .map(|part| (part.group.get(), part.number, part.origins.clone()))
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_part_is_bounded_in_rows_and_in_bytes() {
-        let many = cut(
+        let many = split(
             (0..2_500).map(|n| row(n * 2)).collect(),
             &[1; 2_500],
             by_parity,
@@ -148,7 +148,7 @@ mod tests {
             many.iter().map(|part| part.rows.len()).collect::<Vec<_>>(),
             [1_000, 1_000, 500]
         );
-        let heavy = cut(
+        let heavy = split(
             (0..3).map(|n| row(n * 2)).collect(),
             &[COMMAND_BYTES_MAX; 3],
             by_parity,
@@ -161,35 +161,35 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_is_cut_at_the_same_places_though_the_schema_has_grown() {
+    fn retry_is_split_identically_after_schema_change() {
         let grown = |key| IncomingRow {
             values: vec![Value::Null; 40],
             ..row(key)
         };
         let sizes = vec![700; 2_000];
-        let places = |parts: Vec<Part>| -> Vec<_> {
+        let boundaries = |parts: Vec<Part>| -> Vec<_> {
             parts
                 .into_iter()
                 .map(|part| (part.group, part.number, part.origins))
                 .collect()
         };
-        let first = cut((0..2_000).map(row).collect(), &sizes, by_parity, GroupId::new(9));
-        let again = cut(
+        let first = split((0..2_000).map(row).collect(), &sizes, by_parity, GroupId::new(9));
+        let retry = split(
             (0..2_000).map(grown).collect(),
             &sizes,
             by_parity,
             GroupId::new(9),
         );
-        assert_eq!(places(first), places(again));
+        assert_eq!(boundaries(first), boundaries(retry));
     }
 
     #[test]
-    fn a_row_without_a_key_goes_to_the_group_that_keeps_such_rows() {
+    fn row_without_key_goes_to_fallback_group() {
         let keyless = IncomingRow {
             key: vec![Value::Null],
             ..row(1)
         };
-        let parts = cut(vec![keyless], &[1], by_parity, GroupId::new(9));
+        let parts = split(vec![keyless], &[1], by_parity, GroupId::new(9));
         assert_eq!(parts[0].group, GroupId::new(9));
     }
 

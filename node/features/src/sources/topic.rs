@@ -6,38 +6,38 @@
 
 use std::time::Duration;
 
-use covey_files::{Batch, Copies, EVENT_TIME, Place, Sieve, Sifted};
+use covey_files::{Batch, DuplicateCounter, EVENT_TIME, RowLocation, IngestFilter, FilteredBatch};
 use covey_runtime::error::Failure;
 use covey_sources::{Message, Partition, Topic, TopicName};
 use covey_state::producer::SOURCE_PREFIX;
-use covey_state::source::{Mark, Offsets, Reached};
+use covey_state::source::{Mark, Offsets, IngestPosition};
 use covey_state::{Rejection, Value};
 use futures::future::try_join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::ledger::Ledger;
-use super::{Trouble, cause};
+use super::session::IngestSession;
+use super::{IngestError, root_cause};
 use crate::push::PushId;
 
 /// The pause when no partition had anything new.
-const IDLE: Duration = Duration::from_millis(100);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BATCH_MESSAGES_MAX: usize = 5_000;
 /// Partitions whose batches are in memory at the same time.
-const TOGETHER: usize = 16;
+const CONCURRENT_PARTITIONS_MAX: usize = 16;
 /// Duplicate numbering resets after this many compared rows, to bound its memory.
 const NUMBERED_ROWS_MAX: usize = 1_000_000;
 
 /// The rows that a round has compared with the stored ones. Equal messages are distinct events, even across batches.
 #[derive(Default)]
-struct Compared {
-    copies: Copies,
+struct DedupState {
+    copies: DuplicateCounter,
     rows: usize,
 }
 
 /// A partition with the messages that are being written.
-struct Reading {
+struct PartitionReader {
     number: i32,
     partition: Partition,
     offsets: Offsets,
@@ -45,56 +45,56 @@ struct Reading {
 }
 
 /// Reads until `until`, after which partitions are rediscovered, or longer while rows are being compared.
-pub(super) async fn read(ledger: &mut Ledger<'_>, name: &TopicName, until: Instant) -> Result<(), Trouble> {
+pub(super) async fn read(session: &mut IngestSession<'_>, name: &TopicName, until: Instant) -> Result<(), IngestError> {
     let topic = Topic::connect(name).await?;
-    let mut readings = Vec::new();
+    let mut readers = Vec::new();
     for number in topic.partitions().await? {
-        readings.push(Reading::open(ledger, &topic, number).await?);
+        readers.push(PartitionReader::open(session, &topic, number).await?);
     }
-    if ledger.is_inherited() {
+    if session.is_inherited() {
         // Checkpoint all partitions at once, so that none counts as new later.
-        readings.iter().for_each(|reading| reading.mark(ledger));
-        ledger.report().await?;
+        readers.iter().for_each(|reader| reader.checkpoint(session));
+        session.report().await?;
     }
-    let mut compared = Mutex::new(Compared::default());
+    let mut dedup = Mutex::new(DedupState::default());
     loop {
-        let (mut is_idle, before) = (true, compared.get_mut().rows);
-        for some in readings.chunks_mut(TOGETHER) {
-            is_idle &= !step(ledger, some, &compared).await?;
+        let (mut is_idle, before) = (true, dedup.get_mut().rows);
+        for chunk in readers.chunks_mut(CONCURRENT_PARTITIONS_MAX) {
+            is_idle &= !step(session, chunk, &dedup).await?;
         }
-        if !ledger.book.trouble.is_empty() {
-            ledger.note("").await?;
+        if !session.record.trouble.is_empty() {
+            session.report_status("").await?;
         }
-        if Instant::now() >= until && compared.get_mut().rows == before {
+        if Instant::now() >= until && dedup.get_mut().rows == before {
             return Ok(());
         }
         if is_idle {
             // sleep: polling a broker without a pause would only add load.
-            sleep(IDLE).await;
+            sleep(IDLE_POLL_INTERVAL).await;
         }
     }
 }
 
 /// Writes one batch of each partition that has one, and returns whether any did.
 async fn step(
-    ledger: &mut Ledger<'_>,
-    readings: &mut [Reading],
-    compared: &Mutex<Compared>,
-) -> Result<bool, Trouble> {
-    try_join_all(readings.iter_mut().map(Reading::fetch)).await?;
-    let mut open: Vec<&mut Reading> = readings.iter_mut().filter(|it| it.is_open()).collect();
-    open.iter().for_each(|reading| reading.mark(ledger));
-    ledger.report().await?;
-    let writes = open.iter().map(|reading| reading.write(ledger, compared));
+    session: &mut IngestSession<'_>,
+    readers: &mut [PartitionReader],
+    dedup: &Mutex<DedupState>,
+) -> Result<bool, IngestError> {
+    try_join_all(readers.iter_mut().map(PartitionReader::fetch)).await?;
+    let mut open: Vec<&mut PartitionReader> = readers.iter_mut().filter(|it| it.has_pending_batch()).collect();
+    open.iter().for_each(|reader| reader.checkpoint(session));
+    session.report().await?;
+    let writes = open.iter().map(|reader| reader.write(session, dedup));
     let written = try_join_all(writes).await?;
-    for (reading, (rows, refused, unreadable)) in open.iter_mut().zip(written) {
-        (reading.offsets.next, reading.offsets.messages) = (reading.offsets.until, 0);
-        reading.messages = Vec::new();
-        reading.mark(ledger);
-        let news = &mut ledger.news;
-        (news.rows, news.refused) = (news.rows + rows, news.refused + refused);
+    for (reader, (rows, rejected, unreadable)) in open.iter_mut().zip(written) {
+        (reader.offsets.next, reader.offsets.messages) = (reader.offsets.until, 0);
+        reader.messages = Vec::new();
+        reader.checkpoint(session);
+        let progress = &mut session.pending;
+        (progress.rows, progress.refused) = (progress.rows + rows, progress.refused + rejected);
         if let Some(offset) = unreadable {
-            news.unreadable = format!("offset {offset} of partition {}", reading.number);
+            progress.unreadable = format!("offset {offset} of partition {}", reader.number);
         }
     }
     Ok(!open.is_empty())
@@ -103,23 +103,23 @@ async fn step(
 /// Writes the rows of a batch that are not stored yet. Batches are serialized, because the second of two equal rows counts as
 /// missing only once the first is stored.
 async fn write_missing(
-    ledger: &Ledger<'_>,
-    compared: &Mutex<Compared>,
+    session: &IngestSession<'_>,
+    dedup: &Mutex<DedupState>,
     batch: Batch,
 ) -> Result<(u64, u64), Failure> {
-    let mut compared = compared.lock().await;
-    if compared.rows >= NUMBERED_ROWS_MAX {
-        *compared = Compared::default();
+    let mut dedup = dedup.lock().await;
+    if dedup.rows >= NUMBERED_ROWS_MAX {
+        *dedup = DedupState::default();
     }
-    compared.rows += batch.rows();
-    let copies = compared.copies.number(&batch).copies;
+    dedup.rows += batch.rows();
+    let copies = dedup.copies.number(&batch).copies;
     let id = PushId::Unique(Uuid::new_v4().as_u128());
-    ledger.write(batch, id, copies).await
+    session.write(batch, id, copies).await
 }
 
-impl Reading {
+impl PartitionReader {
     /// Resumes from the checkpoint. After a restore, rereads everything that the topic retains.
-    async fn open(ledger: &Ledger<'_>, topic: &Topic, number: i32) -> Result<Self, Trouble> {
+    async fn open(session: &IngestSession<'_>, topic: &Topic, number: i32) -> Result<Self, IngestError> {
         let partition = topic.partition(number).await?;
         let earliest = partition.earliest().await?;
         let from_earliest = |inherited| Offsets {
@@ -128,19 +128,19 @@ impl Reading {
             messages: 0,
             inherited,
         };
-        let offsets = match ledger.marks.get(&number.to_string()) {
+        let offsets = match session.checkpoints.get(&number.to_string()) {
             Some(Mark {
                 cluster,
-                reached: Reached::Offsets(known),
-            }) if *cluster == ledger.cluster => {
-                let is_lost = known.next < earliest && ledger.book.source.skip_lost;
+                reached: IngestPosition::Offsets(stored),
+            }) if *cluster == session.cluster => {
+                let is_lost = stored.next < earliest && session.record.source.skip_lost;
                 if is_lost {
-                    from_earliest(known.inherited.max(known.until))
+                    from_earliest(stored.inherited.max(stored.until))
                 } else {
-                    *known
+                    *stored
                 }
             }
-            _ if ledger.is_inherited() => from_earliest(partition.end().await?),
+            _ if session.is_inherited() => from_earliest(partition.end().await?),
             _ => from_earliest(0),
         };
         Ok(Self {
@@ -151,23 +151,23 @@ impl Reading {
         })
     }
 
-    fn is_open(&self) -> bool {
+    fn has_pending_batch(&self) -> bool {
         self.offsets.next < self.offsets.until
     }
 
-    fn mark(&self, ledger: &mut Ledger<'_>) {
-        let mark = ledger.mark(Reached::Offsets(self.offsets));
-        ledger.news.marks.insert(self.number.to_string(), Some(mark));
+    fn checkpoint(&self, session: &mut IngestSession<'_>) {
+        let checkpoint = session.checkpoint(IngestPosition::Offsets(self.offsets));
+        session.pending.marks.insert(self.number.to_string(), Some(checkpoint));
     }
 
     /// Fetches the batch in progress, or else a new one.
-    async fn fetch(&mut self) -> Result<(), Trouble> {
+    async fn fetch(&mut self) -> Result<(), IngestError> {
         let Offsets {
             next: mut from,
             until,
             ..
         } = self.offsets;
-        if !self.is_open() {
+        if !self.has_pending_batch() {
             self.messages = self.partition.fetch(from).await?;
             self.messages.truncate(BATCH_MESSAGES_MAX);
             self.offsets.until = self.messages.last().map_or(from, |last| last.offset + 1);
@@ -186,11 +186,11 @@ impl Reading {
     /// Writes the batch. Returns how many rows were stored and rejected, and the last offset that could not be read.
     async fn write(
         &self,
-        ledger: &Ledger<'_>,
-        compared: &Mutex<Compared>,
+        session: &IngestSession<'_>,
+        dedup: &Mutex<DedupState>,
     ) -> Result<(u64, u64, Option<i64>), Failure> {
-        let Sifted { batch, refused } = self.rows(ledger);
-        let (source, offsets) = (&ledger.book, self.offsets);
+        let FilteredBatch { batch, rejected } = self.rows(session);
+        let (source, offsets) = (&session.record, self.offsets);
         let producer = format!(
             "{SOURCE_PREFIX}{}/{}/{}",
             source.source.name, source.id, self.number
@@ -198,49 +198,49 @@ impl Reading {
         let id = PushId::Producer(producer, offsets.next.unsigned_abs() + 1);
         // Topic compaction may have removed messages from a batch in progress.
         let is_certain = offsets.next >= offsets.inherited && offsets.messages == self.messages.len() as u64;
-        let (rows, letters) = match is_certain {
-            false => write_missing(ledger, compared, batch).await?,
-            true => match ledger.write(batch.clone(), id, Vec::new()).await {
+        let (rows, dead_letters) = match is_certain {
+            false => write_missing(session, dedup, batch).await?,
+            true => match session.write(batch.clone(), id, Vec::new()).await {
                 // A group retains its response for only a day.
-                Err(failure) if matches!(cause(&failure), Failure::Rejected(Rejection::TooOld(_))) => {
-                    write_missing(ledger, compared, batch).await?
+                Err(failure) if matches!(root_cause(&failure), Failure::Rejected(Rejection::TooOld(_))) => {
+                    write_missing(session, dedup, batch).await?
                 }
                 written => written?,
             },
         };
-        let unreadable = refused.iter().map(|(place, _)| self.message(*place).offset).max();
-        Ok((rows, letters + refused.len() as u64, unreadable))
+        let unreadable = rejected.iter().map(|(location, _)| self.message(*location).offset).max();
+        Ok((rows, dead_letters + rejected.len() as u64, unreadable))
     }
 
-    fn message(&self, place: Place) -> &Message {
-        &self.messages[usize::try_from(place.row).expect("it was the position of a message")]
+    fn message(&self, location: RowLocation) -> &Message {
+        &self.messages[usize::try_from(location.row).expect("it was the position of a message")]
     }
 
     /// A row's event time defaults to its message's timestamp. A row without the view's required columns becomes a dead letter.
-    fn rows(&self, ledger: &Ledger<'_>) -> Sifted {
+    fn rows(&self, session: &IngestSession<'_>) -> FilteredBatch {
         let values = (0..).zip(&self.messages);
         let values =
-            values.filter_map(|(row, message)| Some((Place { row, line: 0 }, message.value.as_deref()?)));
-        let mut batch = Batch::of_messages(values, &ledger.wanted());
-        let given = batch
+            values.filter_map(|(row, message)| Some((RowLocation { row, line: 0 }, message.value.as_deref()?)));
+        let mut batch = Batch::from_messages(values, &session.columns());
+        let event_time = batch
             .take(EVENT_TIME)
             .unwrap_or_else(|| vec![Value::Null; batch.rows()]);
-        let times = given
+        let times = event_time
             .into_iter()
-            .zip(&batch.places)
-            .map(|(given, place)| match given {
-                Value::Null => Value::Timestamp(self.message(*place).at),
-                given => given,
+            .zip(&batch.locations)
+            .map(|(event_time, location)| match event_time {
+                Value::Null => Value::Timestamp(self.message(*location).at),
+                event_time => event_time,
             });
         let times = times.collect();
         batch.columns.push(times);
         batch.names.push(EVENT_TIME.to_owned());
-        for name in ledger.required() {
+        for name in session.required() {
             if batch.column(&name).is_none() {
                 batch.columns.push(vec![Value::Null; batch.rows()]);
                 batch.names.push(name);
             }
         }
-        Sieve::new(ledger.keys(), None).sift(batch)
+        IngestFilter::new(session.keys(), None).apply(batch)
     }
 }

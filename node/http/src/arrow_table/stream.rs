@@ -1,6 +1,6 @@
 //! An Arrow IPC stream from a client. The Arrow library trusts stream metadata, so it is validated before any batch is read.
 //!
-//! Invariant: opening a stream takes time and memory in proportion to its bytes, and reading it no more than [`Stream::weight`].
+//! Invariant: opening a stream takes time and memory in proportion to its bytes, and reading it no more than [`Stream::memory_bytes`].
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,9 +15,9 @@ use arrow_schema::SchemaRef;
 use flatbuffers::VerifierOptions;
 
 /// The continuation marker that precedes each message's metadata length.
-pub const MARK: [u8; 4] = [0xff; 4];
+pub const CONTINUATION_MARKER: [u8; 4] = [0xff; 4];
 /// Metadata can reference the same bytes repeatedly. This limits its apparent size, as a multiple of its actual size.
-const REPEATS_MAX: usize = 8;
+const METADATA_EXPANSION_MAX: usize = 8;
 const DEPTH_MAX: usize = 12;
 /// The memory per value, for its wire and in-memory forms.
 const VALUE_BYTES: u64 = 64;
@@ -33,7 +33,7 @@ pub(super) struct Stream<'a> {
 }
 
 struct Batch<'a> {
-    description: arrow_ipc::RecordBatch<'a>,
+    metadata: arrow_ipc::RecordBatch<'a>,
     version: MetadataVersion,
     body: &'a [u8],
     rows: u64,
@@ -44,18 +44,18 @@ struct Batch<'a> {
 impl<'a> Stream<'a> {
     /// Parses the schema and locates the batches.
     pub(super) fn open(mut bytes: &'a [u8]) -> Result<Self, String> {
-        let schema = next(&mut bytes)?.and_then(|(message, _)| message.header_as_schema());
+        let schema = next_message(&mut bytes)?.and_then(|(message, _)| message.header_as_schema());
         let schema = schema.ok_or("it does not begin with a schema")?;
-        let schema = Arc::new(contained(|| Ok(fb_to_schema(schema)))?);
+        let schema = Arc::new(catch_panic(|| Ok(fb_to_schema(schema)))?);
         let mut batches = Vec::new();
-        while let Some((message, body)) = next(&mut bytes)? {
-            let description = message.header_as_record_batch();
-            let description = description.ok_or("it has dictionaries; cast their columns to the value type")?;
+        while let Some((message, body)) = next_message(&mut bytes)? {
+            let metadata = message.header_as_record_batch();
+            let metadata = metadata.ok_or("it has dictionaries; cast their columns to the value type")?;
             batches.push(Batch {
-                rows: count(description.length())?,
-                values: values(description, body)?,
+                rows: count(metadata.length())?,
+                values: count_values(metadata, body)?,
                 version: message.version(),
-                description,
+                metadata,
                 body,
             });
         }
@@ -74,7 +74,7 @@ impl<'a> Stream<'a> {
     }
 
     /// The memory that its values take, in bytes.
-    pub(super) fn weight(&self) -> u64 {
+    pub(super) fn memory_bytes(&self) -> u64 {
         let weight = |batch: &Batch<'_>| {
             let values = batch.rows.saturating_mul(self.schema.fields().len() as u64);
             let items = batch.values.saturating_sub(values).saturating_mul(ITEM_BYTES);
@@ -93,7 +93,7 @@ impl<'a> Stream<'a> {
             let (body, schema) = (Buffer::from_slice_ref(batch.body), Arc::clone(&self.schema));
             let read = read_record_batch(
                 &body,
-                batch.description,
+                batch.metadata,
                 schema,
                 &HashMap::new(),
                 None,
@@ -101,12 +101,12 @@ impl<'a> Stream<'a> {
             );
             read.map_err(|error| error.to_string())
         };
-        contained(|| self.batches.iter().map(read).collect())
+        catch_panic(|| self.batches.iter().map(read).collect())
     }
 }
 
 /// Splits off the next message's metadata and body.
-pub fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a [u8])>, String> {
+pub fn next_message<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a [u8])>, String> {
     if bytes.is_empty() {
         return Ok(None);
     }
@@ -114,33 +114,33 @@ pub fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a [u8])>,
         let taken = length.and_then(|length| bytes.split_off(..length));
         taken.ok_or("it ends in the middle of a message")
     };
-    if take(Some(MARK.len()))? != MARK {
+    if take(Some(CONTINUATION_MARKER.len()))? != CONTINUATION_MARKER {
         return Err("expected the Arrow IPC streaming format; the file format is not supported".to_owned());
     }
     let length = take(Some(4))?.try_into().map(u32::from_le_bytes);
-    let description = take(length.ok().and_then(|length| length.try_into().ok()))?;
-    if description.is_empty() {
+    let metadata = take(length.ok().and_then(|length| length.try_into().ok()))?;
+    if metadata.is_empty() {
         return Ok(None);
     }
     let options = VerifierOptions {
         max_depth: DEPTH_MAX,
-        max_apparent_size: REPEATS_MAX * description.len(),
+        max_apparent_size: METADATA_EXPANSION_MAX * metadata.len(),
         ..VerifierOptions::default()
     };
-    let message = root_as_message_with_opts(&options, description).map_err(|_| "a message has invalid metadata")?;
+    let message = root_as_message_with_opts(&options, metadata).map_err(|_| "a message has invalid metadata")?;
     Ok(Some((message, take(message.bodyLength().try_into().ok())?)))
 }
 
 /// Counts a batch's values. Fails unless its buffers fit in the body, individually and in total.
-fn values(batch: arrow_ipc::RecordBatch<'_>, body: &[u8]) -> Result<u64, String> {
+fn count_values(batch: arrow_ipc::RecordBatch<'_>, body: &[u8]) -> Result<u64, String> {
     if batch.compression().is_some() {
         return Err("it is compressed; use gRPC or HTTP compression instead".to_owned());
     }
-    let (room, mut taken) = (body.len() as u64, 0_u64);
+    let (body_len, mut used) = (body.len() as u64, 0_u64);
     for buffer in batch.buffers().iter().flatten() {
         let length = count(buffer.length())?;
-        taken = taken.saturating_add(length);
-        if count(buffer.offset())? + length > room || taken > room {
+        used = used.saturating_add(length);
+        if count(buffer.offset())? + length > body_len || used > body_len {
             return Err("a batch's buffers exceed its body".to_owned());
         }
     }
@@ -156,7 +156,7 @@ fn count(number: i64) -> Result<u64, &'static str> {
 }
 
 /// The Arrow library panics on some malformed input.
-fn contained<T>(read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+fn catch_panic<T>(read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let read = catch_unwind(AssertUnwindSafe(read));
     read.unwrap_or_else(|_| Err("the stream is malformed".to_owned()))
 }

@@ -9,8 +9,8 @@ use covey_runtime::error::chain;
 
 use super::*;
 
-fn of_arrays(columns: Vec<(&str, ArrayRef)>) -> v1::Table {
-    let arrow = written(&RecordBatch::try_from_iter(columns).unwrap()).unwrap();
+fn table_from_arrays(columns: Vec<(&str, ArrayRef)>) -> v1::Table {
+    let arrow = write_ipc(&RecordBatch::try_from_iter(columns).unwrap()).unwrap();
     v1::Table {
         arrow: arrow.into(),
         ..v1::Table::default()
@@ -68,8 +68,8 @@ fn every_kind() -> v1::Table {
         })),
         Kind::DateList(int32()),
     ];
-    let column = |(place, kind): (usize, Option<Kind>)| v1::TableColumn {
-        name: format!("c{place}"),
+    let column = |(index, kind): (usize, Option<Kind>)| v1::TableColumn {
+        name: format!("c{index}"),
         values: vec![v1::Value::default(), v1::Value { kind }],
     };
     let kinds = kinds.into_iter().map(Some).chain([None]);
@@ -80,23 +80,23 @@ fn every_kind() -> v1::Table {
 }
 
 #[test]
-fn every_kind_of_value_is_the_same_after_its_way_as_arrow() {
-    let packed = Form::Arrow.give(Some(every_kind())).unwrap().unwrap();
+fn every_value_kind_round_trips_through_arrow() {
+    let packed = TableFormat::Arrow.encode(Some(every_kind())).unwrap().unwrap();
     assert!(packed.columns.is_empty());
     assert_eq!(unpacked(packed).unwrap(), every_kind());
     assert_eq!(
-        Form::Columns.give(Some(every_kind())).unwrap(),
+        TableFormat::Columns.encode(Some(every_kind())).unwrap(),
         Some(every_kind())
     );
 }
 
 #[test]
-fn the_types_that_data_frames_have_are_read_as_those_of_the_api() {
-    let moments = TimestampNanosecondArray::from(vec![1_999]).with_timezone("Europe/Zurich");
-    let table = unpacked(of_arrays(vec![
+fn data_frame_types_are_converted_to_api_types() {
+    let timestamps = TimestampNanosecondArray::from(vec![1_999]).with_timezone("Europe/Zurich");
+    let table = unpacked(table_from_arrays(vec![
         ("small", Arc::new(UInt8Array::from(vec![200]))),
         ("text", Arc::new(LargeStringArray::from(vec!["a"]))),
-        ("at", Arc::new(moments)),
+        ("at", Arc::new(timestamps)),
     ]));
     let kinds = table
         .unwrap()
@@ -112,7 +112,7 @@ fn the_types_that_data_frames_have_are_read_as_those_of_the_api() {
 }
 
 #[test]
-fn what_cannot_be_read_as_it_is_meant_is_refused_with_the_reason() {
+fn unsupported_input_is_rejected_with_a_reason() {
     let lists = ListArray::from_iter_primitive::<Int64Type, _, _>([Some(vec![]), Some(vec![None])]);
     let cases: [(ArrayRef, &str); 5] = [
         (
@@ -129,8 +129,8 @@ fn what_cannot_be_read_as_it_is_meant_is_refused_with_the_reason() {
         (Arc::new(NullArray::new(100_000)), "reading these Arrow rows"),
     ];
     for (array, reason) in cases {
-        let refused = unpacked(of_arrays(vec![("x", array)])).unwrap_err();
-        assert!(refused.contains(reason), "{refused}");
+        let error = unpacked(table_from_arrays(vec![("x", array)])).unwrap_err();
+        assert!(error.contains(reason), "{error}");
     }
     let both = v1::Table {
         arrow: vec![1].into(),
@@ -140,8 +140,8 @@ fn what_cannot_be_read_as_it_is_meant_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_stream_that_is_cut_or_has_any_byte_changed_is_read_or_refused() {
-    let whole = Form::Arrow.give(Some(every_kind())).unwrap().unwrap().arrow;
+fn truncated_or_corrupt_stream_never_panics() {
+    let intact = TableFormat::Arrow.encode(Some(every_kind())).unwrap().unwrap().arrow;
     let is_read = |bytes: Vec<u8>| {
         let table = v1::Table {
             arrow: bytes.into(),
@@ -150,25 +150,25 @@ fn a_stream_that_is_cut_or_has_any_byte_changed_is_read_or_refused() {
         unpacked(table).is_ok()
     };
     // A stream may end after its schema, and may omit the end-of-stream marker.
-    let ends = (1..whole.len()).filter(|end| is_read(whole[..*end].to_vec()));
+    let ends = (1..intact.len()).filter(|end| is_read(intact[..*end].to_vec()));
     assert_eq!(ends.count(), 2);
-    let changed = |(place, bits): (usize, u8)| {
-        let mut bytes = whole.to_vec();
-        bytes[place] ^= bits;
+    let changed = |(index, bits): (usize, u8)| {
+        let mut bytes = intact.to_vec();
+        bytes[index] ^= bits;
         bytes
     };
-    let changes = (0..whole.len()).flat_map(|place| [(place, 0x01), (place, 0x80)]);
-    let refused = changes
+    let changes = (0..intact.len()).flat_map(|index| [(index, 0x01), (index, 0x80)]);
+    let rejected = changes
         .map(changed)
         .filter(|bytes| !is_read(bytes.clone()))
         .count();
-    assert!(refused > whole.len() / 4, "{refused} of {}", 2 * whole.len());
+    assert!(rejected > intact.len() / 4, "{rejected} of {}", 2 * intact.len());
 }
 
 #[test]
-fn vectors_that_are_missing_are_paid_for_with_the_room_that_they_take() {
+fn null_vectors_are_charged_at_full_size() {
     let (kind, missing) = (DataType::Vector(1_024), vec![Value::Null; 100]);
-    let weight = packing_weight(kind, &missing);
+    let weight = packing_bytes(kind, &missing);
     let packed = pack([("vector".to_owned(), Some(kind), missing)].into_iter()).unwrap();
     assert!(
         (400_000..weight / 2).contains(&(packed.arrow.len() as u64)),

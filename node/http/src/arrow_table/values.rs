@@ -15,7 +15,7 @@ use covey_proto::v1::value::Kind;
 
 /// Rejects a column with an unsupported type.
 pub(super) fn check(field: &Field) -> Result<(), String> {
-    if plain(field.data_type()).is_some() {
+    if canonical_type(field.data_type()).is_some() {
         return Ok(());
     }
     Err(format!(
@@ -26,22 +26,22 @@ pub(super) fn check(field: &Field) -> Result<(), String> {
 }
 
 /// The type that a column is cast to before conversion.
-fn plain(given: &ArrowType) -> Option<ArrowType> {
-    Some(match given {
+fn canonical_type(data_type: &ArrowType) -> Option<ArrowType> {
+    Some(match data_type {
         ArrowType::FixedSizeList(item, length) if item.data_type().is_floating() && *length > 0 => {
             ArrowType::new_fixed_size_list(ArrowType::Float32, *length, true)
         }
         ArrowType::List(item) | ArrowType::LargeList(item) => {
-            let item = single(item.data_type()).filter(|item| !item.is_null())?;
+            let item = canonical_scalar_type(item.data_type()).filter(|item| !item.is_null())?;
             ArrowType::new_list(item, true)
         }
-        other => single(other)?,
+        other => canonical_scalar_type(other)?,
     })
 }
 
-fn single(given: &ArrowType) -> Option<ArrowType> {
-    Some(match given {
-        ArrowType::Null | ArrowType::Boolean | ArrowType::Int32 | ArrowType::Date32 => given.clone(),
+fn canonical_scalar_type(data_type: &ArrowType) -> Option<ArrowType> {
+    Some(match data_type {
+        ArrowType::Null | ArrowType::Boolean | ArrowType::Int32 | ArrowType::Date32 => data_type.clone(),
         ArrowType::Float16 | ArrowType::Float32 => ArrowType::Float32,
         ArrowType::Float64 => ArrowType::Float64,
         ArrowType::Utf8 | ArrowType::LargeUtf8 => ArrowType::Utf8,
@@ -58,12 +58,12 @@ pub(super) fn append(array: &ArrayRef, values: &mut Vec<v1::Value>) -> Result<()
         safe: false,
         ..CastOptions::default()
     };
-    let plain = plain(array.data_type()).ok_or("unsupported type")?;
-    let array = cast_with_options(array, &plain, &exact).map_err(|error| error.to_string())?;
+    let canonical = canonical_type(array.data_type()).ok_or("unsupported type")?;
+    let array = cast_with_options(array, &canonical, &exact).map_err(|error| error.to_string())?;
     values.reserve(array.len());
     let mut add = |kind: &dyn Fn(usize) -> Option<Kind>| {
         for row in 0..array.len() {
-            let is_missing = plain.is_null() || array.is_null(row);
+            let is_missing = canonical.is_null() || array.is_null(row);
             let kind = match is_missing {
                 true => None,
                 false => {
@@ -74,7 +74,7 @@ pub(super) fn append(array: &ArrayRef, values: &mut Vec<v1::Value>) -> Result<()
         }
         Ok(())
     };
-    match &plain {
+    match &canonical {
         ArrowType::List(_) => add(&|row| list(&array.as_list::<i32>().value(row))),
         ArrowType::FixedSizeList(..) => add(&|row| match list(&array.as_fixed_size_list().value(row))? {
             Kind::Float32List(numbers) => Some(Kind::Vector(numbers)),

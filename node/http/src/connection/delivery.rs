@@ -13,10 +13,10 @@ use std::time::Duration;
 use hyper::rt::Executor;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::attendance::Received;
+use super::driver::RequestQueue;
 
 /// A response is cancelled if the client reads nothing for this long.
-pub(crate) const UNREAD_MAX: Duration = Duration::from_secs(300);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The send progress of one response. Clones share it, and the last is dropped when the request ends.
 #[derive(Debug, Clone, Default)]
@@ -32,14 +32,14 @@ struct Progress {
 
 impl Delivery {
     /// Records that hyper polled for a frame, so it has sent the earlier ones or has capacity for them.
-    pub(crate) fn asked(&self) {
+    pub(crate) fn on_poll(&self) {
         if self.is_waiting() {
             self.0.parts.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Records that a frame was passed to hyper.
-    pub(crate) fn handed_over(&self) {
+    pub(crate) fn on_frame(&self) {
         if !self.is_waiting() {
             self.0.parts.fetch_add(1, Ordering::Relaxed);
         }
@@ -73,42 +73,42 @@ impl Delivery {
         }
         let part = self.0.parts.load(Ordering::Relaxed);
         // sleep: a stalled client produces no event.
-        let (known, limit) = unread.get_or_insert_with(|| (part, Box::pin(sleep(UNREAD_MAX))));
-        if *known != part {
-            *known = part;
-            limit.as_mut().reset(Instant::now() + UNREAD_MAX);
+        let (last_part, timer) = unread.get_or_insert_with(|| (part, Box::pin(sleep(STALL_TIMEOUT))));
+        if *last_part != part {
+            *last_part = part;
+            timer.as_mut().reset(Instant::now() + STALL_TIMEOUT);
         }
-        limit.as_mut().poll(context)
+        timer.as_mut().poll(context)
     }
 }
 
 /// An executor that queues a connection's requests, each with its [`Delivery`]. Clones share state.
 #[derive(Clone)]
-pub(super) struct Deliveries(Arc<Shared>);
+pub(super) struct DeliveryTracker(Arc<Shared>);
 
 struct Shared {
-    received: Received,
+    queue: RequestQueue,
     /// The delivery of the request that hyper is currently dispatching.
     next: Mutex<Option<Delivery>>,
     /// Every delivery has a clone.
     connection: Arc<()>,
-    has_begun: AtomicBool,
+    has_new_request: AtomicBool,
 }
 
-impl Deliveries {
+impl DeliveryTracker {
     /// Creates a tracker that feeds this queue.
-    pub(super) fn new(received: Received) -> Self {
+    pub(super) fn new(queue: RequestQueue) -> Self {
         Self(Arc::new(Shared {
-            received,
+            queue,
             next: Mutex::default(),
             connection: Arc::default(),
-            has_begun: AtomicBool::new(false),
+            has_new_request: AtomicBool::new(false),
         }))
     }
 
     /// Starts tracking a new request. Hyper passes it to the executor before reading the next one.
     pub(super) fn begin(&self) -> Delivery {
-        self.0.has_begun.store(true, Ordering::Relaxed);
+        self.0.has_new_request.store(true, Ordering::Relaxed);
         let delivery = Delivery(Arc::new(Progress {
             parts: AtomicU32::new(0),
             _connection: Arc::clone(&self.0.connection),
@@ -118,8 +118,8 @@ impl Deliveries {
     }
 
     /// Whether no request is in flight and none has arrived since the last call.
-    pub(super) fn are_over(&self) -> bool {
-        !self.0.has_begun.swap(false, Ordering::Relaxed) && Arc::strong_count(&self.0.connection) == 1
+    pub(super) fn is_idle(&self) -> bool {
+        !self.0.has_new_request.swap(false, Ordering::Relaxed) && Arc::strong_count(&self.0.connection) == 1
     }
 
     /// Ignores poisoning, because no code panics while it holds the lock.
@@ -128,15 +128,15 @@ impl Deliveries {
     }
 }
 
-impl<F> Executor<F> for Deliveries
+impl<F> Executor<F> for DeliveryTracker
 where
     F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, request: F) {
         let next = self.next().take();
         match next {
-            Some(delivery) => self.0.received.execute(delivery.watch(request)),
-            None => self.0.received.execute(request),
+            Some(delivery) => self.0.queue.execute(delivery.watch(request)),
+            None => self.0.queue.execute(request),
         }
     }
 }
@@ -149,36 +149,36 @@ mod tests {
 
     use super::*;
 
-    const NEARLY: Duration = UNREAD_MAX.saturating_sub(Duration::from_secs(1));
+    const JUST_UNDER_TIMEOUT: Duration = STALL_TIMEOUT.saturating_sub(Duration::from_secs(1));
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_nobody_takes_is_not_kept_for_ever() {
-        let (delivery, begun) = (Delivery::default(), Instant::now());
-        let answer = delivery.clone();
+    async fn unread_response_times_out() {
+        let (delivery, started) = (Delivery::default(), Instant::now());
+        let response = delivery.clone();
         let request = async move {
             for _ in 0..5 {
-                answer.asked();
-                answer.handed_over();
+                response.on_poll();
+                response.on_frame();
                 // The client reads each frame just before the timeout, and never reads the last.
-                timeout(NEARLY, pending::<()>()).await.unwrap_err();
+                timeout(JUST_UNDER_TIMEOUT, pending::<()>()).await.unwrap_err();
             }
             pending::<()>().await;
         };
         delivery.watch(request).await;
-        let taken = begun.elapsed();
-        assert!(taken > 4 * NEARLY && taken < 6 * NEARLY, "{taken:?}");
+        let elapsed = started.elapsed();
+        assert!(elapsed > 4 * JUST_UNDER_TIMEOUT && elapsed < 6 * JUST_UNDER_TIMEOUT, "{elapsed:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_may_be_worked_on_for_as_long_as_it_takes() {
-        let (delivery, begun) = (Delivery::default(), Instant::now());
-        let answer = delivery.clone();
+    async fn slow_handler_does_not_time_out() {
+        let (delivery, started) = (Delivery::default(), Instant::now());
+        let response = delivery.clone();
         let request = async move {
-            answer.handed_over();
-            answer.asked();
-            timeout(10 * UNREAD_MAX, pending::<()>()).await.unwrap_err();
+            response.on_frame();
+            response.on_poll();
+            timeout(10 * STALL_TIMEOUT, pending::<()>()).await.unwrap_err();
         };
         delivery.watch(request).await;
-        assert_eq!(begun.elapsed(), 10 * UNREAD_MAX);
+        assert_eq!(started.elapsed(), 10 * STALL_TIMEOUT);
     }
 }

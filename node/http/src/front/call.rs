@@ -6,16 +6,16 @@ use std::sync::LazyLock;
 
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
-use covey_proto::access::{self, Needs};
+use covey_proto::access::{self, AccessRequirement};
 use covey_runtime::metrics::PROBES;
 use covey_state::access::Action;
 use prost::Message as _;
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
 
-use super::connect::{Form, Misfit};
+use super::connect::{ConnectFormat, ProtocolError};
 
 /// Services exempt from client limits, because operators must be able to reach an overloaded node.
-const OPERATED: [&str; 3] = [
+const OPERATOR_SERVICES: [&str; 3] = [
     covey_proto::v1::cluster_server::SERVICE_NAME,
     covey_proto::v1::admin_server::SERVICE_NAME,
     covey_proto::v1::access_server::SERVICE_NAME,
@@ -30,17 +30,17 @@ const PRIVILEGED_READS: [&str; 4] = [
 ];
 
 /// The prefix of MLflow routes. Some of them share a path and differ only in the HTTP method.
-const MLFLOW: &str = "api/";
+const MLFLOW_PREFIX: &str = "api/";
 /// The same routes are also mounted under this prefix, and count as the same calls.
-const IMPORT: &str = "import/";
+const IMPORT_PREFIX: &str = "import/";
 /// MLflow file routes and their upload methods. Their bodies are streamed, with no size limit.
-const FILES: [(&str, Method); 2] = [
+const FILE_ROUTES: [(&str, Method); 2] = [
     ("api/2.0/mlflow-artifacts/artifacts/{*path}", Method::PUT),
     ("dbfs/{*path}", Method::POST),
 ];
 
-fn is_of_mlflow(route: &str) -> bool {
-    route.starts_with(MLFLOW) || FILES.iter().any(|(files, _)| *files == route)
+fn is_mlflow_route(route: &str) -> bool {
+    route.starts_with(MLFLOW_PREFIX) || FILE_ROUTES.iter().any(|(files, _)| *files == route)
 }
 
 /// Whether a route is plain HTTP. A gRPC path starts with a package-qualified service name, which contains a dot.
@@ -86,10 +86,10 @@ pub(super) static METHODS: LazyLock<BTreeMap<String, Streams>> = LazyLock::new(|
 });
 
 /// The precomputed gRPC calls.
-static KNOWN: LazyLock<HashMap<&'static str, Call>> = LazyLock::new(|| {
+static GRPC_CALLS: LazyLock<HashMap<&'static str, Call>> = LazyLock::new(|| {
     let known = METHODS.iter().enumerate().map(|(place, (method, streams))| {
         let call = Call {
-            place: Some(place),
+            index: Some(place),
             streams: *streams,
             ..Call::new(method.clone(), true)
         };
@@ -110,28 +110,28 @@ pub(super) struct Call {
     /// Whether errors are returned as JSON instead of gRPC.
     pub(super) is_http: bool,
     /// The message format if a gRPC method is called over the Connect protocol.
-    pub(super) form: Option<Form>,
+    pub(super) connect_format: Option<ConnectFormat>,
     /// Whether the limits for clients apply.
     pub(super) is_limited: bool,
     /// The call's access rule. `None` denies all callers.
-    pub(super) row: Option<&'static access::Call>,
+    pub(super) rule: Option<&'static access::Call>,
     /// Its index in [`METHODS`], if it is one of them.
-    pub(super) place: Option<usize>,
+    pub(super) index: Option<usize>,
 }
 
 impl Call {
     /// Classifies a request. Fails if its format is not supported.
-    pub(super) fn of(request: &Request) -> Result<Cow<'static, Self>, Misfit> {
+    pub(super) fn from_request(request: &Request) -> Result<Cow<'static, Self>, ProtocolError> {
         let route = request.extensions().get::<MatchedPath>();
         let route = route.map(|route| (request.method(), route.as_str()));
-        let call = Self::at(request.uri().path(), route);
+        let call = Self::from_path(request.uri().path(), route);
         if call.is_http {
             return Ok(call);
         }
-        Ok(match Form::of(&call.method, call.is_known, request)? {
+        Ok(match ConnectFormat::detect(&call.method, call.is_known, request)? {
             None => call,
-            form => Cow::Owned(Self {
-                form,
+            connect_format => Cow::Owned(Self {
+                connect_format,
                 ..call.into_owned()
             }),
         })
@@ -139,69 +139,69 @@ impl Call {
 
     /// Whether the call may change stored data, according to the permissions that it needs.
     pub(super) fn writes(&self) -> bool {
-        let Some(Needs::Rights(rights)) = self.row.map(|row| row.needs) else {
+        let Some(AccessRequirement::Permissions(permissions)) = self.rule.map(|rule| rule.requirement) else {
             return false;
         };
         let reads = |action| matches!(action, Action::Describe | Action::Read | Action::Predict);
-        !rights.iter().all(|right| reads(right.action)) && !PRIVILEGED_READS.contains(&self.method.as_str())
+        !permissions.iter().all(|permission| reads(permission.action)) && !PRIVILEGED_READS.contains(&self.method.as_str())
     }
 
     /// Classifies a request by its path, HTTP method and matched route.
-    fn at(path: &str, route: Option<(&Method, &str)>) -> Cow<'static, Self> {
-        if let Some((verb, route)) = route.filter(|(_, route)| is_http(route)) {
-            return Cow::Owned(Self::over_http(verb, route.trim_start_matches('/')));
+    fn from_path(path: &str, route: Option<(&Method, &str)>) -> Cow<'static, Self> {
+        if let Some((http_method, route)) = route.filter(|(_, route)| is_http(route)) {
+            return Cow::Owned(Self::over_http(http_method, route.trim_start_matches('/')));
         }
         let method = path.trim_start_matches('/');
-        match KNOWN.get(method) {
+        match GRPC_CALLS.get(method) {
             Some(known) => Cow::Borrowed(known),
             None => Cow::Owned(Self::new(method.to_owned(), false)),
         }
     }
 
     /// A plain HTTP call.
-    fn over_http(verb: &Method, route: &str) -> Self {
-        let route = route.strip_prefix(IMPORT).unwrap_or(route);
+    fn over_http(http_method: &Method, route: &str) -> Self {
+        let route = route.strip_prefix(IMPORT_PREFIX).unwrap_or(route);
         let call = Self::new(route.to_owned(), true);
-        let sends = FILES
+        let upload_method = FILE_ROUTES
             .into_iter()
-            .find_map(|(files, sends)| (files == route).then_some(sends));
+            .find_map(|(files, upload_method)| (files == route).then_some(upload_method));
         // The router serves HEAD with the GET handler.
-        let asks = if verb == Method::HEAD { &Method::GET } else { verb };
-        let of_verb = is_of_mlflow(route).then(|| access::call(&format!("{asks} {route}")));
+        let effective_method = if http_method == Method::HEAD { &Method::GET } else { http_method };
+        let method_rule = is_mlflow_route(route).then(|| access::call(&format!("{effective_method} {route}")));
         Self {
             is_http: true,
             is_limited: !PROBES.contains(&route),
             streams: Streams {
-                request: sends.as_ref() == Some(verb),
-                reply: sends.is_some() && *verb == Method::GET,
+                request: upload_method.as_ref() == Some(http_method),
+                reply: upload_method.is_some() && *http_method == Method::GET,
             },
-            row: of_verb.flatten().or(call.row),
+            rule: method_rule.flatten().or(call.rule),
             ..call
         }
     }
 
     /// Whether the call belongs to the MLflow API, which has its own error format.
-    pub(super) fn is_of_mlflow(&self) -> bool {
-        self.is_http && is_of_mlflow(&self.method)
+    pub(super) fn is_mlflow(&self) -> bool {
+        self.is_http && is_mlflow_route(&self.method)
     }
 
     /// Whether the call is allowed without authentication.
-    pub(super) fn is_open(&self) -> bool {
-        self.row.is_some_and(|row| row.needs == Needs::Nothing)
+    pub(super) fn is_public(&self) -> bool {
+        self.rule.is_some_and(|rule| rule.requirement == AccessRequirement::Public)
     }
 
     /// A unary gRPC call.
     fn new(method: String, is_known: bool) -> Self {
         let service = method.split('/').next().unwrap_or_default();
-        let is_of_clients = covey_proto::SERVICES.contains(&service) && !OPERATED.contains(&service);
+        let is_client_service = covey_proto::SERVICES.contains(&service) && !OPERATOR_SERVICES.contains(&service);
         Self {
             is_known,
             streams: Streams::default(),
             is_http: false,
-            form: None,
-            is_limited: is_of_clients && !PROBES.contains(&method.as_str()),
-            row: access::call(&method),
-            place: None,
+            connect_format: None,
+            is_limited: is_client_service && !PROBES.contains(&method.as_str()),
+            rule: access::call(&method),
+            index: None,
             method,
         }
     }
@@ -217,17 +217,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_that_a_caller_makes_up_is_no_label_of_the_metrics_even_if_it_is_refused() {
+    fn unknown_path_never_becomes_a_metric_label() {
         for known in [
             "covey.v1.Features/Push",
             "covey.v1.Cluster/Join",
             "grpc.health.v1.Health/Check",
         ] {
-            assert_eq!(Call::at(&format!("/{known}"), None).label(), known);
+            assert_eq!(Call::from_path(&format!("/{known}"), None).label(), known);
         }
-        assert_eq!(Call::at("/covey.v1.Features/MadeUp", None).label(), "unknown");
+        assert_eq!(Call::from_path("/covey.v1.Features/MadeUp", None).label(), "unknown");
         let route = "/v2/models/{model}/infer";
-        let call = Call::at("/v2/models/made-up/infer", Some((&Method::POST, route)));
+        let call = Call::from_path("/v2/models/made-up/infer", Some((&Method::POST, route)));
         assert_eq!((call.label(), call.is_http), ("v2/models/{model}/infer", true));
     }
 
@@ -235,7 +235,7 @@ mod tests {
     fn limits_apply_to_clients_but_not_to_operators_and_probes() {
         let get = Method::GET;
         let is_limited =
-            |path: &str, route: Option<&str>| Call::at(path, route.map(|route| (&get, route))).is_limited;
+            |path: &str, route: Option<&str>| Call::from_path(path, route.map(|route| (&get, route))).is_limited;
         assert!(is_limited("/covey.v1.Serving/Predict", None));
         assert!(is_limited("/inference.GRPCInferenceService/ModelInfer", None));
         assert!(is_limited("/v1/models/a:predict", Some("/v1/models/{call}")));
@@ -251,21 +251,21 @@ mod tests {
     }
 
     #[test]
-    fn files_pass_as_streams_in_their_direction() {
-        for (route, sends) in FILES {
-            let streams = |verb: Method| Call::at("", Some((&verb, route))).streams;
-            let [put, get, delete] = [sends, Method::GET, Method::DELETE].map(streams);
+    fn file_routes_stream_in_the_transfer_direction() {
+        for (route, upload_method) in FILE_ROUTES {
+            let streams = |http_method: Method| Call::from_path("", Some((&http_method, route))).streams;
+            let [put, get, delete] = [upload_method, Method::GET, Method::DELETE].map(streams);
             assert!(put.request && !put.reply && !get.request && get.reply);
             assert_eq!(delete, Streams::default());
         }
     }
 
     #[test]
-    fn a_route_below_import_needs_what_it_needs_elsewhere() {
-        let needs = |verb: &Method, route: &str| &Call::at("", Some((verb, route))).row.unwrap().needs;
+    fn import_routes_require_the_same_permissions() {
+        let needs = |http_method: &Method, route: &str| &Call::from_path("", Some((http_method, route))).rule.unwrap().requirement;
         for route in ["/dbfs/{*path}", "/api/2.0/mlflow/registered-models/alias"] {
-            for verb in [Method::GET, Method::POST] {
-                assert_eq!(needs(&verb, &format!("/import{route}")), needs(&verb, route));
+            for http_method in [Method::GET, Method::POST] {
+                assert_eq!(needs(&http_method, &format!("/import{route}")), needs(&http_method, route));
             }
             assert_ne!(needs(&Method::GET, route), needs(&Method::POST, route));
             assert_eq!(needs(&Method::HEAD, route), needs(&Method::GET, route));

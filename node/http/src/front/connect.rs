@@ -22,14 +22,14 @@ use futures::stream;
 use http_body_util::BodyExt as _;
 use tonic::{Code, Status};
 
-use crate::body::{compressed, receive_within, refused, text, with_length};
+use crate::body::{compress, receive_within, json_error, text, with_length};
 
 /// The prefix of gRPC content types.
 const GRPC: &str = "application/grpc";
 /// The header of a gRPC message: whether it is compressed, and its length.
 const FRAME_BYTES: usize = 5;
 /// The header that requests gRPC response compression. It is removed, because the response is decoded here.
-const GRPC_ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+const GRPC_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 /// Lists the supported content types in a 415 response.
 const ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
 /// Messages of at least this size are converted in the compute pool.
@@ -39,37 +39,37 @@ const READING: Purpose = Purpose {
     what: "reading this request",
     hint: "send it in smaller parts",
 };
-const ANSWERING: Purpose = Purpose {
+const RESPONDING: Purpose = Purpose {
     what: "encoding this response as JSON",
     hint: "request less data at a time",
 };
 
 /// The memory and the threads for converting messages.
-pub(super) type Room<'r> = (&'r Budget, &'r ComputePool);
+pub(super) type Resources<'r> = (&'r Budget, &'r ComputePool);
 
 /// The message encoding of a Connect call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Form {
+pub(super) struct ConnectFormat {
     codec: Codec,
     method: json::Method,
     /// The client's `Accept-Encoding` header.
-    accepted: String,
+    accept_encoding: String,
 }
 
 /// The error for a request that is neither gRPC nor a valid Connect call.
 #[derive(Debug)]
-pub(super) struct Misfit {
+pub(super) struct ProtocolError {
     code: StatusCode,
     status: Status,
 }
 
-impl Misfit {
+impl ProtocolError {
     fn new(code: StatusCode, status: Status) -> Self {
         Self { code, status }
     }
 
     pub(super) fn response(self) -> Response {
-        let mut response = refused(&self.status, self.code, &connect::error(&self.status));
+        let mut response = json_error(&self.status, self.code, &connect::error_body(&self.status));
         let (name, value) = match self.code {
             StatusCode::METHOD_NOT_ALLOWED => (ALLOW, "POST"),
             StatusCode::UNSUPPORTED_MEDIA_TYPE => (ACCEPT_POST, "application/json, application/proto"),
@@ -82,71 +82,71 @@ impl Misfit {
     }
 }
 
-impl Form {
+impl ConnectFormat {
     /// Detects a request's format, or returns `None` for gRPC. `is_known` is whether the method exists.
-    pub(super) fn of(method: &str, is_known: bool, request: &Request) -> Result<Option<Self>, Misfit> {
+    pub(super) fn detect(method: &str, is_known: bool, request: &Request) -> Result<Option<Self>, ProtocolError> {
         let headers = request.headers();
         let content_type = text(headers, &CONTENT_TYPE);
         if content_type.starts_with(GRPC) {
             return Ok(None);
         }
-        let wrong = |code, status| Err(Misfit::new(code, status));
+        let reject = |code, status| Err(ProtocolError::new(code, status));
         if !is_known {
             let status = Status::unimplemented(format!(
                 "no endpoint at `/{method}`; `/openapi.json` lists the calls"
             ));
-            return wrong(StatusCode::NOT_FOUND, status);
+            return reject(StatusCode::NOT_FOUND, status);
         }
-        let single = json::Method::named(method).filter(json::Method::is_single);
-        let Some(described) = single else {
+        let unary = json::Method::from_name(method).filter(json::Method::is_unary);
+        let Some(descriptor) = unary else {
             let status = Status::unimplemented(format!(
                 "`{method}` is available over gRPC only: use grpcurl, the CLI or a Covey client"
             ));
-            return wrong(StatusCode::NOT_IMPLEMENTED, status);
+            return reject(StatusCode::NOT_IMPLEMENTED, status);
         };
         if request.method() != Method::POST {
             let status =
                 Status::unimplemented(format!("`{method}` requires POST, not {}", request.method()));
-            return wrong(StatusCode::METHOD_NOT_ALLOWED, status);
+            return reject(StatusCode::METHOD_NOT_ALLOWED, status);
         }
-        let Some(codec) = Codec::named(content_type) else {
+        let Some(codec) = Codec::from_content_type(content_type) else {
             let status = Status::invalid_argument(format!(
                 "the content type `{content_type}` is not supported; send JSON with `Content-Type: application/json`"
             ));
-            return wrong(StatusCode::UNSUPPORTED_MEDIA_TYPE, status);
+            return reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, status);
         };
-        check_headers(headers).map_err(|failure| Misfit::new(StatusCode::BAD_REQUEST, failure.into()))?;
+        check_headers(headers).map_err(|failure| ProtocolError::new(StatusCode::BAD_REQUEST, failure.into()))?;
         Ok(Some(Self {
             codec,
-            method: described,
-            accepted: text(headers, &ACCEPT_ENCODING).to_owned(),
+            method: descriptor,
+            accept_encoding: text(headers, &ACCEPT_ENCODING).to_owned(),
         }))
     }
 
     /// Converts the request to gRPC.
     pub(super) async fn to_grpc(
         &self,
-        room: Room<'_>,
+        resources: Resources<'_>,
         caller: &Caller,
         request: Request,
     ) -> Result<Request, Failure> {
         let (mut head, body) = request.into_parts();
         // The body's memory is released after conversion. The next stage reserves memory for the message.
         let reading = caller.attempt();
-        let body = receive_within(room, &reading, &head.headers, body).await?;
+        let body = receive_within(resources, &reading, &head.headers, body).await?;
         let message = match self.codec {
             Codec::Proto => body,
             Codec::Json => {
-                let (method, budget) = (self.method.clone(), room.0.clone());
+                let (method, budget) = (self.method.clone(), resources.0.clone());
                 let length = body.len();
                 let read = move || {
-                    let pay = |bytes| Ok(reading.take(&budget, READING, bytes)?);
-                    method.request(&body, pay).map(Bytes::from)
+                    let reserve = |bytes| Ok(reading.reserve(&budget, READING, bytes)?);
+                    method.request_from_json(&body, reserve).map(Bytes::from)
                 };
-                converted(room.1, length, read).await?
+                run_conversion(resources.1, length, read).await?
             }
         };
-        for name in [CONTENT_LENGTH, CONTENT_ENCODING, TRANSFER_ENCODING, GRPC_ACCEPTED] {
+        for name in [CONTENT_LENGTH, CONTENT_ENCODING, TRANSFER_ENCODING, GRPC_ACCEPT_ENCODING] {
             head.headers.remove(name);
         }
         head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
@@ -158,47 +158,47 @@ impl Form {
     }
 
     /// Converts a gRPC response to the client's format.
-    pub(super) async fn of_grpc(&self, room: Room<'_>, caller: &Caller, response: Response) -> Response {
+    pub(super) async fn convert_response(&self, resources: Resources<'_>, caller: &Caller, response: Response) -> Response {
         let (head, body) = response.into_parts();
-        let written = match message(&head.headers, body).await {
-            Ok(message) => self.written(room, caller, message).await,
-            Err(status) => return refusal(&status),
+        let encoded = match read_message(&head.headers, body).await {
+            Ok(message) => self.encode(resources, caller, message).await,
+            Err(status) => return error_response(&status),
         };
-        let (encoding, body) = match written {
-            Ok(written) => written,
-            Err(failure) => return refusal(&failure.into()),
+        let (encoding, body) = match encoded {
+            Ok(encoded) => encoded,
+            Err(failure) => return error_response(&failure.into()),
         };
         let mut response = with_length(self.codec.content_type(), body);
         if let Some(encoding) = encoding {
             let encoding = HeaderValue::from_static(encoding);
             response.headers_mut().insert(CONTENT_ENCODING, encoding);
         }
-        pass_on(head.headers, &mut response);
+        copy_metadata(head.headers, &mut response);
         response
     }
 
     /// Encodes and compresses a response message.
-    async fn written(
+    async fn encode(
         &self,
-        (budget, compute): Room<'_>,
+        (budget, compute): Resources<'_>,
         caller: &Caller,
         message: Bytes,
     ) -> Result<(Option<&'static str>, Vec<u8>), Failure> {
-        let (form, length) = (self.clone(), message.len());
+        let (this, length) = (self.clone(), message.len());
         let (budget, caller) = (budget.clone(), caller.clone());
         let write = move || {
-            let pay = |bytes| Ok(caller.take(&budget, ANSWERING, bytes)?);
-            let body = match form.codec {
+            let reserve = |bytes| Ok(caller.reserve(&budget, RESPONDING, bytes)?);
+            let body = match this.codec {
                 Codec::Proto => message.into(),
-                Codec::Json => form.method.answer(&message, pay)?,
+                Codec::Json => this.method.response_to_json(&message, reserve)?,
             };
-            if !form.accepted.is_empty() {
+            if !this.accept_encoding.is_empty() {
                 // The compressed copy is no larger, and briefly coexists with the original.
-                pay(body.len() as u64).map_err(json::Error::Refused)?;
+                reserve(body.len() as u64).map_err(json::Error::OutOfMemory)?;
             }
-            Ok(compressed(&form.accepted, body))
+            Ok(compress(&this.accept_encoding, body))
         };
-        converted(compute, length, write).await
+        run_conversion(compute, length, write).await
     }
 }
 
@@ -209,8 +209,8 @@ fn check_headers(headers: &HeaderMap) -> Result<(), Failure> {
         return Err(Failure::invalid(VERSION_HEADER, reason));
     }
     let timeout = headers.get(TIMEOUT_HEADER);
-    let is_read = |timeout: &HeaderValue| timeout.to_str().ok().and_then(connect::timeout).is_some();
-    match timeout.filter(|timeout| !is_read(timeout)) {
+    let is_valid = |timeout: &HeaderValue| timeout.to_str().ok().and_then(connect::parse_timeout).is_some();
+    match timeout.filter(|timeout| !is_valid(timeout)) {
         None => Ok(()),
         Some(timeout) => {
             let reason = format!("{timeout:?} is not a number of milliseconds with up to ten digits");
@@ -220,7 +220,7 @@ fn check_headers(headers: &HeaderMap) -> Result<(), Failure> {
 }
 
 /// Runs a conversion inline, or in the compute pool for large messages.
-async fn converted<T: Send + 'static>(
+async fn run_conversion<T: Send + 'static>(
     compute: &ComputePool,
     length: usize,
     convert: impl FnOnce() -> Result<T, json::Error> + Send + 'static,
@@ -230,21 +230,21 @@ async fn converted<T: Send + 'static>(
         false => compute.run_now(convert).await,
     };
     converted.map_err(|error| match error {
-        json::Error::Invalid(fault) => fault.into(),
-        json::Error::Refused(reason) => match reason.downcast::<Failure>() {
+        json::Error::Invalid(invalid) => invalid.into(),
+        json::Error::OutOfMemory(reason) => match reason.downcast::<Failure>() {
             Ok(failure) => *failure,
             Err(other) => Failure::internal("converting a message", other),
         },
-        json::Error::Unreadable(_) => Failure::internal("writing the response", error),
+        json::Error::Malformed(_) => Failure::internal("writing the response", error),
     })
 }
 
 /// Extracts the message or error status from a gRPC response.
-async fn message(headers: &HeaderMap, body: Body) -> Result<Bytes, Status> {
-    check(headers)?;
-    let broken = |error: axum::Error| Status::from(Failure::internal("reading the response", error));
-    let body = body.collect().await.map_err(broken)?;
-    body.trailers().map_or(Ok(()), check)?;
+async fn read_message(headers: &HeaderMap, body: Body) -> Result<Bytes, Status> {
+    check_status(headers)?;
+    let read_error = |error: axum::Error| Status::from(Failure::internal("reading the response", error));
+    let body = body.collect().await.map_err(read_error)?;
+    body.trailers().map_or(Ok(()), check_status)?;
     let mut frame = body.to_bytes();
     if frame.len() < FRAME_BYTES || frame[0] != 0 {
         return Err(Status::internal("the service returned no message"));
@@ -253,7 +253,7 @@ async fn message(headers: &HeaderMap, body: Body) -> Result<Bytes, Status> {
 }
 
 /// Fails if the headers contain a gRPC error status.
-fn check(headers: &HeaderMap) -> Result<(), Status> {
+fn check_status(headers: &HeaderMap) -> Result<(), Status> {
     match Status::from_header_map(headers) {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => Ok(()),
@@ -261,25 +261,25 @@ fn check(headers: &HeaderMap) -> Result<(), Status> {
 }
 
 /// A Connect error response.
-pub(super) fn refusal(status: &Status) -> Response {
-    let (_, code) = connect::told_as(status.code());
+pub(super) fn error_response(status: &Status) -> Response {
+    let (_, code) = connect::name_and_http_status(status.code());
     let code = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = refused(status, code, &connect::error(status));
+    let mut response = json_error(status, code, &connect::error_body(status));
     if status.code() == Code::Unauthenticated {
         // The web UI makes these calls and prompts for a token itself, so suppress the browser's password dialog.
         let scheme = HeaderValue::from_static("Bearer");
         response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
     }
-    pass_on(status.metadata().clone().into_headers(), &mut response);
+    copy_metadata(status.metadata().clone().into_headers(), &mut response);
     response
 }
 
 /// Copies response metadata, except gRPC and body headers.
-fn pass_on(metadata: HeaderMap, response: &mut Response) {
+fn copy_metadata(metadata: HeaderMap, response: &mut Response) {
     let headers = response.headers_mut();
-    let is_of_body = |name: &HeaderName| [CONTENT_TYPE, CONTENT_LENGTH].contains(name);
+    let is_body_header = |name: &HeaderName| [CONTENT_TYPE, CONTENT_LENGTH].contains(name);
     for (name, value) in &metadata {
-        if !name.as_str().starts_with("grpc-") && !is_of_body(name) {
+        if !name.as_str().starts_with("grpc-") && !is_body_header(name) {
             headers.append(name, value.clone());
         }
     }

@@ -7,81 +7,81 @@ use std::sync::Arc;
 use axum::RequestExt as _;
 use axum::extract::{RawPathParams, Request};
 use axum::http::{Extensions, HeaderMap};
-use covey_auth::{Arrival, Door, FileAccess, Sight, Visitor};
-use covey_proto::access::{self, Needs};
+use covey_auth::{ConnectionInfo, Authorizer, FileAccess, PiiPolicy, Requester};
+use covey_proto::access::{self, AccessRequirement};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object};
-use covey_tls::Arrived;
+use covey_tls::TlsConnectInfo;
 use tonic::transport::server::TcpConnectInfo;
 
 use super::Call;
 
 /// Calls that nodes make on the peer port before they belong to a group.
-const ASKED_BY_NODES: [&str; 2] = ["covey.v1.Cluster/Meet", "covey.v1.Cluster/GetStatus"];
+const BOOTSTRAP_CALLS: [&str; 2] = ["covey.v1.Cluster/Meet", "covey.v1.Cluster/GetStatus"];
 /// The service that only nodes use. It checks its callers itself.
-const OF_NODES: &str = "covey.node.v1.NodePeer/";
+const PEER_SERVICE_PREFIX: &str = "covey.node.v1.NodePeer/";
 
 /// The authorization state of one request.
 #[derive(Clone)]
 pub struct Guard {
-    door: Door,
-    visitor: Visitor,
+    authorizer: Authorizer,
+    requester: Requester,
     caller: Caller,
-    row: &'static access::Call,
+    rule: &'static access::Call,
     /// Whether the messages must be inspected, because they name the target objects.
     reads: bool,
 }
 
 /// The port that a request arrived on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Entrance {
+pub(super) enum PortKind {
     Clients,
     Peers,
 }
 
-impl Entrance {
+impl PortKind {
     /// Whether this is a node-to-node call on the peer port, which is trusted like Raft traffic.
-    fn is_for_nodes(self, method: &str) -> bool {
-        self == Self::Peers && (method.starts_with(OF_NODES) || ASKED_BY_NODES.contains(&method))
+    fn is_peer_call(self, method: &str) -> bool {
+        self == Self::Peers && (method.starts_with(PEER_SERVICE_PREFIX) || BOOTSTRAP_CALLS.contains(&method))
     }
 }
 
 impl Guard {
     /// Authenticates the request, records the name in `caller` and authorizes the path. Messages are authorized as they arrive.
     /// Returns `None` if the call needs no authorization.
-    pub(super) async fn of(
-        (door, entrance): (&Door, Entrance),
+    pub(super) async fn for_request(
+        (authorizer, port): (&Authorizer, PortKind),
         call: &Call,
         request: &mut Request,
         caller: &mut Caller,
     ) -> Result<Option<Arc<Self>>, Failure> {
-        if entrance.is_for_nodes(&call.method) {
+        if port.is_peer_call(&call.method) {
             return Ok(None);
         }
-        let Some(row) = call.row else {
-            return check_unlisted(door, call).map(|()| None);
+        let Some(rule) = call.rule else {
+            return check_unlisted(authorizer, call).map(|()| None);
         };
-        if row.needs == Needs::Nothing {
+        if rule.requirement == AccessRequirement::Public {
             return Ok(None);
         }
-        let arrival = arrival(request.extensions());
-        let visitor = door.identify(request.headers(), &caller.by, arrival)?;
-        caller.known_as(&visitor.principal.name, door.sender(&visitor));
+        let arrival = connection_info(request.extensions());
+        let requester = authorizer.identify(request.headers(), &caller.by, arrival)?;
+        caller.set_identity(&requester.principal.name, authorizer.sender(&requester));
         // Without authentication, permissions are needed only for the audit trail, which excludes predictions.
-        let is_judged = visitor.is_proved() || !row.only_predicts();
+        let needs_check = requester.is_authenticated() || !rule.only_predicts();
         let guard = Self {
             // Without authentication, names are read only if the message is buffered anyway.
-            reads: is_judged
-                && row.reads_messages()
+            reads: needs_check
+                && rule.reads_messages()
                 && !call.is_http
-                && (visitor.is_proved() || call.is_limited),
-            door: door.clone(),
-            visitor,
+                && (requester.is_authenticated() || call.is_limited),
+            authorizer: authorizer.clone(),
+            requester,
             caller: caller.clone(),
-            row,
+            rule,
         };
-        if !is_judged {
+        if !needs_check {
             return Ok(Some(Arc::new(guard)));
         }
         if call.is_http {
@@ -90,10 +90,10 @@ impl Guard {
                 let mut all = parameters.iter().flatten();
                 all.find(|(name, _)| *name == wanted).map(|(_, value)| value)
             };
-            guard.judge(&row.rights_of_route(named))?;
+            guard.authorize(&rule.route_permissions(named))?;
         } else if !guard.reads {
             // These permissions apply to all objects of a kind, or to a singleton.
-            guard.judge(&row.rights(&[]).unwrap_or_default())?;
+            guard.authorize(&rule.permissions(&[]).unwrap_or_default())?;
         }
         Ok(Some(Arc::new(guard)))
     }
@@ -108,33 +108,33 @@ impl Guard {
         if !self.reads {
             return Ok(());
         }
-        match self.row.rights(message) {
-            Ok(rights) => self.judge(&rights),
+        match self.rule.permissions(message) {
+            Ok(permissions) => self.authorize(&permissions),
             // The decoder rejects it too.
-            Err(_) if !self.visitor.is_proved() => Ok(()),
+            Err(_) if !self.requester.is_authenticated() => Ok(()),
             Err(malformed) => Err(Failure::invalid("the request", malformed.to_string())),
         }
     }
 
-    fn judge(&self, rights: &[(Action, Object)]) -> Result<(), Failure> {
-        self.door.judge(&self.visitor, self.caller.request_id, rights)?;
-        if let Some((action, object)) = rights.first() {
-            self.caller.does(*action, object.clone());
+    fn authorize(&self, permissions: &[(Action, Object)]) -> Result<(), Failure> {
+        self.authorizer.authorize(&self.requester, self.caller.request_id, permissions)?;
+        if let Some((action, object)) = permissions.first() {
+            self.caller.set_operation(*action, object.clone());
         }
         Ok(())
     }
 
     /// Consumes the request's single-use token, if any.
-    pub(super) async fn spend(&self) -> Result<(), Failure> {
-        self.door.spend(&self.visitor, &self.caller).await
+    pub(super) async fn consume_token(&self) -> Result<(), Failure> {
+        self.authorizer.consume_token(&self.requester, &self.caller).await
     }
 
     /// The request's PII policy.
-    pub fn sight(extensions: &Extensions) -> Sight {
+    pub fn pii_policy(extensions: &Extensions) -> PiiPolicy {
         // Only node-to-node calls on the peer port have no guard.
         let guard = extensions.get::<Arc<Self>>();
-        guard.map_or_else(Sight::full, |guard| {
-            Sight::of(&guard.door, &guard.visitor, guard.caller.request_id)
+        guard.map_or_else(PiiPolicy::unrestricted, |guard| {
+            PiiPolicy::for_request(&guard.authorizer, &guard.requester, guard.caller.request_id)
         })
     }
 
@@ -143,18 +143,18 @@ impl Guard {
         let guard = extensions.get::<Arc<Self>>().ok_or_else(|| Failure::Denied {
             reason: "this route has no access to stored files".to_owned(),
         })?;
-        Ok(FileAccess::new(&guard.door, &guard.visitor, &guard.caller))
+        Ok(FileAccess::new(&guard.authorizer, &guard.requester, &guard.caller))
     }
 
     /// The sender of the request.
-    pub fn visitor(&self) -> &Visitor {
-        &self.visitor
+    pub fn requester(&self) -> &Requester {
+        &self.requester
     }
 }
 
 /// Denies an existing call that has no access rule. Unknown paths are left for the router to reject.
-fn check_unlisted(door: &Door, call: &Call) -> Result<(), Failure> {
-    if !call.is_known || !door.is_guarded() {
+fn check_unlisted(authorizer: &Authorizer, call: &Call) -> Result<(), Failure> {
+    if !call.is_known || !authorizer.is_auth_enabled() {
         return Ok(());
     }
     let reason = format!("`{}` is not allowed on this port", call.method);
@@ -163,30 +163,30 @@ fn check_unlisted(door: &Door, call: &Call) -> Result<(), Failure> {
 
 /// Authorizes a request for one of the node's HTTP pages. `page` is its key in the access table.
 pub(crate) fn check_page(
-    door: &Door,
+    authorizer: &Authorizer,
     page: &str,
     (headers, extensions): (&HeaderMap, &Extensions),
 ) -> Result<(), Failure> {
-    let visitor = door.identify(headers, "anonymous", arrival(extensions))?;
-    let rights = access::call(page).and_then(|row| row.rights(&[]).ok());
-    let rights = rights.ok_or_else(|| Failure::Denied {
+    let requester = authorizer.identify(headers, "anonymous", connection_info(extensions))?;
+    let permissions = access::call(page).and_then(|rule| rule.permissions(&[]).ok());
+    let permissions = permissions.ok_or_else(|| Failure::Denied {
         reason: format!("`{page}` has no access rule"),
     })?;
-    door.judge(&visitor, 0, &rights)
+    authorizer.authorize(&requester, 0, &permissions)
 }
 
 /// A request's source address and client certificate.
-pub fn arrival(extensions: &Extensions) -> Arrival {
-    if let Some(secured) = extensions.get::<Arrived>() {
-        return Arrival {
-            source: secured.from.ip().to_string(),
-            certificate: secured.subject.clone(),
+pub fn connection_info(extensions: &Extensions) -> ConnectionInfo {
+    if let Some(tls) = extensions.get::<TlsConnectInfo>() {
+        return ConnectionInfo {
+            source: tls.from.ip().to_string(),
+            certificate: tls.subject.clone(),
         };
     }
     let address = extensions
         .get::<TcpConnectInfo>()
         .and_then(TcpConnectInfo::remote_addr);
-    Arrival {
+    ConnectionInfo {
         source: address.map_or_else(String::new, |address| address.ip().to_string()),
         certificate: None,
     }
@@ -197,13 +197,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_let_in_at_their_own_port_only_and_nobody_joins_there_without_a_token() {
+    fn peer_calls_are_trusted_only_on_the_peer_port_and_join_needs_a_token() {
         let node_peer = "covey.node.v1.NodePeer/Predict";
-        assert!(Entrance::Peers.is_for_nodes(node_peer));
-        assert!(!Entrance::Clients.is_for_nodes(node_peer));
-        assert!(Entrance::Peers.is_for_nodes("covey.v1.Cluster/Meet"));
+        assert!(PortKind::Peers.is_peer_call(node_peer));
+        assert!(!PortKind::Clients.is_peer_call(node_peer));
+        assert!(PortKind::Peers.is_peer_call("covey.v1.Cluster/Meet"));
         for call in ["covey.v1.Cluster/Join", "covey.v1.Cluster/SetNodeState"] {
-            assert!(!Entrance::Peers.is_for_nodes(call), "{call}");
+            assert!(!PortKind::Peers.is_peer_call(call), "{call}");
         }
     }
 }

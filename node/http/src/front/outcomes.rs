@@ -14,11 +14,11 @@ use super::call::{Call, METHODS};
 const SUCCESS: &str = "Ok";
 
 /// The request counter and latency histogram for one outcome.
-type Counted = (IntCounter, Histogram);
+type OutcomeSeries = (IntCounter, Histogram);
 
 /// Caches the success metrics of each call in [`METHODS`]. Clones share the cache.
 #[derive(Clone)]
-pub(super) struct Outcomes(Arc<[OnceLock<Counted>]>);
+pub(super) struct Outcomes(Arc<[OnceLock<OutcomeSeries>]>);
 
 impl Default for Outcomes {
     fn default() -> Self {
@@ -34,12 +34,12 @@ impl Outcomes {
             let requests = metrics.requests.with_label_values(&labels);
             (requests, metrics.request_seconds.with_label_values(&labels))
         };
-        let count = |(requests, durations): &Counted| {
+        let count = |(requests, durations): &OutcomeSeries| {
             requests.inc();
             durations.observe(seconds);
         };
-        match call.place.filter(|_| code == SUCCESS) {
-            Some(place) => count(self.0[place].get_or_init(find)),
+        match call.index.filter(|_| code == SUCCESS) {
+            Some(index) => count(self.0[index].get_or_init(find)),
             None => count(&find()),
         }
     }

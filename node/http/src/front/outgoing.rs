@@ -13,31 +13,31 @@ use axum::response::Response;
 use covey_runtime::caller::Caller;
 use hyper::body::{Frame, SizeHint};
 
-use super::place::Place;
+use super::slot::RequestSlot;
 use crate::connection::Delivery;
 
 /// The HTTP/2 frame size. Hyper retains the last frame until the connection closes.
-const PART_BYTES: usize = 16 << 10;
+const FRAME_BYTES_MAX: usize = 16 << 10;
 
 /// A response body being sent.
-pub(super) struct Outgoing {
+pub(super) struct OutgoingBody {
     body: Body,
     /// The unsent remainder of the current message.
     rest: Bytes,
     /// Reports the client's read progress to the connection.
     delivery: Option<Delivery>,
     /// The request's memory and slot, held until the whole response is sent.
-    held: Option<(Caller, Place)>,
+    resources: Option<(Caller, RequestSlot)>,
 }
 
-impl Outgoing {
+impl OutgoingBody {
     /// Wraps a response body and the resources that its request holds.
-    pub(super) fn new(body: Body, delivery: Option<Delivery>, held: Option<(Caller, Place)>) -> Self {
+    pub(super) fn new(body: Body, delivery: Option<Delivery>, resources: Option<(Caller, RequestSlot)>) -> Self {
         Self {
             body,
             rest: Bytes::new(),
             delivery,
-            held,
+            resources,
         }
     }
 }
@@ -45,11 +45,11 @@ impl Outgoing {
 /// Applies the same backpressure to routes that skip admission control.
 pub(crate) async fn deliver(request: Request, next: Next) -> Response {
     let delivery = request.extensions().get::<Delivery>().cloned();
-    let answer = next.run(request).await;
-    answer.map(|body| Body::new(Outgoing::new(body, delivery, None)))
+    let response = next.run(request).await;
+    response.map(|body| Body::new(OutgoingBody::new(body, delivery, None)))
 }
 
-impl HttpBody for Outgoing {
+impl HttpBody for OutgoingBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -59,31 +59,31 @@ impl HttpBody for Outgoing {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let this = &mut *self;
         if let Some(delivery) = &this.delivery {
-            delivery.asked();
+            delivery.on_poll();
         }
         if this.rest.is_empty() {
             match ready!(Pin::new(&mut this.body).poll_frame(context)) {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => this.rest = data,
                     Err(trailers) => {
-                        this.held = None;
+                        this.resources = None;
                         return Poll::Ready(Some(Ok(trailers)));
                     }
                 },
                 end => {
-                    this.held = None;
+                    this.resources = None;
                     return Poll::Ready(end);
                 }
             }
         }
-        let part = this.rest.split_to(this.rest.len().min(PART_BYTES));
+        let chunk = this.rest.split_to(this.rest.len().min(FRAME_BYTES_MAX));
         if this.is_end_stream() {
-            this.held = None;
+            this.resources = None;
         }
         if let Some(delivery) = &this.delivery {
-            delivery.handed_over();
+            delivery.on_frame();
         }
-        Poll::Ready(Some(Ok(Frame::data(part))))
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -105,17 +105,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_large_answer_leaves_in_parts_of_which_a_client_that_takes_none_gets_one() {
+    async fn large_response_is_sent_in_bounded_frames() {
         let delivery = Delivery::default();
-        let whole = vec![7; 3 * PART_BYTES + 1];
-        let mut answer = Outgoing::new(whole.clone().into(), Some(delivery.clone()), None);
+        let payload = vec![7; 3 * FRAME_BYTES_MAX + 1];
+        let mut response = OutgoingBody::new(payload.clone().into(), Some(delivery.clone()), None);
         let mut sent = Vec::new();
-        while let Some(part) = answer.frame().await {
-            let part = part.unwrap().into_data().unwrap();
-            assert!(part.len() <= PART_BYTES && delivery.is_waiting());
-            sent.extend(part);
-            assert_eq!(answer.is_end_stream(), sent.len() == whole.len());
+        while let Some(chunk) = response.frame().await {
+            let chunk = chunk.unwrap().into_data().unwrap();
+            assert!(chunk.len() <= FRAME_BYTES_MAX && delivery.is_waiting());
+            sent.extend(chunk);
+            assert_eq!(response.is_end_stream(), sent.len() == payload.len());
         }
-        assert!(sent == whole && !delivery.is_waiting());
+        assert!(sent == payload && !delivery.is_waiting());
     }
 }

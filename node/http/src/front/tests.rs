@@ -4,19 +4,19 @@ use super::*;
 
 #[test]
 fn a_grpc_timeout_is_digits_and_a_unit() {
-    assert_eq!(timeout_of("250m"), Some(Duration::from_millis(250)));
-    assert_eq!(timeout_of("3S"), Some(Duration::from_secs(3)));
+    assert_eq!(parse_grpc_timeout("250m"), Some(Duration::from_millis(250)));
+    assert_eq!(parse_grpc_timeout("3S"), Some(Duration::from_secs(3)));
     for text in ["", "S", "-1S", "123456789S", "5x", "5é"] {
-        assert_eq!(timeout_of(text), None, "{text}");
+        assert_eq!(parse_grpc_timeout(text), None, "{text}");
     }
 }
 
 #[test]
-fn a_request_id_that_is_none_is_refused_instead_of_having_repeats_carried_out_anew() {
+fn invalid_request_id_is_rejected() {
     let with = |id: &'static str| {
         let mut headers = HeaderMap::new();
         headers.insert(REQUEST_ID, HeaderValue::from_static(id));
-        request_id_of(&headers)
+        parse_request_id(&headers)
     };
     let id = "0123456789abcdef0123456789abcdef";
     assert_eq!(with(id).unwrap().simple().to_string(), id);
@@ -30,7 +30,7 @@ fn a_request_id_that_is_none_is_refused_instead_of_having_repeats_carried_out_an
 #[test]
 fn a_request_without_metadata_is_anonymous_and_gets_an_id_and_a_deadline() {
     let now = Instant::now();
-    let caller = caller_of(&HeaderMap::new(), Uuid::new_v4(), Streams::default(), now);
+    let caller = parse_caller(&HeaderMap::new(), Uuid::new_v4(), Streams::default(), now);
     assert_eq!(
         (&*caller.by, caller.deadline),
         ("anonymous", now + DEADLINE_DEFAULT)
@@ -39,16 +39,16 @@ fn a_request_without_metadata_is_anonymous_and_gets_an_id_and_a_deadline() {
 }
 
 #[test]
-fn a_caller_without_grpc_says_in_milliseconds_how_long_it_waits() {
+fn connect_timeout_header_is_in_milliseconds() {
     let now = Instant::now();
     let mut headers = HeaderMap::new();
     headers.insert(TIMEOUT_HEADER, HeaderValue::from_static("200"));
-    let caller = caller_of(&headers, Uuid::new_v4(), Streams::default(), now);
+    let caller = parse_caller(&headers, Uuid::new_v4(), Streams::default(), now);
     assert_eq!(caller.deadline, now + Duration::from_millis(190));
 }
 
 #[test]
-fn a_stream_without_a_deadline_is_not_cut_after_that_of_a_request() {
+fn stream_without_a_timeout_gets_the_maximum_deadline() {
     let now = Instant::now();
     for (method, request, reply) in [
         ("covey.v1.Registry/UploadArtifact", true, false),
@@ -58,12 +58,12 @@ fn a_stream_without_a_deadline_is_not_cut_after_that_of_a_request() {
     ] {
         let streams = METHODS[method];
         assert_eq!(streams, Streams { request, reply }, "{method}");
-        let caller = caller_of(&HeaderMap::new(), Uuid::new_v4(), streams, now);
+        let caller = parse_caller(&HeaderMap::new(), Uuid::new_v4(), streams, now);
         assert_eq!(caller.deadline, now + DEADLINE_MAX, "{method}");
         let mut headers = HeaderMap::new();
         headers.insert("grpc-timeout", HeaderValue::from_static("5S"));
-        let caller = caller_of(&headers, Uuid::new_v4(), streams, now);
-        let heard_in_time = Duration::from_secs(5) - ANSWER_EARLIER_MAX;
-        assert_eq!(caller.deadline, now + heard_in_time, "{method}");
+        let caller = parse_caller(&headers, Uuid::new_v4(), streams, now);
+        let with_margin = Duration::from_secs(5) - DEADLINE_MARGIN_MAX;
+        assert_eq!(caller.deadline, now + with_margin, "{method}");
     }
 }

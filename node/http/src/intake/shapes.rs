@@ -26,7 +26,7 @@ const DEPTH_MAX: usize = 100;
 /// All methods of the API.
 pub(super) static SHAPES: LazyLock<Shapes> = LazyLock::new(|| {
     let described = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET);
-    Shapes::of(&described.expect("the build produces a valid descriptor set"))
+    Shapes::from_descriptors(&described.expect("the build produces a valid descriptor set"))
 });
 
 /// The methods, and the types of their request messages.
@@ -60,32 +60,32 @@ enum Content {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Method {
     shapes: &'static Shapes,
-    takes: usize,
+    input_type: usize,
     /// Whether the client sends a stream of messages.
     pub(super) is_stream: bool,
 }
 
 impl Method {
     /// An upper bound for the memory of the decoded message.
-    pub(super) fn weigh(self, message: &[u8]) -> u64 {
-        self.shapes.weigh(self.takes, message, 0)
+    pub(super) fn decoded_size(self, message: &[u8]) -> u64 {
+        self.shapes.decoded_size(self.input_type, message, 0)
     }
 }
 
 impl Shapes {
     /// Looks up a method by request path.
     pub(super) fn method(&'static self, name: &str) -> Option<Method> {
-        let (takes, is_stream) = *self.methods.get(name)?;
+        let (input_type, is_stream) = *self.methods.get(name)?;
         Some(Method {
             shapes: self,
-            takes,
+            input_type,
             is_stream,
         })
     }
 
-    fn of(described: &FileDescriptorSet) -> Self {
+    fn from_descriptors(descriptors: &FileDescriptorSet) -> Self {
         let mut messages = Messages::new();
-        for file in &described.file {
+        for file in &descriptors.file {
             collect(&format!(".{}", file.package()), &file.message_type, &mut messages);
         }
         let positions: HashMap<&str, usize> = messages.keys().map(String::as_str).zip(0..).collect();
@@ -93,15 +93,15 @@ impl Shapes {
             methods: HashMap::new(),
             messages: messages
                 .values()
-                .map(|message| Shape::of(message, (&messages, &positions)))
+                .map(|message| Shape::from_descriptor(message, (&messages, &positions)))
                 .collect(),
         };
-        for file in &described.file {
+        for file in &descriptors.file {
             for service in &file.service {
                 for method in &service.method {
                     let name = format!("{}.{}/{}", file.package(), service.name(), method.name());
-                    if let Some(takes) = positions.get(method.input_type()) {
-                        shapes.methods.insert(name, (*takes, method.client_streaming()));
+                    if let Some(input_type) = positions.get(method.input_type()) {
+                        shapes.methods.insert(name, (*input_type, method.client_streaming()));
                     }
                 }
             }
@@ -109,17 +109,17 @@ impl Shapes {
         shapes
     }
 
-    fn weigh(&self, shape: usize, mut message: &[u8], depth: usize) -> u64 {
+    fn decoded_size(&self, shape: usize, mut message: &[u8], depth: usize) -> u64 {
         let shape = &self.messages[shape];
-        let (mut weight, mut last) = (shape.bytes, 0);
+        let (mut size, mut last) = (shape.bytes, 0);
         while let Some((number, content)) = next_field(&mut message) {
             let known = shape.fields.iter().find(|(known, _)| *known == number);
-            let inner = |inner: usize, content| self.weigh(inner, content, depth + 1);
-            weight += match (known.map(|(_, known)| *known), content) {
-                (Some(Content::Message(of)), Some(content)) if depth < DEPTH_MAX => inner(of, content),
-                (Some(Content::Entry(of)), Some(content)) if depth < DEPTH_MAX => {
+            let inner = |inner: usize, content| self.decoded_size(inner, content, depth + 1);
+            size += match (known.map(|(_, known)| *known), content) {
+                (Some(Content::Message(type_index)), Some(content)) if depth < DEPTH_MAX => inner(type_index, content),
+                (Some(Content::Entry(type_index)), Some(content)) if depth < DEPTH_MAX => {
                     let entries = if last == number { NEXT_ENTRY } else { FIRST_ENTRY };
-                    inner(of, content) + entries * self.messages[of].bytes
+                    inner(type_index, content) + entries * self.messages[type_index].bytes
                 }
                 (Some(Content::Numbers), Some(content)) => NUMBER_BYTES * content.len() as u64,
                 (Some(Content::Numbers), None) => NUMBER_BYTES,
@@ -128,7 +128,7 @@ impl Shapes {
             };
             last = number;
         }
-        weight
+        size
     }
 }
 
@@ -136,17 +136,17 @@ impl Shapes {
 type Messages<'a> = BTreeMap<String, &'a DescriptorProto>;
 
 impl Shape {
-    fn of(message: &DescriptorProto, (messages, positions): (&Messages<'_>, &HashMap<&str, usize>)) -> Self {
+    fn from_descriptor(message: &DescriptorProto, (messages, positions): (&Messages<'_>, &HashMap<&str, usize>)) -> Self {
         let is_entry = |name: &str| {
             let options = messages.get(name).and_then(|message| message.options.as_ref());
             options.is_some_and(|options| options.map_entry())
         };
         let content = |field: &FieldDescriptorProto| match field.r#type() {
             Type::Message => {
-                let of = positions.get(field.type_name()).copied()?;
+                let type_index = positions.get(field.type_name()).copied()?;
                 Some(match is_entry(field.type_name()) {
-                    true => Content::Entry(of),
-                    false => Content::Message(of),
+                    true => Content::Entry(type_index),
+                    false => Content::Message(type_index),
                 })
             }
             Type::String | Type::Bytes | Type::Group => None,
@@ -155,7 +155,7 @@ impl Shape {
         let number = |field: &FieldDescriptorProto| u32::try_from(field.number()).unwrap_or(0);
         let fields = message.field.iter();
         Self {
-            bytes: bytes_of(message, messages, &mut Vec::new()),
+            bytes: inline_size(message, messages, &mut Vec::new()),
             fields: fields
                 .filter_map(|field| Some((number(field), content(field)?)))
                 .collect(),
@@ -163,28 +163,28 @@ impl Shape {
     }
 }
 
-/// The inline size of a message. A singular message field counts even if it is unset, unless it is boxed or recursive. `around`
+/// The inline size of a message. A singular message field counts even if it is unset, unless it is boxed or recursive. `ancestors`
 /// lists the enclosing types.
-fn bytes_of<'a>(message: &'a DescriptorProto, messages: &Messages<'a>, around: &mut Vec<&'a str>) -> u64 {
+fn inline_size<'a>(message: &'a DescriptorProto, messages: &Messages<'a>, ancestors: &mut Vec<&'a str>) -> u64 {
     let mut choices = vec![0; message.oneof_decl.len()];
     let mut bytes = 0;
     for field in &message.field {
         let is_boxed = BOXED.contains(&format!("{}.{}", message.name(), field.name()).as_str());
-        let is_inside = field.r#type() == Type::Message && field.label() != Label::Repeated && !is_boxed;
-        let mut of_field = FIELD_BYTES;
-        if is_inside
-            && !around.contains(&field.type_name())
+        let is_inline = field.r#type() == Type::Message && field.label() != Label::Repeated && !is_boxed;
+        let mut field_bytes = FIELD_BYTES;
+        if is_inline
+            && !ancestors.contains(&field.type_name())
             && let Some(inner) = messages.get(field.type_name())
         {
-            around.push(field.type_name());
-            of_field += bytes_of(inner, messages, around);
-            around.pop();
+            ancestors.push(field.type_name());
+            field_bytes += inline_size(inner, messages, ancestors);
+            ancestors.pop();
         }
         let choice = field.oneof_index.and_then(|index| usize::try_from(index).ok());
         match choice.and_then(|choice| choices.get_mut(choice)) {
             // The fields of a `oneof` share storage.
-            Some(largest) => *largest = of_field.max(*largest),
-            None => bytes += of_field,
+            Some(largest) => *largest = field_bytes.max(*largest),
+            None => bytes += field_bytes,
         }
     }
     bytes + choices.iter().sum::<u64>()
@@ -243,12 +243,12 @@ mod tests {
 
     use super::*;
 
-    fn weight(method: &str, message: &impl prost::Message) -> u64 {
-        SHAPES.method(method).unwrap().weigh(&message.encode_to_vec())
+    fn estimate(method: &str, message: &impl prost::Message) -> u64 {
+        SHAPES.method(method).unwrap().decoded_size(&message.encode_to_vec())
     }
 
     #[test]
-    fn values_weigh_what_a_list_of_them_takes_whatever_they_take_on_the_wire() {
+    fn value_estimate_is_independent_of_wire_size() {
         let kinds = [
             None,
             Some(v1::value::Kind::BoolValue(true)),
@@ -273,41 +273,41 @@ mod tests {
                 }),
                 ..v1::GetOnlineFeaturesRequest::default()
             };
-            let found = weight("covey.v1.Features/GetOnlineFeatures", &request);
-            let least = 1_000 * (size_of::<v1::Value>() as u64 + text);
-            assert!((least..4 * least).contains(&found), "{found} for {least}");
+            let found = estimate("covey.v1.Features/GetOnlineFeatures", &request);
+            let minimum = 1_000 * (size_of::<v1::Value>() as u64 + text);
+            assert!((minimum..4 * minimum).contains(&found), "{found} for {minimum}");
         }
     }
 
     #[test]
-    fn packed_numbers_weigh_more_than_their_bytes() {
+    fn packed_numbers_are_estimated_above_their_wire_size() {
         let request = v1::GetOnlineFeaturesRequest {
             as_of_micros: vec![1; 1_000],
             ..v1::GetOnlineFeaturesRequest::default()
         };
-        assert!(weight("covey.v1.Features/GetOnlineFeatures", &request) >= 8_000);
+        assert!(estimate("covey.v1.Features/GetOnlineFeatures", &request) >= 8_000);
     }
 
     #[test]
-    fn empty_messages_weigh_what_they_take_although_they_are_next_to_nothing_on_the_wire() {
+    fn empty_messages_are_estimated_at_their_in_memory_size() {
         let (infer, count) = ("inference.GRPCInferenceService/ModelInfer", 1_000);
         let tensor = InferInputTensor::default();
         let mut request = ModelInferRequest {
             inputs: vec![tensor; count],
             ..ModelInferRequest::default()
         };
-        let least = count * size_of::<InferInputTensor>();
-        assert!(weight(infer, &request) >= least as u64, "{least}");
+        let minimum = count * size_of::<InferInputTensor>();
+        assert!(estimate(infer, &request) >= minimum as u64, "{minimum}");
         for input in &mut request.inputs {
             input.parameters = [(String::new(), InferParameter::default())].into();
         }
         let block = 11 * size_of::<(String, InferParameter)>();
-        let least = least + count * block;
-        assert!(weight(infer, &request) >= least as u64, "{least}");
+        let minimum = minimum + count * block;
+        assert!(estimate(infer, &request) >= minimum as u64, "{minimum}");
     }
 
     #[test]
-    fn numbers_weigh_the_same_if_a_client_does_not_pack_them() {
+    fn unpacked_numbers_are_estimated_like_packed_ones() {
         let one = v1::GetOnlineFeaturesRequest {
             as_of_micros: vec![1],
             ..v1::GetOnlineFeaturesRequest::default()
@@ -315,15 +315,15 @@ mod tests {
         // In the unpacked encoding, the field tag precedes each number.
         let key = one.encode_to_vec()[0] & !7;
         let method = SHAPES.method("covey.v1.Features/GetOnlineFeatures").unwrap();
-        assert!(method.weigh(&[key, 1].repeat(1_000)) >= 8_000);
+        assert!(method.decoded_size(&[key, 1].repeat(1_000)) >= 8_000);
     }
 
     #[test]
-    fn bytes_that_are_no_message_are_weighed_as_far_as_they_make_sense() {
+    fn malformed_message_is_estimated_up_to_the_error() {
         let method = SHAPES.method("covey.v1.Features/Push").unwrap();
         assert!(!method.is_stream && SHAPES.method("covey.v1.Features/PushStream").unwrap().is_stream);
         for bytes in [&[0xff; 40][..], &[0x12, 0xff], &[0x0a, 0x05, 0x01]] {
-            assert!(method.weigh(bytes) < 10_000);
+            assert!(method.decoded_size(bytes) < 10_000);
         }
         assert!(SHAPES.method("covey.v1.Features/MadeUp").is_none());
     }

@@ -26,12 +26,12 @@ pub async fn read(
     if !context.control.current().placements.contains_key(&group) {
         return Err(Failure::not_found("group", group.to_string()));
     }
-    let mut obstacle = match read_here(context, caller, request).await {
+    let mut last_error = match read_local(context, caller, request).await {
         Err(failure) => failure,
         page => return page,
     };
     for node in context.groups.nearest(group, Consistency::Linearizable) {
-        let asked = async {
+        let response = async {
             let reply = context
                 .peers
                 .transfer_peer(node)?
@@ -39,21 +39,21 @@ pub async fn read(
                 .await;
             reply.map_err(|status| Failure::from_peer(node, status))
         };
-        match asked.await {
+        match response.await {
             Ok(page) => return Ok(page.into_inner()),
-            Err(failure) => obstacle = failure,
+            Err(failure) => last_error = failure,
         }
     }
-    Err(obstacle)
+    Err(last_error)
 }
 
 /// A page of the log of the replica on this node.
-pub async fn read_here(
+pub async fn read_local(
     context: &Context,
     caller: &Caller,
     request: v1::ReadLogRequest,
 ) -> Result<v1::LogPage, Failure> {
-    let (group, host, asked_at) = (
+    let (group, host, requested_at) = (
         GroupId::new(request.group),
         context.groups.host().clone(),
         context.clock.now(),
@@ -63,13 +63,13 @@ pub async fn read_here(
         .await?;
     let mut page = v1::LogPage::default();
     if group == GroupId::CONTROL {
-        page.groups = made(context, caller, point.index)
+        page.groups = created_groups(context, caller, point.index)
             .await?
             .into_iter()
             .map(GroupId::get)
             .collect();
     }
-    page.cluster_id = id_of(context)?;
+    page.cluster_id = local_cluster_id(context)?;
     let fill = move || {
         let Some(entries) = host.log(group, request.first..point.index + 1, PAGE_BYTES)? else {
             return Ok(v1::LogPage { cut: true, ..page });
@@ -90,7 +90,7 @@ pub async fn read_here(
         }
         // An entry is acknowledged after all before it in the log were proposed.
         let more = request.first + entries.len() as u64 <= point.index;
-        let complete_until_micros = if more { latest.min(asked_at) } else { asked_at }.micros();
+        let complete_until_micros = if more { latest.min(requested_at) } else { requested_at }.micros();
         Ok::<_, Failure>(v1::LogPage {
             entries,
             more,
@@ -104,40 +104,40 @@ pub async fn read_here(
 
 /// Fences every group, or lifts the fences. The control group comes first, so that no group is created meanwhile.
 pub async fn fence(context: &Context, caller: &Caller, request: v1::SetFenceRequest) -> Result<(), Failure> {
-    let (meant, id) = (&request.cluster_id, id_of(context)?);
-    if !meant.is_empty() && *meant != id {
+    let (expected, id) = (&request.cluster_id, local_cluster_id(context)?);
+    if !expected.is_empty() && *expected != id {
         return Err(Failure::invalid(
             "cluster_id",
-            format!("`{meant}` is not this cluster, which is {id}"),
+            format!("`{expected}` is not this cluster, which is {id}"),
         ));
     }
-    let ask = |group| {
+    let propose = |group| {
         context
             .groups
-            .ask_unique(caller, group, Command::Fence(request.fenced))
+            .propose_unique(caller, group, Command::Fence(request.fenced))
     };
-    let index = ask(GroupId::CONTROL).await?.position.index;
-    let others = made(context, caller, index)
+    let index = propose(GroupId::CONTROL).await?.position.index;
+    let others = created_groups(context, caller, index)
         .await?
         .into_iter()
         .filter(|group| *group != GroupId::CONTROL);
-    try_join_all(others.map(ask)).await?;
+    try_join_all(others.map(propose)).await?;
     tracing::warn!(fenced = request.fenced, by = %caller.by, "cluster fence updated");
     Ok(())
 }
 
 /// The existing groups as of at least this control group index.
-async fn made(context: &Context, caller: &Caller, index: u64) -> Result<Vec<GroupId>, Failure> {
-    let has_come = |copy: &ControlState| copy.index >= index;
+async fn created_groups(context: &Context, caller: &Caller, index: u64) -> Result<Vec<GroupId>, Failure> {
+    let is_applied = |control: &ControlState| control.index >= index;
     Ok(context
         .control
-        .wait_for(has_come, caller.deadline)
+        .wait_for(is_applied, caller.deadline)
         .await?
-        .made()
+        .created_groups()
         .collect())
 }
 
-fn id_of(context: &Context) -> Result<String, Failure> {
+fn local_cluster_id(context: &Context) -> Result<String, Failure> {
     let id = context
         .control
         .current()

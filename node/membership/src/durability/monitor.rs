@@ -23,7 +23,7 @@ const PAUSE_FACTOR: u32 = 20;
 const SURVEYS_MAX: usize = 4;
 
 /// Surveys the groups that this node leads until `stop` is cancelled.
-pub async fn keep_replicated(context: Context, stop: CancellationToken) {
+pub async fn run_replication_monitor(context: Context, stop: CancellationToken) {
     let mut polls = interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // When each led group is next due; `None` while its survey runs.

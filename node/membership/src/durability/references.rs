@@ -1,6 +1,6 @@
 //! The files that records reference, and the names of their owners.
 
-use covey_runtime::artifacts::Finished;
+use covey_runtime::artifacts::BatchCheckpoint;
 use covey_runtime::error::Failure;
 use covey_state::erasure::files;
 use covey_state::registry::Artifact;
@@ -8,7 +8,7 @@ use covey_state::{ClusterVersion, Key, Record};
 
 /// The first key of each kind of record that references files.
 pub(super) fn scan_starts(version: ClusterVersion) -> Vec<Key> {
-    let mut starts = files::places();
+    let mut starts = files::scan_start_keys();
     // Release 0.1 has no runs, and its nodes reject a scan for them.
     starts.retain(|start| version >= ClusterVersion::V2 || !matches!(start, Key::RunFile(..)));
     starts
@@ -16,11 +16,11 @@ pub(super) fn scan_starts(version: ClusterVersion) -> Vec<Key> {
 
 /// The files that a record needs, including the finished partitions of a running batch prediction.
 pub(super) fn files_of(record: &Record) -> Result<Vec<Artifact>, Failure> {
-    let mut needed: Vec<Artifact> = files::named_by(record).into_iter().cloned().collect();
+    let mut needed: Vec<Artifact> = files::referenced_by(record).into_iter().cloned().collect();
     if let Record::Job(job) = record
         && !job.state.is_final()
     {
-        needed.extend(Finished::of(job)?);
+        needed.extend(BatchCheckpoint::partition_files(job)?);
     }
     Ok(needed)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
 use covey_proto::v1;
-use covey_runtime::artifacts::{CHUNKS_AT_ONCE, Check};
+use covey_runtime::artifacts::{CHUNK_CONCURRENCY, Check};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -191,7 +191,7 @@ impl<'a> Survey<'a> {
             let sources: Vec<NodeId> = holders.map(|(node, _)| *node).collect();
             async move { artifacts.repair(digest, &sources, target).await.map(|()| digest) }
         };
-        let mut copies = stream::iter(chunks).map(copy).buffer_unordered(CHUNKS_AT_ONCE);
+        let mut copies = stream::iter(chunks).map(copy).buffer_unordered(CHUNK_CONCURRENCY);
         let mut copied = BTreeSet::new();
         while let Some(result) = copies.next().await {
             match result {

@@ -49,7 +49,7 @@ pub(super) async fn list(context: &Context, caller: &Caller, catalog: &ControlSt
     }
     // The status must be available while a data group is not, so the listing gets half of the remaining time.
     let now = Instant::now();
-    let caller = caller.anew(now + caller.deadline.saturating_duration_since(now) / 2);
+    let caller = caller.restart(now + caller.deadline.saturating_duration_since(now) / 2);
     let mut manifests = dataset::list(context, &caller, "")
         .await
         .unwrap_or_else(|failure| {
@@ -63,7 +63,7 @@ pub(super) async fn list(context: &Context, caller: &Caller, catalog: &ControlSt
         .map(|manifest| (&manifest.spec.name, &manifest.spec))
         .collect();
     for (name, spec) in newest {
-        let Some(change) = of_dataset(catalog, spec) else {
+        let Some(change) = dataset_change(catalog, spec) else {
             continue;
         };
         add("Dataset", name, &change);
@@ -80,7 +80,7 @@ pub(super) async fn list(context: &Context, caller: &Caller, catalog: &ControlSt
 }
 
 /// How new versions of a training set differ; `None` if it reads no view.
-fn of_dataset(catalog: &ControlState, spec: &DatasetSpec) -> Option<String> {
+fn dataset_change(catalog: &ControlState, spec: &DatasetSpec) -> Option<String> {
     let views = &catalog.services.get(&spec.service)?.views;
     match &spec.spine {
         Spine::View {

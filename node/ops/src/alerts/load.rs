@@ -9,143 +9,143 @@ use covey_proto::v1::{Durations, NodeActivity};
 use tokio::time::Instant;
 
 /// The sliding window for rates and latencies.
-const SPAN: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_secs(60);
 /// The minimum sample size for an error rate or a quantile.
 const REQUESTS_MIN: u64 = 20;
 /// The reported latency quantile.
-const COVERED: f64 = 0.99;
+const LATENCY_QUANTILE: f64 = 0.99;
 
 /// Recent request statistics.
 #[derive(Debug, Default)]
-pub(super) struct Load {
+pub(super) struct RequestWindow {
     /// When the nodes were first polled.
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
     /// Each node's last reported uptime in seconds and counters.
-    told: BTreeMap<String, (f64, Counted)>,
+    last_reports: BTreeMap<String, (f64, CountsBySubject)>,
     /// The increase between consecutive polls, oldest first.
-    came: VecDeque<(Instant, Counted)>,
+    deltas: VecDeque<(Instant, CountsBySubject)>,
 }
 
 /// Request counts, failures and latency histograms by subject.
-type Counted = BTreeMap<String, Requests>;
+type CountsBySubject = BTreeMap<String, RequestCounts>;
 
 #[derive(Debug, Clone, Default)]
-struct Requests {
-    all: u64,
+struct RequestCounts {
+    total: u64,
     failed: u64,
     /// Counts by bucket upper bound, in microseconds.
-    ranges: BTreeMap<u64, u64>,
+    buckets: BTreeMap<u64, u64>,
 }
 
-impl Load {
+impl RequestWindow {
     /// Records the nodes' reports and drops samples outside the window.
-    pub(super) fn take(&mut self, nodes: &[NodeActivity], now: Instant) {
-        self.begun.get_or_insert(now);
-        let mut came = Counted::new();
+    pub(super) fn record(&mut self, nodes: &[NodeActivity], now: Instant) {
+        self.started_at.get_or_insert(now);
+        let mut delta = CountsBySubject::new();
         for node in nodes {
-            let counted = counted(node);
-            if let Some((had_run, before)) = self.told.get(&node.node) {
+            let counts = cumulative_counts(node);
+            if let Some((last_uptime, before)) = self.last_reports.get(&node.node) {
                 // A restarted node counts from zero.
-                let goes_on = node.running_seconds >= *had_run;
-                for (subject, all) in &counted {
-                    let before = before.get(subject).filter(|_| goes_on);
+                let is_same_process = node.running_seconds >= *last_uptime;
+                for (subject, all) in &counts {
+                    let before = before.get(subject).filter(|_| is_same_process);
                     let new = before.map_or_else(|| all.clone(), |before| all.since(before));
-                    came.entry(subject.clone()).or_default().join(&new);
+                    delta.entry(subject.clone()).or_default().merge(&new);
                 }
             }
-            self.told
-                .insert(node.node.clone(), (node.running_seconds, counted));
+            self.last_reports
+                .insert(node.node.clone(), (node.running_seconds, counts));
         }
-        self.came.push_back((now, came));
-        self.came.retain(|(at, _)| *at + SPAN > now);
+        self.deltas.push_back((now, delta));
+        self.deltas.retain(|(at, _)| *at + WINDOW > now);
     }
 
     /// Whether a full window has been observed.
-    pub(super) fn is_whole(&self) -> bool {
-        let ends = self.begun.zip(self.came.back());
-        ends.is_some_and(|(begun, (newest, _))| begun + SPAN <= *newest)
+    pub(super) fn is_full(&self) -> bool {
+        let ends = self.started_at.zip(self.deltas.back());
+        ends.is_some_and(|(started_at, (newest, _))| started_at + WINDOW <= *newest)
     }
 
     /// The error rate by subject.
-    pub(super) fn failed(&self) -> Vec<(String, f64)> {
-        let share = |requests: Requests| requests.failed as f64 / requests.all as f64;
-        self.recent(|requests| requests.all)
-            .map(|(subject, requests)| (subject, share(requests)))
+    pub(super) fn error_rates(&self) -> Vec<(String, f64)> {
+        let error_rate = |requests: RequestCounts| requests.failed as f64 / requests.total as f64;
+        self.recent(|requests| requests.total)
+            .map(|(subject, requests)| (subject, error_rate(requests)))
             .collect()
     }
 
     /// The p99 latency in seconds by subject, rounded up to the bucket's upper bound.
     pub(super) fn latency(&self) -> Vec<(String, f64)> {
-        let answered = |requests: &Requests| requests.ranges.values().sum::<u64>();
-        let latency = |requests: Requests| {
-            let covered = answered(&requests) as f64 * COVERED;
+        let completed = |requests: &RequestCounts| requests.buckets.values().sum::<u64>();
+        let latency = |requests: RequestCounts| {
+            let covered = completed(&requests) as f64 * LATENCY_QUANTILE;
             let mut seen = 0;
-            let reached = requests.ranges.iter().find(|(_, count)| {
+            let reached = requests.buckets.iter().find(|(_, count)| {
                 seen += **count;
                 seen as f64 >= covered
             });
             reached.map_or(0.0, |(micros, _)| *micros as f64 / 1e6)
         };
-        self.recent(answered)
+        self.recent(completed)
             .map(|(subject, requests)| (subject, latency(requests)))
             .collect()
     }
 
     /// The window's totals for subjects with enough samples.
-    fn recent(&self, enough: impl Fn(&Requests) -> u64) -> impl Iterator<Item = (String, Requests)> {
-        let mut all = Counted::new();
-        for (subject, requests) in self.came.iter().flat_map(|(_, came)| came) {
-            all.entry(subject.clone()).or_default().join(requests);
+    fn recent(&self, sample_size: impl Fn(&RequestCounts) -> u64) -> impl Iterator<Item = (String, RequestCounts)> {
+        let mut all = CountsBySubject::new();
+        for (subject, requests) in self.deltas.iter().flat_map(|(_, delta)| delta) {
+            all.entry(subject.clone()).or_default().merge(requests);
         }
         all.into_iter()
-            .filter(move |(_, requests)| enough(requests) >= REQUESTS_MIN)
+            .filter(move |(_, requests)| sample_size(requests) >= REQUESTS_MIN)
     }
 }
 
-impl Requests {
-    fn join(&mut self, more: &Self) {
-        self.all += more.all;
-        self.failed += more.failed;
-        for (longest, count) in &more.ranges {
-            *self.ranges.entry(*longest).or_default() += count;
+impl RequestCounts {
+    fn merge(&mut self, other: &Self) {
+        self.total += other.total;
+        self.failed += other.failed;
+        for (upper_bound, count) in &other.buckets {
+            *self.buckets.entry(*upper_bound).or_default() += count;
         }
     }
 
     fn since(&self, before: &Self) -> Self {
-        let ranges = self.ranges.iter().map(|(longest, count)| {
-            let known = before.ranges.get(longest).copied().unwrap_or(0);
-            (*longest, count.saturating_sub(known))
+        let buckets = self.buckets.iter().map(|(upper_bound, count)| {
+            let previous = before.buckets.get(upper_bound).copied().unwrap_or(0);
+            (*upper_bound, count.saturating_sub(previous))
         });
         Self {
-            all: self.all.saturating_sub(before.all),
+            total: self.total.saturating_sub(before.total),
             failed: self.failed.saturating_sub(before.failed),
-            ranges: ranges.collect(),
+            buckets: buckets.collect(),
         }
     }
 }
 
 /// A node's cumulative counts since startup.
-fn counted(node: &NodeActivity) -> Counted {
-    let mut counted = Counted::new();
+fn cumulative_counts(node: &NodeActivity) -> CountsBySubject {
+    let mut counts = CountsBySubject::new();
     for call in &node.calls {
-        let to = counted.entry(format!("call/{}", call.call)).or_default();
+        let to = counts.entry(format!("call/{}", call.call)).or_default();
         add(to, (call.requests, call.failed), call.durations.as_ref());
     }
     for each in &node.deployments {
         let subject = format!("deployment/{}", each.deployment);
-        let (to, lost) = (counted.entry(subject).or_default(), each.refused + each.failed);
+        let (to, lost) = (counts.entry(subject).or_default(), each.refused + each.failed);
         add(to, (each.requests + lost, lost), each.durations.as_ref());
     }
-    counted
+    counts
 }
 
-fn add(to: &mut Requests, (all, failed): (u64, u64), durations: Option<&Durations>) {
-    to.all += all;
+fn add(to: &mut RequestCounts, (all, failed): (u64, u64), durations: Option<&Durations>) {
+    to.total += all;
     to.failed += failed;
     for range in durations.into_iter().flat_map(|durations| &durations.ranges) {
-        let longest = Duration::try_from_secs_f64(range.seconds_max).unwrap_or(Duration::MAX);
-        let longest = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX);
-        *to.ranges.entry(longest).or_default() += range.requests;
+        let upper_bound = Duration::try_from_secs_f64(range.seconds_max).unwrap_or(Duration::MAX);
+        let upper_bound = u64::try_from(upper_bound.as_micros()).unwrap_or(u64::MAX);
+        *to.buckets.entry(upper_bound).or_default() += range.requests;
     }
 }
 
@@ -179,21 +179,21 @@ mod tests {
 
     #[test]
     fn only_the_requests_of_the_last_minute_count() {
-        let (mut load, begin) = (Load::default(), Instant::now());
-        let at = |seconds| begin + Duration::from_secs(seconds);
-        load.take(&[node(1_000, 1_000, 500)], at(0));
-        assert_eq!(load.failed(), [], "no requests since the first report");
-        load.take(&[node(1_100, 1_000, 510)], at(30));
-        assert_eq!(load.failed(), [("call/Predict".to_owned(), 0.1)]);
+        let (mut load, start) = (RequestWindow::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        load.record(&[node(1_000, 1_000, 500)], at(0));
+        assert_eq!(load.error_rates(), [], "no requests since the first report");
+        load.record(&[node(1_100, 1_000, 510)], at(30));
+        assert_eq!(load.error_rates(), [("call/Predict".to_owned(), 0.1)]);
         assert_eq!(load.latency(), [("call/Predict".to_owned(), 0.001)]);
-        load.take(&[node(1_190, 1_010, 510)], at(91));
-        assert_eq!(load.failed(), [("call/Predict".to_owned(), 0.0)]);
+        load.record(&[node(1_190, 1_010, 510)], at(91));
+        assert_eq!(load.error_rates(), [("call/Predict".to_owned(), 0.0)]);
         assert_eq!(load.latency(), [("call/Predict".to_owned(), 0.5)]);
     }
 
     #[test]
-    fn a_model_that_fails_counts_like_a_full_queue() {
-        let told = |requests, refused, failed| NodeActivity {
+    fn model_failures_and_queue_rejections_count_as_errors() {
+        let activity = |requests, refused, failed| NodeActivity {
             deployments: vec![DeploymentActivity {
                 deployment: "live".to_owned(),
                 requests,
@@ -203,17 +203,17 @@ mod tests {
             }],
             ..NodeActivity::default()
         };
-        let (mut load, now) = (Load::default(), Instant::now());
-        load.take(&[told(0, 0, 0)], now);
-        load.take(&[told(75, 5, 20)], now);
-        assert_eq!(load.failed(), [("deployment/live".to_owned(), 0.25)]);
+        let (mut load, now) = (RequestWindow::default(), Instant::now());
+        load.record(&[activity(0, 0, 0)], now);
+        load.record(&[activity(75, 5, 20)], now);
+        assert_eq!(load.error_rates(), [("deployment/live".to_owned(), 0.25)]);
     }
 
     #[test]
-    fn a_few_requests_say_nothing() {
-        let (mut load, now) = (Load::default(), Instant::now());
-        load.take(&[node(0, 0, 0)], now);
-        load.take(&[node(0, 19, 19)], now);
-        assert_eq!((load.failed(), load.latency()), (vec![], vec![]));
+    fn small_samples_are_not_reported() {
+        let (mut load, now) = (RequestWindow::default(), Instant::now());
+        load.record(&[node(0, 0, 0)], now);
+        load.record(&[node(0, 19, 19)], now);
+        assert_eq!((load.error_rates(), load.latency()), (vec![], vec![]));
     }
 }

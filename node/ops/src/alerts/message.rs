@@ -5,14 +5,14 @@ use base64::engine::general_purpose::STANDARD;
 use covey_files::moment_text;
 use covey_runtime::config::{AlertFormat, Receiver};
 use covey_state::Timestamp;
-use covey_state::alerting::{AlertBook, Raised, Urgency};
+use covey_state::alerting::{AlertRuleState, AlertInstance, Urgency};
 use covey_state::window::MINUTE;
 use ring::hmac;
 use serde_json::{Value as Json, json};
 
 /// Alertmanager resolves an alert after this long without an update. Like Prometheus, Covey resends alerts periodically, and
 /// Alertmanager applies its own repeat rules.
-const FORGOTTEN_AFTER: i64 = 5 * MINUTE;
+const ALERTMANAGER_RESOLVE_TIMEOUT: i64 = 5 * MINUTE;
 
 /// The content of an alert notification.
 #[derive(Debug, Clone, PartialEq)]
@@ -23,30 +23,30 @@ pub(super) struct Message {
     pub(super) rule: String,
     pub(super) urgency: Urgency,
     pub(super) subject: String,
-    pub(super) raised: Raised,
+    pub(super) raised: AlertInstance,
 }
 
 /// HTTP headers and body.
-pub(super) type Letter = (Vec<(&'static str, String)>, Vec<u8>);
+pub(super) type Payload = (Vec<(&'static str, String)>, Vec<u8>);
 
 impl Message {
-    pub(super) fn of(book: &AlertBook, (subject, raised): (&String, &Raised), cluster: &str) -> Self {
+    pub(super) fn new(rule_state: &AlertRuleState, (subject, raised): (&String, &AlertInstance), cluster: &str) -> Self {
         Self {
-            id: book.id_of(subject, raised),
+            id: rule_state.id_of(subject, raised),
             cluster: cluster.to_owned(),
-            rule: book.rule.name.clone(),
-            urgency: book.rule.urgency,
+            rule: rule_state.rule.name.clone(),
+            urgency: rule_state.rule.urgency,
             subject: subject.clone(),
             raised: raised.clone(),
         }
     }
 
     /// The alert in the receiver's format, signed if the receiver has a secret.
-    pub(super) fn letter(&self, to: &Receiver, now: Timestamp) -> Letter {
+    pub(super) fn payload(&self, to: &Receiver, now: Timestamp) -> Payload {
         let body = match to.format {
-            AlertFormat::Webhook => self.for_programs(),
+            AlertFormat::Webhook => self.for_webhook(),
             AlertFormat::Alertmanager => self.for_alertmanager(now),
-            AlertFormat::Slack | AlertFormat::Email => self.for_people(),
+            AlertFormat::Slack | AlertFormat::Email => self.for_slack(),
         };
         let body = body.to_string().into_bytes();
         let mut headers = Vec::new();
@@ -92,7 +92,7 @@ impl Message {
         }
     }
 
-    fn for_programs(&self) -> Json {
+    fn for_webhook(&self) -> Json {
         json!({
             "id": self.id,
             "state": if self.raised.ended.is_some() { "ended" } else { "raised" },
@@ -107,7 +107,7 @@ impl Message {
     }
 
     fn for_alertmanager(&self, now: Timestamp) -> Json {
-        let ends = self.raised.ended.unwrap_or(now.plus_micros(FORGOTTEN_AFTER));
+        let ends = self.raised.ended.unwrap_or(now.plus_micros(ALERTMANAGER_RESOLVE_TIMEOUT));
         json!([{
             "labels": {
                 "alertname": self.rule,
@@ -121,9 +121,9 @@ impl Message {
         }])
     }
 
-    fn for_people(&self) -> Json {
+    fn for_slack(&self) -> Json {
         // Slack treats these characters as markup.
-        let plain = |text: &str| {
+        let escape = |text: &str| {
             text.replace('&', "&amp;")
                 .replace('<', "&lt;")
                 .replace('>', "&gt;")
@@ -136,7 +136,7 @@ impl Message {
             "*{}* {state}: {}: {} [{}]",
             self.rule, self.subject, self.raised.what, self.cluster
         );
-        json!({"text": plain(&text)})
+        json!({"text": escape(&text)})
     }
 }
 
@@ -161,7 +161,7 @@ mod tests {
             rule: "full-disks".to_owned(),
             urgency: Urgency::Critical,
             subject: "node/n1".to_owned(),
-            raised: Raised {
+            raised: AlertInstance {
                 since: Timestamp::from_micros(1_000_000),
                 what: "less than <1 %".to_owned(),
                 ended: ended.map(Timestamp::from_micros),
@@ -169,30 +169,30 @@ mod tests {
         }
     }
 
-    fn sent(message: &Message, format: AlertFormat) -> (Vec<(&'static str, String)>, Json) {
+    fn render(message: &Message, format: AlertFormat) -> (Vec<(&'static str, String)>, Json) {
         let to = Receiver {
-            way: covey_runtime::config::Way::Webhook(Webhook::new("http://127.0.0.1:1", None).unwrap()),
+            transport: covey_runtime::config::AlertTransport::Webhook(Webhook::new("http://127.0.0.1:1", None).unwrap()),
             format,
             secret: Some("0123456789abcdef".to_owned()),
         };
-        let (headers, body) = message.letter(&to, Timestamp::from_micros(2_000_000));
+        let (headers, body) = message.payload(&to, Timestamp::from_micros(2_000_000));
         (headers, serde_json::from_slice(&body).unwrap())
     }
 
     #[test]
-    fn a_webhook_gets_a_signed_object_and_its_end_is_another_message() {
-        let (headers, body) = sent(&message(None), AlertFormat::Webhook);
+    fn webhook_is_signed_and_resolution_has_its_own_id() {
+        let (headers, body) = render(&message(None), AlertFormat::Webhook);
         assert_eq!((&body["id"], &body["state"]), (&json!("5f"), &json!("raised")));
         assert!(headers.contains(&("webhook-id", "5f".to_owned())));
         let signed = signature("0123456789abcdef", "5f", 2, body.to_string().as_bytes());
         assert!(headers.contains(&("webhook-signature", signed)), "{headers:?}");
-        let (headers, body) = sent(&message(Some(3)), AlertFormat::Webhook);
+        let (headers, body) = render(&message(Some(3)), AlertFormat::Webhook);
         assert_eq!(body["state"], json!("ended"));
         assert!(headers.contains(&("webhook-id", "5f-end".to_owned())));
     }
 
     #[test]
-    fn the_signature_is_that_of_standard_webhooks() {
+    fn signature_follows_standard_webhooks() {
         // Computed with openssl: printf 'm.1.{}' | openssl dgst -sha256 -hmac key -binary | base64
         assert_eq!(
             signature("key", "m", 1, b"{}"),
@@ -201,12 +201,12 @@ mod tests {
     }
 
     #[test]
-    fn alertmanager_gets_labels_and_an_end_and_people_get_plain_text() {
-        let (headers, body) = sent(&message(None), AlertFormat::Alertmanager);
+    fn alerts_render_for_alertmanager_slack_and_email() {
+        let (headers, body) = render(&message(None), AlertFormat::Alertmanager);
         assert_eq!(headers, []);
         assert_eq!(body[0]["labels"]["alertname"], json!("full-disks"));
-        assert_eq!(body[0]["endsAt"], json!(moment_text(2_000_000 + FORGOTTEN_AFTER)));
-        let (_, body) = sent(&message(Some(3)), AlertFormat::Slack);
+        assert_eq!(body[0]["endsAt"], json!(moment_text(2_000_000 + ALERTMANAGER_RESOLVE_TIMEOUT)));
+        let (_, body) = render(&message(Some(3)), AlertFormat::Slack);
         let text = body["text"].as_str().unwrap();
         assert!(text.contains("resolved") && text.contains("&lt;1 %"), "{text}");
         let (subject, text) = message(None).mail();

@@ -40,28 +40,28 @@ impl<'a> Bill<'a> {
 
     /// All costs, with these models and training sets.
     pub(super) fn reply(&self, files: &[Files]) -> v1::GetCostsReply {
-        let mut objects: Vec<v1::Cost> = files.iter().map(|files| self.of_files(files)).collect();
-        objects.extend(self.catalog.views.values().map(|view| self.of_view(view)));
+        let mut objects: Vec<v1::Cost> = files.iter().map(|files| self.files_cost(files)).collect();
+        objects.extend(self.catalog.views.values().map(|view| self.view_cost(view)));
         let mut teams = BTreeMap::new();
         for object in &objects {
             let team = &object.team;
             let sum = teams
                 .entry(team.clone())
-                .or_insert_with(|| nothing("team", team, team));
+                .or_insert_with(|| zero_cost("team", team, team));
             add(&mut sum.counted, object.counted.unwrap_or_default(), 1.0);
             add(&mut sum.monthly, object.monthly.unwrap_or_default(), 1.0);
             sum.stored_bytes += object.stored_bytes;
         }
-        let is_complete = self.nodes.iter().all(|(_, told)| told.is_some());
-        let node = |(node, told): &(NodeId, Option<NodeCosts>)| Node {
+        let is_complete = self.nodes.iter().all(|(_, report)| report.is_some());
+        let node = |(node, report): &(NodeId, Option<NodeCosts>)| Node {
             node: node.to_string(),
-            answered: told.is_some(),
-            counted_seconds: told.as_ref().map_or(0.0, |told| told.counted_seconds),
-            weighing: told.as_ref().map_or(0, |told| told.weighing),
+            answered: report.is_some(),
+            counted_seconds: report.as_ref().map_or(0.0, |report| report.counted_seconds),
+            weighing: report.as_ref().map_or(0, |report| report.weighing),
         };
         v1::GetCostsReply {
             teams: teams.into_values().collect(),
-            rest: Some(self.rest()),
+            rest: Some(self.unattributed()),
             idle: if is_complete {
                 self.idle(&objects)
             } else {
@@ -72,18 +72,18 @@ impl<'a> Bill<'a> {
         }
     }
 
-    fn told(&self) -> impl Iterator<Item = &NodeCosts> {
-        self.nodes.iter().filter_map(|(_, told)| told.as_ref())
+    fn reports(&self) -> impl Iterator<Item = &NodeCosts> {
+        self.nodes.iter().filter_map(|(_, report)| report.as_ref())
     }
 
     /// A deployment's stored data is attributed to its model.
-    fn of_files(&self, files: &Files) -> v1::Cost {
+    fn files_cost(&self, files: &Files) -> v1::Cost {
         let service = files.service.as_ref();
         let service = service.and_then(|name| self.catalog.services.get(name));
         let team = service.map_or("", |service| service.annotations.owner.as_str());
-        let mut cost = nothing(files.kind, &files.name, team);
+        let mut cost = zero_cost(files.kind, &files.name, team);
         cost.stored_bytes = files.bytes;
-        for node in self.told().filter(|_| files.kind == MODEL) {
+        for node in self.reports().filter(|_| files.kind == MODEL) {
             count(&mut cost, node, node.models.get(&files.name));
             for (deployment, bytes) in &node.deployment_bytes {
                 let record = self.catalog.deployments.get(deployment);
@@ -95,10 +95,10 @@ impl<'a> Bill<'a> {
         cost
     }
 
-    fn of_view(&self, view: &InstalledView) -> v1::Cost {
+    fn view_cost(&self, view: &InstalledView) -> v1::Cost {
         let name = &view.definition.name;
-        let mut cost = nothing("view", name, &view.definition.annotations.owner);
-        for node in self.told() {
+        let mut cost = zero_cost("view", name, &view.definition.annotations.owner);
+        for node in self.reports() {
             count(&mut cost, node, node.reads.get(name));
             count(&mut cost, node, node.pushes.get(name));
             cost.stored_bytes += node.view_bytes.get(&view.id.get()).unwrap_or(&0);
@@ -106,17 +106,17 @@ impl<'a> Bill<'a> {
         cost
     }
 
-    fn rest(&self) -> v1::Cost {
+    fn unattributed(&self) -> v1::Cost {
         let (views, deployments) = (&self.catalog.views, &self.catalog.deployments);
-        let mut rest = nothing("rest", "", "");
-        for node in self.told() {
+        let mut rest = zero_cost("rest", "", "");
+        for node in self.reports() {
             let counted = node.models.values().chain(node.reads.values());
             let counted: f64 = counted.map(|spent| spent.processor_seconds).sum();
-            let left = v1::Spent {
+            let remainder = v1::Spent {
                 processor_seconds: (node.processor_seconds - counted).max(0.0),
                 ..v1::Spent::default()
             };
-            count(&mut rest, node, Some(&left));
+            count(&mut rest, node, Some(&remainder));
             rest.stored_bytes += node.other_bytes;
             for (id, bytes) in &node.view_bytes {
                 if !views.values().any(|view| view.id.get() == *id) {
@@ -139,8 +139,8 @@ impl<'a> Bill<'a> {
             idle.push(Idle { object, why });
         };
         for (name, record) in &self.catalog.deployments {
-            let is_asked = self.told().any(|node| node.asked_deployments.contains(name));
-            if !is_asked && !record.placement.is_empty() {
+            let has_requests = self.reports().any(|node| node.asked_deployments.contains(name));
+            if !has_requests && !record.placement.is_empty() {
                 note("deployment", name, "it has replicas but has served no requests");
             }
         }
@@ -150,8 +150,8 @@ impl<'a> Bill<'a> {
             }
         }
         for name in self.catalog.views.keys() {
-            let is_read = self.told().any(|node| node.reads.contains_key(name));
-            let is_written = self.told().any(|node| node.pushes.contains_key(name));
+            let is_read = self.reports().any(|node| node.reads.contains_key(name));
+            let is_written = self.reports().any(|node| node.pushes.contains_key(name));
             match (is_read, is_written) {
                 (true, _) => {}
                 (false, true) => note("view", name, "it is written and not read"),
@@ -162,7 +162,7 @@ impl<'a> Bill<'a> {
     }
 }
 
-fn nothing(kind: &str, name: &str, team: &str) -> v1::Cost {
+fn zero_cost(kind: &str, name: &str, team: &str) -> v1::Cost {
     v1::Cost {
         kind: kind.to_owned(),
         name: name.to_owned(),
@@ -184,10 +184,10 @@ fn count(cost: &mut v1::Cost, node: &NodeCosts, spent: Option<&v1::Spent>) {
     );
 }
 
-fn add(sum: &mut Option<v1::Spent>, more: v1::Spent, times: f64) {
+fn add(sum: &mut Option<v1::Spent>, more: v1::Spent, factor: f64) {
     let sum = sum.get_or_insert_default();
-    let with = |known: u64, more: u64| known.saturating_add((more as f64 * times) as u64);
-    sum.processor_seconds += more.processor_seconds * times;
+    let with = |total: u64, more: u64| total.saturating_add((more as f64 * factor) as u64);
+    sum.processor_seconds += more.processor_seconds * factor;
     sum.requests = with(sum.requests, more.requests);
     sum.moved_bytes = with(sum.moved_bytes, more.moved_bytes);
 }

@@ -2,7 +2,7 @@
 
 use covey_proto::v1::{Finding, NodeState, Severity};
 
-use super::{Facts, Group, finding, named};
+use super::{Facts, Group, finding, summarize_names};
 
 const CLUSTER: (&str, &str) = ("replicas", "cluster");
 
@@ -18,28 +18,28 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
 }
 
 /// The names of the groups with a property; `None` if there are none.
-fn those(facts: &Facts, is: impl Fn(&Group) -> bool) -> Option<String> {
-    let groups = facts.groups.iter().filter(|group| is(group));
+fn matching_groups(facts: &Facts, predicate: impl Fn(&Group) -> bool) -> Option<String> {
+    let groups = facts.groups.iter().filter(|group| predicate(group));
     let names: Vec<String> = groups.map(|group| group.id.to_string()).collect();
-    (!names.is_empty()).then(|| named(&names))
+    (!names.is_empty()).then(|| summarize_names(&names))
 }
 
 fn without_leader(facts: &Facts) -> Option<Finding> {
-    let names = those(facts, |group| group.members.1.is_none())?;
+    let names = matching_groups(facts, |group| group.members.1.is_none())?;
     let what = format!("no leader, so no writes: {names}");
     let next = "bring back a majority of their nodes; `covey group list --all-nodes` shows where they are";
     Some(finding(Severity::Critical, CLUSTER, what, next))
 }
 
 fn broken(facts: &Facts) -> Option<Finding> {
-    let names = those(facts, |group| !group.broken.is_empty())?;
+    let names = matching_groups(facts, |group| !group.broken.is_empty())?;
     let what = format!("a replica is corrupt or stopped: {names}");
     let next = "`covey group list --all-nodes` shows why; corrupt replicas are rebuilt automatically, stopped ones when their node restarts";
     Some(finding(Severity::Critical, CLUSTER, what, next))
 }
 
 fn behind(facts: &Facts) -> Option<Finding> {
-    let names = those(facts, |group| {
+    let names = matching_groups(facts, |group| {
         group.members.1.is_some_and(|ready| ready < group.members.0)
     })?;
     let what = format!("fewer replicas than desired: {names}");
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_with_too_few_nodes_is_told_to_grow_and_a_single_node_is_no_fault() {
+    fn too_few_nodes_is_a_warning_but_a_single_node_is_a_notice() {
         let mut facts = facts((2, Some(2)), &[]);
         facts.nodes.pop();
         assert_eq!(examine(&facts)[0].severity(), Severity::Warning);

@@ -10,13 +10,13 @@ use covey_state::window::DAY;
 use super::finding;
 
 /// The disk usage that triggers a warning, in percent.
-const DISK_TIGHT: f64 = 85.0;
+const DISK_WARNING_PERCENT: f64 = 85.0;
 /// The clock offset that triggers a warning. NTP keeps clocks closer than this.
-const CLOCK_LOOSE_MS: i64 = 1_000;
+const CLOCK_WARNING_MS: i64 = 1_000;
 /// With a lower limit, the stores keep reopening files and few clients can connect.
-const OPEN_FILES_WANTED: u64 = 16_384;
+const OPEN_FILES_MIN: u64 = 16_384;
 /// How long before expiry a certificate triggers a warning, in microseconds.
-const ENDS_SOON: i64 = 30 * DAY;
+const EXPIRY_WARNING_MICROS: i64 = 30 * DAY;
 
 /// All findings for a node.
 pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) -> Vec<Finding> {
@@ -32,12 +32,12 @@ pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) ->
         );
         return vec![finding(severity, ("node", &subject(node)), what, next)];
     }
-    let of_machine = machine.into_iter().flat_map(|machine| {
+    let machine_findings = machine.into_iter().flat_map(|machine| {
         let found = [open_files(node, machine), memory(node, machine)];
         found.into_iter().flatten()
     });
     let found = [disk(node), clock(node), certificate(now, node)];
-    found.into_iter().flatten().chain(of_machine).collect()
+    found.into_iter().flatten().chain(machine_findings).collect()
 }
 
 fn subject(node: &Node) -> String {
@@ -53,7 +53,7 @@ fn disk(node: &Node) -> Option<Finding> {
             Severity::Critical,
             format!("its disk is full ({free} free): it rejects new data"),
         ),
-        false if used >= DISK_TIGHT => (
+        false if used >= DISK_WARNING_PERCENT => (
             Severity::Warning,
             format!("its disk is {used:.0} % full ({free} free)"),
         ),
@@ -68,7 +68,7 @@ fn clock(node: &Node) -> Option<Finding> {
     let seconds = node.clock_ahead_ms as f64 / 1_000.0;
     let (severity, consequence) = match node.clock_doubted {
         true => (Severity::Critical, ": it rejects writes"),
-        false if node.clock_ahead_ms.abs() >= CLOCK_LOOSE_MS => (Severity::Warning, ""),
+        false if node.clock_ahead_ms.abs() >= CLOCK_WARNING_MS => (Severity::Warning, ""),
         false => return None,
     };
     let what = format!("its clock differs by {seconds:+.1} s from the others{consequence}");
@@ -77,15 +77,15 @@ fn clock(node: &Node) -> Option<Finding> {
 }
 
 fn certificate(now: Timestamp, node: &Node) -> Option<Finding> {
-    let ends_at = node.certificate_ends_at_micros;
-    if ends_at == 0 || ends_at > now.plus_micros(ENDS_SOON).micros() {
+    let expires_at = node.certificate_ends_at_micros;
+    if expires_at == 0 || expires_at > now.plus_micros(EXPIRY_WARNING_MICROS).micros() {
         return None;
     }
-    let (severity, verb) = match ends_at <= now.micros() {
+    let (severity, verb) = match expires_at <= now.micros() {
         true => (Severity::Critical, "expired"),
         false => (Severity::Warning, "expires"),
     };
-    let what = format!("its certificate {verb} at {}", moment_text(ends_at));
+    let what = format!("its certificate {verb} at {}", moment_text(expires_at));
     let next = format!(
         "create a new one with `covey cert create-node {}`, and replace the files on the node",
         node.certificate
@@ -97,25 +97,25 @@ fn open_files(node: &Node, machine: &Machine) -> Option<Finding> {
     let (open, max) = (machine.open_files, machine.open_files_max);
     let severity = match max {
         _ if open.saturating_mul(10) >= max.saturating_mul(9) => Severity::Critical,
-        0..OPEN_FILES_WANTED => Severity::Warning,
+        0..OPEN_FILES_MIN => Severity::Warning,
         _ => return None,
     };
     let what = format!("it may open {max} files, and has {open} open");
     let next = format!(
-        "raise the limit to at least {OPEN_FILES_WANTED} (`LimitNOFILE` of the systemd unit, `ulimit -n`), and restart it"
+        "raise the limit to at least {OPEN_FILES_MIN} (`LimitNOFILE` of the systemd unit, `ulimit -n`), and restart it"
     );
     Some(finding(severity, ("limits", &subject(node)), what, next))
 }
 
 fn memory(node: &Node, machine: &Machine) -> Option<Finding> {
-    let (own, all) = (machine.memory_bytes, machine.memory_of_machine_bytes);
-    if all == 0 || own <= all / 10 * 9 {
+    let (budget, total) = (machine.memory_bytes, machine.memory_of_machine_bytes);
+    if total == 0 || budget <= total / 10 * 9 {
         return None;
     }
     let what = format!(
         "its memory budget is {} of {} available: it risks an OOM kill",
-        ByteCount(own),
-        ByteCount(all)
+        ByteCount(budget),
+        ByteCount(total)
     );
     let next = "set `--memory` to at most 75% of the available memory, and restart it";
     Some(finding(Severity::Warning, ("memory", &subject(node)), what, next))
@@ -148,70 +148,70 @@ mod tests {
     }
 
     /// The severity and the topic of each finding.
-    fn found(node: &Node, machine: &Machine) -> Vec<(Severity, String)> {
+    fn summarize(node: &Node, machine: &Machine) -> Vec<(Severity, String)> {
         let found = examine(NOW, node, Some(machine)).into_iter();
         found.map(|finding| (finding.severity(), finding.topic)).collect()
     }
 
     #[test]
-    fn a_sound_node_has_no_findings_and_a_silent_one_only_that() {
-        assert_eq!(found(&node(), &machine()), []);
-        let silent = Node {
+    fn healthy_node_has_no_findings_and_unreachable_node_has_one() {
+        assert_eq!(summarize(&node(), &machine()), []);
+        let unreachable = Node {
             reachable: false,
             disk_full: true,
             ..node()
         };
         assert_eq!(
-            found(&silent, &machine()),
+            summarize(&unreachable, &machine()),
             [(Severity::Warning, "node".to_owned())]
         );
     }
 
     #[test]
-    fn each_fault_of_a_node_is_found_before_and_when_it_hurts() {
+    fn node_problems_are_reported_with_the_right_severity() {
         let is = |severity, topic: &str| vec![(severity, topic.to_owned())];
-        let of_node = |node| found(&node, &machine());
+        let check = |node| summarize(&node, &machine());
         let tight = Node {
             disk_free_bytes: 150,
             ..node()
         };
-        assert_eq!(of_node(tight), is(Severity::Warning, "disk"));
+        assert_eq!(check(tight), is(Severity::Warning, "disk"));
         let full = Node {
             disk_full: true,
             ..node()
         };
-        assert_eq!(of_node(full), is(Severity::Critical, "disk"));
+        assert_eq!(check(full), is(Severity::Critical, "disk"));
         let late = Node {
             clock_ahead_ms: -1_500,
             ..node()
         };
-        assert_eq!(of_node(late), is(Severity::Warning, "clock"));
-        let doubted = Node {
+        assert_eq!(check(late), is(Severity::Warning, "clock"));
+        let suspect = Node {
             clock_doubted: true,
             ..node()
         };
-        assert_eq!(of_node(doubted), is(Severity::Critical, "clock"));
-        let ends_at = |days| Node {
+        assert_eq!(check(suspect), is(Severity::Critical, "clock"));
+        let expires_at = |days| Node {
             certificate_ends_at_micros: days * DAY,
             ..node()
         };
-        assert_eq!(of_node(ends_at(129)), is(Severity::Warning, "certificate"));
-        assert_eq!(of_node(ends_at(99)), is(Severity::Critical, "certificate"));
-        assert_eq!(of_node(ends_at(131)), []);
+        assert_eq!(check(expires_at(129)), is(Severity::Warning, "certificate"));
+        assert_eq!(check(expires_at(99)), is(Severity::Critical, "certificate"));
+        assert_eq!(check(expires_at(131)), []);
         let few = Machine {
             open_files_max: 1_024,
             ..machine()
         };
-        assert_eq!(found(&node(), &few), is(Severity::Warning, "limits"));
+        assert_eq!(summarize(&node(), &few), is(Severity::Warning, "limits"));
         let none_left = Machine {
             open_files: 60_000,
             ..machine()
         };
-        assert_eq!(found(&node(), &none_left), is(Severity::Critical, "limits"));
+        assert_eq!(summarize(&node(), &none_left), is(Severity::Critical, "limits"));
         let greedy = Machine {
             memory_bytes: 8 << 30,
             ..machine()
         };
-        assert_eq!(found(&node(), &greedy), is(Severity::Warning, "memory"));
+        assert_eq!(summarize(&node(), &greedy), is(Severity::Warning, "memory"));
     }
 }

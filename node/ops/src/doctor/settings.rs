@@ -9,20 +9,20 @@ use super::{Facts, finding};
 
 /// All findings about versions and settings.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
-    let found = [versions(facts), unfinished_upgrade(facts), open_door(facts)];
+    let found = [versions(facts), unfinished_upgrade(facts), authentication_bypass(facts)];
     found.into_iter().flatten().chain(differences(facts)).collect()
 }
 
 /// Groups nodes by the value that they report.
-fn grouped<'a>(said: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<&'a str, Vec<&'a str>> {
+fn group_by_value<'a>(reported: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<&'a str, Vec<&'a str>> {
     let mut values = BTreeMap::<&str, Vec<&str>>::new();
-    for (node, value) in said {
+    for (node, value) in reported {
         values.entry(value).or_default().push(node);
     }
     values
 }
 
-fn listed(values: &BTreeMap<&str, Vec<&str>>) -> String {
+fn format_values(values: &BTreeMap<&str, Vec<&str>>) -> String {
     let each = values
         .iter()
         .map(|(value, nodes)| format!("{value} on {}", nodes.join(", ")));
@@ -31,26 +31,26 @@ fn listed(values: &BTreeMap<&str, Vec<&str>>) -> String {
 
 fn versions(facts: &Facts) -> Option<Finding> {
     let nodes = facts.nodes.iter();
-    let values = grouped(nodes.map(|(node, _)| (node.id.as_str(), node.binary.as_str())));
-    let what = format!("nodes run different releases: {}", listed(&values));
+    let values = group_by_value(nodes.map(|(node, _)| (node.id.as_str(), node.binary.as_str())));
+    let what = format!("nodes run different releases: {}", format_values(&values));
     let next = "upgrade the others one by one: `covey node drain`, replace the binary, start it, `covey node undrain`";
     (values.len() > 1).then(|| finding(Severity::Notice, ("version", "cluster"), what, next))
 }
 
 fn unfinished_upgrade(facts: &Facts) -> Option<Finding> {
     let nodes = facts.nodes.iter();
-    let understood = nodes
+    let supported = nodes
         .map(|(node, _)| ClusterVersion::of_binary(&node.binary))
         .min()?;
     let what = format!(
-        "every node supports version {understood}, but the cluster is at version {}: newer features are disabled",
+        "every node supports version {supported}, but the cluster is at version {}: newer features are disabled",
         facts.version
     );
     let next = "run `covey upgrade finalize`; older releases can then no longer participate";
-    (understood > facts.version).then(|| finding(Severity::Notice, ("version", "cluster"), what, next))
+    (supported > facts.version).then(|| finding(Severity::Notice, ("version", "cluster"), what, next))
 }
 
-fn open_door(facts: &Facts) -> Option<Finding> {
+fn authentication_bypass(facts: &Facts) -> Option<Finding> {
     let is_open = |machine: &covey_proto::node::v1::Machine| {
         machine.settings.get("without-authentication").map(String::as_str) == Some("on")
     };
@@ -66,21 +66,21 @@ fn open_door(facts: &Facts) -> Option<Finding> {
 
 /// Settings that should be the same on every node, and are not.
 fn differences(facts: &Facts) -> Vec<Finding> {
-    let told = |name: &str| {
+    let values_of = |name: &str| {
         let nodes = facts.nodes.iter();
-        let said = nodes.filter_map(|(node, machine)| {
+        let reported = nodes.filter_map(|(node, machine)| {
             let value = machine.as_ref()?.settings.get(name)?;
             Some((node.id.as_str(), value.as_str()))
         });
-        grouped(said)
+        group_by_value(reported)
     };
     let machines = facts.nodes.iter().filter_map(|(_, machine)| machine.as_ref());
     let names: BTreeSet<&String> = machines.flat_map(|machine| machine.settings.keys()).collect();
-    let differing = names.into_iter().map(|name| (name, told(name)));
+    let differing = names.into_iter().map(|name| (name, values_of(name)));
     let found = differing
         .filter(|(_, values)| values.len() > 1)
         .map(|(name, values)| {
-            let what = format!("--{name} differs: {}", listed(&values));
+            let what = format!("--{name} differs: {}", format_values(&values));
             let next = "set the same value on every node, and restart those that changed";
             finding(Severity::Warning, ("settings", "cluster"), what, next)
         });
@@ -111,7 +111,7 @@ mod tests {
         let nodes = nodes
             .iter()
             .enumerate()
-            .map(|(place, told)| node(place + 1, told));
+            .map(|(index, spec)| node(index + 1, spec));
         Facts {
             version: ClusterVersion::CURRENT,
             nodes: nodes.collect(),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn releases_that_differ_and_an_upgrade_that_was_not_ended_are_told() {
+    fn mixed_releases_and_unfinalized_upgrades_are_reported() {
         let found = examine(&facts(&[("0.3.0", "10s"), ("0.3.1", "10s")]));
         assert!(found[0].what.contains("0.3.1 on n2"), "{found:?}");
         let old = Facts {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_authentication_is_found_only_where_there_should_be_some() {
+    fn authentication_bypass_is_reported_only_if_authentication_is_on() {
         let mut facts = facts(&[("0.3.0", "10s")]);
         let settings = &mut facts.nodes[0].1.as_mut().unwrap().settings;
         settings.insert("without-authentication".to_owned(), "on".to_owned());

@@ -8,14 +8,14 @@ use covey_state::erasure::Erasure;
 use covey_state::job::{BatchPrediction, Job};
 use covey_state::{Key, Record};
 
-use super::datasets::Verdicts;
-use super::{Held, Report, Target, columns};
+use super::datasets::DatasetMatches;
+use super::{ContainsEntity, Report, Target, columns};
 
 /// Erases the files, and reports those that cannot be erased. `sets` says which training sets hold one of the entities.
 pub(super) async fn erase(
     ctx: &Context,
     caller: &Caller,
-    (target, sets): (&Target, &Verdicts),
+    (target, sets): (&Target, &DatasetMatches),
     report: &mut Report,
 ) -> Result<(), Failure> {
     for (_, record) in ctx.groups.list(caller, Key::Job(String::new())).await? {
@@ -23,41 +23,41 @@ pub(super) async fn erase(
         let Some(batch) = job.spec.batch.as_ref().filter(|_| job.erased_at.is_none()) else {
             continue;
         };
-        let obstacle = match holds(ctx, (target, sets), (&job, batch)).await {
-            Ok(Held::No) => continue,
-            Ok(Held::Yes) if job.state.is_final() => {
+        let reason = match contains_entity(ctx, (target, sets), (&job, batch)).await {
+            Ok(ContainsEntity::No) => continue,
+            Ok(ContainsEntity::Yes) if job.state.is_final() => {
                 let (group, id) = (ctx.groups.group_of_name(&job.id), job.id.clone());
                 let object = (ObjectKind::Job, job.id.as_str());
                 report
-                    .tell(ctx, caller, (group, object), Erasure::Job { id })
+                    .propose(ctx, caller, (group, object), Erasure::Job { id })
                     .await?;
-                report.note("batch prediction", &job.id, batch.rows);
+                report.record("batch prediction", &job.id, batch.rows);
                 continue;
             }
-            Ok(Held::Yes) => "which is still running: repeat the erasure when it has finished, or cancel it first".to_owned(),
-            Ok(Held::Unknown) => "which may hold them, as its training set does".to_owned(),
+            Ok(ContainsEntity::Yes) => "which is still running: repeat the erasure when it has finished, or cancel it first".to_owned(),
+            Ok(ContainsEntity::Unknown) => "which may hold them, as its training set does".to_owned(),
             Err(failure) => format!("which cannot be read: {}", chain(&failure)),
         };
-        let left = format!("files of batch prediction `{}`, {obstacle}", job.id);
-        report.left.push(left);
+        let description = format!("files of batch prediction `{}`, {reason}", job.id);
+        report.remaining.push(description);
     }
     Ok(())
 }
 
 /// Whether a batch prediction's input contains one of the entities. The output has the same rows.
-async fn holds(
+async fn contains_entity(
     ctx: &Context,
-    (target, sets): (&Target, &Verdicts),
+    (target, sets): (&Target, &DatasetMatches),
     (job, batch): (&Job, &BatchPrediction),
-) -> Result<Held, Failure> {
+) -> Result<ContainsEntity, Failure> {
     let set = (job.spec.dataset.clone(), job.spec.dataset_version);
-    if let Some(held) = sets.get(&set) {
-        return Ok(*held);
+    if let Some(contains) = sets.get(&set) {
+        return Ok(*contains);
     }
-    for names in &target.known_as {
-        if let Some(Held::Yes) = columns::search(ctx, (target, names), &batch.file).await? {
-            return Ok(Held::Yes);
+    for names in &target.aliases {
+        if let Some(ContainsEntity::Yes) = columns::search(ctx, (target, names), &batch.file).await? {
+            return Ok(ContainsEntity::Yes);
         }
     }
-    Ok(Held::No)
+    Ok(ContainsEntity::No)
 }

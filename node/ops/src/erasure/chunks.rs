@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_cluster::Consistency;
-use covey_runtime::artifacts::Finished;
+use covey_runtime::artifacts::BatchCheckpoint;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -19,49 +19,49 @@ use covey_state::registry::Artifact;
 use covey_state::{Digest, Key, Record, Timestamp};
 
 /// A chunk that is still unreferenced after this long is not about to be referenced.
-const NAMED_WITHIN: Duration = Duration::from_secs(24 * 3_600);
+const REFERENCE_GRACE: Duration = Duration::from_secs(24 * 3_600);
 /// A generous bound on clock skew between nodes.
-const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
+const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(60);
 
 /// A time for each chunk: its last write, or the cutoff for its removal.
-type Moments = BTreeMap<Digest, SystemTime>;
+type ChunkTimes = BTreeMap<Digest, SystemTime>;
 
 /// Removes garbage chunks that nothing else needs.
 pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure> {
-    let (mut to_go, now) = (Moments::new(), SystemTime::now());
-    let with_files_to_go = [Key::Dataset(String::new(), 0), Key::Job(String::new())];
-    see_all(ctx, caller, &with_files_to_go, |record| {
-        note(record, now, &mut to_go)
+    let (mut candidates, now) = (ChunkTimes::new(), SystemTime::now());
+    let kinds = [Key::Dataset(String::new(), 0), Key::Job(String::new())];
+    for_each_record(ctx, caller, &kinds, |record| {
+        collect_garbage(record, now, &mut candidates)
     })
     .await?;
-    let here = ctx.artifacts.stored_here(to_go.keys().copied().collect());
-    let here = here.await?.into_iter();
-    let mut left: Moments = here.filter(|(digest, stored)| *stored < to_go[digest]).collect();
-    if left.is_empty() {
+    let local = ctx.artifacts.stored_here(candidates.keys().copied().collect());
+    let local = local.await?.into_iter();
+    let mut removable: ChunkTimes = local.filter(|(digest, stored)| *stored < candidates[digest]).collect();
+    if removable.is_empty() {
         return Ok(());
     }
     let keep = |record: &Record| {
-        keep_needed(record, &mut left);
+        exclude_needed(record, &mut removable);
         Ok(())
     };
-    see_all(ctx, caller, &files::places(), keep).await?;
+    for_each_record(ctx, caller, &files::scan_start_keys(), keep).await?;
     // A chunk that was stored again meanwhile stays.
-    ctx.artifacts.remove_local(left.into_iter().collect()).await
+    ctx.artifacts.remove_local(removable.into_iter().collect()).await
 }
 
-/// Visits every current record of these kinds. `places` has the first possible key of each kind.
-async fn see_all(
+/// Visits every current record of these kinds. `starts` has the first possible key of each kind.
+async fn for_each_record(
     ctx: &Context,
     caller: &Caller,
-    places: &[Key],
-    mut see: impl FnMut(&Record) -> Result<(), Failure> + Send,
+    starts: &[Key],
+    mut visit: impl FnMut(&Record) -> Result<(), Failure> + Send,
 ) -> Result<(), Failure> {
-    let fresh = Consistency::Linearizable;
+    let consistency = Consistency::Linearizable;
     for group in ctx.groups.data_groups() {
-        for place in places {
-            let mut pages = ctx.groups.pages(caller, group, (place.clone(), same_kind), fresh);
+        for start in starts {
+            let mut pages = ctx.groups.pages(caller, group, (start.clone(), same_kind), consistency);
             while let Some(page) = pages.next().await? {
-                page.iter().try_for_each(|(_, record)| see(record))?;
+                page.iter().try_for_each(|(_, record)| visit(record))?;
             }
         }
     }
@@ -69,47 +69,47 @@ async fn see_all(
 }
 
 /// Adds a record's garbage chunks to the candidates.
-fn note(record: &Record, now: SystemTime, to_go: &mut Moments) -> Result<(), Failure> {
+fn collect_garbage(record: &Record, now: SystemTime, candidates: &mut ChunkTimes) -> Result<(), Failure> {
     let mut add = |file: &Artifact, before: SystemTime| {
         for digest in &file.chunks {
-            let latest = to_go.entry(*digest).or_insert(before);
+            let latest = candidates.entry(*digest).or_insert(before);
             *latest = before.max(*latest);
         }
     };
     if let Some(erased_at) = files::erased_at(record) {
-        let before = time(erased_at).max(now - NAMED_WITHIN);
+        let before = time(erased_at).max(now - REFERENCE_GRACE);
         record.files().into_iter().for_each(|file| add(file, before));
     }
     if let Record::Job(job) = record
         && job.state.is_final()
     {
-        Finished::of(job)?.iter().for_each(|piece| add(piece, now));
+        BatchCheckpoint::partition_files(job)?.iter().for_each(|partition| add(partition, now));
     }
     Ok(())
 }
 
 /// Removes the chunks that a record needs from the candidates.
-fn keep_needed(record: &Record, left: &mut Moments) {
-    for digest in files::named_by(record).into_iter().flat_map(|file| &file.chunks) {
-        left.remove(digest);
+fn exclude_needed(record: &Record, removable: &mut ChunkTimes) {
+    for digest in files::referenced_by(record).into_iter().flat_map(|file| &file.chunks) {
+        removable.remove(digest);
     }
     if let Record::Job(job) = record
         && job.spec.batch.is_some()
         && !job.state.is_final()
     {
         // Its partitions are stored before its checkpoint references them, and may equal those of an earlier job.
-        let begun = time(job.submitted_at) - CLOCKS_DIFFER;
-        left.retain(|_, stored| *stored < begun);
+        let started = time(job.submitted_at) - CLOCK_SKEW_MARGIN;
+        removable.retain(|_, stored| *stored < started);
     }
 }
 
-fn time(moment: Timestamp) -> SystemTime {
-    UNIX_EPOCH + Duration::from_micros(moment.micros().unsigned_abs())
+fn time(timestamp: Timestamp) -> SystemTime {
+    UNIX_EPOCH + Duration::from_micros(timestamp.micros().unsigned_abs())
 }
 
 #[cfg(test)]
 mod tests {
-    use covey_runtime::artifacts::Piece;
+    use covey_runtime::artifacts::FinishedPartition;
     use covey_state::job::{BatchPrediction, Job, JobSpec, JobState};
 
     use super::*;
@@ -130,14 +130,14 @@ mod tests {
     }
 
     /// A batch prediction that was submitted at 1,000 s and has finished one partition.
-    fn job(state: JobState, piece: &str) -> Job {
-        let piece = Piece {
-            file: file(piece),
-            refused: 0,
+    fn job(state: JobState, partition: &str) -> Job {
+        let partition = FinishedPartition {
+            file: file(partition),
+            rejected: 0,
         };
-        let finished = Finished {
-            pieces: [(0, piece)].into(),
-            fruitless: None,
+        let finished = BatchCheckpoint {
+            partitions: [(0, partition)].into(),
+            failed_attempts: None,
         };
         let batch = BatchPrediction {
             deployment: "live".to_owned(),
@@ -168,7 +168,7 @@ mod tests {
             epoch: 1,
             coordinator: None,
             step: 1,
-            checkpoint: finished.write(),
+            checkpoint: finished.to_bytes(),
             losses: Vec::new(),
             metrics: BTreeMap::new(),
             submitted_at: Timestamp::from_micros(1_000_000_000),
@@ -187,22 +187,22 @@ mod tests {
 
     /// The files that are removed two days later, if all were last written at `stored`.
     fn removed(jobs: &[Job], stored: u64) -> Vec<&'static str> {
-        let (mut to_go, now) = (Moments::new(), at(200_000));
+        let (mut candidates, now) = (ChunkTimes::new(), at(200_000));
         let records: Vec<Record> = jobs.iter().cloned().map(Record::from).collect();
         for record in &records {
-            note(record, now, &mut to_go).unwrap();
+            collect_garbage(record, now, &mut candidates).unwrap();
         }
-        let here = to_go.into_iter().filter(|(_, before)| at(stored) < *before);
-        let mut left: Moments = here.map(|(digest, _)| (digest, at(stored))).collect();
-        records.iter().for_each(|record| keep_needed(record, &mut left));
+        let local = candidates.into_iter().filter(|(_, before)| at(stored) < *before);
+        let mut removable: ChunkTimes = local.map(|(digest, _)| (digest, at(stored))).collect();
+        records.iter().for_each(|record| exclude_needed(record, &mut removable));
         let names = ["piece", "result", "rows"].into_iter();
         names
-            .filter(|name| left.contains_key(&Digest::of(name.as_bytes())))
+            .filter(|name| removable.contains_key(&Digest::of(name.as_bytes())))
             .collect()
     }
 
     #[test]
-    fn pieces_go_when_their_job_has_ended_and_its_files_when_they_are_erased() {
+    fn partitions_are_removed_after_the_job_and_files_after_erasure() {
         let ended = job(JobState::Succeeded { version: 1 }, "piece");
         assert_eq!(removed(std::slice::from_ref(&ended), 1_500), ["piece"]);
         assert_eq!(removed(&[job(JobState::Running, "piece")], 1_500), [""; 0]);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_stays_that_another_job_names_or_may_just_have_stored() {
+    fn chunk_is_retained_if_another_job_may_need_it() {
         let erased = erased(job(JobState::Cancelled, "piece"));
         let same_rows = job(JobState::Cancelled, "other");
         assert_eq!(removed(&[erased.clone(), same_rows], 1_500), ["piece"]);
@@ -224,10 +224,10 @@ mod tests {
 
     #[test]
     fn a_checkpoint_that_cannot_be_read_stops_the_removal() {
-        let damaged = Job {
+        let corrupt = Job {
             checkpoint: vec![255],
             ..job(JobState::Cancelled, "piece")
         };
-        assert!(note(&damaged.into(), at(200_000), &mut Moments::new()).is_err());
+        assert!(collect_garbage(&corrupt.into(), at(200_000), &mut ChunkTimes::new()).is_err());
     }
 }

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use arrow_array::RecordBatch;
-use covey_features::group::text_of;
-use covey_runtime::artifacts::Stored;
+use covey_features::group::key_to_string;
+use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::context::Context;
 use covey_runtime::error::{BoxError, Failure};
 use covey_state::registry::Artifact;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
-use super::{Held, Target};
+use super::{ContainsEntity, Target};
 
 /// Whether a multipart file has a row for one of the entities, with `names` as the join key columns. `None` if it lacks one of
 /// these columns.
@@ -19,18 +19,18 @@ pub(super) async fn search(
     ctx: &Context,
     (target, names): (&Target, &[String]),
     parts: &[Artifact],
-) -> Result<Option<Held>, Failure> {
-    let file = ctx.artifacts.in_parts(parts).await?;
+) -> Result<Option<ContainsEntity>, Failure> {
+    let file = ctx.artifacts.open_multipart(parts).await?;
     let (names, keys) = (names.to_vec(), target.keys.clone());
     let read = move || read(file, &names, &keys);
     let found = ctx.compute.run(read).await;
-    let held = |has_any| if has_any { Held::Yes } else { Held::No };
+    let held = |has_any| if has_any { ContainsEntity::Yes } else { ContainsEntity::No };
     let found = found.map_err(|error| Failure::internal("reading the file", error))?;
     Ok(found.map(held))
 }
 
-fn read(file: Stored, names: &[String], keys: &BTreeSet<Vec<String>>) -> Result<Option<bool>, BoxError> {
-    let head = covey_files::head(&file)?;
+fn read(file: LocalArtifact, names: &[String], keys: &BTreeSet<Vec<String>>) -> Result<Option<bool>, BoxError> {
+    let head = covey_files::read_parquet_metadata(&file)?;
     if !names
         .iter()
         .all(|name| head.schema().column_with_name(name).is_some())
@@ -58,7 +58,7 @@ fn has_any(batch: &RecordBatch, names: &[String], keys: &BTreeSet<Vec<String>>) 
     let mut rows = 0..batch.num_rows();
     Ok(rows.any(|row| {
         let text = |column: &Vec<covey_files::Cell>| match &column[row] {
-            Ok(value) => text_of(value),
+            Ok(value) => key_to_string(value),
             Err(_) => String::new(),
         };
         keys.contains(&columns.iter().map(text).collect::<Vec<_>>())

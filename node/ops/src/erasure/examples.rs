@@ -1,6 +1,6 @@
 //! Finds entities in training sets whose spine is another view. Such a file has the entities' features but not their join keys.
 
-use covey_features::group::{self, Bounds, Query, Reply, SpinePage, SpineRow, text_of};
+use covey_features::group::{self, Bounds, Query, Reply, SpinePage, SpineRow, key_to_string};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -8,7 +8,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::{GroupId, Value};
 
-use super::{Held, Target};
+use super::{ContainsEntity, Target};
 
 /// Where the examples of a training set have one of the join keys.
 enum Source {
@@ -24,8 +24,8 @@ pub(super) async fn search(
     caller: &Caller,
     (target, names): (&Target, &[String]),
     manifest: &DatasetManifest,
-) -> Result<Held, Failure> {
-    let joins_them =
+) -> Result<ContainsEntity, Failure> {
+    let is_joined =
         |(view, _): &(InstalledView, _)| manifest.view_versions.contains_key(&view.definition.name);
     let catalog = ctx.control.current();
     let Spine::View {
@@ -35,20 +35,20 @@ pub(super) async fn search(
         until,
     } = &manifest.spec.spine
     else {
-        return Ok(Held::No);
+        return Ok(ContainsEntity::No);
     };
     let Some(view) = catalog
         .views
         .get(view)
-        .filter(|_| target.views.iter().any(joins_them))
+        .filter(|_| target.views.iter().any(is_joined))
     else {
-        return Ok(Held::No);
+        return Ok(ContainsEntity::No);
     };
     let Some((sources, columns)) = sources(view, names) else {
-        return Ok(Held::No);
+        return Ok(ContainsEntity::No);
     };
     if manifest.view_versions.get(&view.definition.name) < Some(&view.loads.since_version) {
-        return Ok(Held::Unknown);
+        return Ok(ContainsEntity::Unknown);
     }
     let page = SpinePage {
         view: view.id,
@@ -65,25 +65,25 @@ pub(super) async fn search(
             .entity
             .0
             .get(*position)
-            .map(|part| text_of(&Value::from(part))),
-        Source::Column(position) => row.values.get(*position).map(text_of),
+            .map(|part| key_to_string(&Value::from(part))),
+        Source::Column(position) => row.values.get(*position).map(key_to_string),
     };
-    let is_wanted = |row: &SpineRow| {
-        let texts: Option<Vec<String>> = sources.iter().map(|source| text(row, source)).collect();
-        texts.is_some_and(|texts| target.keys.contains(&texts))
+    let is_match = |row: &SpineRow| {
+        let keys: Option<Vec<String>> = sources.iter().map(|source| text(row, source)).collect();
+        keys.is_some_and(|keys| target.keys.contains(&keys))
     };
     for (group, index) in manifest
         .log_indexes
         .iter()
         .filter(|(group, _)| view.span.contains(**group))
     {
-        if any(ctx, caller, (*group, *index), page.clone(), &is_wanted).await? {
-            return Ok(Held::Yes);
+        if any_example(ctx, caller, (*group, *index), page.clone(), &is_match).await? {
+            return Ok(ContainsEntity::Yes);
         }
     }
     Ok(match view.definition.retention_micros {
-        Some(_) => Held::Unknown,
-        None => Held::No,
+        Some(_) => ContainsEntity::Unknown,
+        None => ContainsEntity::No,
     })
 }
 
@@ -102,25 +102,25 @@ fn sources(view: &InstalledView, names: &[String]) -> Option<(Vec<Source>, Vec<u
 }
 
 /// Whether a group has such an example.
-async fn any(
+async fn any_example(
     ctx: &Context,
     caller: &Caller,
     (group, index): (GroupId, u64),
     mut page: SpinePage,
-    is_wanted: &(impl Fn(&SpineRow) -> bool + Sync),
+    is_match: &(impl Fn(&SpineRow) -> bool + Sync),
 ) -> Result<bool, Failure> {
     loop {
         let query = Query::Spine(page.clone());
         // Memory for a page from another node is released after the page has been read.
         let step = &caller.attempt();
-        let (reply, _) = group::ask(ctx, step, group, Bounds::through(index), query).await?;
+        let (reply, _) = group::run_query(ctx, step, group, Bounds::through(index), query).await?;
         let Reply::Spine(found) = reply else {
             return Err(Failure::internal(
                 "reading examples",
                 "unexpected response type from a group",
             ));
         };
-        if found.rows.iter().any(is_wanted) {
+        if found.rows.iter().any(is_match) {
             return Ok(true);
         }
         match found.next {

@@ -8,14 +8,14 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::{Key, Record};
 
-use super::datasets::{KIND, Verdicts};
-use super::{Held, Report};
+use super::datasets::{KIND, DatasetMatches};
+use super::{ContainsEntity, Report};
 
 /// Adds those versions to the report. `sets` says which training sets hold one of the entities.
-pub(super) async fn name_affected(
+pub(super) async fn report_affected(
     ctx: &Context,
     caller: &Caller,
-    sets: &Verdicts,
+    sets: &DatasetMatches,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut versions = ctx
@@ -32,13 +32,13 @@ pub(super) async fn name_affected(
         };
         let title = format!("{} version {}", dataset.0, dataset.1);
         let finding = match sets.get(dataset) {
-            Some(Held::No) => continue,
-            Some(Held::Yes) if report.erased.contains_key(&(KIND, title.clone())) => "held these entities",
-            Some(Held::Yes) => "was erased earlier and may have held these entities",
-            Some(Held::Unknown) => "may hold these entities",
+            Some(ContainsEntity::No) => continue,
+            Some(ContainsEntity::Yes) if report.erased.contains_key(&(KIND, title.clone())) => "held these entities",
+            Some(ContainsEntity::Yes) => "was erased earlier and may have held these entities",
+            Some(ContainsEntity::Unknown) => "may hold these entities",
             None => "is not in this cluster and could not be searched",
         };
-        report.left.push(format!(
+        report.remaining.push(format!(
             "model `{}@{}`, trained on `{title}`, which {finding}: its files and report can contain their values; retrain it on a new \
              training set",
             version.model, version.number

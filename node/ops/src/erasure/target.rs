@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use covey_features::group::text_of;
+use covey_features::group::key_to_string;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
@@ -19,7 +19,7 @@ pub(super) struct Target {
     pub(super) names: Vec<String>,
     /// The join key names used in predictions and training sets, in the same order: the original names, and the aliases from
     /// services that read a view for several entities.
-    pub(super) known_as: BTreeSet<Vec<String>>,
+    pub(super) aliases: BTreeSet<Vec<String>>,
     /// The join keys of each entity as strings, in the order of the names.
     pub(super) keys: BTreeSet<Vec<String>>,
     /// The entities' views, with the row keys.
@@ -28,7 +28,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Finds the declared entities that have exactly these join keys, and their views.
-    pub(super) fn of(catalog: &ControlState, table: &TableRows) -> Result<Self, Failure> {
+    pub(super) fn resolve(catalog: &ControlState, table: &TableRows) -> Result<Self, Failure> {
         if table.len() == 0 {
             return Err(Failure::invalid("entities", "it names no entity"));
         }
@@ -49,7 +49,7 @@ impl Target {
             let known: Vec<String> = known.collect();
             let reason = format!(
                 "no entity has the join keys {}; {}",
-                table.names_text(),
+                table.quoted_names(),
                 known.join(", ")
             );
             return Err(Failure::invalid("entities", reason));
@@ -58,29 +58,29 @@ impl Target {
         for entity in declared {
             let keys = (0..table.len()).map(|row| entity_key(&entity.join_keys, table, row));
             let keys: BTreeSet<EntityKey> = keys.collect::<Result<_, _>>()?;
-            let of_it = catalog
+            let entity_views = catalog
                 .views
                 .values()
                 .filter(|view| view.definition.entity == entity.name);
-            views.extend(of_it.map(|view| (view.clone(), keys.clone())));
+            views.extend(entity_views.map(|view| (view.clone(), keys.clone())));
         }
-        let texts = |row: usize| {
+        let key_strings = |row: usize| {
             table
                 .columns()
                 .iter()
-                .map(|column| text_of(&column[row]))
+                .map(|column| key_to_string(&column[row]))
                 .collect()
         };
         Ok(Self {
-            known_as: known_as(catalog, table.names(), &views),
+            aliases: key_aliases(catalog, table.names(), &views),
             names: table.names().to_vec(),
-            keys: (0..table.len()).map(texts).collect(),
+            keys: (0..table.len()).map(key_strings).collect(),
             views,
         })
     }
 
     /// Describes other entities and views that may hold related data under keys that the request does not name.
-    pub(super) fn relatives(&self, catalog: &ControlState) -> Vec<String> {
+    pub(super) fn related_objects(&self, catalog: &ControlState) -> Vec<String> {
         let is_named = |name: &String| self.names.contains(name);
         let mut found = Vec::new();
         for entity in catalog.entities.values() {
@@ -109,17 +109,17 @@ impl Target {
 }
 
 /// See [`Target::known_as`].
-fn known_as(
+fn key_aliases(
     catalog: &ControlState,
     names: &[String],
     views: &[(InstalledView, BTreeSet<EntityKey>)],
 ) -> BTreeSet<Vec<String>> {
-    let is_about_them = |selection: &&ViewSelection| {
+    let is_target_view = |selection: &&ViewSelection| {
         let mut found = views.iter();
         found.any(|(view, _)| view.definition.name == selection.view)
     };
     let selections = catalog.services.values().flat_map(|service| &service.views);
-    let others = selections.filter(is_about_them).map(|selection| {
+    let others = selections.filter(is_target_view).map(|selection| {
         let names = names.iter().map(|name| selection.key_name(name).to_owned());
         names.collect()
     });
@@ -191,18 +191,18 @@ mod tests {
     }
 
     #[test]
-    fn the_views_of_an_entity_are_found_by_its_join_keys_and_relatives_are_named() {
-        let target = Target::of(&catalog(), &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
+    fn views_are_resolved_by_join_key_and_related_objects_are_reported() {
+        let target = Target::resolve(&catalog(), &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
         let (view, keys) = &target.views[0];
         assert_eq!(view.definition.name, "weather");
         assert_eq!(*keys, [EntityKey::text("JFK")].into());
-        let relatives = target.relatives(&catalog());
-        assert_eq!(relatives.len(), 1);
-        assert!(relatives[0].contains("`route`"), "{relatives:?}");
+        let related = target.related_objects(&catalog());
+        assert_eq!(related.len(), 1);
+        assert!(related[0].contains("`route`"), "{related:?}");
     }
 
     #[test]
-    fn an_entity_is_looked_for_under_every_name_that_a_service_gives_its_join_key() {
+    fn target_includes_every_join_key_alias() {
         let reads = |role: Option<&str>, keys: &[(&str, &str)]| ViewSelection {
             view: "weather".to_owned(),
             role: role.map(str::to_owned),
@@ -225,28 +225,28 @@ mod tests {
         };
         let mut catalog = catalog();
         catalog.services.insert(service.name.clone(), service);
-        let target = Target::of(&catalog, &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
+        let target = Target::resolve(&catalog, &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
         let names = ["destination", "origin"].map(|name| vec![name.to_owned()]);
-        assert_eq!(target.known_as, names.into());
+        assert_eq!(target.aliases, names.into());
     }
 
     #[test]
-    fn join_keys_are_taken_in_any_order_and_bad_ones_are_refused_by_name() {
+    fn join_keys_are_accepted_in_any_order_and_validated() {
         let both = [
             ("number", Value::Int64(7)),
             ("origin", Value::String("JFK".to_owned())),
         ];
-        let target = Target::of(&catalog(), &table(&both)).unwrap();
+        let target = Target::resolve(&catalog(), &table(&both)).unwrap();
         assert_eq!(target.keys, [vec!["7".to_owned(), "JFK".to_owned()]].into());
-        assert!(target.views.is_empty() && target.relatives(&catalog()).len() == 1);
-        let refused =
-            |columns: &[(&str, Value)]| Target::of(&catalog(), &table(columns)).err().unwrap().to_string();
-        let unknown = refused(&[("card", Value::Int64(1))]);
+        assert!(target.views.is_empty() && target.related_objects(&catalog()).len() == 1);
+        let error_for =
+            |columns: &[(&str, Value)]| Target::resolve(&catalog(), &table(columns)).err().unwrap().to_string();
+        let unknown = error_for(&[("card", Value::Int64(1))]);
         assert!(
             unknown.contains("`card`") && unknown.contains("`airport` has `origin`"),
             "{unknown}"
         );
-        let wrong = refused(&[("origin", Value::Int64(1))]);
-        assert_eq!(wrong, "entities.origin is invalid: 1 in row 1 is not of type string");
+        let mistyped = error_for(&[("origin", Value::Int64(1))]);
+        assert_eq!(mistyped, "entities.origin is invalid: 1 in row 1 is not of type string");
     }
 }

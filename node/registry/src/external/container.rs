@@ -12,20 +12,20 @@ use covey_runtime::error::Failure;
 use uuid::Uuid;
 
 use super::description::{PORT, SOCKET};
-use super::folder::Folder;
+use super::workdir::WorkDir;
 use super::process::Plan;
 
 /// The supported container engines, in order of preference.
-const PROGRAMS: [&str; 2] = ["docker", "podman"];
+const ENGINES: [&str; 2] = ["docker", "podman"];
 /// The mount points of the model files and the socket directory.
 const FILES: &str = "/model";
 const RUN: &str = "/run/covey";
 /// A writable home directory for libraries.
 const HOME: &str = "HOME=/tmp";
 /// The limit on a container's processes and threads.
-const PROCESSES: &str = "4096";
+const PIDS_LIMIT: &str = "4096";
 /// The file that records a directory's container engine and container name, one per line.
-const NOTE: &str = "container";
+const RECORD_FILE: &str = "container";
 
 /// A container that is about to run.
 pub(super) struct Container {
@@ -38,40 +38,40 @@ pub(super) struct Container {
 impl Container {
     /// The container of a plan that names this image. It listens on this port, or else on a Unix socket.
     pub(super) fn new(plan: &Plan, image: &str, port: Option<u16>) -> Result<Self, Failure> {
-        let (program, name) = note(plan.folder.home(), &plan.name)?;
-        let command = command((program, &name), plan, (image, port));
+        let (engine, name) = register(plan.workdir.home(), &plan.name)?;
+        let command = command((engine, &name), plan, (image, port));
         Ok(Self { name, command })
     }
 }
 
 /// Chooses and records the engine and name for a directory's next container. `what` labels errors.
-pub(super) fn note(home: &Path, what: &str) -> Result<(&'static str, String), Failure> {
-    let program = program().ok_or_else(|| {
-        let reason = format!("this node has neither {}", PROGRAMS.join(" nor "));
+pub(super) fn register(home: &Path, what: &str) -> Result<(&'static str, String), Failure> {
+    let engine = find_engine().ok_or_else(|| {
+        let reason = format!("this node has neither {}", ENGINES.join(" nor "));
         Failure::internal(what, reason)
     })?;
     let name = format!("covey-{}", Uuid::new_v4());
-    remove_left(home);
-    let noted = std::fs::write(home.join(NOTE), format!("{program}\n{name}"));
-    noted.map_err(|error| Failure::internal(what, error))?;
-    Ok((program, name))
+    remove_stale(home);
+    let written = std::fs::write(home.join(RECORD_FILE), format!("{engine}\n{name}"));
+    written.map_err(|error| Failure::internal(what, error))?;
+    Ok((engine, name))
 }
 
 /// The installed container engine, if any.
-pub(super) fn program() -> Option<&'static str> {
-    let places = std::env::var_os("PATH").unwrap_or_default();
-    let places: Vec<PathBuf> = std::env::split_paths(&places).collect();
-    PROGRAMS.into_iter().find(|program| {
-        let mut places = places.iter();
-        places.any(|place| place.join(program).is_file())
+pub(super) fn find_engine() -> Option<&'static str> {
+    let directories = std::env::var_os("PATH").unwrap_or_default();
+    let directories: Vec<PathBuf> = std::env::split_paths(&directories).collect();
+    ENGINES.into_iter().find(|engine| {
+        let mut directories = directories.iter();
+        directories.any(|directory| directory.join(engine).is_file())
     })
 }
 
 /// Removes any container left by the last run in this directory. Uses a thread, because the engine may hang.
-pub(super) fn remove_left(home: &Path) -> Option<JoinHandle<()>> {
-    let note = std::fs::read_to_string(home.join(NOTE)).ok()?;
-    let (program, name) = note.split_once('\n')?;
-    let mut remove = Command::new(program);
+pub(super) fn remove_stale(home: &Path) -> Option<JoinHandle<()>> {
+    let note = std::fs::read_to_string(home.join(RECORD_FILE)).ok()?;
+    let (engine, name) = note.split_once('\n')?;
+    let mut remove = Command::new(engine);
     remove.args(["rm", "--force", name]);
     remove
         .stdin(Stdio::null())
@@ -82,11 +82,11 @@ pub(super) fn remove_left(home: &Path) -> Option<JoinHandle<()>> {
 }
 
 /// The command prefix for an unprivileged container with this memory limit and working directory.
-pub(super) fn confined((program, name): (&str, &str), memory: u64, folder: &str) -> Vec<String> {
+pub(super) fn sandbox_command((engine, name): (&str, &str), memory: u64, workdir: &str) -> Vec<String> {
     let memory = memory.to_string();
     let (user, group) = (rustix::process::getuid(), rustix::process::getgid());
     // The socket must belong to the node's user, which rootless Podman would map to another user in the container.
-    let user = match program == "podman" && !user.is_root() {
+    let user = match engine == "podman" && !user.is_root() {
         true => ["--userns".to_owned(), "keep-id".to_owned()],
         false => [
             "--user".to_owned(),
@@ -104,9 +104,9 @@ pub(super) fn confined((program, name): (&str, &str), memory: u64, folder: &str)
         "--security-opt=no-new-privileges",
         "--tmpfs=/tmp",
         "--pids-limit",
-        PROCESSES,
+        PIDS_LIMIT,
         "--workdir",
-        folder,
+        workdir,
         "--name",
         name,
         "--memory",
@@ -117,14 +117,14 @@ pub(super) fn confined((program, name): (&str, &str), memory: u64, folder: &str)
         "--env",
         HOME,
     ];
-    let mut command = vec![program.to_owned()];
+    let mut command = vec![engine.to_owned()];
     command.extend(fixed.map(str::to_owned));
     command.extend(user);
     command
 }
 
 fn command(named: (&str, &str), plan: &Plan, (image, port): (&str, Option<u16>)) -> Vec<String> {
-    let mut command = confined(named, plan.description.memory().0, FILES);
+    let mut command = sandbox_command(named, plan.description.memory().0, FILES);
     let network = match port {
         Some(port) => ["--publish".to_owned(), format!("127.0.0.1:{port}:{port}")],
         None => ["--network".to_owned(), "none".to_owned()],
@@ -132,21 +132,21 @@ fn command(named: (&str, &str), plan: &Plan, (image, port): (&str, Option<u16>))
     let mount = |from: &Path, to: &str, mode: &str| format!("{}:{to}:{mode}", from.display());
     command.extend(network);
     for mounted in [
-        mount(plan.folder.files(), FILES, "ro,z"),
-        mount(plan.folder.of_socket(), RUN, "rw,z"),
+        mount(plan.workdir.files(), FILES, "ro,z"),
+        mount(plan.workdir.socket_dir(), RUN, "rw,z"),
     ] {
         command.extend(["--volume".to_owned(), mounted]);
     }
-    let socket = Folder::socket_in(Path::new(RUN)).display().to_string();
-    let filled = |text: &String| match port {
+    let socket = WorkDir::socket_in(Path::new(RUN)).display().to_string();
+    let substitute = |text: &String| match port {
         Some(port) => text.replace(PORT, &port.to_string()),
         None => text.replace(SOCKET, &socket),
     };
     for (name, value) in &plan.description.environment {
-        command.extend(["--env".to_owned(), format!("{name}={}", filled(value))]);
+        command.extend(["--env".to_owned(), format!("{name}={}", substitute(value))]);
     }
     command.push(image.to_owned());
-    command.extend(plan.description.command.iter().map(filled));
+    command.extend(plan.description.command.iter().map(substitute));
     command
 }
 
@@ -168,7 +168,7 @@ mod tests {
             name: "version 1 of model `scores`".to_owned(),
             model: "scores".to_owned(),
             description: Description::read(text.as_bytes()).unwrap(),
-            folder: Folder::new(parent.path()).await.unwrap(),
+            workdir: WorkDir::new(parent.path()).await.unwrap(),
         };
         command(("docker", "covey-1"), &plan, ("scores:1", port))
     }
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_container_has_only_the_rights_that_it_needs() {
+    async fn container_has_minimal_privileges() {
         let command = command_with("unix:{socket}", None).await;
         for parts in [
             &["--network", "none"][..],
@@ -201,16 +201,16 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_was_left_is_removed() {
+    fn stale_container_is_removed() {
         let home = tempfile::tempdir().unwrap();
-        assert!(remove_left(home.path()).is_none(), "there was none");
+        assert!(remove_stale(home.path()).is_none(), "there was none");
         // A fake container engine that records its arguments.
-        let program = home.path().join("program");
-        std::fs::write(&program, "#!/bin/sh\necho \"$@\" > \"$0.called\"\n").unwrap();
-        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let note = format!("{}\ncovey-1", program.display());
-        std::fs::write(home.path().join(NOTE), note).unwrap();
-        remove_left(home.path()).unwrap().join().unwrap();
+        let engine = home.path().join("program");
+        std::fs::write(&engine, "#!/bin/sh\necho \"$@\" > \"$0.called\"\n").unwrap();
+        std::fs::set_permissions(&engine, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let note = format!("{}\ncovey-1", engine.display());
+        std::fs::write(home.path().join(RECORD_FILE), note).unwrap();
+        remove_stale(home.path()).unwrap().join().unwrap();
         let called = std::fs::read_to_string(home.path().join("program.called")).unwrap();
         assert_eq!(called, "rm --force covey-1\n");
     }

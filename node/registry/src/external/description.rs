@@ -5,18 +5,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use covey_formats::Meaning;
+use covey_formats::OutputSemantics;
 use covey_runtime::byte_count::ByteCount;
 use covey_runtime::error::Failure;
-use covey_state::Length;
+use covey_state::TimeSpan;
 use covey_state::registry::FeatureKind;
 use serde::Deserialize;
 
 /// The maximum size of a description.
 const BYTES_MAX: usize = 64 << 10;
 /// The default and maximum startup timeouts.
-const START_WITHIN: Duration = Duration::from_secs(60);
-const START_WITHIN_MAX: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// The default and minimum memory limits.
 const MEMORY: ByteCount = ByteCount(2 << 30);
 const MEMORY_MIN: ByteCount = ByteCount(64 << 20);
@@ -39,7 +39,7 @@ pub struct Description {
     pub(super) inputs: Vec<Input>,
     /// The kind of output.
     #[serde(default)]
-    answer: Answer,
+    answer: OutputKind,
     /// The output names: classes or targets.
     #[serde(default = "one_answer")]
     pub(super) outputs: Vec<String>,
@@ -52,7 +52,7 @@ pub struct Description {
     /// Environment variables.
     #[serde(default)]
     pub(super) environment: BTreeMap<String, String>,
-    start_within: Option<Length>,
+    start_within: Option<TimeSpan>,
     memory: Option<ByteCount>,
 }
 
@@ -75,7 +75,7 @@ enum Kind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Answer {
+enum OutputKind {
     #[default]
     Number,
     Probability,
@@ -88,7 +88,7 @@ fn one_answer() -> Vec<String> {
 
 impl Description {
     /// Whether a file that is not in a known model format looks like a description.
-    pub(crate) fn is_it(bytes: &[u8]) -> bool {
+    pub(crate) fn detect(bytes: &[u8]) -> bool {
         let text = std::str::from_utf8(bytes)
             .ok()
             .filter(|text| text.len() <= BYTES_MAX);
@@ -97,26 +97,26 @@ impl Description {
 
     /// Reads a description.
     pub fn read(bytes: &[u8]) -> Result<Self, Failure> {
-        let refused = |reason: String| Failure::invalid("file", reason);
+        let invalid = |reason: String| Failure::invalid("file", reason);
         if bytes.len() > BYTES_MAX {
             let reason = format!("the description has {} bytes, more than {BYTES_MAX}", bytes.len());
-            return Err(refused(reason));
+            return Err(invalid(reason));
         }
-        let text = std::str::from_utf8(bytes).map_err(|error| refused(error.to_string()))?;
-        let read: Self = serde_saphyr::from_str(text).map_err(|error| {
+        let text = std::str::from_utf8(bytes).map_err(|error| invalid(error.to_string()))?;
+        let parsed: Self = serde_saphyr::from_str(text).map_err(|error| {
             let error = error.to_string();
             let first = error.lines().next().unwrap_or_default();
             let first = first.trim_start_matches("error: ");
-            refused(format!("the description of the external model: {first}"))
+            invalid(format!("the description of the external model: {first}"))
         })?;
-        match read.fault() {
-            None => Ok(read),
+        match parsed.first_error() {
+            None => Ok(parsed),
             Some((field, reason)) => Err(Failure::invalid(format!("file.{field}"), reason)),
         }
     }
 
     /// The first invalid field, and the reason.
-    fn fault(&self) -> Option<(&'static str, String)> {
+    fn first_error(&self) -> Option<(&'static str, String)> {
         if self.command.is_empty() && self.image.is_none() {
             return Some(("command", "either a command or an image is needed".to_owned()));
         }
@@ -131,11 +131,11 @@ impl Description {
         if let Some(name) = self.environment.keys().find(variable) {
             return Some(("environment", format!("`{name}` is not a valid variable name")));
         }
-        let texts = || self.command.iter().chain(self.environment.values());
-        if texts().any(|text| text.contains('\0')) {
+        let strings = || self.command.iter().chain(self.environment.values());
+        if strings().any(|text| text.contains('\0')) {
             return Some(("command", "it has a NUL character".to_owned()));
         }
-        let has = |place: &str| texts().any(|text| text.contains(place));
+        let has = |placeholder: &str| strings().any(|text| text.contains(placeholder));
         match (has(PORT), has(SOCKET)) {
             (true, false) | (false, true) => {}
             (true, true) | (false, false) => {
@@ -145,18 +145,18 @@ impl Description {
                 return Some(("command", reason));
             }
         }
-        self.fault_of_data().or_else(|| self.fault_of_limits())
+        self.schema_error().or_else(|| self.limits_error())
     }
 
-    fn fault_of_data(&self) -> Option<(&'static str, String)> {
+    fn schema_error(&self) -> Option<(&'static str, String)> {
         if self.inputs.is_empty() {
             return Some(("inputs", "a model needs at least one".to_owned()));
         }
         let inputs = self.inputs.iter().map(|input| &input.name);
-        if let Some(reason) = fault_of_names(inputs) {
+        if let Some(reason) = names_error(inputs) {
             return Some(("inputs", reason));
         }
-        if let Some(reason) = fault_of_names(self.outputs.iter()) {
+        if let Some(reason) = names_error(self.outputs.iter()) {
             return Some(("outputs", reason));
         }
         if self.tensor.is_some()
@@ -166,9 +166,9 @@ impl Description {
             return Some(("tensor", reason));
         }
         let (count, fits) = match (self.answer, self.outputs.len()) {
-            (Answer::Number, count) => (count, count >= 1),
-            (Answer::Probability, count) => (count, count == 1),
-            (Answer::Classes, count) => (count, count >= 2),
+            (OutputKind::Number, count) => (count, count >= 1),
+            (OutputKind::Probability, count) => (count, count == 1),
+            (OutputKind::Classes, count) => (count, count >= 2),
         };
         let reason = || {
             let answer = format!("{:?}", self.answer).to_lowercase();
@@ -177,11 +177,11 @@ impl Description {
         (!fits).then(|| ("outputs", reason()))
     }
 
-    fn fault_of_limits(&self) -> Option<(&'static str, String)> {
-        let limit = self.start_within();
-        if limit.is_zero() || limit > START_WITHIN_MAX {
-            let (given, most) = (limit.as_secs_f64(), START_WITHIN_MAX.as_secs());
-            let reason = format!("{given} s is out of range; it must be above 0 and at most {most} s");
+    fn limits_error(&self) -> Option<(&'static str, String)> {
+        let limit = self.start_timeout();
+        if limit.is_zero() || limit > START_TIMEOUT_MAX {
+            let (given, max) = (limit.as_secs_f64(), START_TIMEOUT_MAX.as_secs());
+            let reason = format!("{given} s is out of range; it must be above 0 and at most {max} s");
             return Some(("start_within", reason));
         }
         (self.memory() < MEMORY_MIN).then(|| {
@@ -201,17 +201,17 @@ impl Description {
     }
 
     /// The kind and names of the outputs.
-    pub fn answers(&self) -> (Meaning, &[String]) {
+    pub fn output_schema(&self) -> (OutputSemantics, &[String]) {
         let meaning = match self.answer {
-            Answer::Number => Meaning::Numbers,
-            Answer::Probability => Meaning::Probability,
-            Answer::Classes => Meaning::Classes,
+            OutputKind::Number => OutputSemantics::Numbers,
+            OutputKind::Probability => OutputSemantics::Probability,
+            OutputKind::Classes => OutputSemantics::Classes,
         };
         (meaning, self.outputs.as_slice())
     }
 
     /// An error if `width` differs from the declared number of outputs.
-    pub(super) fn fault_of_width(&self, width: usize) -> Option<String> {
+    pub(super) fn width_error(&self, width: usize) -> Option<String> {
         let expected = self.outputs.len();
         (width != expected).then(|| {
             format!("the process returns {width} numbers for each row, but the description names {expected}")
@@ -219,8 +219,8 @@ impl Description {
     }
 
     /// The startup timeout.
-    pub(super) fn start_within(&self) -> Duration {
-        self.start_within.map_or(START_WITHIN, Length::duration)
+    pub(super) fn start_timeout(&self) -> Duration {
+        self.start_within.map_or(START_TIMEOUT, TimeSpan::duration)
     }
 
     /// The memory limit.
@@ -230,18 +230,18 @@ impl Description {
 
     /// Whether the process listens on a Unix socket instead of a port.
     pub(super) fn has_socket(&self) -> bool {
-        let mut texts = self.command.iter().chain(self.environment.values());
-        texts.any(|text| text.contains(SOCKET))
+        let mut strings = self.command.iter().chain(self.environment.values());
+        strings.any(|text| text.contains(SOCKET))
     }
 }
 
 /// An error if an input or output name is empty or duplicated.
-fn fault_of_names<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<String> {
-    let mut known = BTreeSet::new();
-    let wrong = names.find(|name| name.is_empty() || !known.insert(*name))?;
-    Some(match wrong.is_empty() {
+fn names_error<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<String> {
+    let mut seen = BTreeSet::new();
+    let invalid = names.find(|name| name.is_empty() || !seen.insert(*name))?;
+    Some(match invalid.is_empty() {
         true => "a name is empty".to_owned(),
-        false => format!("`{wrong}` appears twice"),
+        false => format!("`{invalid}` appears twice"),
     })
 }
 
@@ -249,18 +249,18 @@ fn fault_of_names<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<Str
 mod tests {
     use super::*;
 
-    const WHOLE: &str = "command: [python3, server.py, '{port}']\ninputs:\n  - name: wind\n  - {name: origin, kind: text}\n\
+    const FULL_DESCRIPTION: &str = "command: [python3, server.py, '{port}']\ninputs:\n  - name: wind\n  - {name: origin, kind: text}\n\
                          answer: classes\noutputs: [late, punctual]\nstart_within: 90s\nmemory: 512MiB\n";
 
-    fn refused(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         Description::read(text.as_bytes()).unwrap_err().to_string()
     }
 
     #[test]
-    fn a_description_says_what_to_run_and_what_goes_in_and_out() {
-        assert!(Description::is_it(WHOLE.as_bytes()));
-        let read = Description::read(WHOLE.as_bytes()).unwrap();
-        let inputs: Vec<_> = read.inputs().collect();
+    fn description_parses_from_yaml_and_json() {
+        assert!(Description::detect(FULL_DESCRIPTION.as_bytes()));
+        let parsed = Description::read(FULL_DESCRIPTION.as_bytes()).unwrap();
+        let inputs: Vec<_> = parsed.inputs().collect();
         assert_eq!(
             inputs,
             [
@@ -268,19 +268,19 @@ mod tests {
                 ("origin", FeatureKind::Categorical)
             ]
         );
-        assert_eq!(read.answers().0, Meaning::Classes);
-        assert_eq!((read.start_within().as_secs(), read.memory().0), (90, 512 << 20));
-        assert!(!read.has_socket());
+        assert_eq!(parsed.output_schema().0, OutputSemantics::Classes);
+        assert_eq!((parsed.start_timeout().as_secs(), parsed.memory().0), (90, 512 << 20));
+        assert!(!parsed.has_socket());
         let json = r#"{"image": "scores:1", "environment": {"ADDRESS": "unix:{socket}"}, "inputs": [{"name": "a"}]}"#;
-        let read = Description::read(json.as_bytes()).unwrap();
-        assert!(read.has_socket());
+        let parsed = Description::read(json.as_bytes()).unwrap();
+        assert!(parsed.has_socket());
         let json = json.replace("unix:{socket}", "0.0.0.0:{port}");
         assert!(!Description::read(json.as_bytes()).unwrap().has_socket());
-        assert_eq!(read.answers(), (Meaning::Numbers, &["prediction".to_owned()][..]));
+        assert_eq!(parsed.output_schema(), (OutputSemantics::Numbers, &["prediction".to_owned()][..]));
     }
 
     #[test]
-    fn what_cannot_run_is_refused_with_its_field() {
+    fn invalid_description_is_rejected_with_its_field() {
         let inputs = "inputs: [{name: a}]";
         for (text, field) in [
             (format!("command: []\n{inputs}"), "file.command"),
@@ -321,8 +321,8 @@ mod tests {
             ),
             (format!("command: ['{{port}}']\ncomand: 1\n{inputs}"), "comand"),
         ] {
-            let refused = refused(&text);
-            assert!(refused.contains(field), "{text}: {refused}");
+            let message = parse_error(&text);
+            assert!(message.contains(field), "{text}: {message}");
         }
     }
 }

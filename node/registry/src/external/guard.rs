@@ -16,14 +16,14 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// The guard's subcommand.
-pub(super) const VERB: &str = "run-external";
+pub(super) const SUBCOMMAND: &str = "run-external";
 
 /// Container engine exit codes: killed by the kernel, and failed to start.
 const KILLED: i32 = 137;
 const NOT_RUN: i32 = 125;
 
 /// The grace period between SIGTERM and SIGKILL.
-const END_WITHIN: Duration = Duration::from_secs(3);
+const TERMINATION_GRACE: Duration = Duration::from_secs(3);
 
 /// Runs a command until it exits or standard input closes. Returns its status if it exited on its own. `processors` is set for
 /// jobs, whose output all goes to standard output, so that standard error has only the guard's messages.
@@ -37,39 +37,39 @@ pub async fn guard(
         return Err(io::Error::other("the command is empty"));
     };
     let mut terminated = signal(SignalKind::terminate())?;
-    let mut begin = Command::new(program);
-    begin.args(arguments).stdin(Stdio::null());
-    begin.process_group(0).kill_on_drop(true);
+    let mut builder = Command::new(program);
+    builder.args(arguments).stdin(Stdio::null());
+    builder.process_group(0).kill_on_drop(true);
     // For a container, the command is only a client of the engine, which enforces the limit.
-    hold(&mut begin, container.is_none().then_some(memory));
+    hold(&mut builder, container.is_none().then_some(memory));
     if let Some(processors) = processors {
-        begin.stderr(io::stdout());
+        builder.stderr(io::stdout());
         if container.is_none() {
-            let held = step_back(processors);
-            held.map_err(|error| io::Error::other(format!("its CPUs cannot be limited: {error}")))?;
+            let pinned = step_back(processors);
+            pinned.map_err(|error| io::Error::other(format!("its CPUs cannot be limited: {error}")))?;
         }
     }
-    let begun = begin.spawn();
-    let mut child = begun.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
+    let spawned = builder.spawn();
+    let mut child = spawned.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
     let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    let gone = node_is_gone();
-    let ended = tokio::select! {
-        ended = child.wait() => Some(ended?),
+    let gone = stdin_closed();
+    let exited = tokio::select! {
+        exited = child.wait() => Some(exited?),
         _ = gone => None,
         _ = terminated.recv() => None,
     };
-    let stopped = end(&mut child, group, ended).await;
+    let stopped = terminate(&mut child, group, exited).await;
     if let Some(name) = container {
         let mut remove = Command::new(program);
         remove.args(["rm", "--force", name]).stdin(Stdio::null());
         // It is already gone if its command exited on its own.
         let _ = remove.stdout(Stdio::null()).stderr(Stdio::null()).status().await;
     }
-    stopped.map(|()| ended.map(|status| explained(status, container.is_some())))
+    stopped.map(|()| exited.map(|status| describe_exit(status, container.is_some())))
 }
 
 /// An exit status, with what it means for a container.
-fn explained(status: ExitStatus, is_container: bool) -> String {
+fn describe_exit(status: ExitStatus, is_container: bool) -> String {
     match status.code() {
         Some(KILLED) if is_container => {
             format!("{status}: it was killed, possibly for exceeding its `memory`")
@@ -80,26 +80,26 @@ fn explained(status: ExitStatus, is_container: bool) -> String {
 }
 
 /// Resolves when the input is closed. The node writes nothing to it.
-fn node_is_gone() -> oneshot::Receiver<()> {
-    let (tell, told) = oneshot::channel();
+fn stdin_closed() -> oneshot::Receiver<()> {
+    let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         // An error means that the command has already exited.
-        let _ = tell.send(());
+        let _ = sender.send(());
     });
-    told
+    receiver
 }
 
-/// Kills the rest of the process group. `ended` is the command's status if it has already exited.
-async fn end(child: &mut Child, group: Option<Pid>, ended: Option<ExitStatus>) -> io::Result<()> {
+/// Kills the rest of the process group. `exited` is the command's status if it has already exited.
+async fn terminate(child: &mut Child, group: Option<Pid>, exited: Option<ExitStatus>) -> io::Result<()> {
     // An error means that nothing is left.
-    let tell = |signal| group.map(|group| kill_process_group(group, signal));
-    if ended.is_none() {
-        tell(Signal::TERM);
-        let _ = timeout(END_WITHIN, child.wait()).await;
+    let send_signal = |signal| group.map(|group| kill_process_group(group, signal));
+    if exited.is_none() {
+        send_signal(Signal::TERM);
+        let _ = timeout(TERMINATION_GRACE, child.wait()).await;
     }
-    tell(Signal::KILL);
-    match ended {
+    send_signal(Signal::KILL);
+    match exited {
         Some(_) => Ok(()),
         None => child.wait().await.map(drop),
     }
@@ -107,7 +107,7 @@ async fn end(child: &mut Child, group: Option<Pid>, ended: Option<ExitStatus>) -
 
 /// Confines the command from its start: it is killed if this thread exits, and it and each descendant get the memory limit.
 #[cfg(target_os = "linux")]
-#[allow(unsafe_code, reason = "the standard library has no such settings")]
+#[check_size(unsafe_code, reason = "the standard library has no such settings")]
 fn hold(command: &mut Command, memory: Option<u64>) {
     use rustix::process::{Resource, Rlimit, set_parent_process_death_signal, setrlimit};
     let hold = move || -> io::Result<()> {
@@ -134,12 +134,12 @@ fn hold(_command: &mut Command, _memory: Option<u64>) {}
 fn step_back(processors: usize) -> io::Result<()> {
     use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
     const NICENESS: i32 = 10;
-    let (all, mut some) = (sched_getaffinity(None)?, CpuSet::new());
+    let (all, mut selected) = (sched_getaffinity(None)?, CpuSet::new());
     let last = (0..CpuSet::MAX_CPU)
         .rev()
-        .filter(|processor| all.is_set(*processor));
-    last.take(processors).for_each(|processor| some.set(processor));
-    sched_setaffinity(None, &some)?;
+        .filter(|cpu| all.is_set(*cpu));
+    last.take(processors).for_each(|cpu| selected.set(cpu));
+    sched_setaffinity(None, &selected)?;
     rustix::process::nice(NICENESS)?;
     Ok(())
 }
@@ -166,10 +166,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_container_is_explained() {
+    fn container_exit_code_is_explained() {
         let killed = ExitStatus::from_raw(KILLED << 8);
-        assert!(explained(killed, true).contains("`memory`"));
-        assert_eq!(explained(killed, false), "exit status: 137");
-        assert_eq!(explained(ExitStatus::from_raw(5 << 8), true), "exit status: 5");
+        assert!(describe_exit(killed, true).contains("`memory`"));
+        assert_eq!(describe_exit(killed, false), "exit status: 137");
+        assert_eq!(describe_exit(ExitStatus::from_raw(5 << 8), true), "exit status: 5");
     }
 }

@@ -13,41 +13,41 @@ use std::time::Duration;
 use bytes::Bytes;
 use covey_runtime::error::Failure;
 use covey_state::access::Secret;
-use covey_state::program::{Network, Program};
+use covey_state::custom_job::{Network, Program};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
-use super::folder::Folder;
+use super::workdir::WorkDir;
 use super::{container, guard};
 
 /// A container's working directory. It is in memory, so that a container cannot fill the node's disk.
-const IN_CONTAINER: &str = "/tmp";
+const CONTAINER_WORKDIR: &str = "/tmp";
 /// The file for the cluster's CA certificate. Submitted files cannot have this name.
-const AUTHORITY: &str = ".covey-ca.crt";
+const CA_FILE: &str = ".covey-ca.crt";
 /// The maximum length of the guard's exit report.
-const VERDICT_BYTES_MAX: u64 = 1_000;
+const EXIT_REPORT_BYTES_MAX: u64 = 1_000;
 /// How long the guard may take to end its process.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The operation name in error messages.
 const STARTING: &str = "starting the program";
 
 /// The endpoint and credentials with which a job reaches the cluster.
-pub struct Way {
+pub struct JobConnection {
     /// The address of this node for clients.
     pub url: String,
     /// The secret of the job's token.
     pub secret: Secret,
     /// The cluster's CA certificate, or `None` without TLS.
-    pub authority: Option<Bytes>,
+    pub ca_certificate: Option<Bytes>,
 }
 
 /// A running job process.
 pub struct JobProcess {
     guard: Child,
     /// Closing this stops the process.
-    life: Option<ChildStdin>,
-    _folder: Folder,
+    stdin: Option<ChildStdin>,
+    _workdir: WorkDir,
 }
 
 /// Environment variables.
@@ -58,91 +58,91 @@ impl JobProcess {
     pub async fn start(
         parent: &Path,
         program: &Program,
-        way: Option<&Way>,
+        connection: Option<&JobConnection>,
     ) -> Result<(Self, ChildStdout), Failure> {
-        let folder = Folder::new(parent).await?;
-        let texts = program.files.iter();
-        let mut files: Vec<_> = texts
+        let workdir = WorkDir::new(parent).await?;
+        let sources = program.files.iter();
+        let mut files: Vec<_> = sources
             .map(|(name, text)| (name.as_str(), Bytes::from(text.clone())))
             .collect();
-        files.extend(way.and_then(|way| Some((AUTHORITY, way.authority.clone()?))));
+        files.extend(connection.and_then(|connection| Some((CA_FILE, connection.ca_certificate.clone()?))));
         for (name, content) in &files {
-            folder.add(name, content).await?;
+            workdir.add(name, content).await?;
         }
         let names: Vec<&str> = files.iter().map(|(name, _)| *name).collect();
         let failed = |error: io::Error| Failure::internal(STARTING, error);
-        let mut guard = command(program, (&folder, &names), way)?
+        let mut guard = command(program, (&workdir, &names), connection)?
             .spawn()
             .map_err(failed)?;
-        let (life, output) = (guard.stdin.take(), guard.stdout.take());
+        let (stdin, output) = (guard.stdin.take(), guard.stdout.take());
         let process = Self {
             guard,
-            life,
-            _folder: folder,
+            stdin,
+            _workdir: workdir,
         };
         Ok((process, output.expect("it was started with a pipe")))
     }
 
     /// Waits for the job to exit. The error describes an unsuccessful exit.
-    pub async fn ended(&mut self) -> Result<(), String> {
-        let mut said = Vec::new();
-        if let Some(verdict) = self.guard.stderr.as_mut() {
+    pub async fn wait(&mut self) -> Result<(), String> {
+        let mut report = Vec::new();
+        if let Some(stderr) = self.guard.stderr.as_mut() {
             // An unreadable report counts as a failure.
-            let _ = verdict.take(VERDICT_BYTES_MAX).read_to_end(&mut said).await;
+            let _ = stderr.take(EXIT_REPORT_BYTES_MAX).read_to_end(&mut report).await;
         }
-        match String::from_utf8_lossy(&said).trim() {
-            said if said == ExitStatus::default().to_string() => Ok(()),
+        match String::from_utf8_lossy(&report).trim() {
+            report if report == ExitStatus::default().to_string() => Ok(()),
             "" => Err("it was terminated externally".to_owned()),
-            said => Err(said.to_owned()),
+            report => Err(report.to_owned()),
         }
     }
 
     /// Stops the job if it is still running, and removes its directory.
     pub async fn stop(mut self) {
-        drop(self.life.take());
-        let _ = timeout(STOP_LIMIT, self.guard.wait()).await;
+        drop(self.stdin.take());
+        let _ = timeout(STOP_TIMEOUT, self.guard.wait()).await;
     }
 }
 
 /// Whether this node has a container engine.
 pub fn has_container_engine() -> bool {
-    container::program().is_some()
+    container::find_engine().is_some()
 }
 
 /// The number of CPUs that a job gets on this node.
-fn processors(program: &Program) -> usize {
-    let here = std::thread::available_parallelism().map_or(1, NonZero::get);
-    here.min(program.resources.processors as usize)
+fn cpu_count(program: &Program) -> usize {
+    let available = std::thread::available_parallelism().map_or(1, NonZero::get);
+    available.min(program.resources.cpus as usize)
 }
 
 /// The guard's command line, which wraps the job's.
-fn command(program: &Program, files: (&Folder, &[&str]), way: Option<&Way>) -> Result<Command, Failure> {
-    let folder = files.0.files();
+fn command(program: &Program, files: (&WorkDir, &[&str]), connection: Option<&JobConnection>) -> Result<Command, Failure> {
+    let workdir = files.0.files();
     let binary = guard::own_binary().map_err(|error| Failure::internal(STARTING, error))?;
     let mut command = Command::new(binary);
     command.args([
-        guard::VERB,
+        guard::SUBCOMMAND,
         "--memory",
         &program.resources.memory_bytes.to_string(),
     ]);
-    command.args(["--processors", &processors(program).to_string()]);
+    command.args(["--processors", &cpu_count(program).to_string()]);
     if let Some(image) = &program.image {
-        let (engine, name) = container::note(files.0.home(), STARTING)?;
-        let given = way
-            .map(|way| way.variables(Path::new(IN_CONTAINER)))
+        let (engine, name) = container::register(files.0.home(), STARTING)?;
+        let inherited = connection
+            .map(|connection| connection.variables(Path::new(CONTAINER_WORKDIR)))
             .unwrap_or_default();
         command.args(["--container", &name, "--"]);
-        command.args(of_container((engine, &name), (program, image), files, &given));
-        command.envs(given);
+        command.args(container_command((engine, &name), (program, image), files, &inherited));
+        command.envs(inherited);
     } else {
         command.arg("--").args(&program.command).env_clear();
         command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        command.env("HOME", folder).env("TMPDIR", folder);
+        command.env("HOME", workdir).env("TMPDIR", workdir);
         command.envs(variables(program));
-        command.envs(way.map(|way| way.variables(folder)).unwrap_or_default());
+        command.envs(connection.map(|connection| connection.variables(workdir)).unwrap_or_default());
     }
     command
-        .current_dir(folder)
+        .current_dir(workdir)
         // Ctrl-C is for the node, which then closes the input.
         .process_group(0)
         .stdin(Stdio::piped())
@@ -151,31 +151,31 @@ fn command(program: &Program, files: (&Folder, &[&str]), way: Option<&Way>) -> R
     Ok(command)
 }
 
-/// The command that runs a container. The values of `given` come from the environment of that command.
-fn of_container(
+/// The command that runs a container. The values of `inherited` come from the environment of that command.
+fn container_command(
     named: (&str, &str),
     (program, image): (&Program, &str),
-    (folder, files): (&Folder, &[&str]),
-    given: &Variables,
+    (workdir, files): (&WorkDir, &[&str]),
+    inherited: &Variables,
 ) -> Vec<String> {
-    let mut command = container::confined(named, program.resources.memory_bytes, IN_CONTAINER);
+    let mut command = container::sandbox_command(named, program.resources.memory_bytes, CONTAINER_WORKDIR);
     let network = match program.network {
         Network::Host => "host",
         Network::None => "none",
     };
-    command.extend(["--network", network, "--cpus", &processors(program).to_string()].map(str::to_owned));
+    command.extend(["--network", network, "--cpus", &cpu_count(program).to_string()].map(str::to_owned));
     for file in files {
         let mounted = format!(
-            "{}:{IN_CONTAINER}/{file}:ro,z",
-            folder.files().join(file).display()
+            "{}:{CONTAINER_WORKDIR}/{file}:ro,z",
+            workdir.files().join(file).display()
         );
         command.extend(["--volume".to_owned(), mounted]);
     }
     let own = variables(program)
         .into_iter()
-        .filter(|(name, _)| !given.contains_key(name));
+        .filter(|(name, _)| !inherited.contains_key(name));
     let own = own.map(|(name, value)| format!("{name}={value}"));
-    for variable in own.chain(given.keys().cloned()) {
+    for variable in own.chain(inherited.keys().cloned()) {
         command.extend(["--env".to_owned(), variable]);
     }
     command.push(image.to_owned());
@@ -185,25 +185,25 @@ fn of_container(
 
 /// The submitter's environment variables, on top of common defaults.
 fn variables(program: &Program) -> Variables {
-    let threads = processors(program).to_string();
-    let usual = [
+    let threads = cpu_count(program).to_string();
+    let defaults = [
         ("LANG", "C.UTF-8"),
         ("PYTHONUNBUFFERED", "1"),
         ("OMP_NUM_THREADS", threads.as_str()),
     ];
-    let usual = usual.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    usual.into_iter().chain(program.environment.clone()).collect()
+    let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    defaults.into_iter().chain(program.environment.clone()).collect()
 }
 
-impl Way {
+impl JobConnection {
     /// The variables for Covey and MLflow clients in a job with this working directory.
-    fn variables(&self, folder: &Path) -> Variables {
+    fn variables(&self, workdir: &Path) -> Variables {
         let mut found = vec![
             (["COVEY_ENDPOINT", "MLFLOW_TRACKING_URI"], self.url.clone()),
             (["COVEY_TOKEN", "MLFLOW_TRACKING_TOKEN"], self.secret.reveal()),
         ];
-        if self.authority.is_some() {
-            let file = folder.join(AUTHORITY).display().to_string();
+        if self.ca_certificate.is_some() {
+            let file = workdir.join(CA_FILE).display().to_string();
             found.push((["COVEY_CA", "MLFLOW_TRACKING_SERVER_CERT_PATH"], file));
         }
         let both = |(names, value): ([&str; 2], String)| names.map(|name| (name.to_owned(), value.clone()));
@@ -213,31 +213,31 @@ impl Way {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::program::Resources;
+    use covey_state::custom_job::Resources;
 
     use super::*;
 
     #[tokio::test]
-    async fn a_container_is_confined_and_its_token_stands_on_no_command_line() {
+    async fn container_is_sandboxed_and_its_token_is_not_on_the_command_line() {
         let parent = tempfile::tempdir().unwrap();
-        let folder = Folder::new(parent.path()).await.unwrap();
+        let workdir = WorkDir::new(parent.path()).await.unwrap();
         let program = Program {
             command: vec!["train.py".to_owned()],
             image: Some("train:1".to_owned()),
             environment: [("DEPTH".to_owned(), "3".to_owned())].into(),
             files: BTreeMap::new(),
-            resources: Resources::USUAL,
+            resources: Resources::DEFAULT,
             network: Network::None,
             role: "scientist".to_owned(),
         };
-        let way = Way {
+        let connection = JobConnection {
             url: "https://covey-1:7400".to_owned(),
             secret: Secret::new([7; 32]),
-            authority: None,
+            ca_certificate: None,
         };
-        let given = way.variables(Path::new(IN_CONTAINER));
-        let files = (&folder, &["train.py"][..]);
-        let line = of_container(("docker", "covey-1"), (&program, "train:1"), files, &given).join(" ");
+        let inherited = connection.variables(Path::new(CONTAINER_WORKDIR));
+        let files = (&workdir, &["train.py"][..]);
+        let line = container_command(("docker", "covey-1"), (&program, "train:1"), files, &inherited).join(" ");
         for part in [
             "--network none --cpus 1",
             "--memory 2147483648",
@@ -249,7 +249,7 @@ mod tests {
             assert!(line.contains(part), "{part}: {line}");
         }
         assert!(
-            line.ends_with(" train:1 train.py") && !line.contains(&way.secret.reveal()),
+            line.ends_with(" train:1 train.py") && !line.contains(&connection.secret.reveal()),
             "{line}"
         );
     }

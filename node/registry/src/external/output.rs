@@ -15,43 +15,43 @@ use tokio::time::Instant;
 /// The maximum line length.
 const LINE_BYTES: usize = 2_000;
 /// The maximum lines logged per second and stream.
-const LINES_A_SECOND: u32 = 50;
+const LINES_PER_SECOND: u32 = 50;
 /// The number of trailing lines retained to explain an exit.
-const LINES_KEPT: usize = 3;
+const TAIL_LINES: usize = 3;
 /// How long to wait for the last line of a process that has ended.
-const LAST_WITHIN: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The last lines of a process.
-type Last = Arc<Mutex<VecDeque<String>>>;
+type Tail = Arc<Mutex<VecDeque<String>>>;
 
 /// Reads the output of a process as long as there is any.
 #[derive(Debug)]
 pub(super) struct Output {
-    last: Last,
+    tail: Tail,
     readers: Vec<JoinHandle<()>>,
 }
 
 impl Output {
     /// Starts reading. `name` identifies the model.
     pub(super) fn follow(name: &str, process: &mut Child) -> Self {
-        let last = Last::default();
-        let (said, cried) = (process.stdout.take(), process.stderr.take());
-        let log = || Log::new(name.to_owned(), Arc::clone(&last));
-        let said = said.map(|stream| tokio::spawn(read(stream, log())));
-        let cried = cried.map(|stream| tokio::spawn(read(stream, log())));
+        let tail = Tail::default();
+        let (stdout, stderr) = (process.stdout.take(), process.stderr.take());
+        let log = || Log::new(name.to_owned(), Arc::clone(&tail));
+        let stdout = stdout.map(|stream| tokio::spawn(read(stream, log())));
+        let stderr = stderr.map(|stream| tokio::spawn(read(stream, log())));
         Self {
-            readers: said.into_iter().chain(cried).collect(),
-            last,
+            readers: stdout.into_iter().chain(stderr).collect(),
+            tail,
         }
     }
 
     /// The last lines of a process that has ended.
-    pub(super) async fn last(&mut self) -> String {
+    pub(super) async fn tail(&mut self) -> String {
         let readers = futures::future::join_all(self.readers.drain(..));
         // Descendants of the process may still hold the pipes open.
-        let _ = tokio::time::timeout(LAST_WITHIN, readers).await;
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.make_contiguous().join("; ")
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, readers).await;
+        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        tail.make_contiguous().join("; ")
     }
 }
 
@@ -78,27 +78,27 @@ async fn read(stream: impl AsyncRead + Unpin, mut log: Log) {
 /// The lines of a stream.
 struct Log {
     name: String,
-    last: Last,
+    tail: Tail,
     /// The start of the current rate limit window.
     since: Instant,
     lines: u32,
 }
 
 impl Log {
-    fn new(name: String, last: Last) -> Self {
+    fn new(name: String, tail: Tail) -> Self {
         Self {
             name,
-            last,
+            tail,
             since: Instant::now(),
             lines: 0,
         }
     }
 
-    fn keep(&self, line: &str) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.push_back(line.to_owned());
-        if last.len() > LINES_KEPT {
-            last.pop_front();
+    fn push_tail(&self, line: &str) {
+        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        tail.push_back(line.to_owned());
+        if tail.len() > TAIL_LINES {
+            tail.pop_front();
         }
     }
 
@@ -108,9 +108,9 @@ impl Log {
         if line.is_empty() {
             return;
         }
-        self.keep(line);
+        self.push_tail(line);
         if self.since.elapsed() >= Duration::from_secs(1) {
-            if let Some(left_out) = self.lines.checked_sub(LINES_A_SECOND).filter(|count| *count > 0) {
+            if let Some(left_out) = self.lines.checked_sub(LINES_PER_SECOND).filter(|count| *count > 0) {
                 tracing::warn!(
                     model = self.name,
                     left_out,
@@ -120,7 +120,7 @@ impl Log {
             (self.since, self.lines) = (Instant::now(), 0);
         }
         self.lines = self.lines.saturating_add(1);
-        if self.lines <= LINES_A_SECOND {
+        if self.lines <= LINES_PER_SECOND {
             tracing::info!(model = self.name, line, "external model output");
         }
     }
@@ -130,21 +130,21 @@ impl Log {
 mod tests {
     use super::*;
 
-    async fn last_of(text: &[u8]) -> String {
+    async fn tail_of(text: &[u8]) -> String {
         let mut output = Output {
-            last: Last::default(),
+            tail: Tail::default(),
             readers: Vec::new(),
         };
-        read(text, Log::new("m".to_owned(), Arc::clone(&output.last))).await;
-        output.last().await
+        read(text, Log::new("m".to_owned(), Arc::clone(&output.tail))).await;
+        output.tail().await
     }
 
     #[tokio::test]
-    async fn the_last_lines_are_known_and_long_ones_are_cut() {
-        assert_eq!(last_of(b"1\n2\n\n3\n4\n").await, "2; 3; 4");
-        assert_eq!(last_of(b"without an end").await, "without an end");
+    async fn tail_is_retained_and_long_lines_are_truncated() {
+        assert_eq!(tail_of(b"1\n2\n\n3\n4\n").await, "2; 3; 4");
+        assert_eq!(tail_of(b"without an end").await, "without an end");
         let long = [vec![b'a'; 3 * LINE_BYTES], b"\nb".to_vec()].concat();
-        assert!(last_of(&long).await.ends_with("a; b"));
-        assert_eq!(last_of(&long[..3 * LINE_BYTES]).await.len(), LINE_BYTES);
+        assert!(tail_of(&long).await.ends_with("a; b"));
+        assert_eq!(tail_of(&long[..3 * LINE_BYTES]).await.len(), LINE_BYTES);
     }
 }

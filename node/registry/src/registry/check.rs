@@ -9,7 +9,7 @@ use covey_state::registry::{FeatureKind, SignatureField, VersionSpec};
 use covey_state::{ClusterVersion, Rejection};
 
 use super::external;
-use crate::scorer::{READ_LIMIT, Scorer};
+use crate::scorer::{READ_TIMEOUT, Scorer};
 
 /// Rejects a version if its files are missing, if its model cannot be loaded, or if its signature differs from that of the model
 /// or does not match its feature service.
@@ -30,8 +30,8 @@ pub(super) async fn version(context: &Context, spec: &VersionSpec) -> Result<(),
     let algorithm = spec.algorithm.clone();
     let read = move || Scorer::read(&algorithm, &bytes);
     let name = format!("reading model file {}", model.digest);
-    let scorer = context.background.run(&name, READ_LIMIT, read).await??;
-    if !matches!(scorer, Scorer::Own(_)) {
+    let scorer = context.background.run(&name, READ_TIMEOUT, read).await??;
+    if !matches!(scorer, Scorer::Native(_)) {
         check_cluster(context)?;
     }
     external::check_node(context, &scorer)?;
@@ -39,9 +39,9 @@ pub(super) async fn version(context: &Context, spec: &VersionSpec) -> Result<(),
     match &spec.service {
         None => Ok(()),
         Some(service) => {
-            let plan = ServicePlan::declared(&context.control.current(), service);
-            let plan = plan.map_err(|failure| context.control.judge(failure))?;
-            fits(&spec.signature, &plan.signature())
+            let plan = ServicePlan::from_catalog(&context.control.current(), service);
+            let plan = plan.map_err(|failure| context.control.adjust_not_found(failure))?;
+            check_inputs(&spec.signature, &plan.signature())
         }
     }
 }
@@ -61,7 +61,7 @@ pub fn check_cluster(context: &Context) -> Result<(), Failure> {
 }
 
 /// Checks that every input of the model is a feature of the service, of the same kind.
-fn fits(signature: &[SignatureField], service: &BTreeMap<&str, FeatureKind>) -> Result<(), Failure> {
+fn check_inputs(signature: &[SignatureField], service: &BTreeMap<&str, FeatureKind>) -> Result<(), Failure> {
     for (position, field) in signature.iter().enumerate() {
         let reason = match service.get(field.name.as_str()) {
             Some(kind) if *kind == field.kind => continue,

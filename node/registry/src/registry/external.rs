@@ -5,11 +5,11 @@ use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use covey_state::registry::{Artifact, VersionSpec};
 
-use crate::external::Folder;
+use crate::external::WorkDir;
 use crate::scorer::Scorer;
 
 /// The subdirectory of the data directory for external processes.
-pub const FOLDER: &str = "external";
+pub const EXTERNAL_DIR: &str = "external";
 
 /// The kind of a rejection that concerns only this node.
 const NODE: &str = "node";
@@ -41,7 +41,7 @@ pub fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failure> {
 }
 
 /// Maps a node-specific load failure to an unavailable error, so that callers try other nodes.
-pub fn if_only_here(failure: Failure) -> Failure {
+pub fn map_node_rejection(failure: Failure) -> Failure {
     match failure {
         Failure::Rejected(Rejection::WrongState {
             kind,
@@ -57,14 +57,14 @@ pub fn if_only_here(failure: Failure) -> Failure {
 }
 
 /// The files placed in the directory of a version's process: all except the description and the profile.
-pub fn files_of(spec: &VersionSpec) -> Vec<&Artifact> {
+pub fn process_files(spec: &VersionSpec) -> Vec<&Artifact> {
     let others = spec.artifacts.iter().skip(1);
     others.filter(|file| Some(file.digest) != spec.profile).collect()
 }
 
 /// Starts an external model's process and waits until it is ready. Other models are returned unchanged. `name` identifies the
 /// version in messages.
-pub async fn started(
+pub async fn start(
     context: &Context,
     (name, model): (String, &str),
     scorer: Scorer,
@@ -74,12 +74,12 @@ pub async fn started(
     let Scorer::External(external) = scorer else {
         return Ok(scorer);
     };
-    let folder = Folder::new(&context.config.store_path(FOLDER)).await?;
+    let directory = WorkDir::new(&context.config.store_path(EXTERNAL_DIR)).await?;
     for file in files {
-        folder
+        directory
             .add(&file.name, &context.artifacts.load(file).await?)
             .await?;
     }
-    let started = external.start((name, model), folder).await?;
+    let started = external.start((name, model), directory).await?;
     Ok(Scorer::External(Box::new(started)))
 }

@@ -50,7 +50,7 @@ pub struct TrainedOn {
 }
 
 /// The report of a version.
-pub async fn of(context: &Context, version: &ModelVersion) -> Result<v1::ModelReport, Failure> {
+pub async fn load(context: &Context, version: &ModelVersion) -> Result<v1::ModelReport, Failure> {
     let file = version
         .spec
         .artifacts
@@ -58,7 +58,7 @@ pub async fn of(context: &Context, version: &ModelVersion) -> Result<v1::ModelRe
         .skip(1)
         .find(|file| file.name == FILE);
     let Some(file) = file else {
-        return Err(none(version));
+        return Err(missing_report_error(version));
     };
     let bytes = context.artifacts.load(file).await?;
     let report: ModelReport = serde_json::from_slice(&bytes)
@@ -71,7 +71,7 @@ pub async fn of(context: &Context, version: &ModelVersion) -> Result<v1::ModelRe
 }
 
 /// The error for a version without a report.
-fn none(version: &ModelVersion) -> Failure {
+fn missing_report_error(version: &ModelVersion) -> Failure {
     let (state, hint) = if version.spec.lineage.job.is_some() {
         (
             "without a report, because it was trained before reports were introduced",
@@ -110,10 +110,10 @@ impl ModelReport {
             rows,
             held_out,
             metrics,
-            classes: classes.into_iter().map(class).collect(),
-            calibration: calibration.into_iter().map(table).collect(),
-            importance: importance.into_iter().map(amount).collect(),
-            slices: slices.into_iter().map(slice).collect(),
+            classes: classes.into_iter().map(class_to_wire).collect(),
+            calibration: calibration.into_iter().map(calibration_to_wire).collect(),
+            importance: importance.into_iter().map(importance_to_wire).collect(),
+            slices: slices.into_iter().map(slice_to_wire).collect(),
             learnt_losses: curve.learnt,
             held_out_losses: curve.held_out,
         }
@@ -138,7 +138,7 @@ impl TrainedOn {
     }
 }
 
-fn class(class: ClassQuality) -> wire::ClassQuality {
+fn class_to_wire(class: ClassQuality) -> wire::ClassQuality {
     wire::ClassQuality {
         name: class.name,
         rows: class.rows,
@@ -147,7 +147,7 @@ fn class(class: ClassQuality) -> wire::ClassQuality {
     }
 }
 
-fn table(table: Calibration) -> wire::Calibration {
+fn calibration_to_wire(table: Calibration) -> wire::Calibration {
     let bins = table.bins.into_iter().map(|bin| wire::Bin {
         rows: bin.rows,
         predicted: bin.predicted,
@@ -159,14 +159,14 @@ fn table(table: Calibration) -> wire::Calibration {
     }
 }
 
-fn amount(importance: Importance) -> wire::Importance {
+fn importance_to_wire(importance: Importance) -> wire::Importance {
     wire::Importance {
         feature: importance.feature,
         mean_amount: importance.mean_amount,
     }
 }
 
-fn slice(slice: Slice) -> wire::Slice {
+fn slice_to_wire(slice: Slice) -> wire::Slice {
     wire::Slice {
         feature: slice.feature,
         value: slice.value,

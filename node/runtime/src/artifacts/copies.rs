@@ -11,7 +11,7 @@ use covey_state::{Digest, NodeId};
 use futures::stream::{self, FuturesUnordered, StreamExt as _, TryStreamExt as _};
 use tonic::{Code, Response};
 
-use super::{Artifacts, CHUNK_LIMIT, CHUNKS_AT_ONCE, blocking, in_time};
+use super::{Artifacts, CHUNK_TIMEOUT, CHUNK_CONCURRENCY, blocking, with_timeout};
 use crate::error::Failure;
 
 /// How thoroughly a copy is checked.
@@ -70,17 +70,17 @@ impl Artifacts {
         let missing = self.missing_on(node, &chunks, Check::Presence).await?;
         let this = &self;
         let copy = |digest| async move {
-            let _permit = this.turns.acquire().await;
+            let _permit = this.transfers.acquire().await;
             let data = this.chunk(digest).await?;
             this.write_to(node, (digest, data), WriteKind::Upload).await
         };
         let copies = stream::iter(missing).map(copy);
-        copies.buffer_unordered(CHUNKS_AT_ONCE).try_collect().await
+        copies.buffer_unordered(CHUNK_CONCURRENCY).try_collect().await
     }
 
     /// Copies a chunk to `target` from the first of `sources` that returns it intact.
     pub async fn repair(&self, digest: Digest, sources: &[NodeId], target: NodeId) -> Result<(), Failure> {
-        let _permit = self.turns.acquire().await;
+        let _permit = self.transfers.acquire().await;
         let mut read = self.local(digest).await;
         for source in sources.iter().filter(|source| **source != self.node) {
             if read.is_err() {
@@ -135,7 +135,7 @@ impl Artifacts {
             verify: check == Check::Checksum,
         };
         let mut peer = self.peers.node_peer(node)?;
-        match in_time(node, CHUNK_LIMIT, peer.check_chunks(request)).await {
+        match with_timeout(node, CHUNK_TIMEOUT, peer.check_chunks(request)).await {
             Err(Failure::Peer { status, .. }) if status.code() == Code::Unimplemented => {
                 self.check_by_download(node, chunks).await
             }
@@ -157,7 +157,7 @@ impl Artifacts {
                     Err(status) => Err(status),
                 }
             };
-            present.push(in_time(node, CHUNK_LIMIT, download).await?);
+            present.push(with_timeout(node, CHUNK_TIMEOUT, download).await?);
         }
         Ok(present)
     }
@@ -175,7 +175,7 @@ impl Artifacts {
         let repair = kind == WriteKind::Repair;
         let mut peer = self.peers.transfer_peer(node)?;
         let put = peer.put_chunk(node_v1::PutChunkRequest { data, repair });
-        match in_time(node, CHUNK_LIMIT, put).await?.digest.as_ref() == digest.as_bytes() {
+        match with_timeout(node, CHUNK_TIMEOUT, put).await?.digest.as_ref() == digest.as_bytes() {
             true => Ok(()),
             false => Err(corrupted_in_transit(node, digest)),
         }
@@ -187,7 +187,7 @@ impl Artifacts {
             digest: wire_digest(&digest),
         };
         let mut peer = self.peers.transfer_peer(node)?;
-        let data = in_time(node, CHUNK_LIMIT, peer.get_chunk(request)).await?.data;
+        let data = with_timeout(node, CHUNK_TIMEOUT, peer.get_chunk(request)).await?.data;
         match Digest::of(&data) == digest {
             true => Ok(data),
             false => Err(corrupted_in_transit(node, digest)),

@@ -15,11 +15,11 @@ use super::{Artifacts, blocking};
 use crate::error::chain;
 
 /// How often all chunks are read.
-const PASS_EVERY: Duration = Duration::from_secs(24 * 3_600);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The interval between chunks, which limits reads to 32 MiB/s.
-const CHUNK_EVERY: Duration = Duration::from_millis(31);
+const CHUNK_INTERVAL: Duration = Duration::from_millis(31);
 /// The retry interval and count for chunks that no peer returned. The peers may still be starting.
-const RETRY_EVERY: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const RETRIES: u32 = 30;
 
 /// The local chunks that failed their latest checksum test. They stay on disk until they are replaced, but do not count as copies.
@@ -37,8 +37,8 @@ impl CorruptChunks {
 }
 
 /// Scrubs all chunks periodically until `stop` is cancelled.
-pub async fn keep_sound(artifacts: Artifacts, stop: CancellationToken) {
-    let mut passes = interval(PASS_EVERY);
+pub async fn run_scrubber(artifacts: Artifacts, stop: CancellationToken) {
+    let mut passes = interval(SCRUB_INTERVAL);
     while stop.run_until_cancelled(passes.tick()).await.is_some() {
         if stop.run_until_cancelled(artifacts.check_all()).await.is_none() {
             return;
@@ -59,14 +59,14 @@ impl Artifacts {
 
     /// Re-encrypts every chunk that uses an old data key. Unreadable chunks are left to the next scrub.
     pub async fn renew_keys(&self) {
-        let mut pace = interval(CHUNK_EVERY);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for first in 0..=u8::MAX {
-            for digest in self.shelf(first).await {
+        let mut throttle = interval(CHUNK_INTERVAL);
+        throttle.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        for prefix in 0..=u8::MAX {
+            for digest in self.chunks_with_prefix(prefix).await {
                 let store = self.store.clone();
-                match blocking(move || store.renew_key(digest)).await {
+                match blocking(move || store.reencrypt(digest)).await {
                     Ok(false) => {}
-                    Ok(true) => drop(pace.tick().await),
+                    Ok(true) => drop(throttle.tick().await),
                     Err(failure) => {
                         tracing::warn!(%digest, error = chain(&failure), "a stored chunk still has an older data key");
                     }
@@ -76,52 +76,52 @@ impl Artifacts {
     }
 
     /// The stored chunks whose digests begin with this byte.
-    async fn shelf(&self, first: u8) -> Vec<Digest> {
+    async fn chunks_with_prefix(&self, prefix: u8) -> Vec<Digest> {
         let store = self.store.clone();
-        let shelf = blocking(move || store.beginning_with(first)).await;
-        shelf.unwrap_or_else(|failure| {
+        let listing = blocking(move || store.list_prefix(prefix)).await;
+        listing.unwrap_or_else(|failure| {
             tracing::warn!(error = chain(&failure), "stored chunks could not be checked");
             Vec::new()
         })
     }
 
     async fn check_all(&self) {
-        let mut pace = interval(CHUNK_EVERY);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut bad = Vec::new();
-        for first in 0..=u8::MAX {
-            for digest in self.shelf(first).await {
-                pace.tick().await;
-                if !self.is_sound(digest).await {
-                    bad.push(digest);
+        let mut throttle = interval(CHUNK_INTERVAL);
+        throttle.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut corrupt = Vec::new();
+        for prefix in 0..=u8::MAX {
+            for digest in self.chunks_with_prefix(prefix).await {
+                throttle.tick().await;
+                if !self.is_intact(digest).await {
+                    corrupt.push(digest);
                 }
             }
         }
-        let mut retries = interval(RETRY_EVERY);
+        let mut retries = interval(RETRY_INTERVAL);
         for _ in 0..RETRIES {
-            let mut left = Vec::new();
-            for digest in bad {
+            let mut remaining = Vec::new();
+            for digest in corrupt {
                 match self.chunk(digest).await {
                     Ok(_) => tracing::warn!(%digest, "replaced a corrupt chunk from a peer"),
-                    Err(_) => left.push(digest),
+                    Err(_) => remaining.push(digest),
                 }
             }
-            if left.is_empty() {
+            if remaining.is_empty() {
                 return;
             }
-            bad = left;
+            corrupt = remaining;
             retries.tick().await;
         }
-        tracing::error!(chunks = ?bad, "stored chunks are corrupt, and no other node has them");
+        tracing::error!(chunks = ?corrupt, "stored chunks are corrupt, and no other node has them");
     }
 
     /// Whether a chunk can be read, or was removed meanwhile.
-    async fn is_sound(&self, digest: Digest) -> bool {
+    async fn is_intact(&self, digest: Digest) -> bool {
         let this = self.clone();
         let checked = blocking(move || {
             let checked = this
                 .read_verified(digest)
-                .and_then(|_| this.store.renew_key(digest));
+                .and_then(|_| this.store.reencrypt(digest));
             Ok(checked.err().filter(covey_storage::Error::is_corruption))
         });
         let damage = checked.await.ok().flatten();

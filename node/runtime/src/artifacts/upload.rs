@@ -10,7 +10,7 @@ use covey_storage::artifacts::CHUNK_BYTES;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
-use super::{ARTIFACT_BYTES_MAX, Artifacts, CHUNKS_AT_ONCE, RUN_FILE_BYTES_MAX};
+use super::{ARTIFACT_BYTES_MAX, Artifacts, CHUNK_CONCURRENCY, RUN_FILE_BYTES_MAX};
 use crate::error::Failure;
 
 /// A file that is being received.
@@ -22,7 +22,7 @@ pub struct Upload {
     bytes_max: u64,
     tail: BytesMut,
     /// The number of complete chunks so far.
-    cut: usize,
+    chunk_count: usize,
     /// The chunks that are being stored, with their positions in the file. Dropping the upload aborts these tasks.
     storing: JoinSet<Result<(usize, Digest), Failure>>,
     stored: BTreeMap<usize, Digest>,
@@ -39,14 +39,14 @@ impl Upload {
             bytes: 0,
             bytes_max: ARTIFACT_BYTES_MAX,
             tail: BytesMut::new(),
-            cut: 0,
+            chunk_count: 0,
             storing: JoinSet::new(),
             stored: BTreeMap::new(),
         }
     }
 
     /// Begins the upload of a run's file, which has a higher size limit.
-    pub fn of_run(artifacts: Artifacts, name: &str) -> Self {
+    pub fn for_run(artifacts: Artifacts, name: &str) -> Self {
         Self {
             bytes_max: RUN_FILE_BYTES_MAX,
             ..Self::new(artifacts, name)
@@ -76,7 +76,7 @@ impl Upload {
             self.send(last).await?;
         }
         while !self.storing.is_empty() {
-            self.take_in().await?;
+            self.join_one().await?;
         }
         let digest = Digest::new(self.hash.finalize().into());
         Ok(Artifact {
@@ -89,25 +89,25 @@ impl Upload {
 
     /// Starts to store a chunk, after waiting for a free slot.
     async fn send(&mut self, chunk: Bytes) -> Result<(), Failure> {
-        while self.storing.len() >= CHUNKS_AT_ONCE {
-            self.take_in().await?;
+        while self.storing.len() >= CHUNK_CONCURRENCY {
+            self.join_one().await?;
         }
-        let (artifacts, place) = (self.artifacts.clone(), self.cut);
-        self.cut += 1;
-        let turn = Arc::clone(&artifacts.turns).acquire_owned().await;
+        let (artifacts, index) = (self.artifacts.clone(), self.chunk_count);
+        self.chunk_count += 1;
+        let permit = Arc::clone(&artifacts.transfers).acquire_owned().await;
         self.storing.spawn(async move {
             let digest = artifacts.replicate(chunk).await?;
-            drop(turn);
-            Ok((place, digest))
+            drop(permit);
+            Ok((index, digest))
         });
         Ok(())
     }
 
     /// Waits until one of the chunks has been stored.
-    async fn take_in(&mut self) -> Result<(), Failure> {
+    async fn join_one(&mut self) -> Result<(), Failure> {
         if let Some(stored) = self.storing.join_next().await {
-            let (place, digest) = stored.map_err(|error| Failure::internal("storing a chunk", error))??;
-            self.stored.insert(place, digest);
+            let (index, digest) = stored.map_err(|error| Failure::internal("storing a chunk", error))??;
+            self.stored.insert(index, digest);
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use covey_state::NodeId;
 
-use super::judgement::Judgement;
+use super::assessment::ClockAssessment;
 
 /// Why a request is not written.
 #[derive(Debug, thiserror::Error)]
@@ -13,19 +13,19 @@ pub enum Skew {
     #[error(
         "the clock of node {node} is {}, and {} of the {} reachable peers differ from it by more than \
          {:.1} s: it rejects writes until they agree; check time synchronization (NTP), or use another node",
-        ahead_text(.judgement.ahead_micros), .judgement.differing, .judgement.heard, .limit.as_secs_f64()
+        ahead_text(.judgement.ahead_micros), .judgement.differing, .judgement.peers, .limit.as_secs_f64()
     )]
-    Doubted {
+    Suspect {
         /// The id of this node.
         node: NodeId,
         /// The assessment of this node's clock.
-        judgement: Judgement,
+        judgement: ClockAssessment,
         /// The allowed difference.
         limit: Duration,
     },
     /// The leader of the group rejected the request's timestamp.
     #[error(transparent)]
-    Refused(covey_cluster::Error),
+    Rejected(covey_cluster::Error),
 }
 
 /// An offset from the clocks of the cluster, in words.

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::error::Failure;
 
 /// How long the command may take.
-const COMMAND_LIMIT: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where the keys come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,22 +36,22 @@ impl KeySource {
         data_dir: &Path,
     ) -> Result<Option<Self>, Failure> {
         let environment = std::env::var_os(Self::VARIABLE).is_some_and(|keys| !keys.is_empty());
-        let source = Self::of(file, command, environment.then_some(Self::Environment))?;
+        let source = Self::at_most_one(file, command, environment.then_some(Self::Environment))?;
         source
             .iter()
-            .try_for_each(|source| source.check_apart_from(data_dir))?;
+            .try_for_each(|source| source.check_outside(data_dir))?;
         Ok(source)
     }
 
-    fn of(
+    fn at_most_one(
         file: Option<PathBuf>,
         command: Option<String>,
         environment: Option<Self>,
     ) -> Result<Option<Self>, Failure> {
-        let named = [file.map(Self::File), command.map(Self::Command), environment];
-        let mut named = named.into_iter().flatten();
-        let source = named.next();
-        if named.next().is_some() {
+        let sources = [file.map(Self::File), command.map(Self::Command), environment];
+        let mut sources = sources.into_iter().flatten();
+        let source = sources.next();
+        if sources.next().is_some() {
             let variable = Self::VARIABLE;
             let reason =
                 format!("--key-file, --key-command and {variable} are mutually exclusive; set only one");
@@ -60,13 +60,13 @@ impl KeySource {
         Ok(source)
     }
 
-    fn check_apart_from(&self, data_dir: &Path) -> Result<(), Failure> {
-        let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    fn check_outside(&self, data_dir: &Path) -> Result<(), Failure> {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         match self {
-            Self::File(file) if whole(file).starts_with(whole(data_dir)) => {
-                let shown = file.display();
+            Self::File(file) if absolute(file).starts_with(absolute(data_dir)) => {
+                let location = file.display();
                 let reason = format!(
-                    "`{shown}` is in the data directory, so anyone who obtains the data would also have the key"
+                    "`{location}` is in the data directory, so anyone who obtains the data would also have the key"
                 );
                 Err(Failure::invalid("key-file", reason))
             }
@@ -75,7 +75,7 @@ impl KeySource {
     }
 
     /// How often a running node checks for a new key. The environment of a process does not change.
-    pub fn look_every(&self) -> Option<Duration> {
+    pub fn poll_interval(&self) -> Option<Duration> {
         fail::fail_point!("keys::look", |_| Some(Duration::from_millis(100)));
         match self {
             Self::File(_) => Some(Duration::from_secs(60)),
@@ -91,21 +91,21 @@ impl KeySource {
             Self::Command(_) => "key-command",
             Self::Environment => Self::VARIABLE,
         };
-        let wrong = |reason: String| Failure::invalid(field, reason);
+        let invalid = |reason: String| Failure::invalid(field, reason);
         let text = match self {
             Self::File(file) => {
                 let read = tokio::fs::read_to_string(file).await;
-                read.map_err(|error| wrong(format!("`{}` cannot be read: {error}", file.display())))?
+                read.map_err(|error| invalid(format!("`{}` cannot be read: {error}", file.display())))?
             }
-            Self::Command(command) => output_of(command).await.map_err(wrong)?,
-            Self::Environment => std::env::var(Self::VARIABLE).map_err(|error| wrong(error.to_string()))?,
+            Self::Command(command) => run_command(command).await.map_err(invalid)?,
+            Self::Environment => std::env::var(Self::VARIABLE).map_err(|error| invalid(error.to_string()))?,
         };
-        OperatorKey::parse_all(&text).map_err(|error| wrong(error.to_string()))
+        OperatorKey::parse_all(&text).map_err(|error| invalid(error.to_string()))
     }
 }
 
 /// Runs a command and returns its standard output. Standard error is inherited.
-async fn output_of(command: &str) -> Result<String, String> {
+async fn run_command(command: &str) -> Result<String, String> {
     let mut shell = Command::new("sh");
     shell
         .args(["-c", command])
@@ -116,12 +116,12 @@ async fn output_of(command: &str) -> Result<String, String> {
     let shell = shell
         .spawn()
         .map_err(|error| format!("`sh` cannot be started: {error}"))?;
-    let output = match timeout(COMMAND_LIMIT, shell.wait_with_output()).await {
+    let output = match timeout(COMMAND_TIMEOUT, shell.wait_with_output()).await {
         Ok(output) => output.map_err(|error| format!("its output cannot be read: {error}"))?,
         Err(_) => {
             return Err(format!(
                 "the command timed out after {} s",
-                COMMAND_LIMIT.as_secs()
+                COMMAND_TIMEOUT.as_secs()
             ));
         }
     };
@@ -136,9 +136,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_key_comes_from_one_source_and_a_bad_one_is_named_without_being_shown() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("key");
+    async fn key_has_one_source_and_errors_do_not_reveal_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("key");
         let key = "5a".repeat(32);
         std::fs::write(&file, format!("{key}\n")).unwrap();
         let from_file = KeySource::File(file.clone()).read().await.unwrap();
@@ -147,29 +147,29 @@ mod tests {
         assert_eq!(from_file[0].id(), from_command[0].id());
 
         for (source, reason) in [
-            (KeySource::File(folder.path().join("none")), "cannot be read"),
+            (KeySource::File(directory.path().join("none")), "cannot be read"),
             (KeySource::Command("exit 3".to_owned()), "exit status: 3"),
             (
                 KeySource::Command("echo hunter2".to_owned()),
                 "key 1 has 7 characters",
             ),
         ] {
-            let refused = source.read().await.unwrap_err().to_string();
+            let message = source.read().await.unwrap_err().to_string();
             assert!(
-                refused.contains(reason) && !refused.contains("hunter2"),
-                "{refused}"
+                message.contains(reason) && !message.contains("hunter2"),
+                "{message}"
             );
         }
 
-        let both = KeySource::of(Some(file.clone()), Some(command), None)
+        let both = KeySource::at_most_one(Some(file.clone()), Some(command), None)
             .unwrap_err()
             .to_string();
         assert!(both.contains("mutually exclusive"), "{both}");
-        assert_eq!(KeySource::of(None, None, None).unwrap(), None);
-        let beside = KeySource::File(file)
-            .check_apart_from(folder.path())
+        assert_eq!(KeySource::at_most_one(None, None, None).unwrap(), None);
+        let inside = KeySource::File(file)
+            .check_outside(directory.path())
             .unwrap_err()
             .to_string();
-        assert!(beside.contains("data directory"), "{beside}");
+        assert!(inside.contains("data directory"), "{inside}");
     }
 }

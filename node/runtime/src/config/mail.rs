@@ -22,7 +22,7 @@ pub struct Mail {
     host: String,
     port: u16,
     /// Whether to use implicit TLS instead of STARTTLS.
-    is_wrapped: bool,
+    is_implicit_tls: bool,
     ca: Option<PathBuf>,
     login: Option<Credentials>,
     from: Mailbox,
@@ -40,7 +40,7 @@ impl Mail {
             |address: &Uri| matches!(address.scheme_str(), Some("smtp" | "smtps")) && !url.contains('@');
         let address = url.parse::<Uri>().ok().filter(is_smtp);
         let address = address.ok_or("a `url` that is neither smtp://HOST:PORT nor smtps://HOST:PORT")?;
-        let is_wrapped = address.scheme_str() == Some("smtps");
+        let is_implicit_tls = address.scheme_str() == Some("smtps");
         let login = match login {
             (Some(user), Some(secret)) => Some(Credentials::new(user, secret)),
             (None, None) => None,
@@ -59,12 +59,12 @@ impl Mail {
                 .unwrap_or_default()
                 .trim_matches(['[', ']'])
                 .to_owned(),
-            port: address.port_u16().unwrap_or(if is_wrapped {
+            port: address.port_u16().unwrap_or(if is_implicit_tls {
                 SUBMISSIONS_PORT
             } else {
                 SUBMISSION_PORT
             }),
-            is_wrapped,
+            is_implicit_tls,
             ca,
             login,
             from: mailbox(&from)?,
@@ -73,39 +73,39 @@ impl Mail {
     }
 
     /// Sends a plain-text email, with a timeout for each server response. Blocks.
-    pub fn send(&self, (subject, text): (String, String), patience: Duration) -> Result<(), BoxError> {
-        let head = Message::builder().from(self.from.clone()).subject(subject);
-        let head = self.to.iter().fold(head, |head, to| head.to(to.clone()));
-        let message = head.header(ContentType::TEXT_PLAIN).body(text)?;
+    pub fn send(&self, (subject, text): (String, String), timeout: Duration) -> Result<(), BoxError> {
+        let builder = Message::builder().from(self.from.clone()).subject(subject);
+        let builder = self.to.iter().fold(builder, |builder, to| builder.to(to.clone()));
+        let message = builder.header(ContentType::TEXT_PLAIN).body(text)?;
         let mut server = SmtpTransport::builder_dangerous(&self.host)
             .port(self.port)
             .tls(self.tls()?);
         if let Some(login) = &self.login {
             server = server.credentials(login.clone());
         }
-        server.timeout(Some(patience)).build().send(&message)?;
+        server.timeout(Some(timeout)).build().send(&message)?;
         Ok(())
     }
 
     fn tls(&self) -> Result<Tls, BoxError> {
-        if !self.is_wrapped
+        if !self.is_implicit_tls
             && self.ca.is_none()
             && self.host.parse::<IpAddr>().is_ok_and(|host| host.is_loopback())
         {
             return Ok(Tls::None);
         }
-        let mut believed = TlsParameters::builder(self.host.clone());
+        let mut parameters = TlsParameters::builder(self.host.clone());
         if let Some(ca) = &self.ca {
             let authority = Certificate::from_pem(&std::fs::read(ca)?)?;
-            believed = believed
+            parameters = parameters
                 .certificate_store(CertificateStore::None)
                 .add_root_certificate(authority);
         }
-        let believed = believed.build()?;
-        Ok(if self.is_wrapped {
-            Tls::Wrapper(believed)
+        let parameters = parameters.build()?;
+        Ok(if self.is_implicit_tls {
+            Tls::Wrapper(parameters)
         } else {
-            Tls::Required(believed)
+            Tls::Required(parameters)
         })
     }
 }
@@ -118,57 +118,57 @@ mod tests {
     use super::*;
 
     /// Sends an email to a local server without TLS. Returns whether it succeeded, and the server's transcript.
-    fn sent_to(host: &str) -> (bool, String) {
+    fn send_to(host: &str) -> (bool, String) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("smtp://{host}:{}", listener.local_addr().unwrap().port());
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            let (mut told, mut is_data) = (String::new(), false);
+            let (mut transcript, mut is_data) = (String::new(), false);
             stream.write_all(b"220 here\r\n").unwrap();
             for line in BufReader::new(stream.try_clone().unwrap())
                 .lines()
                 .map_while(Result::ok)
             {
-                told += &format!("{line}\n");
-                let answer = match line.as_str() {
+                transcript += &format!("{line}\n");
+                let response = match line.as_str() {
                     "DATA" => "354 go on\r\n",
                     text if is_data && text != "." => continue,
                     _ => "250 ok\r\n",
                 };
                 is_data = line == "DATA";
-                drop(stream.write_all(answer.as_bytes()));
+                drop(stream.write_all(response.as_bytes()));
             }
-            told
+            transcript
         });
-        let boxes = (
+        let mailboxes = (
             Some("covey@example.org".to_owned()),
             vec!["oncall@example.org".to_owned()],
         );
-        let mail = Mail::new((&url, None), (None, None), boxes).unwrap();
-        let letter = (
+        let mail = Mail::new((&url, None), (None, None), mailboxes).unwrap();
+        let email = (
             "full\r\nBcc: other@example.org".to_owned(),
             "A disk is full.".to_owned(),
         );
-        let has_worked = mail.send(letter, Duration::from_secs(30)).is_ok();
-        (has_worked, server.join().unwrap())
+        let succeeded = mail.send(email, Duration::from_secs(30)).is_ok();
+        (succeeded, server.join().unwrap())
     }
 
     #[test]
-    fn a_mail_goes_to_its_mailboxes_whatever_its_subject_says() {
-        let (has_worked, told) = sent_to("127.0.0.1");
+    fn subject_cannot_inject_recipients() {
+        let (succeeded, transcript) = send_to("127.0.0.1");
         assert!(
-            has_worked && told.contains("RCPT TO:<oncall@example.org>") && told.contains("A disk is full."),
-            "{told}"
+            succeeded && transcript.contains("RCPT TO:<oncall@example.org>") && transcript.contains("A disk is full."),
+            "{transcript}"
         );
         assert!(
-            !told.contains("\nBcc:") && told.matches("RCPT").count() == 1,
-            "{told}"
+            !transcript.contains("\nBcc:") && transcript.matches("RCPT").count() == 1,
+            "{transcript}"
         );
     }
 
     #[test]
-    fn a_server_with_a_name_gets_nothing_without_tls() {
-        let (has_worked, told) = sent_to("localhost");
-        assert!(!has_worked && !told.contains("MAIL FROM"), "{told}");
+    fn named_server_receives_nothing_without_tls() {
+        let (succeeded, transcript) = send_to("localhost");
+        assert!(!succeeded && !transcript.contains("MAIL FROM"), "{transcript}");
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
-use covey_state::Length;
+use covey_state::TimeSpan;
 use serde::Deserialize;
 
 use super::{LogFormat, received_files};
@@ -51,17 +51,17 @@ pub struct Options {
     /// How long a node can be unreachable before its replicas are rebuilt elsewhere. Use the same value on every node
     /// [default: 5m]
     #[arg(long, env = "COVEY_DEAD_AFTER", value_name = "LENGTH")]
-    pub dead_after: Option<Length>,
+    pub dead_after: Option<TimeSpan>,
     /// Maximum clock skew, relative to most other nodes, before this node rejects writes. Use the same value on every node
     /// [default: 10s]
     #[arg(long, env = "COVEY_MAX_CLOCK_SKEW", value_name = "LENGTH")]
-    pub max_clock_skew: Option<Length>,
+    pub max_clock_skew: Option<TimeSpan>,
     /// Disk usage of the data volume at which this node rejects new data so that it can keep serving [default: 95]
     #[arg(long, env = "COVEY_DISK_FULL_AT", value_name = "PERCENT")]
     pub disk_full_at: Option<u8>,
     /// Interval between throttled background consistency checks of each Raft group's replicas. Use 0s to disable [default: 1h]
     #[arg(long, env = "COVEY_VERIFY_EVERY", value_name = "LENGTH")]
-    pub verify_every: Option<Length>,
+    pub verify_every: Option<TimeSpan>,
     /// Serve linearizable reads under a leader lease, without contacting a quorum. Safe only if all nodes' clocks run at nearly
     /// the same rate
     #[arg(long, env = "COVEY_LEASE_READS", value_parser = BoolishValueParser::new())]
@@ -159,11 +159,11 @@ impl Options {
 
     /// The configured CA, certificate and key, or else those that the cluster issued, if any.
     pub(super) fn certificate_files(&self) -> [Option<PathBuf>; 3] {
-        let named = [&self.tls_ca, &self.tls_cert, &self.tls_key].map(Clone::clone);
+        let configured = [&self.tls_ca, &self.tls_cert, &self.tls_key].map(Clone::clone);
         let [ca, certificate, key] = received_files(&self.data_dir());
-        match named {
+        match configured {
             [None, None, None] if certificate.exists() => [ca, certificate, key].map(Some),
-            named => named,
+            configured => configured,
         }
     }
 
@@ -181,7 +181,7 @@ impl Options {
         Issuer::open(Settings {
             issuer: issuer.clone(),
             audience: audience.clone(),
-            keys: Source::given(keys, self.jwt_keys_ca.clone())?,
+            keys: Source::from_options(keys, self.jwt_keys_ca.clone())?,
             user_claim: self.jwt_user_claim.clone().unwrap_or_else(|| "sub".to_owned()),
         })
         .map(Some)
@@ -192,11 +192,11 @@ impl Options {
         let Some(path) = &self.config else {
             return Ok(self);
         };
-        let shown = path.display();
+        let location = path.display();
         let text = std::fs::read_to_string(path)
-            .map_err(|error| Failure::invalid("config", format!("`{shown}` cannot be read: {error}")))?;
+            .map_err(|error| Failure::invalid("config", format!("`{location}` cannot be read: {error}")))?;
         let file: Self = serde_saphyr::from_str(&text)
-            .map_err(|error| Failure::invalid("config", format!("`{shown}` is not valid: {error}")))?;
+            .map_err(|error| Failure::invalid("config", format!("`{location}` is not valid: {error}")))?;
         Ok(Self {
             data_dir: self.data_dir.or(file.data_dir),
             api_listen: self.api_listen.or(file.api_listen),

@@ -33,7 +33,7 @@ pub struct Receivers(Arc<BTreeMap<String, Receiver>>);
 #[derive(Clone, PartialEq, Eq)]
 pub struct Receiver {
     /// The destination.
-    pub way: Way,
+    pub transport: AlertTransport,
     /// The payload format.
     pub format: AlertFormat,
     /// The signing secret, if any.
@@ -42,7 +42,7 @@ pub struct Receiver {
 
 /// How alerts get to a receiver.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Way {
+pub enum AlertTransport {
     /// An HTTP webhook.
     Webhook(Webhook),
     /// Email.
@@ -66,7 +66,7 @@ pub enum AlertFormat {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct ReceiverConfig {
     url: String,
     #[serde(default)]
     format: AlertFormat,
@@ -84,9 +84,9 @@ impl fmt::Debug for Receiver {
     }
 }
 
-impl Written {
+impl ReceiverConfig {
     /// Validates the receiver. The error describes the invalid setting.
-    fn checked(self) -> Result<Receiver, String> {
+    fn validate(self) -> Result<Receiver, String> {
         let format = self.format;
         if format == AlertFormat::Email {
             let mail = Mail::new(
@@ -94,14 +94,14 @@ impl Written {
                 (self.user, self.secret),
                 (self.from, self.to),
             )?;
-            let (way, secret) = (Way::Mail(Box::new(mail)), None);
-            return Ok(Receiver { way, format, secret });
+            let (transport, secret) = (AlertTransport::Mail(Box::new(mail)), None);
+            return Ok(Receiver { transport, format, secret });
         }
         if self.user.is_some() || self.from.is_some() || !self.to.is_empty() {
             return Err("`user`, `from` or `to` without `format: email`".to_owned());
         }
         let webhook = Webhook::new(&self.url, self.ca);
-        let way = Way::Webhook(webhook.map_err(|error| format!("an unusable `url` ({})", chain(&error)))?);
+        let transport = AlertTransport::Webhook(webhook.map_err(|error| format!("an unusable `url` ({})", chain(&error)))?);
         let secret = self.secret;
         if secret
             .as_ref()
@@ -111,7 +111,7 @@ impl Written {
                 "a `secret` of fewer than {SECRET_BYTES_MIN} characters (generate one with `openssl rand -hex 32`)"
             ));
         }
-        Ok(Receiver { way, format, secret })
+        Ok(Receiver { transport, format, secret })
     }
 }
 
@@ -121,24 +121,24 @@ impl Receivers {
         let Some(path) = path else {
             return Ok(Self::default());
         };
-        let wrong =
+        let invalid =
             |reason: String| Failure::invalid("alert-receivers", format!("`{}` {reason}", path.display()));
         let text =
-            std::fs::read_to_string(path).map_err(|error| wrong(format!("cannot be read: {error}")))?;
-        Self::parse(&text).map_err(wrong)
+            std::fs::read_to_string(path).map_err(|error| invalid(format!("cannot be read: {error}")))?;
+        Self::parse(&text).map_err(invalid)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
         // The parser's error quotes the input, which contains secrets.
-        let written: BTreeMap<String, Written> = serde_saphyr::from_str(text).map_err(|_| {
+        let config: BTreeMap<String, ReceiverConfig> = serde_saphyr::from_str(text).map_err(|_| {
             "is not valid: expected receiver names, each with `url` and optionally `format` (webhook, alertmanager, slack or email), \
              `secret` and `ca`; for email also `from`, `to` and `user`"
                 .to_owned()
         })?;
-        let receivers = written.into_iter().map(|(name, written)| {
-            let receiver = written
-                .checked()
-                .map_err(|what| format!("has {what} at receiver `{name}`"))?;
+        let receivers = config.into_iter().map(|(name, config)| {
+            let receiver = config
+                .validate()
+                .map_err(|problem| format!("has {problem} at receiver `{name}`"))?;
             Ok((name, receiver))
         });
         Ok(Self(Arc::new(receivers.collect::<Result<_, String>>()?)))
@@ -165,15 +165,15 @@ mod tests {
         let receivers = Receivers::parse(text).unwrap();
         assert_eq!(receivers.names().collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(receivers.get("b").unwrap().format, AlertFormat::Slack);
-        let shown = format!("{receivers:?}");
+        let debug = format!("{receivers:?}");
         assert!(
-            !shown.contains("0123456789") && !shown.contains("path-of-a"),
-            "{shown}"
+            !debug.contains("0123456789") && !debug.contains("path-of-a"),
+            "{debug}"
         );
     }
 
     #[test]
-    fn a_bad_file_is_refused_by_receiver_and_without_its_secrets() {
+    fn invalid_file_is_rejected_without_revealing_secrets() {
         for (text, part) in [
             ("a:\n  url: ftp://x\n", "receiver `a`"),
             ("a:\n  url: http://x\n  secret: short\n", "openssl"),
@@ -187,10 +187,10 @@ mod tests {
             ),
             ("a:\n  uri: http://secret-place\n", "each with `url`"),
         ] {
-            let refused = Receivers::parse(text).unwrap_err();
+            let message = Receivers::parse(text).unwrap_err();
             assert!(
-                refused.contains(part) && !refused.contains("secret-place"),
-                "{refused}"
+                message.contains(part) && !message.contains("secret-place"),
+                "{message}"
             );
         }
     }

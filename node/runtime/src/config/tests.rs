@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_node_listens_beyond_its_machine_only_when_insecure_is_typed() {
+fn non_loopback_address_without_tls_requires_insecure() {
     let api_listen = Some("0.0.0.0:7400".parse().unwrap());
     let advertise = Some("covey-1:7400".to_owned());
     let options = Options {
@@ -11,10 +11,10 @@ fn a_node_listens_beyond_its_machine_only_when_insecure_is_typed() {
         api_advertise: advertise,
         ..Options::default()
     };
-    let refused = Config::resolve(options.clone()).unwrap_err().to_string();
+    let message = Config::resolve(options.clone()).unwrap_err().to_string();
     assert!(
-        refused.contains("api-listen") && refused.contains("--insecure"),
-        "{refused}"
+        message.contains("api-listen") && message.contains("--insecure"),
+        "{message}"
     );
     assert!(
         Config::resolve(Options {
@@ -26,7 +26,7 @@ fn a_node_listens_beyond_its_machine_only_when_insecure_is_typed() {
 }
 
 #[test]
-fn an_address_that_nobody_can_dial_is_not_advertised() {
+fn unreachable_advertised_address_is_rejected() {
     for address in ["0.0.0.0:7401", "covey-1", "covey-1:0", ":7401"] {
         let options = Options {
             peer_advertise: Some(address.to_owned()),
@@ -37,7 +37,7 @@ fn an_address_that_nobody_can_dial_is_not_advertised() {
 }
 
 #[test]
-fn a_file_with_an_unknown_key_is_refused_and_flags_win_over_the_file() {
+fn unknown_key_is_rejected_and_flags_override_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("covey.yaml");
     std::fs::write(&path, "region: north\nzone: b\n").unwrap();
@@ -50,6 +50,6 @@ fn a_file_with_an_unknown_key_is_refused_and_flags_win_over_the_file() {
     assert_eq!((config.region.as_str(), config.zone.as_str()), ("north", "c"));
 
     std::fs::write(&path, "regoin: north\n").unwrap();
-    let refused = Config::resolve(options).unwrap_err().to_string();
-    assert!(refused.contains("regoin"), "{refused}");
+    let message = Config::resolve(options).unwrap_err().to_string();
+    assert!(message.contains("regoin"), "{message}");
 }

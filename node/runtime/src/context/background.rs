@@ -36,7 +36,7 @@ impl Background {
     }
 
     /// One slot for every two CPUs of the machine.
-    pub fn of_this_machine() -> Self {
+    pub fn from_cpu_count() -> Self {
         Self::new(std::thread::available_parallelism().map_or(1, usize::from) / 2)
     }
 
@@ -48,29 +48,29 @@ impl Background {
     {
         let permit = Arc::clone(&self.slots).acquire_owned().await;
         let slot = Slot::new(permit.expect("the semaphore is never closed"));
-        if self.is_going_on(name) {
+        if self.is_running(name) {
             return Err(Failure::internal(name, "an earlier attempt is still running"));
         }
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let (span, held) = (Span::current(), slot.clone());
         let work = move || {
             let _held = held;
-            give_way();
-            let ended = catch_unwind(AssertUnwindSafe(|| span.in_scope(work)));
+            lower_priority();
+            let result = catch_unwind(AssertUnwindSafe(|| span.in_scope(work)));
             // An error means that the caller has stopped waiting.
-            let _ = tell.send(ended);
+            let _ = sender.send(result);
         };
         let thread = std::thread::Builder::new().name("background".to_owned());
         thread.spawn(work).map_err(|error| Failure::Unavailable {
             what: format!("a thread for {name}"),
             source: Some(error.into()),
         })?;
-        match tokio::time::timeout(limit, told).await {
+        match tokio::time::timeout(limit, receiver).await {
             Ok(Ok(Ok(value))) => Ok(value),
             Ok(Ok(Err(panic))) => Err(Failure::panicked(name, panic)),
             Ok(Err(_)) => Err(Failure::internal(name, "its thread has ended")),
             Err(_) => {
-                self.overdue().insert(name.to_owned(), slot.give_up());
+                self.overdue().insert(name.to_owned(), slot.abandon());
                 let reason = format!("it did not end within {} s", limit.as_secs_f64());
                 Err(Failure::internal(name, reason))
             }
@@ -78,22 +78,22 @@ impl Background {
     }
 
     /// Spawns a long-lived worker thread. It takes no slot, so the caller must limit the number of such threads.
-    pub fn keep(&self, name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
+    pub fn spawn_worker(&self, name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
         let span = Span::current();
         let thread = std::thread::Builder::new().name(name.to_owned());
-        let begun = thread.spawn(move || {
-            give_way();
+        let spawned = thread.spawn(move || {
+            lower_priority();
             span.in_scope(work);
         });
-        begun.map(drop).map_err(|error| Failure::Unavailable {
+        spawned.map(drop).map_err(|error| Failure::Unavailable {
             what: format!("a thread for {name}"),
             source: Some(error.into()),
         })
     }
 
-    fn is_going_on(&self, name: &str) -> bool {
+    fn is_running(&self, name: &str) -> bool {
         let mut overdue = self.overdue();
-        overdue.retain(|_, work| !work.is_over());
+        overdue.retain(|_, work| !work.is_finished());
         overdue.contains_key(name)
     }
 
@@ -103,7 +103,7 @@ impl Background {
 }
 
 /// Lowers this thread's priority. On failure it keeps the normal priority.
-pub(super) fn give_way() {
+pub(super) fn lower_priority() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
         tracing::debug!(%error, "failed to lower the priority of a background thread");
@@ -120,7 +120,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn a_panic_is_an_error_with_its_text() {
+    async fn panic_becomes_an_error_with_its_message() {
         let background = Background::new(1);
         let failed = background.run("reading x", LONG, || -> u8 { panic!("a bad node") });
         let failed = failed.await.unwrap_err();
@@ -129,18 +129,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endless_work_is_given_up_and_not_begun_twice() {
+    async fn stuck_task_times_out_and_is_not_started_twice() {
         let background = Background::new(1);
         let (release, released) = mpsc::channel::<()>();
         let limit = Duration::from_millis(20);
         let endless = background.run("trying x", limit, move || released.recv());
-        let late = chain(&endless.await.unwrap_err());
-        assert_eq!(late, "trying x failed: it did not end within 0.02 s");
+        let message = chain(&endless.await.unwrap_err());
+        assert_eq!(message, "trying x failed: it did not end within 0.02 s");
         let again = background.run("trying x", LONG, || 1).await.unwrap_err();
         assert!(chain(&again).contains("still running"), "{again}");
         assert_eq!(background.run("trying y", LONG, || 1).await.unwrap(), 1);
         release.send(()).unwrap();
-        while background.is_going_on("trying x") {
+        while background.is_running("trying x") {
             tokio::task::yield_now().await;
         }
         assert_eq!(background.run("trying x", LONG, || 1).await.unwrap(), 1);

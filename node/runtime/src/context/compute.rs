@@ -13,11 +13,11 @@ use tokio::task::JoinError;
 use tokio::time::{Instant, timeout_at};
 use tracing::Span;
 
-use super::background::give_way;
+use super::background::lower_priority;
 use super::slot::{Overdue, Slot};
 
 /// How long shutdown waits for running work.
-const LAST_WORK: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pool. Clones share it.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ struct JobThreads {
 impl JobThreads {
     fn new() -> Self {
         let mut builder = runtime::Builder::new_current_thread();
-        let runtime = builder.thread_name("jobs").on_thread_start(give_way).build();
+        let runtime = builder.thread_name("jobs").on_thread_start(lower_priority).build();
         let runtime = runtime.expect("a runtime without drivers needs no OS resources");
         Self {
             pool: runtime.handle().clone(),
@@ -51,7 +51,7 @@ impl Drop for JobThreads {
     fn drop(&mut self) {
         // Work that reads the stores must finish before the process exits. A runtime cannot be joined from within another.
         if let Some(runtime) = self.runtime.take() {
-            std::thread::scope(|scope| drop(scope.spawn(|| runtime.shutdown_timeout(LAST_WORK))));
+            std::thread::scope(|scope| drop(scope.spawn(|| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT))));
         }
     }
 }
@@ -69,7 +69,7 @@ impl ComputePool {
     }
 
     /// A pool with one slot for each CPU of the machine.
-    pub fn of_this_machine() -> Self {
+    pub fn from_cpu_count() -> Self {
         Self::new(std::thread::available_parallelism().map_or(1, usize::from))
     }
 
@@ -96,11 +96,11 @@ impl ComputePool {
         run(&Handle::current(), permit(&self.requests).await, work).await
     }
 
-    /// Like [`Self::run_now`], but gives up at `deadline` or when `is_over` completes, which is first polled when the work
+    /// Like [`Self::run_now`], but gives up at `deadline` or when `cancelled` completes, which is first polled when the work
     /// starts. Unfinished work cannot be stopped, but its slot is released.
     pub async fn run_until<T, F>(
         &self,
-        (deadline, is_over): (Instant, impl Future<Output = ()>),
+        (deadline, cancelled): (Instant, impl Future<Output = ()>),
         work: F,
     ) -> Result<T, Overdue>
     where
@@ -108,7 +108,7 @@ impl ComputePool {
         F: FnOnce() -> T + Send + 'static,
     {
         let Ok(permit) = timeout_at(deadline, permit(&self.requests)).await else {
-            return Err(Overdue::not_begun());
+            return Err(Overdue::not_started());
         };
         let slot = Slot::new(permit);
         let (span, held) = (Span::current(), slot.clone());
@@ -119,10 +119,10 @@ impl ComputePool {
         tokio::select! {
             biased;
             job = timeout_at(deadline, job) => match job {
-                Ok(job) => Ok(ended(job).await),
-                Err(_) => Err(slot.give_up()),
+                Ok(job) => Ok(unwrap_join(job).await),
+                Err(_) => Err(slot.abandon()),
             },
-            () = is_over => Err(slot.give_up()),
+            () = cancelled => Err(slot.abandon()),
         }
     }
 }
@@ -142,10 +142,10 @@ where
         let _permit = permit;
         span.in_scope(work)
     });
-    ended(job.await).await
+    unwrap_join(job.await).await
 }
 
-async fn ended<T>(job: Result<T, JoinError>) -> T {
+async fn unwrap_join<T>(job: Result<T, JoinError>) -> T {
     match job {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_that_nobody_waits_for_any_more_does_not_keep_others_from_working() {
+    async fn abandoned_work_releases_its_slot() {
         let pool = ComputePool::new(1);
         let (release, released) = mpsc::channel::<()>();
         let soon = Instant::now() + Duration::from_millis(20);
@@ -172,10 +172,10 @@ mod tests {
             .run_until((soon, pending()), move || released.recv())
             .await
             .unwrap_err();
-        assert!(!overdue.is_over());
+        assert!(!overdue.is_finished());
         assert_eq!(pool.run_now(|| 1).await, 1, "the only slot is free again");
         release.send(()).unwrap();
-        while !overdue.is_over() {
+        while !overdue.is_finished() {
             tokio::task::yield_now().await;
         }
     }
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_is_not_begun_after_its_deadline() {
+    async fn work_does_not_start_after_its_deadline() {
         let pool = ComputePool::new(1);
         let (release, released) = mpsc::channel::<()>();
         let busy = tokio::spawn({
@@ -221,7 +221,7 @@ mod tests {
         let late = pool
             .run_until((soon, pending()), || panic!("it is too late"))
             .await;
-        assert!(late.unwrap_err().is_over());
+        assert!(late.unwrap_err().is_finished());
         release.send(()).unwrap();
         busy.await.unwrap().unwrap();
     }

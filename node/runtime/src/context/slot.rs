@@ -20,7 +20,7 @@ impl Slot {
     }
 
     /// Releases the slot while the work continues.
-    pub(super) fn give_up(self) -> Overdue {
+    pub(super) fn abandon(self) -> Overdue {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         Overdue(Arc::downgrade(&self.0))
     }
@@ -28,12 +28,12 @@ impl Slot {
 
 impl Overdue {
     /// Work that did not start in time.
-    pub(super) fn not_begun() -> Self {
+    pub(super) fn not_started() -> Self {
         Self(Weak::new())
     }
 
     /// Whether the work has ended.
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.0.strong_count() == 0
     }
 }

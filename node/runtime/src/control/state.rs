@@ -46,17 +46,17 @@ pub struct ControlState {
 
 impl ControlState {
     /// The groups that have been created, including the control group.
-    pub fn made(&self) -> impl Iterator<Item = GroupId> {
-        let made = self
+    pub fn created_groups(&self) -> impl Iterator<Item = GroupId> {
+        let created = self
             .placements
             .iter()
-            .filter(|(_, placement)| placement.is_made());
-        made.map(|(group, _)| *group)
+            .filter(|(_, placement)| placement.is_created());
+        created.map(|(group, _)| *group)
     }
 
     /// Reads the copy from a consistent view of group 0 that has applied `index`.
     pub fn read(view: &dyn StateReader, index: u64) -> Result<Self, Fault> {
-        let mut copy = Self {
+        let mut state = Self {
             access: AccessState::read(view)?,
             index,
             ..Self::default()
@@ -65,17 +65,17 @@ impl ControlState {
             if key >= Key::Schema(covey_state::ViewId::new(0), 0) {
                 return ControlFlow::Break(());
             }
-            copy.take(key, record);
+            state.insert(key, record);
             ControlFlow::Continue(())
         })?;
         view.scan(&Key::Derived(String::new(), String::new()), &mut |key, _| {
             let Key::Derived(name, input) = key else {
                 return ControlFlow::Break(());
             };
-            copy.derived.entry(name).or_default().push(input);
+            state.derived.entry(name).or_default().push(input);
             ControlFlow::Continue(())
         })?;
-        Ok(copy)
+        Ok(state)
     }
 
     /// The version that every node supports, according to this copy.
@@ -85,7 +85,7 @@ impl ControlState {
             .map_or(ClusterVersion::V1, |cluster| cluster.version)
     }
 
-    fn take(&mut self, key: Key, record: Record) {
+    fn insert(&mut self, key: Key, record: Record) {
         match (key, record) {
             (Key::Cluster, Record::Cluster(cluster)) => self.cluster = Some(cluster),
             (Key::Node(id), Record::Node(node)) => drop(self.nodes.insert(id, node)),

@@ -1,17 +1,17 @@
 //! Converts the errors of the consensus layer to [`Failure`].
 
-use covey_cluster::membership::Obstacle;
+use covey_cluster::membership::MembershipError;
 use covey_state::Rejection;
 
 use super::Failure;
 use crate::clock::Skew;
 
-impl From<Obstacle> for Failure {
-    fn from(obstacle: Obstacle) -> Self {
+impl From<MembershipError> for Failure {
+    fn from(obstacle: MembershipError) -> Self {
         match obstacle {
-            Obstacle::Host(error) => error.into(),
-            Obstacle::Waits(what) | Obstacle::Refused(what) => Self::unavailable(what),
-            Obstacle::NoMajority {
+            MembershipError::Host(error) => error.into(),
+            MembershipError::Unavailable(what) | MembershipError::Rejected(what) => Self::unavailable(what),
+            MembershipError::NoMajority {
                 group,
                 intact,
                 voters,
@@ -29,7 +29,7 @@ impl From<covey_cluster::Error> for Failure {
     fn from(error: covey_cluster::Error) -> Self {
         use covey_cluster::Error;
         match error {
-            Error::NotHosted { group } | Error::Stopped { group, .. } | Error::Damaged { group, .. } => {
+            Error::NotHosted { group } | Error::Stopped { group, .. } | Error::Corrupt { group, .. } => {
                 Self::Unavailable {
                     what: format!("group {group}"),
                     source: Some(error.into()),
@@ -38,7 +38,7 @@ impl From<covey_cluster::Error> for Failure {
             Error::Deadline {
                 operation,
                 group,
-                obstacle,
+                last_error: obstacle,
             } => Self::DeadlineExceeded {
                 what: format!("{operation} on group {group} ({obstacle})"),
             },
@@ -52,7 +52,7 @@ impl From<covey_cluster::Error> for Failure {
                 what: format!("one change of {bytes} bytes"),
                 limit: limit as u64,
             }),
-            Error::Refused { .. } => Self::Unavailable {
+            Error::Rejected { .. } => Self::Unavailable {
                 what: "the membership change".to_owned(),
                 source: Some(error.into()),
             },
@@ -60,7 +60,7 @@ impl From<covey_cluster::Error> for Failure {
                 what: format!("node {node}"),
                 source: Some(error.into()),
             },
-            Error::ClockAhead { .. } => Self::Clock(Skew::Refused(error)),
+            Error::ClockAhead { .. } => Self::Clock(Skew::Rejected(error)),
             Error::Storage { source, .. } => Self::Storage(source),
             Error::File { .. } => Self::Unavailable {
                 what: "the disk of this node".to_owned(),

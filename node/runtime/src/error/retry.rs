@@ -14,7 +14,7 @@ const PUSHBACK_MS: &str = "grpc-retry-pushback-ms";
 
 /// A status that tells the client when to retry.
 pub(super) fn busy(message: String, retry_after: Duration) -> Status {
-    let details = Detail::RetryAfter(retry_after).within(Code::ResourceExhausted, &message);
+    let details = Detail::RetryAfter(retry_after).encode_status(Code::ResourceExhausted, &message);
     let mut metadata = MetadataMap::new();
     let milliseconds = u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX);
     for field in [RETRY_AFTER_MS, PUSHBACK_MS] {
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_among_the_details_and_in_the_metadata() {
+    fn retry_delay_is_in_the_details_and_the_metadata() {
         let status = busy("the queue is full".to_owned(), Duration::from_millis(1_250));
         assert_eq!(status.code(), Code::ResourceExhausted);
         assert_eq!(retry_after(&status), Some(Duration::from_millis(1_250)));
@@ -42,7 +42,7 @@ mod tests {
         let details = Detail::RetryAfter(Duration::from_millis(1_250));
         assert_eq!(
             status.details(),
-            details.within(Code::ResourceExhausted, "the queue is full")
+            details.encode_status(Code::ResourceExhausted, "the queue is full")
         );
     }
 }

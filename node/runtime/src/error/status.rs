@@ -7,7 +7,7 @@ use covey_proto::metadata;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use super::{Failure, MissingChunk, chain, readable, retry};
+use super::{Failure, MissingChunk, chain, format_timestamps, retry};
 
 /// The longest error message that is repeated in the field details, because response headers are limited in size.
 pub(super) const DETAILED_MAX: usize = 1_000;
@@ -15,11 +15,11 @@ pub(super) const DETAILED_MAX: usize = 1_000;
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Self {
         let (code, name) = failure.code();
-        let text = readable(&chain(&failure));
+        let text = format_timestamps(&chain(&failure));
         let mut status = match (&failure, failure.field()) {
             (Failure::Busy { retry_after, .. }, _) => retry::busy(text, *retry_after),
             (_, Some(fault)) if text.len() <= DETAILED_MAX => {
-                let details = Detail::Field(fault).within(code, &text);
+                let details = Detail::Field(fault).encode_status(code, &text);
                 Self::with_details(code, text, details)
             }
             _ => Self::new(code, text),

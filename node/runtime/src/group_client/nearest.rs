@@ -23,8 +23,8 @@ impl GroupClient {
         match consistency {
             Consistency::Linearizable | Consistency::AtLeast(_) | Consistency::Bounded(_) => true,
             Consistency::Local => {
-                let here = self.parts.host.read(group, consistency, Instant::now()).await;
-                here.is_ok()
+                let local = self.parts.host.read(group, consistency, Instant::now()).await;
+                local.is_ok()
             }
         }
     }
@@ -32,22 +32,22 @@ impl GroupClient {
     /// The other nodes with a replica of the group, in the order in which a read with this consistency should try them.
     pub fn nearest(&self, group: GroupId, consistency: Consistency) -> Vec<NodeId> {
         let catalog = self.parts.control.current();
-        let placed = catalog.placements.get(&group);
-        let mut holders: BTreeSet<NodeId> = placed.into_iter().flat_map(|placed| placed.members()).collect();
+        let placement = catalog.placements.get(&group);
+        let mut replicas: BTreeSet<NodeId> = placement.into_iter().flat_map(|placement| placement.members()).collect();
         // During a move the current voters still have the data, and the planned ones may not have it yet.
-        holders.extend(self.members(group));
-        let here = catalog.nodes.get(&self.parts.node);
+        replicas.extend(self.members(group));
+        let local = catalog.nodes.get(&self.parts.node);
         let leader = match consistency {
-            Consistency::Linearizable => placed.and_then(|placed| placed.preferred_leader),
+            Consistency::Linearizable => placement.and_then(|placement| placement.preferred_leader),
             Consistency::AtLeast(_) | Consistency::Bounded(_) | Consistency::Local => None,
         };
-        let mut ranked: Vec<(Rank, NodeId)> = holders
+        let mut ranked: Vec<(Rank, NodeId)> = replicas
             .into_iter()
             .filter(|node| *node != self.parts.node)
             .map(|node| {
-                let known = catalog.nodes.get(&node);
+                let peer = catalog.nodes.get(&node);
                 let round_trip = self.parts.peers.round_trip(node);
-                (Rank::of(here, known, (leader == Some(node), round_trip)), node)
+                (Rank::new(local, peer, (leader == Some(node), round_trip)), node)
             })
             .collect();
         ranked.sort();
@@ -58,24 +58,24 @@ impl GroupClient {
 /// The rank of a node; smaller ranks are tried first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    does_not_lead: bool,
-    leaves: bool,
+    is_not_leader: bool,
+    is_leaving: bool,
     other_region: bool,
     other_zone: bool,
     round_trip: Duration,
 }
 
 impl Rank {
-    /// The rank of a node from the point of view of `here`, given whether it leads the group, and its response time.
-    fn of(here: Option<&Node>, node: Option<&Node>, (leads, round_trip): (bool, Duration)) -> Self {
+    /// The rank of a node from the point of view of `local`, given whether it leads the group, and its response time.
+    fn new(local: Option<&Node>, node: Option<&Node>, (leads, round_trip): (bool, Duration)) -> Self {
         let same = |part: fn(&Node) -> &str| {
-            here.zip(node)
-                .is_some_and(|(here, node)| part(here) == part(node))
+            local.zip(node)
+                .is_some_and(|(local, node)| part(local) == part(node))
         };
         let same_region = same(|node| &node.region);
         Self {
-            does_not_lead: !leads,
-            leaves: node
+            is_not_leader: !leads,
+            is_leaving: node
                 .is_none_or(|node| matches!(node.state, NodeState::Decommissioning | NodeState::Removed)),
             other_region: !same_region,
             other_zone: !(same_region && same(|node| &node.zone)),
@@ -107,11 +107,11 @@ mod tests {
     }
 
     #[test]
-    fn the_same_zone_comes_before_the_same_region_and_that_before_the_quickest_of_the_others() {
-        let here = node("eu", "a");
+    fn replicas_are_ranked_by_zone_then_region_then_latency() {
+        let local = node("eu", "a");
         let rank = |region, zone, millis| {
-            Rank::of(
-                Some(&here),
+            Rank::new(
+                Some(&local),
                 Some(&node(region, zone)),
                 (false, Duration::from_millis(millis)),
             )
@@ -123,8 +123,8 @@ mod tests {
             rank("ap", "a", 120),
         ];
         assert!(ordered.is_sorted_by(|one, two| one < two), "{ordered:?}");
-        let leader = Rank::of(
-            Some(&here),
+        let leader = Rank::new(
+            Some(&local),
             Some(&node("ap", "a")),
             (true, Duration::from_millis(120)),
         );

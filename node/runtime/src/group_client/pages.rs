@@ -4,7 +4,7 @@ use covey_cluster::Consistency;
 use covey_state::{GroupId, Key, Record};
 
 use super::GroupClient;
-use super::read::Same;
+use super::read::RangePredicate;
 use crate::caller::Caller;
 use crate::error::Failure;
 
@@ -16,12 +16,12 @@ pub struct Pages<'a> {
     pub(super) groups: &'a GroupClient,
     pub(super) caller: &'a Caller,
     pub(super) group: GroupId,
-    pub(super) same: Same,
+    pub(super) in_range: RangePredicate,
     pub(super) consistency: Consistency,
     /// Where the next page begins; `None` after the last one.
     pub(super) from: Option<Key>,
     /// Whether the next page begins with the last record of the one before it.
-    pub(super) has_begun: bool,
+    pub(super) has_started: bool,
 }
 
 impl Pages<'_> {
@@ -39,7 +39,7 @@ impl Pages<'_> {
             caller,
             self.group,
             from.clone(),
-            self.same,
+            self.in_range,
             PAGE_RECORDS,
             self.consistency,
         );
@@ -48,10 +48,10 @@ impl Pages<'_> {
             self.from = page.last().map(|(last, _)| last.clone());
         }
         // That record may have been deleted meanwhile.
-        if self.has_begun && page.first().is_some_and(|(first, _)| *first == from) {
+        if self.has_started && page.first().is_some_and(|(first, _)| *first == from) {
             page.remove(0);
         }
-        self.has_begun = true;
+        self.has_started = true;
         Ok(Some(page))
     }
 }

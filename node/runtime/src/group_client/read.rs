@@ -17,7 +17,7 @@ use crate::error::{Failure, chain};
 const LIST_RECORDS_MAX: usize = 100_000;
 
 /// Whether the second key still belongs to a scan that began at the first.
-pub(super) type Same = fn(&Key, &Key) -> bool;
+pub(super) type RangePredicate = fn(&Key, &Key) -> bool;
 
 /// Whether two keys are of the same kind.
 pub fn same_kind(from: &Key, key: &Key) -> bool {
@@ -33,7 +33,7 @@ pub fn same_named(from: &Key, key: &Key) -> bool {
 #[derive(Debug, Clone)]
 pub(super) struct Scan {
     pub(super) from: Key,
-    pub(super) same: Same,
+    pub(super) in_range: RangePredicate,
     pub(super) limit: usize,
 }
 
@@ -46,8 +46,8 @@ impl GroupClient {
         key: Key,
         consistency: Consistency,
     ) -> Result<Option<Record>, Failure> {
-        let found = self.get_many(caller, group, vec![key], consistency).await?;
-        Ok(found.into_iter().next().flatten())
+        let records = self.get_many(caller, group, vec![key], consistency).await?;
+        Ok(records.into_iter().next().flatten())
     }
 
     /// The records at `keys`, in the same order and from one consistent view.
@@ -59,18 +59,18 @@ impl GroupClient {
         consistency: Consistency,
     ) -> Result<Vec<Option<Record>>, Failure> {
         if self.serves(group, consistency).await {
-            let (here, wanted) = (self.view(group, consistency, caller.deadline), keys.clone());
-            let read = async { blocking(move |view| view.get_many(&wanted), here.await?.0).await };
+            let (local, local_keys) = (self.view(group, consistency, caller.deadline), keys.clone());
+            let read = async { read_blocking(move |view| view.get_many(&local_keys), local.await?.0).await };
             match read.await {
-                Err(Failure::Storage(error)) => self.not_here(group, &error),
-                answer => return answer,
+                Err(Failure::Storage(error)) => self.on_local_read_error(group, &error),
+                result => return result,
             }
         }
         self.get_remote(caller, group, &keys, consistency).await
     }
 
-    /// At most `limit` records of one group, in key order, beginning at `from` and ending when `same` is false.
-    #[allow(
+    /// At most `limit` records of one group, in key order, beginning at `from` and ending when `in_range` is false.
+    #[check_size(
         clippy::too_many_arguments,
         reason = "a range has a start, an end and a limit"
     )]
@@ -79,43 +79,43 @@ impl GroupClient {
         caller: &Caller,
         group: GroupId,
         from: Key,
-        same: Same,
+        in_range: RangePredicate,
         limit: usize,
         consistency: Consistency,
     ) -> Result<Vec<(Key, Record)>, Failure> {
         if self.serves(group, consistency).await {
-            let (here, start) = (self.view(group, consistency, caller.deadline), from.clone());
+            let (local, start) = (self.view(group, consistency, caller.deadline), from.clone());
             let read =
-                async { blocking(move |view| collect(view, &start, same, limit), here.await?.0).await };
+                async { read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await };
             match read.await {
-                Err(Failure::Storage(error)) => self.not_here(group, &error),
-                answer => return answer,
+                Err(Failure::Storage(error)) => self.on_local_read_error(group, &error),
+                result => return result,
             }
         }
-        let scan = Scan { from, same, limit };
+        let scan = Scan { from, in_range, limit };
         self.scan_remote(caller, group, &scan, consistency).await
     }
 
-    /// All records of one group, in key order, beginning at `from` and ending when `same` is false. They are read page by page,
+    /// All records of one group, in key order, beginning at `from` and ending when `in_range` is false. They are read page by page,
     /// and each page has at least the given consistency. More than [`LIST_RECORDS_MAX`] records are rejected.
-    #[allow(clippy::too_many_arguments, reason = "a range has a start and an end")]
+    #[check_size(clippy::too_many_arguments, reason = "a range has a start and an end")]
     pub async fn scan_all(
         &self,
         caller: &Caller,
         group: GroupId,
         from: Key,
-        same: Same,
+        in_range: RangePredicate,
         consistency: Consistency,
     ) -> Result<Vec<(Key, Record)>, Failure> {
-        let mut found: Vec<(Key, Record)> = Vec::new();
-        let mut pages = self.pages(caller, group, (from, same), consistency);
+        let mut records: Vec<(Key, Record)> = Vec::new();
+        let mut pages = self.pages(caller, group, (from, in_range), consistency);
         while let Some(page) = pages.next().await? {
-            found.extend(page);
-            if found.len() > LIST_RECORDS_MAX {
-                return Err(too_many());
+            records.extend(page);
+            if records.len() > LIST_RECORDS_MAX {
+                return Err(list_limit_error());
             }
         }
-        Ok(found)
+        Ok(records)
     }
 
     /// Reads a range page by page, with no limit on the number of records.
@@ -123,17 +123,17 @@ impl GroupClient {
         &'a self,
         caller: &'a Caller,
         group: GroupId,
-        (from, same): (Key, Same),
+        (from, in_range): (Key, RangePredicate),
         consistency: Consistency,
     ) -> Pages<'a> {
         Pages {
             groups: self,
             caller,
             group,
-            same,
+            in_range,
             consistency,
             from: Some(from),
-            has_begun: false,
+            has_started: false,
         }
     }
 
@@ -145,62 +145,62 @@ impl GroupClient {
             let group = self.group_of_name(name);
             return self.scan_all(caller, group, from, same_named, fresh).await;
         }
-        let mut found = Vec::new();
+        let mut records = Vec::new();
         for group in self.data_groups() {
-            found.extend(
+            records.extend(
                 self.scan_all(caller, group, from.clone(), same_kind, fresh)
                     .await?,
             );
-            if found.len() > LIST_RECORDS_MAX {
-                return Err(too_many());
+            if records.len() > LIST_RECORDS_MAX {
+                return Err(list_limit_error());
             }
         }
-        Ok(found)
+        Ok(records)
     }
 }
 
-fn too_many() -> Failure {
+fn list_limit_error() -> Failure {
     let (what, limit) = ("records in one list".to_owned(), LIST_RECORDS_MAX as u64);
     Failure::Rejected(Rejection::Limit { what, limit })
 }
 
-/// At most `limit` records of a view, in key order, beginning at `from` and ending when `same` is false.
+/// At most `limit` records of a view, in key order, beginning at `from` and ending when `in_range` is false.
 pub fn collect(
     view: &dyn StateReader,
     from: &Key,
-    same: Same,
+    in_range: RangePredicate,
     limit: usize,
 ) -> Result<Vec<(Key, Record)>, Fault> {
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     view.scan(from, &mut |key, record| {
-        if found.len() == limit || !same(from, &key) {
+        if records.len() == limit || !in_range(from, &key) {
             return ControlFlow::Break(());
         }
-        found.push((key, record));
+        records.push((key, record));
         ControlFlow::Continue(())
     })?;
-    Ok(found)
+    Ok(records)
 }
 
 impl GroupClient {
     /// Handles a local storage error: the read goes to another member, and a corrupt replica is rebuilt.
-    pub fn not_here(&self, group: GroupId, error: &covey_storage::Error) {
+    pub fn on_local_read_error(&self, group: GroupId, error: &covey_storage::Error) {
         let reason = chain(error);
         tracing::error!(%group, error = reason, "group cannot be read on this node; trying another member");
         if error.is_corruption() {
-            self.parts.host.found_damaged(group, &reason);
+            self.parts.host.mark_corrupt(group, &reason);
         }
     }
 }
 
 /// Runs a RocksDB read on a blocking thread.
-async fn blocking<T, F>(read: F, view: GroupView) -> Result<T, Failure>
+async fn read_blocking<T, F>(read: F, view: GroupView) -> Result<T, Failure>
 where
     T: Send + 'static,
     F: FnOnce(&GroupView) -> Result<T, Fault> + Send + 'static,
 {
     let span = Span::current();
-    let done = tokio::task::spawn_blocking(move || span.in_scope(|| read(&view))).await;
-    let done = done.map_err(|error| Failure::internal("reading the state of a group", error))?;
-    done.map_err(Failure::from)
+    let result = tokio::task::spawn_blocking(move || span.in_scope(|| read(&view))).await;
+    let result = result.map_err(|error| Failure::internal("reading the state of a group", error))?;
+    result.map_err(Failure::from)
 }

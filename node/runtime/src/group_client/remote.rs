@@ -25,10 +25,10 @@ impl GroupClient {
         consistency: Consistency,
     ) -> Result<Vec<Option<Record>>, Failure> {
         let keys = keys.iter().map(encode).collect();
-        let request = ask_for(group, consistency, keys, None);
+        let request = build_read_request(group, consistency, keys, None);
         let reply = self.read_from_member(caller, request).await?;
-        let found = reply.records.iter();
-        found
+        let records = reply.records.iter();
+        records
             .map(|bytes| {
                 if bytes.is_empty() {
                     Ok(None)
@@ -49,17 +49,17 @@ impl GroupClient {
         consistency: Consistency,
     ) -> Result<Vec<(Key, Record)>, Failure> {
         let limit = scan.limit.min(PAGE_RECORDS_MAX);
-        let request = ask_for(group, consistency, Vec::new(), Some((&scan.from, limit)));
+        let request = build_read_request(group, consistency, Vec::new(), Some((&scan.from, limit)));
         let reply = self.read_from_member(caller, request).await?;
-        let mut found = Vec::with_capacity(reply.keys.len());
+        let mut records = Vec::with_capacity(reply.keys.len());
         for (key, record) in reply.keys.iter().zip(&reply.records) {
             let key: Key = decode(key)?;
-            if !(scan.same)(&scan.from, &key) {
+            if !(scan.in_range)(&scan.from, &key) {
                 break;
             }
-            found.push((key, decode_record(record)?));
+            records.push((key, decode_record(record)?));
         }
-        Ok(found)
+        Ok(records)
     }
 
     /// Sends the request to the replicas, nearest first, until one responds.
@@ -69,33 +69,33 @@ impl GroupClient {
         request: node_v1::ReadRecordsRequest,
     ) -> Result<node_v1::ReadRecordsReply, Failure> {
         let group = GroupId::new(request.group);
-        let mut last = Failure::unavailable(format!("group {group}"));
+        let mut last_error = Failure::unavailable(format!("group {group}"));
         let consistency = consistency_of(group, request.consistency.as_ref());
         for node in self.nearest(group, consistency) {
             let mut peer = match self.parts.peers.node_peer(node) {
                 Ok(peer) => peer,
                 Err(failure) => {
-                    last = failure;
+                    last_error = failure;
                     continue;
                 }
             };
-            let asked = Instant::now();
+            let started = Instant::now();
             match peer.read_records(caller.request(request.clone())).await {
                 Ok(reply) => {
-                    self.parts.peers.took(node, asked.elapsed());
+                    self.parts.peers.record_latency(node, started.elapsed());
                     return Ok(reply.into_inner());
                 }
                 Err(status) if status.code() == Code::InvalidArgument => {
                     return Err(Failure::from_peer(node, status));
                 }
-                Err(status) => last = Failure::from_peer(node, status),
+                Err(status) => last_error = Failure::from_peer(node, status),
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }
 
-fn ask_for(
+fn build_read_request(
     group: GroupId,
     consistency: Consistency,
     keys: Vec<Bytes>,
@@ -138,12 +138,12 @@ pub fn consistency_of(group: GroupId, wire: Option<&v1::Consistency>) -> Consist
         None | Some(Kind::Linearizable(_)) => Consistency::Linearizable,
         Some(Kind::BoundedMs(millis)) => Consistency::Bounded(std::time::Duration::from_millis(*millis)),
         Some(Kind::Local(_)) => Consistency::Local,
-        Some(Kind::AtLeast(wanted)) => {
-            let here = wanted
+        Some(Kind::AtLeast(at_least)) => {
+            let in_group = at_least
                 .positions
                 .iter()
                 .filter(|position| position.group == group.get());
-            here.map(|position| position.index)
+            in_group.map(|position| position.index)
                 .max()
                 .map_or(Consistency::Local, Consistency::AtLeast)
         }

@@ -15,13 +15,13 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     // Nothing is signed here.
     signer_factory: |_, _| Err(new_error(ErrorKind::UnsupportedAlgorithm)),
     verifier_factory: |algorithm, key| {
-        let how = How::of(*algorithm).ok_or_else(|| new_error(ErrorKind::UnsupportedAlgorithm))?;
+        let how = SignatureScheme::for_algorithm(*algorithm).ok_or_else(|| new_error(ErrorKind::UnsupportedAlgorithm))?;
         if key.family() != algorithm.family() {
             return Err(new_error(ErrorKind::InvalidKeyFormat));
         }
-        Ok(Box::new(Check {
+        Ok(Box::new(SignatureVerifier {
             algorithm: *algorithm,
-            how,
+            scheme: how,
             key: key.clone(),
         }))
     },
@@ -35,20 +35,20 @@ pub(super) fn install() {
 }
 
 /// Verifies signatures for one algorithm and key.
-struct Check {
+struct SignatureVerifier {
     algorithm: Algorithm,
-    how: How,
+    scheme: SignatureScheme,
     key: DecodingKey,
 }
 
 #[derive(Clone, Copy)]
-enum How {
+enum SignatureScheme {
     Rsa(&'static RsaParameters),
     Other(&'static dyn VerificationAlgorithm),
 }
 
-impl How {
-    fn of(algorithm: Algorithm) -> Option<Self> {
+impl SignatureScheme {
+    fn for_algorithm(algorithm: Algorithm) -> Option<Self> {
         Some(match algorithm {
             Algorithm::RS256 => Self::Rsa(&RSA_PKCS1_2048_8192_SHA256),
             Algorithm::RS384 => Self::Rsa(&RSA_PKCS1_2048_8192_SHA384),
@@ -65,22 +65,22 @@ impl How {
     }
 }
 
-impl Verifier<Vec<u8>> for Check {
+impl Verifier<Vec<u8>> for SignatureVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
-        let checked = match (self.how, self.key.kind()) {
-            (How::Rsa(how), DecodingKeyKind::RsaModulusExponent { n, e }) => {
-                RsaPublicKeyComponents { n, e }.verify(how, message, signature)
+        let checked = match (self.scheme, self.key.kind()) {
+            (SignatureScheme::Rsa(scheme), DecodingKeyKind::RsaModulusExponent { n, e }) => {
+                RsaPublicKeyComponents { n, e }.verify(scheme, message, signature)
             }
-            (How::Other(how), DecodingKeyKind::SecretOrDer(key)) => {
-                UnparsedPublicKey::new(how, key).verify(message, signature)
+            (SignatureScheme::Other(scheme), DecodingKeyKind::SecretOrDer(key)) => {
+                UnparsedPublicKey::new(scheme, key).verify(message, signature)
             }
-            (How::Rsa(_) | How::Other(_), _) => return Err(Error::new()),
+            (SignatureScheme::Rsa(_) | SignatureScheme::Other(_), _) => return Err(Error::new()),
         };
         checked.map_err(|_| Error::new())
     }
 }
 
-impl JwtVerifier for Check {
+impl JwtVerifier for SignatureVerifier {
     fn algorithm(&self) -> Algorithm {
         self.algorithm
     }

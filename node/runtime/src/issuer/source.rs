@@ -27,7 +27,7 @@ impl fmt::Display for Source {
 
 impl Source {
     /// Parses `--jwt-keys` and `--jwt-keys-ca`.
-    pub fn given(keys: &Path, ca: Option<PathBuf>) -> Result<Self, Failure> {
+    pub fn from_options(keys: &Path, ca: Option<PathBuf>) -> Result<Self, Failure> {
         let address = keys.to_str().filter(|text| text.contains("://"));
         match (address, ca) {
             (Some(address), ca) => HttpsResource::new(address, ca)
@@ -47,24 +47,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_in_a_file_or_at_an_address_that_proves_its_name() {
-        let given = |keys: &str, ca: Option<&str>| {
+    fn keys_come_from_a_file_or_an_https_url() {
+        let parse = |keys: &str, ca: Option<&str>| {
             let ca = ca.map(PathBuf::from);
-            Source::given(Path::new(keys), ca).map_err(|refused| refused.to_string())
+            Source::from_options(Path::new(keys), ca).map_err(|error| error.to_string())
         };
         assert_eq!(
-            given("/etc/keys.json", None),
+            parse("/etc/keys.json", None),
             Ok(Source::File("/etc/keys.json".into()))
         );
         let address = "https://id.example.org/keys";
-        assert_eq!(given(address, Some("ca.crt")).unwrap().to_string(), address);
+        assert_eq!(parse(address, Some("ca.crt")).unwrap().to_string(), address);
         assert!(
-            given("http://id.example.org/keys", None)
+            parse("http://id.example.org/keys", None)
                 .unwrap_err()
                 .contains("only https")
         );
         assert!(
-            given("keys.json", Some("ca.crt"))
+            parse("keys.json", Some("ca.crt"))
                 .unwrap_err()
                 .contains("jwt-keys-ca")
         );

@@ -12,13 +12,13 @@ use super::*;
 
 /// A provider with a key of each kind, whose public parts are in a file.
 struct Provider {
-    folder: tempfile::TempDir,
-    edwards: Ed25519KeyPair,
-    elliptic: EcdsaKeyPair,
+    directory: tempfile::TempDir,
+    ed25519: Ed25519KeyPair,
+    ecdsa: EcdsaKeyPair,
     random: SystemRandom,
 }
 
-fn encoded(bytes: &[u8]) -> String {
+fn base64url(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
@@ -29,13 +29,13 @@ fn now() -> u64 {
 impl Provider {
     fn new() -> Self {
         let random = SystemRandom::new();
-        let edwards = Ed25519KeyPair::generate_pkcs8(&random).unwrap();
-        let how = &ECDSA_P256_SHA256_FIXED_SIGNING;
-        let elliptic = EcdsaKeyPair::generate_pkcs8(how, &random).unwrap();
+        let ed25519 = Ed25519KeyPair::generate_pkcs8(&random).unwrap();
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let ecdsa = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         let this = Self {
-            folder: tempfile::tempdir().unwrap(),
-            edwards: Ed25519KeyPair::from_pkcs8(edwards.as_ref()).unwrap(),
-            elliptic: EcdsaKeyPair::from_pkcs8(how, elliptic.as_ref(), &random).unwrap(),
+            directory: tempfile::tempdir().unwrap(),
+            ed25519: Ed25519KeyPair::from_pkcs8(ed25519.as_ref()).unwrap(),
+            ecdsa: EcdsaKeyPair::from_pkcs8(algorithm, ecdsa.as_ref(), &random).unwrap(),
             random,
         };
         this.publish(&this.keys());
@@ -43,11 +43,11 @@ impl Provider {
     }
 
     fn keys(&self) -> Json {
-        let point = &self.elliptic.public_key().as_ref()[1..];
+        let point = &self.ecdsa.public_key().as_ref()[1..];
         json!({"keys": [
-            {"kty": "OKP", "crv": "Ed25519", "kid": "e", "use": "sig", "x": encoded(self.edwards.public_key().as_ref())},
-            {"kty": "EC", "crv": "P-256", "kid": "p", "x": encoded(&point[..32]), "y": encoded(&point[32..])},
-            {"kty": "oct", "kid": "o", "k": encoded(b"a secret that both sides know")},
+            {"kty": "OKP", "crv": "Ed25519", "kid": "e", "use": "sig", "x": base64url(self.ed25519.public_key().as_ref())},
+            {"kty": "EC", "crv": "P-256", "kid": "p", "x": base64url(&point[..32]), "y": base64url(&point[32..])},
+            {"kty": "oct", "kid": "o", "k": base64url(b"a secret that both sides know")},
             {"kty": "made-up", "kid": "m"},
         ]})
     }
@@ -57,7 +57,7 @@ impl Provider {
     }
 
     fn file(&self) -> PathBuf {
-        self.folder.path().join("keys.json")
+        self.directory.path().join("keys.json")
     }
 
     fn settings(&self) -> Settings {
@@ -82,20 +82,20 @@ impl Provider {
 
     /// A token with these claims, signed with the key that the header names.
     fn token(&self, header: &Json, claims: &Json) -> String {
-        let part = |json: &Json| encoded(json.to_string().as_bytes());
+        let part = |json: &Json| base64url(json.to_string().as_bytes());
         let message = format!("{}.{}", part(header), part(claims));
         let signature = match header["alg"].as_str() {
             Some("ES256") => {
-                let signed = self.elliptic.sign(&self.random, message.as_bytes());
-                encoded(signed.unwrap().as_ref())
+                let signed = self.ecdsa.sign(&self.random, message.as_bytes());
+                base64url(signed.unwrap().as_ref())
             }
-            _ => encoded(self.edwards.sign(message.as_bytes()).as_ref()),
+            _ => base64url(self.ed25519.sign(message.as_bytes()).as_ref()),
         };
         format!("{message}.{signature}")
     }
 }
 
-const EDWARDS: &str = r#"{"alg": "EdDSA", "kid": "e", "typ": "JWT"}"#;
+const EDDSA_HEADER: &str = r#"{"alg": "EdDSA", "kid": "e", "typ": "JWT"}"#;
 
 fn header(text: &str) -> Json {
     serde_json::from_str(text).unwrap()
@@ -112,10 +112,10 @@ fn an_unverified_email_address_identifies_no_user() {
         let mut claims = provider.claims();
         claims["email_verified"] = verified;
         claims["preferred_username"] = claims["email"].clone();
-        let token = provider.token(&header(EDWARDS), &claims);
+        let token = provider.token(&header(EDDSA_HEADER), &claims);
         Issuer::open(settings)
             .unwrap()
-            .read(&token)
+            .verify(&token)
             .map(|statement| statement.user)
     };
     for claim in ["email", "preferred_username"] {
@@ -131,14 +131,14 @@ fn an_unverified_email_address_identifies_no_user() {
 }
 
 #[test]
-fn a_user_is_named_by_a_token_that_the_provider_has_signed() {
+fn token_signed_by_provider_identifies_the_user() {
     let provider = Provider::new();
     let issuer = Issuer::open(provider.settings()).unwrap();
-    for signed in [EDWARDS, r#"{"alg": "ES256", "kid": "p"}"#, r#"{"alg": "ES256"}"#] {
+    for signed in [EDDSA_HEADER, r#"{"alg": "ES256", "kid": "p"}"#, r#"{"alg": "ES256"}"#] {
         let token = provider.token(&header(signed), &provider.claims());
         // The second result comes from the cache.
         for _ in 0..2 {
-            let statement = issuer.read(&token).unwrap();
+            let statement = issuer.verify(&token).unwrap();
             assert_eq!(statement.user, "ada@example.org");
             assert_eq!(statement.groups, ["data", "risk"].map(str::to_owned).into());
         }
@@ -146,10 +146,10 @@ fn a_user_is_named_by_a_token_that_the_provider_has_signed() {
 }
 
 #[test]
-fn a_token_that_is_not_meant_for_here_and_now_is_refused_with_the_reason() {
+fn token_with_invalid_claims_is_rejected_with_reason() {
     let provider = Provider::new();
     let issuer = Issuer::open(provider.settings()).unwrap();
-    for (claim, value, told) in [
+    for (claim, value, expected) in [
         ("exp", json!(now() - 120), "it has expired"),
         ("exp", Json::Null, "no claim `exp`"),
         ("nbf", json!(now() + 120), "it is not valid yet"),
@@ -166,35 +166,35 @@ fn a_token_that_is_not_meant_for_here_and_now_is_refused_with_the_reason() {
     ] {
         let mut claims = provider.claims();
         claims[claim] = value;
-        let refused = issuer
-            .read(&provider.token(&header(EDWARDS), &claims))
+        let error = issuer
+            .verify(&provider.token(&header(EDDSA_HEADER), &claims))
             .unwrap_err();
-        assert!(refused.contains(told), "{claim}: {refused}");
+        assert!(error.contains(expected), "{claim}: {error}");
     }
 }
 
 #[test]
-fn what_others_have_signed_or_changed_is_refused() {
+fn forged_or_tampered_token_is_rejected() {
     let provider = Provider::new();
     let issuer = Issuer::open(provider.settings()).unwrap();
     let unsigned = "none of the identity provider's keys has signed it";
-    let good = provider.token(&header(EDWARDS), &provider.claims());
-    let others = Provider::new().token(&header(EDWARDS), &provider.claims());
+    let good = provider.token(&header(EDDSA_HEADER), &provider.claims());
+    let foreign = Provider::new().token(&header(EDDSA_HEADER), &provider.claims());
     let wrong_key = provider.token(&header(r#"{"alg": "EdDSA", "kid": "p"}"#), &provider.claims());
     let shared = provider.token(&header(r#"{"alg": "HS256", "kid": "o"}"#), &provider.claims());
-    for token in [others, wrong_key, shared] {
-        assert_eq!(issuer.read(&token).unwrap_err(), unsigned);
+    for token in [foreign, wrong_key, shared] {
+        assert_eq!(issuer.verify(&token).unwrap_err(), unsigned);
     }
     let (message, signature) = good.rsplit_once('.').unwrap();
     let (head, _) = message.split_once('.').unwrap();
     let mut claims = provider.claims();
     claims["email"] = json!("eve@example.org");
-    let changed = format!("{head}.{}.{signature}", encoded(claims.to_string().as_bytes()));
-    assert_eq!(issuer.read(&changed).unwrap_err(), unsigned);
+    let changed = format!("{head}.{}.{signature}", base64url(claims.to_string().as_bytes()));
+    assert_eq!(issuer.verify(&changed).unwrap_err(), unsigned);
     let none = provider.token(&header(r#"{"alg": "none"}"#), &provider.claims());
     for token in [none.as_str(), "a.b.c", "..", &good[..good.len() / 2]] {
         assert_eq!(
-            issuer.read(token).unwrap_err(),
+            issuer.verify(token).unwrap_err(),
             "it is not a JSON Web Token",
             "{token}"
         );
@@ -202,15 +202,15 @@ fn what_others_have_signed_or_changed_is_refused() {
 }
 
 #[test]
-fn a_file_without_a_public_key_is_refused_by_name() {
+fn file_without_public_key_is_rejected() {
     let provider = Provider::new();
     let secret = json!({"keys": [provider.keys()["keys"][2]]});
-    for (keys, told) in [(secret, "no RSA, ECDSA or EdDSA signing key"), (json!({}), "not a JSON Web Key Set")] {
+    for (keys, expected) in [(secret, "no RSA, ECDSA or EdDSA signing key"), (json!({}), "not a JSON Web Key Set")] {
         provider.publish(&keys);
-        let refused = Issuer::open(provider.settings()).unwrap_err().to_string();
+        let error = Issuer::open(provider.settings()).unwrap_err().to_string();
         assert!(
-            refused.contains(told) && refused.contains("keys.json"),
-            "{refused}"
+            error.contains(expected) && error.contains("keys.json"),
+            "{error}"
         );
     }
 }

@@ -13,9 +13,9 @@ use crate::byte_count::ByteCount;
 use crate::error::Failure;
 
 /// How long a client should wait before retrying a request that was rejected for lack of memory.
-const ROOM_AFTER: Duration = Duration::from_millis(200);
+const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How often a waiting request checks for free memory.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The purpose of a reservation, for error messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,16 +28,16 @@ pub struct Purpose {
 
 /// The owner of a reservation: a request of a caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Holder<'a> {
+pub struct LeaseOwner<'a> {
     /// The name of the caller, who may have several requests.
     pub caller: &'a str,
     /// The id of the request, which may have several leases.
     pub request: u128,
 }
 
-impl<'a> Holder<'a> {
+impl<'a> LeaseOwner<'a> {
     /// A request with a new id, which no other lease shares.
-    pub fn unnamed(caller: &'a str) -> Self {
+    pub fn unique(caller: &'a str) -> Self {
         let request = Uuid::new_v4().as_u128();
         Self { caller, request }
     }
@@ -53,13 +53,13 @@ struct Shared {
     name: &'static str,
     total: u64,
     /// The limit for each caller.
-    share: u64,
-    taken: Mutex<Taken>,
+    caller_limit: u64,
+    reservations: Mutex<Reservations>,
 }
 
 #[derive(Debug, Default)]
-struct Taken {
-    all: u64,
+struct Reservations {
+    total: u64,
     /// The reserved bytes of each caller and of each request; those without any have no entry.
     callers: HashMap<Arc<str>, u64>,
     requests: HashMap<u128, u64>,
@@ -75,140 +75,140 @@ pub struct Lease {
 }
 
 impl Budget {
-    /// A budget of `total` bytes, of which each caller can reserve at most `share`.
-    pub fn new(name: &'static str, total: u64, share: u64) -> Self {
-        let taken = Mutex::default();
+    /// A budget of `total` bytes, of which each caller can reserve at most `caller_limit`.
+    pub fn new(name: &'static str, total: u64, caller_limit: u64) -> Self {
+        let reservations = Mutex::default();
         Self(Arc::new(Shared {
             name,
             total,
-            share: share.min(total),
-            taken,
+            caller_limit: caller_limit.min(total),
+            reservations,
         }))
     }
 
     /// The limit for each caller.
-    pub fn share(&self) -> u64 {
-        self.0.share
+    pub fn caller_limit(&self) -> u64 {
+        self.0.caller_limit
     }
 
     /// The reserved bytes.
     pub fn used(&self) -> u64 {
-        self.taken().all
+        self.lock_reservations().total
     }
 
     /// Reserves `bytes`, or fails at once: with [`Failure::TooLarge`] if the request would exceed the limit for a caller,
     /// otherwise with [`Failure::Busy`].
-    pub fn take(&self, holder: Holder<'_>, purpose: Purpose, bytes: u64) -> Result<Lease, Failure> {
-        let mut taken = self.taken();
-        let Holder { caller, request } = holder;
-        let known = taken
+    pub fn reserve(&self, owner: LeaseOwner<'_>, purpose: Purpose, bytes: u64) -> Result<Lease, Failure> {
+        let mut reservations = self.lock_reservations();
+        let LeaseOwner { caller, request } = owner;
+        let interned = reservations
             .callers
             .get_key_value(caller)
             .map(|(name, _)| Arc::clone(name));
         let lease = Lease {
             budget: self.clone(),
-            caller: known.unwrap_or_else(|| caller.into()),
+            caller: interned.unwrap_or_else(|| caller.into()),
             request,
             bytes: AtomicU64::new(0),
         };
         // If the reservation fails, the lease holds nothing; it is dropped after the lock has been released.
-        let added = self.add(&mut taken, &lease, (purpose, bytes));
-        drop(taken);
+        let added = self.add(&mut reservations, &lease, (purpose, bytes));
+        drop(reservations);
         added.map(|()| lease)
     }
 
     /// Reserves `bytes`, and waits until the deadline if they may fit later. The caller must not hold other memory, or requests
     /// could block each other.
-    pub async fn take_in_turn(
+    pub async fn reserve_or_wait(
         &self,
-        holder: Holder<'_>,
+        owner: LeaseOwner<'_>,
         purpose: Purpose,
         bytes: u64,
         deadline: Instant,
     ) -> Result<Lease, Failure> {
         loop {
-            match self.take(holder, purpose, bytes) {
-                Err(Failure::Busy { .. }) if Instant::now() + LOOK_EVERY < deadline => {
+            match self.reserve(owner, purpose, bytes) {
+                Err(Failure::Busy { .. }) if Instant::now() + POLL_INTERVAL < deadline => {
                     // sleep: released leases send no event. Without a queue, a large request cannot block the smaller ones behind
                     // it.
-                    sleep(LOOK_EVERY).await;
+                    sleep(POLL_INTERVAL).await;
                 }
-                answer => return answer,
+                result => return result,
             }
         }
     }
 
-    /// Adds `more` bytes to a lease.
-    fn add(&self, taken: &mut Taken, lease: &Lease, (purpose, more): (Purpose, u64)) -> Result<(), Failure> {
-        if more == 0 {
+    /// Adds `additional` bytes to a lease.
+    fn add(&self, reservations: &mut Reservations, lease: &Lease, (purpose, additional): (Purpose, u64)) -> Result<(), Failure> {
+        if additional == 0 {
             return Ok(());
         }
         let Shared {
-            name, total, share, ..
+            name, total, caller_limit, ..
         } = &*self.0;
-        let of_request = taken.requests.get(&lease.request).copied().unwrap_or(0);
-        let needed = of_request.saturating_add(more);
-        if needed > *share {
+        let request_bytes = reservations.requests.get(&lease.request).copied().unwrap_or(0);
+        let needed = request_bytes.saturating_add(additional);
+        if needed > *caller_limit {
             let Purpose { what, hint } = purpose;
             return Err(Failure::TooLarge {
                 what,
                 needed: ByteCount(needed),
-                limit: ByteCount(*share),
+                limit: ByteCount(*caller_limit),
                 hint,
             });
         }
-        let of_caller = taken.callers.get(&lease.caller).copied().unwrap_or(0);
-        let (full, limit) = match taken.all + more > *total {
+        let caller_bytes = reservations.callers.get(&lease.caller).copied().unwrap_or(0);
+        let (full, limit) = match reservations.total + additional > *total {
             true => (format!("the memory for {name} of this node"), *total),
-            false if of_caller + more > *share => (format!("the memory for {name} of one caller"), *share),
+            false if caller_bytes + additional > *caller_limit => (format!("the memory for {name} of one caller"), *caller_limit),
             false => {
-                taken.all += more;
-                *taken.callers.entry(Arc::clone(&lease.caller)).or_default() += more;
-                *taken.requests.entry(lease.request).or_default() += more;
-                lease.bytes.fetch_add(more, Ordering::Relaxed);
+                reservations.total += additional;
+                *reservations.callers.entry(Arc::clone(&lease.caller)).or_default() += additional;
+                *reservations.requests.entry(lease.request).or_default() += additional;
+                lease.bytes.fetch_add(additional, Ordering::Relaxed);
                 return Ok(());
             }
         };
-        let (limit, needed) = (ByteCount(limit), ByteCount(more));
+        let (limit, needed) = (ByteCount(limit), ByteCount(additional));
         Err(Failure::Busy {
             what: format!("{full}, {limit}, of which {} needs {needed},", purpose.what),
-            retry_after: ROOM_AFTER,
+            retry_after: RETRY_AFTER,
         })
     }
 
-    fn give_back(&self, lease: &Lease, bytes: u64) {
-        let mut taken = self.taken();
-        taken.all -= bytes;
-        subtract(&mut taken.callers, &lease.caller, bytes);
-        subtract(&mut taken.requests, &lease.request, bytes);
+    fn release(&self, lease: &Lease, bytes: u64) {
+        let mut reservations = self.lock_reservations();
+        reservations.total -= bytes;
+        subtract(&mut reservations.callers, &lease.caller, bytes);
+        subtract(&mut reservations.requests, &lease.request, bytes);
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.0.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_reservations(&self) -> MutexGuard<'_, Reservations> {
+        self.0.reservations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Subtracts bytes from an entry, and removes the entry if nothing is left.
-fn subtract<K: Eq + Hash>(held: &mut HashMap<K, u64>, holder: &K, bytes: u64) {
-    if let Some(left) = held.get_mut(holder) {
-        *left -= bytes;
-        if *left == 0 {
-            held.remove(holder);
+fn subtract<K: Eq + Hash>(held: &mut HashMap<K, u64>, owner: &K, bytes: u64) {
+    if let Some(remaining) = held.get_mut(owner) {
+        *remaining -= bytes;
+        if *remaining == 0 {
+            held.remove(owner);
         }
     }
 }
 
 impl Lease {
     /// Reserves more bytes. On failure the lease is unchanged.
-    pub fn grow(&self, purpose: Purpose, more: u64) -> Result<(), Failure> {
-        let mut taken = self.budget.taken();
-        self.budget.add(&mut taken, self, (purpose, more))
+    pub fn grow(&self, purpose: Purpose, additional: u64) -> Result<(), Failure> {
+        let mut reservations = self.budget.lock_reservations();
+        self.budget.add(&mut reservations, self, (purpose, additional))
     }
 
     /// Changes the lease to exactly `bytes`. On failure it is unchanged.
-    pub fn settle(&self, purpose: Purpose, bytes: u64) -> Result<(), Failure> {
+    pub fn resize(&self, purpose: Purpose, bytes: u64) -> Result<(), Failure> {
         match bytes.checked_sub(self.bytes()) {
-            Some(more) => self.grow(purpose, more),
+            Some(additional) => self.grow(purpose, additional),
             None => {
                 self.shrink_to(bytes);
                 Ok(())
@@ -218,12 +218,12 @@ impl Lease {
 
     /// Releases the bytes beyond `bytes`.
     pub fn shrink_to(&self, bytes: u64) {
-        let surplus = self
+        let excess = self
             .bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |held| Some(held.min(bytes)))
             .map_or(0, |held| held.saturating_sub(bytes));
-        if surplus > 0 {
-            self.budget.give_back(self, surplus);
+        if excess > 0 {
+            self.budget.release(self, excess);
         }
     }
 
@@ -255,21 +255,21 @@ mod tests {
         hint: "ask for fewer rows",
     };
 
-    fn busy(answer: &Result<Lease, Failure>) -> bool {
-        matches!(answer, Err(Failure::Busy { .. }))
+    fn is_busy(result: &Result<Lease, Failure>) -> bool {
+        matches!(result, Err(Failure::Busy { .. }))
     }
 
     #[test]
-    fn one_caller_cannot_take_all_and_what_is_dropped_comes_back() {
+    fn callers_are_limited_and_dropped_leases_release_memory() {
         let budget = Budget::new("requests", 100, 50);
-        let first = budget.take(Holder::unnamed("ann"), READING, 30).unwrap();
+        let first = budget.reserve(LeaseOwner::unique("ann"), READING, 30).unwrap();
         assert!(
-            busy(&budget.take(Holder::unnamed("ann"), READING, 30)),
+            is_busy(&budget.reserve(LeaseOwner::unique("ann"), READING, 30)),
             "60 of 50 for one caller"
         );
-        let second = budget.take(Holder::unnamed("bob"), READING, 50).unwrap();
+        let second = budget.reserve(LeaseOwner::unique("bob"), READING, 50).unwrap();
         assert!(
-            busy(&budget.take(Holder::unnamed("eve"), READING, 30)),
+            is_busy(&budget.reserve(LeaseOwner::unique("eve"), READING, 30)),
             "110 of 100 for all"
         );
         assert_eq!(budget.used(), 80);
@@ -277,77 +277,77 @@ mod tests {
         assert_eq!(budget.used(), 30);
         drop(first);
         assert_eq!(budget.used(), 0);
-        let taken = budget.taken();
+        let reservations = budget.lock_reservations();
         assert!(
-            taken.callers.is_empty() && taken.requests.is_empty(),
+            reservations.callers.is_empty() && reservations.requests.is_empty(),
             "no entries remain"
         );
     }
 
     #[test]
-    fn what_can_never_fit_is_refused_with_the_limit_and_what_to_do() {
+    fn oversized_request_is_rejected_with_limit_and_hint() {
         let budget = Budget::new("requests", 4 << 20, 2 << 20);
-        let refused = budget.take(Holder::unnamed("ann"), READING, 3 << 20).unwrap_err();
-        assert!(!refused.may_pass());
+        let error = budget.reserve(LeaseOwner::unique("ann"), READING, 3 << 20).unwrap_err();
+        assert!(!error.is_transient());
         assert_eq!(
-            refused.to_string(),
+            error.to_string(),
             "reading these features needs 3MiB of memory, more than the 2MiB that one caller may take here: \
              ask for fewer rows, or give the node more with --memory"
         );
-        let _other = budget.take(Holder::unnamed("bob"), READING, 2 << 20).unwrap();
-        let _more = budget.take(Holder::unnamed("eve"), READING, 1 << 20).unwrap();
-        let refused = budget.take(Holder::unnamed("ann"), READING, 2 << 20).unwrap_err();
-        assert!(refused.may_pass());
+        let _other = budget.reserve(LeaseOwner::unique("bob"), READING, 2 << 20).unwrap();
+        let _more = budget.reserve(LeaseOwner::unique("eve"), READING, 1 << 20).unwrap();
+        let error = budget.reserve(LeaseOwner::unique("ann"), READING, 2 << 20).unwrap_err();
+        assert!(error.is_transient());
         for part in [
             "memory for requests of this node",
             "4MiB",
             "needs 2MiB",
             "try again in 200 ms",
         ] {
-            assert!(refused.to_string().contains(part), "no `{part}` in {refused}");
+            assert!(error.to_string().contains(part), "no `{part}` in {error}");
         }
     }
 
     #[test]
-    fn all_leases_of_a_request_count_when_it_is_judged_whether_it_can_ever_fit() {
+    fn all_leases_of_a_request_count_toward_the_size_limit() {
         let budget = Budget::new("requests", 100, 50);
-        let request = Holder::unnamed("ann");
-        let first = budget.take(request, READING, 30).unwrap();
-        let alone = budget.take(request, READING, 30).unwrap_err();
+        let request = LeaseOwner::unique("ann");
+        let first = budget.reserve(request, READING, 30).unwrap();
+        let alone = budget.reserve(request, READING, 30).unwrap_err();
         assert!(matches!(alone, Failure::TooLarge { .. }), "{alone}");
-        let second = budget.take(request, READING, 10).unwrap();
+        let second = budget.reserve(request, READING, 10).unwrap();
         first.absorb(&second);
         drop(second);
         assert_eq!((first.bytes(), budget.used()), (40, 40));
     }
 
     #[test]
-    fn a_lease_grows_within_the_same_limits_and_keeps_what_it_has_when_refused() {
+    fn lease_grows_within_limits_and_is_unchanged_on_rejection() {
         let budget = Budget::new("requests", 100, 50);
-        let lease = budget.take(Holder::unnamed("ann"), READING, 10).unwrap();
+        let lease = budget.reserve(LeaseOwner::unique("ann"), READING, 10).unwrap();
         lease.grow(READING, 40).unwrap();
         assert!(matches!(lease.grow(READING, 1), Err(Failure::TooLarge { .. })));
         assert_eq!((lease.bytes(), budget.used()), (50, 50));
         lease.shrink_to(20);
         lease.shrink_to(30);
         assert_eq!((lease.bytes(), budget.used()), (20, 20));
-        lease.settle(READING, 25).unwrap();
+        lease.resize(READING, 25).unwrap();
         assert_eq!(budget.used(), 25);
     }
 
     #[tokio::test]
-    async fn whoever_waits_gets_room_when_there_is_some_and_is_refused_in_time() {
+    async fn waiter_gets_released_memory_or_times_out() {
         let budget = Budget::new("requests", 100, 100);
-        let held = budget.take(Holder::unnamed("ann"), READING, 80).unwrap();
-        let soon = Instant::now() + 2 * LOOK_EVERY;
-        assert!(busy(
+        let held = budget.reserve(LeaseOwner::unique("ann"), READING, 80).unwrap();
+        let soon = Instant::now() + 2 * POLL_INTERVAL;
+        assert!(is_busy(
             &budget
-                .take_in_turn(Holder::unnamed("bob"), READING, 30, soon)
+                .reserve_or_wait(LeaseOwner::unique("bob"), READING, 30, soon)
                 .await
         ));
         let later = Instant::now() + Duration::from_secs(60);
         let (found, ()) = tokio::join!(
-            budget.take_in_turn(Holder::unnamed("bob"), READING, 30, later),
+            budget.reserve_or_wait(LeaseOwner::unique("bob"), READING, 30, later),
             async {
                 drop(held);
             }

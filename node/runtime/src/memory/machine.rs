@@ -4,71 +4,71 @@
 use std::fs;
 use std::path::Path;
 
-use super::division::MEMORY_MIN;
+use super::pools::MEMORY_MIN;
 use crate::byte_count::ByteCount;
 
 /// The default for the memory of the machine.
-const ASSUMED: u64 = 4 << 30;
+const FALLBACK_MEMORY_BYTES: u64 = 4 << 30;
 /// The default for the number of files that a process may open.
-const ASSUMED_FILES: u32 = 1_024;
+const FALLBACK_OPEN_FILES: u32 = 1_024;
 
 /// The default memory limit of a node: three quarters of the limit of its cgroup, which it has for itself; without such a limit,
 /// half of the machine's memory, which it shares with other processes.
-pub fn memory_of_this_machine() -> ByteCount {
-    ByteCount(default_of(machine_memory(), group_memory()))
+pub fn default_memory_limit() -> ByteCount {
+    ByteCount(default_limit(machine_memory(), cgroup_memory()))
 }
 
 /// The memory of the machine, or the limit of the process's cgroup if that is less.
-pub fn memory_there_is() -> ByteCount {
-    let machine = machine_memory().unwrap_or(ASSUMED);
-    ByteCount(group_memory().unwrap_or(machine).min(machine))
+pub fn total_memory() -> ByteCount {
+    let machine = machine_memory().unwrap_or(FALLBACK_MEMORY_BYTES);
+    ByteCount(cgroup_memory().unwrap_or(machine).min(machine))
 }
 
 fn machine_memory() -> Option<u64> {
-    kibibytes(&read("/proc/meminfo"), "MemTotal:")
+    parse_kib_field(&read("/proc/meminfo"), "MemTotal:")
 }
 
-fn group_memory() -> Option<u64> {
-    limit_of_group(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"))
+fn cgroup_memory() -> Option<u64> {
+    cgroup_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"))
 }
 
 /// The number of files that this process may open.
-pub fn open_files_of_this_process() -> u32 {
-    open_files(&read("/proc/self/limits")).unwrap_or(ASSUMED_FILES)
+pub fn open_file_limit() -> u32 {
+    parse_open_file_limit(&read("/proc/self/limits")).unwrap_or(FALLBACK_OPEN_FILES)
 }
 
 /// The number of files that this process has open; 0 if it is unknown.
-pub fn opened_by_this_process() -> u64 {
+pub fn open_file_count() -> u64 {
     fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64)
 }
 
 /// The resident memory of this process.
-pub fn resident_of_this_process() -> Option<u64> {
-    kibibytes(&read("/proc/self/status"), "VmRSS:")
+pub fn resident_memory() -> Option<u64> {
+    parse_kib_field(&read("/proc/self/status"), "VmRSS:")
 }
 
 fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-fn default_of(machine: Option<u64>, group: Option<u64>) -> u64 {
-    let machine = machine.unwrap_or(ASSUMED);
-    let wanted = match group.filter(|limit| *limit < machine) {
+fn default_limit(machine: Option<u64>, cgroup: Option<u64>) -> u64 {
+    let machine = machine.unwrap_or(FALLBACK_MEMORY_BYTES);
+    let bytes = match cgroup.filter(|limit| *limit < machine) {
         Some(limit) => limit / 4 * 3,
         None => machine / 2,
     };
-    wanted.max(MEMORY_MIN.0)
+    bytes.max(MEMORY_MIN.0)
 }
 
 /// The value of a field in a procfs file, in bytes.
-fn kibibytes(text: &str, name: &str) -> Option<u64> {
+fn parse_kib_field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kibibytes << 10)
 }
 
 /// The smallest memory limit of the process's cgroup and its ancestors, for cgroup v1 or v2.
-fn limit_of_group(root: &Path, membership: &str) -> Option<u64> {
+fn cgroup_limit(root: &Path, membership: &str) -> Option<u64> {
     let limits = membership.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
         let (controllers, path) = (fields.next()?, fields.next()?);
@@ -87,19 +87,19 @@ fn limit_of_group(root: &Path, membership: &str) -> Option<u64> {
 /// the root has the file.
 fn smallest_limit(root: &Path, path: &str, file: &str) -> Option<u64> {
     let own = root.join(path.trim_start_matches('/'));
-    let above = own.ancestors().take_while(|folder| folder.starts_with(root));
-    let limit = |folder: &Path| {
-        fs::read_to_string(folder.join(file))
+    let ancestors = own.ancestors().take_while(|directory| directory.starts_with(root));
+    let limit = |directory: &Path| {
+        fs::read_to_string(directory.join(file))
             .ok()?
             .trim()
             .parse::<u64>()
             .ok()
     };
-    above.filter_map(limit).min()
+    ancestors.filter_map(limit).min()
 }
 
 /// The soft limit of open files in `/proc/self/limits`.
-fn open_files(text: &str) -> Option<u32> {
+fn parse_open_file_limit(text: &str) -> Option<u32> {
     let line = text
         .lines()
         .find_map(|line| line.strip_prefix("Max open files"))?;
@@ -113,38 +113,38 @@ fn open_files(text: &str) -> Option<u32> {
 mod tests {
     use super::*;
 
-    fn group(folder: &Path, path: &str, file: &str, text: &str) {
-        let folder = folder.join(path);
-        fs::create_dir_all(&folder).unwrap();
-        fs::write(folder.join(file), text).unwrap();
+    fn write_cgroup_file(directory: &Path, path: &str, file: &str, text: &str) {
+        let directory = directory.join(path);
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join(file), text).unwrap();
     }
 
     #[test]
-    fn the_smallest_limit_above_the_process_counts_in_both_versions() {
+    fn smallest_ancestor_limit_applies_in_cgroup_v1_and_v2() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path();
-        group(root, "service/covey", "memory.max", "max\n");
-        group(root, "service", "memory.max", "2147483648\n");
-        group(root, "memory/box", "memory.limit_in_bytes", "1073741824\n");
-        assert_eq!(limit_of_group(root, "0::/service/covey\n"), Some(2 << 30));
-        assert_eq!(limit_of_group(root, "4:cpu:/x\n3:memory:/box\n"), Some(1 << 30));
-        assert_eq!(limit_of_group(root, "0::/elsewhere\n"), None);
+        write_cgroup_file(root, "service/covey", "memory.max", "max\n");
+        write_cgroup_file(root, "service", "memory.max", "2147483648\n");
+        write_cgroup_file(root, "memory/box", "memory.limit_in_bytes", "1073741824\n");
+        assert_eq!(cgroup_limit(root, "0::/service/covey\n"), Some(2 << 30));
+        assert_eq!(cgroup_limit(root, "4:cpu:/x\n3:memory:/box\n"), Some(1 << 30));
+        assert_eq!(cgroup_limit(root, "0::/elsewhere\n"), None);
     }
 
     #[test]
-    fn a_limit_leaves_a_quarter_and_a_machine_without_one_a_half() {
-        assert_eq!(default_of(Some(16 << 30), Some(4 << 30)), 3 << 30);
+    fn default_is_three_quarters_of_cgroup_limit_or_half_of_machine() {
+        assert_eq!(default_limit(Some(16 << 30), Some(4 << 30)), 3 << 30);
         // If there is no limit, version 1 reports a number that is larger than any machine's memory.
-        assert_eq!(default_of(Some(16 << 30), Some(1 << 62)), 8 << 30);
-        assert_eq!(default_of(Some(256 << 20), None), MEMORY_MIN.0);
+        assert_eq!(default_limit(Some(16 << 30), Some(1 << 62)), 8 << 30);
+        assert_eq!(default_limit(Some(256 << 20), None), MEMORY_MIN.0);
     }
 
     #[test]
-    fn the_kernels_files_are_understood() {
+    fn procfs_files_are_parsed() {
         let table = "MemTotal:       16384 kB\nMemFree: 1 kB\n";
-        assert_eq!(kibibytes(table, "MemTotal:"), Some(16 << 20));
-        assert_eq!(kibibytes(table, "Swap:"), None);
+        assert_eq!(parse_kib_field(table, "MemTotal:"), Some(16 << 20));
+        assert_eq!(parse_kib_field(table, "Swap:"), None);
         let limits = "Limit   Soft Limit   Hard Limit   Units\nMax open files            1024                 524288               files\n";
-        assert_eq!(open_files(limits), Some(1_024));
+        assert_eq!(parse_open_file_limit(limits), Some(1_024));
     }
 }

@@ -9,7 +9,7 @@ use prometheus::proto::{Histogram, Metric, MetricFamily};
 use super::Metrics;
 
 /// The service that only nodes use.
-const OF_NODES: &str = "covey.node.v1.";
+const PEER_SERVICE_PREFIX: &str = "covey.node.v1.";
 
 /// Health probes. They do not count as load, and a busy node must still respond, or the prober restarts it.
 pub const PROBES: [&str; 8] = [
@@ -25,7 +25,7 @@ pub const PROBES: [&str; 8] = [
 
 /// The client requests and predictions that this node has served.
 #[derive(Debug, Default, PartialEq)]
-pub struct Served {
+pub struct ActivitySummary {
     /// By call.
     pub calls: Vec<v1::CallActivity>,
     /// By deployment.
@@ -34,13 +34,13 @@ pub struct Served {
 
 impl Metrics {
     /// The client activity on this node since it started.
-    pub fn served(&self) -> Served {
-        Served::of(&self.registry.gather())
+    pub fn activity(&self) -> ActivitySummary {
+        ActivitySummary::from_families(&self.registry.gather())
     }
 }
 
-impl Served {
-    fn of(families: &[MetricFamily]) -> Self {
+impl ActivitySummary {
+    fn from_families(families: &[MetricFamily]) -> Self {
         let mut calls = BTreeMap::new();
         let mut deployments = BTreeMap::new();
         for family in families {
@@ -61,16 +61,16 @@ impl Served {
 fn count_call(calls: &mut BTreeMap<String, v1::CallActivity>, metric: &Metric) {
     let (call, histogram) = (label(metric, "method"), metric.get_histogram());
     let requests = histogram.get_sample_count();
-    if call.starts_with(OF_NODES) || PROBES.contains(&call) || requests == 0 {
+    if call.starts_with(PEER_SERVICE_PREFIX) || PROBES.contains(&call) || requests == 0 {
         return;
     }
-    let known = calls.entry(call.to_owned()).or_default();
-    call.clone_into(&mut known.call);
-    known.requests += requests;
+    let entry = calls.entry(call.to_owned()).or_default();
+    call.clone_into(&mut entry.call);
+    entry.requests += requests;
     if label(metric, "code") != "Ok" {
-        known.failed += requests;
+        entry.failed += requests;
     }
-    add(known.durations.get_or_insert_default(), histogram);
+    add_histogram(entry.durations.get_or_insert_default(), histogram);
 }
 
 fn count_prediction(deployments: &mut BTreeMap<String, v1::DeploymentActivity>, name: &str, metric: &Metric) {
@@ -84,37 +84,37 @@ fn count_prediction(deployments: &mut BTreeMap<String, v1::DeploymentActivity>, 
         | "covey_replica_queue_depth" => label(metric, "deployment"),
         _ => return,
     };
-    let known = deployments.entry(deployment.to_owned()).or_default();
-    deployment.clone_into(&mut known.deployment);
-    let counted = metric.get_counter().get_value();
+    let entry = deployments.entry(deployment.to_owned()).or_default();
+    deployment.clone_into(&mut entry.deployment);
+    let count = metric.get_counter().get_value();
     match name {
         "covey_prediction_duration_seconds" => {
-            known.requests = metric.get_histogram().get_sample_count();
-            add(known.durations.get_or_insert_default(), metric.get_histogram());
+            entry.requests = metric.get_histogram().get_sample_count();
+            add_histogram(entry.durations.get_or_insert_default(), metric.get_histogram());
         }
-        "covey_predictions_refused_total" => known.refused = whole(counted),
-        "covey_predictions_failed_total" => known.failed = whole(counted),
-        "covey_predictions_total" => version(known, metric).rows = whole(counted),
-        "covey_replica_queue_depth" => known.waiting = whole(metric.get_gauge().get_value()),
-        _ => version(known, metric).computed_seconds = counted / 1e6,
+        "covey_predictions_refused_total" => entry.refused = to_count(count),
+        "covey_predictions_failed_total" => entry.failed = to_count(count),
+        "covey_predictions_total" => version_entry(entry, metric).rows = to_count(count),
+        "covey_replica_queue_depth" => entry.waiting = to_count(metric.get_gauge().get_value()),
+        _ => version_entry(entry, metric).computed_seconds = count / 1e6,
     }
 }
 
 /// The entry for the version in a metric's labels.
-fn version<'a>(of: &'a mut v1::DeploymentActivity, metric: &Metric) -> &'a mut v1::VersionActivity {
+fn version_entry<'a>(deployment: &'a mut v1::DeploymentActivity, metric: &Metric) -> &'a mut v1::VersionActivity {
     let number = label(metric, "version").parse().unwrap_or(0);
-    let place = match of.versions.binary_search_by_key(&number, |known| known.version) {
-        Ok(place) => place,
-        Err(place) => {
+    let index = match deployment.versions.binary_search_by_key(&number, |entry| entry.version) {
+        Ok(index) => index,
+        Err(index) => {
             let new = v1::VersionActivity {
                 version: number,
                 ..v1::VersionActivity::default()
             };
-            of.versions.insert(place, new);
-            place
+            deployment.versions.insert(index, new);
+            index
         }
     };
-    &mut of.versions[place]
+    &mut deployment.versions[index]
 }
 
 fn label<'a>(metric: &'a Metric, name: &str) -> &'a str {
@@ -125,23 +125,23 @@ fn label<'a>(metric: &'a Metric, name: &str) -> &'a str {
 }
 
 /// Adds the requests of a cumulative histogram.
-fn add(durations: &mut v1::Durations, histogram: &Histogram) {
+fn add_histogram(durations: &mut v1::Durations, histogram: &Histogram) {
     durations.seconds += histogram.get_sample_sum();
     let ranges = histogram.get_bucket().iter();
     let ranges = ranges.map(|range| (range.upper_bound(), range.cumulative_count()));
-    let all = histogram.get_sample_count();
-    let mut shorter = 0;
-    for (seconds_max, through) in ranges.chain([(f64::INFINITY, all)]) {
-        let requests = through.saturating_sub(shorter);
-        shorter = through.max(shorter);
+    let total = histogram.get_sample_count();
+    let mut previous = 0;
+    for (seconds_max, cumulative) in ranges.chain([(f64::INFINITY, total)]) {
+        let requests = cumulative.saturating_sub(previous);
+        previous = cumulative.max(previous);
         if requests == 0 {
             continue;
         }
-        let known = &mut durations.ranges;
-        match known.binary_search_by(|range| range.seconds_max.total_cmp(&seconds_max)) {
-            Ok(place) => known[place].requests += requests,
-            Err(place) => known.insert(
-                place,
+        let buckets = &mut durations.ranges;
+        match buckets.binary_search_by(|range| range.seconds_max.total_cmp(&seconds_max)) {
+            Ok(index) => buckets[index].requests += requests,
+            Err(index) => buckets.insert(
+                index,
                 Range {
                     seconds_max,
                     requests,
@@ -151,12 +151,12 @@ fn add(durations: &mut v1::Durations, histogram: &Histogram) {
     }
 }
 
-#[allow(
+#[check_size(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "a count is a non-negative integer stored in a float"
 )]
-fn whole(count: f64) -> u64 {
+fn to_count(count: f64) -> u64 {
     count as u64
 }
 
@@ -165,18 +165,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_of_all_codes_are_one_call_and_those_of_nodes_are_none() {
+    fn calls_aggregate_status_codes_and_exclude_peer_requests() {
         let metrics = Metrics::new().unwrap();
-        let took = |method: &str, code: &str, seconds: f64| {
+        let observe = |method: &str, code: &str, seconds: f64| {
             let durations = metrics.request_seconds.with_label_values(&[method, code]);
             durations.observe(seconds);
         };
-        took("covey.v1.Features/Push", "Ok", 0.001_5);
-        took("covey.v1.Features/Push", "Ok", 0.001_6);
-        took("covey.v1.Features/Push", "Unavailable", 0.001_7);
-        took("covey.v1.Features/Push", "Unavailable", 1e9);
-        took("covey.node.v1.NodePeer/Report", "Ok", 0.001);
-        let calls = metrics.served().calls;
+        observe("covey.v1.Features/Push", "Ok", 0.001_5);
+        observe("covey.v1.Features/Push", "Ok", 0.001_6);
+        observe("covey.v1.Features/Push", "Unavailable", 0.001_7);
+        observe("covey.v1.Features/Push", "Unavailable", 1e9);
+        observe("covey.node.v1.NodePeer/Report", "Ok", 0.001);
+        let calls = metrics.activity().calls;
         let [push] = calls.as_slice() else {
             panic!("{calls:?}");
         };
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn health_probes_are_no_requests_of_clients() {
+    fn health_probes_are_not_counted() {
         let metrics = Metrics::new().unwrap();
         for probe in ["health", "v2/health/ready"] {
             metrics
@@ -201,15 +201,15 @@ mod tests {
                 .with_label_values(&[probe, "Ok"])
                 .observe(0.001);
         }
-        assert_eq!(metrics.served().calls, []);
+        assert_eq!(metrics.activity().calls, []);
     }
 
     #[test]
-    fn a_deployment_has_its_requests_and_the_work_of_its_versions() {
+    fn deployment_activity_includes_requests_and_versions() {
         let metrics = Metrics::new().unwrap();
         let serving = &metrics.serving;
         serving.seconds.with_label_values(&["fraud"]).observe(0.01);
-        serving.refused.with_label_values(&["fraud"]).inc_by(2);
+        serving.rejected.with_label_values(&["fraud"]).inc_by(2);
         serving.queue_depth.with_label_values(&["fraud"]).set(3);
         for (version, rows) in [("10", 5), ("9", 7)] {
             serving
@@ -217,22 +217,22 @@ mod tests {
                 .with_label_values(&["fraud", version])
                 .inc_by(rows);
         }
-        let effort = super::super::Effort {
+        let stats = super::super::InferenceStats {
             rows: 7,
-            computed: std::time::Duration::from_millis(250),
-            ..super::super::Effort::default()
+            compute_time: std::time::Duration::from_millis(250),
+            ..super::super::InferenceStats::default()
         };
-        metrics.inference.meter("fraud", 9).worked(&effort);
-        let served = metrics.served().deployments;
+        metrics.inference.meter("fraud", 9).record_inference(&stats);
+        let served = metrics.activity().deployments;
         let [fraud] = served.as_slice() else {
             panic!("{served:?}");
         };
         assert_eq!((fraud.requests, fraud.refused, fraud.waiting), (1, 2, 3));
-        let of = |version, rows, computed_seconds| v1::VersionActivity {
+        let activity = |version, rows, computed_seconds| v1::VersionActivity {
             version,
             rows,
             computed_seconds,
         };
-        assert_eq!(fraud.versions, [of(9, 7, 0.25), of(10, 5, 0.0)]);
+        assert_eq!(fraud.versions, [activity(9, 7, 0.25), activity(10, 5, 0.0)]);
     }
 }

@@ -7,7 +7,7 @@ use covey_proto::v1::ArtifactHealth;
 use covey_state::GroupId;
 use prometheus::{IntGauge, Registry};
 
-use super::failed;
+use super::metrics_error;
 use crate::error::Failure;
 
 /// The latest counts by group, and their sums as gauges.
@@ -20,7 +20,7 @@ pub struct ArtifactMetrics {
 
 impl ArtifactMetrics {
     pub(super) fn new() -> Result<Self, Failure> {
-        let gauge = |name: &str, help: &str| IntGauge::new(name, help).map_err(failed);
+        let gauge = |name: &str, help: &str| IntGauge::new(name, help).map_err(metrics_error);
         Ok(Self {
             by_group: Mutex::default(),
             missing_copies: gauge(
@@ -36,7 +36,7 @@ impl ArtifactMetrics {
 
     pub(super) fn register(&self, registry: &Registry) -> Result<(), Failure> {
         let mut gauges = [&self.missing_copies, &self.lost_files].into_iter();
-        gauges.try_for_each(|gauge| registry.register(Box::new(gauge.clone())).map_err(failed))
+        gauges.try_for_each(|gauge| registry.register(Box::new(gauge.clone())).map_err(metrics_error))
     }
 
     /// Records the counts of a group and returns the previous ones.

@@ -2,7 +2,7 @@
 
 use prometheus::{IntGauge, Registry};
 
-use super::failed;
+use super::metrics_error;
 use crate::disk::Volume;
 use crate::error::Failure;
 
@@ -16,7 +16,7 @@ pub struct DiskMetrics {
 
 impl DiskMetrics {
     pub(super) fn new() -> Result<Self, Failure> {
-        let gauge = |name: &str, help: &str| IntGauge::new(name, help).map_err(failed);
+        let gauge = |name: &str, help: &str| IntGauge::new(name, help).map_err(metrics_error);
         Ok(Self {
             bytes: gauge("covey_disk_bytes", "Size of the data volume in bytes.")?,
             free: gauge("covey_disk_free_bytes", "Free space on the data volume in bytes.")?,
@@ -29,11 +29,11 @@ impl DiskMetrics {
 
     pub(super) fn register(&self, registry: &Registry) -> Result<(), Failure> {
         let mut gauges = [&self.bytes, &self.free, &self.full].into_iter();
-        gauges.try_for_each(|gauge| registry.register(Box::new(gauge.clone())).map_err(failed))
+        gauges.try_for_each(|gauge| registry.register(Box::new(gauge.clone())).map_err(metrics_error))
     }
 
     /// Sets the gauges.
-    pub fn show(&self, volume: Volume, is_full: bool) {
+    pub fn update(&self, volume: Volume, is_full: bool) {
         let number = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
         self.bytes.set(number(volume.bytes));
         self.free.set(number(volume.free));

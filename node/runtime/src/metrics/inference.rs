@@ -13,7 +13,7 @@ use covey_state::Timestamp;
 use prometheus::core::Collector;
 use prometheus::{Counter, CounterVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
-use super::failed;
+use super::metrics_error;
 use crate::error::Failure;
 
 const LABELS: [&str; 2] = ["model", "version"];
@@ -51,7 +51,7 @@ impl From<&Failure> for Reason {
             Failure::DeadlineExceeded { .. } => Self::Canceled,
             Failure::Unavailable { .. }
             | Failure::Clock(_)
-            | Failure::NoRoom(_)
+            | Failure::DiskFull(_)
             | Failure::Storage(_)
             | Failure::Cluster(_)
             | Failure::Peer { .. }
@@ -59,7 +59,7 @@ impl From<&Failure> for Reason {
             Failure::Rejected(_)
             | Failure::Invalid { .. }
             | Failure::NotFound { .. }
-            | Failure::InPart { .. }
+            | Failure::Partial { .. }
             | Failure::Unauthenticated { .. }
             | Failure::Denied { .. }
             | Failure::TooLarge { .. } => Self::Other,
@@ -79,12 +79,12 @@ pub struct InferenceMetrics {
     pending: IntGaugeVec,
     cache_hits: IntCounterVec,
     cache_misses: IntCounterVec,
-    durations: [CounterVec; Part::ALL.len()],
+    durations: [CounterVec; RequestPhase::ALL.len()],
 }
 
 /// A timed phase of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum RequestPhase {
     Request,
     Queue,
     Input,
@@ -94,7 +94,7 @@ enum Part {
     CacheMiss,
 }
 
-impl Part {
+impl RequestPhase {
     const ALL: [Self; 7] = [
         Self::Request,
         Self::Queue,
@@ -105,7 +105,7 @@ impl Part {
         Self::CacheMiss,
     ];
 
-    fn described(self) -> (&'static str, &'static str) {
+    fn name_and_help(self) -> (&'static str, &'static str) {
         match self {
             Self::Request => (
                 "nv_inference_request_duration_us",
@@ -149,24 +149,24 @@ pub struct Meter {
     pending: IntGauge,
     cache_hits: IntCounter,
     cache_misses: IntCounter,
-    durations: [Counter; Part::ALL.len()],
+    durations: [Counter; RequestPhase::ALL.len()],
     computed: IntCounter,
     /// The time that failed requests took, in nanoseconds.
-    failed: AtomicU64,
+    failed_nanos: AtomicU64,
     /// The time of the last prediction, in Unix milliseconds.
-    last: AtomicU64,
+    last_inference_millis: AtomicU64,
 }
 
 /// An in-flight request. It counts as cancelled if dropped before it finishes.
 #[derive(Debug)]
-pub struct Answering {
+pub struct InferenceGuard {
     meter: Option<Arc<Meter>>,
-    begun: Instant,
+    started_at: Instant,
 }
 
 /// A replica's work for one request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Effort {
+pub struct InferenceStats {
     /// The rows.
     pub rows: u64,
     /// The rows served from the cache.
@@ -174,38 +174,38 @@ pub struct Effort {
     /// The model executions attributed to this request: 0 if another request in the batch counts the execution.
     pub executions: u64,
     /// The time in the queue.
-    pub queued: Duration,
+    pub queue_time: Duration,
     /// The time spent preparing inputs.
-    pub prepared: Duration,
+    pub input_time: Duration,
     /// The time spent on the cache lookup; `None` without one.
-    pub looked: Option<Duration>,
+    pub lookup_time: Option<Duration>,
     /// The time spent executing the model.
-    pub computed: Duration,
+    pub compute_time: Duration,
 }
 
 impl InferenceMetrics {
     pub(super) fn new() -> Result<Self, Failure> {
         let counter = |name: &str, help: &str| IntCounterVec::new(Opts::new(name, help), &LABELS);
-        let duration = |part: Part| {
-            let (name, help) = part.described();
-            CounterVec::new(Opts::new(name, help), &LABELS).map_err(failed)
+        let duration = |phase: RequestPhase| {
+            let (name, help) = phase.name_and_help();
+            CounterVec::new(Opts::new(name, help), &LABELS).map_err(metrics_error)
         };
         let failure = Opts::new("nv_inference_request_failure", "Failed requests by reason.");
         let pending = Opts::new(
             "nv_inference_pending_request_count",
             "Requests waiting for a replica.",
         );
-        let [request, queue, input, infer, output, hit, miss] = Part::ALL.map(duration);
+        let [request, queue, input, infer, output, hit, miss] = RequestPhase::ALL.map(duration);
         Ok(Self {
-            success: counter("nv_inference_request_success", "Successful requests.").map_err(failed)?,
-            failure: IntCounterVec::new(failure, &[LABELS[0], LABELS[1], "reason"]).map_err(failed)?,
-            inferences: counter("nv_inference_count", "Rows scored by the model.").map_err(failed)?,
-            executions: counter("nv_inference_exec_count", "Model executions.").map_err(failed)?,
-            computed: counter("nv_computed_requests", "Requests scored by the model.").map_err(failed)?,
-            pending: IntGaugeVec::new(pending, &LABELS).map_err(failed)?,
-            cache_hits: counter("nv_cache_num_hits_per_model", "Cache hits, in rows.").map_err(failed)?,
+            success: counter("nv_inference_request_success", "Successful requests.").map_err(metrics_error)?,
+            failure: IntCounterVec::new(failure, &[LABELS[0], LABELS[1], "reason"]).map_err(metrics_error)?,
+            inferences: counter("nv_inference_count", "Rows scored by the model.").map_err(metrics_error)?,
+            executions: counter("nv_inference_exec_count", "Model executions.").map_err(metrics_error)?,
+            computed: counter("nv_computed_requests", "Requests scored by the model.").map_err(metrics_error)?,
+            pending: IntGaugeVec::new(pending, &LABELS).map_err(metrics_error)?,
+            cache_hits: counter("nv_cache_num_hits_per_model", "Cache hits, in rows.").map_err(metrics_error)?,
             cache_misses: counter("nv_cache_num_misses_per_model", "Cache misses, in rows.")
-                .map_err(failed)?,
+                .map_err(metrics_error)?,
             durations: [request?, queue?, input?, infer?, output?, hit?, miss?],
         })
     }
@@ -224,7 +224,7 @@ impl InferenceMetrics {
         let durations = durations.map(|duration| Box::new(duration) as Box<dyn Collector>);
         let pending = Box::new(self.pending.clone()) as Box<dyn Collector>;
         for collector in counters.into_iter().chain(durations).chain([pending]) {
-            registry.register(collector).map_err(failed)?;
+            registry.register(collector).map_err(metrics_error)?;
         }
         Ok(())
     }
@@ -249,60 +249,60 @@ impl InferenceMetrics {
             cache_misses: self.cache_misses.with_label_values(&labels),
             durations: durations.map(|duration| duration.with_label_values(&labels)),
             computed: self.computed.with_label_values(&labels),
-            failed: AtomicU64::new(0),
-            last: AtomicU64::new(0),
+            failed_nanos: AtomicU64::new(0),
+            last_inference_millis: AtomicU64::new(0),
         }
     }
 }
 
 impl Meter {
     /// Counts the work of a replica for a completed request.
-    pub fn worked(&self, effort: &Effort) {
-        self.add(Part::Queue, effort.queued);
-        if let Some(looked) = effort.looked {
-            self.cache_hits.inc_by(effort.cached);
-            self.cache_misses.inc_by(effort.rows - effort.cached);
-            let all = effort.cached == effort.rows;
-            self.add(if all { Part::CacheHit } else { Part::CacheMiss }, looked);
+    pub fn record_inference(&self, stats: &InferenceStats) {
+        self.add(RequestPhase::Queue, stats.queue_time);
+        if let Some(lookup) = stats.lookup_time {
+            self.cache_hits.inc_by(stats.cached);
+            self.cache_misses.inc_by(stats.rows - stats.cached);
+            let all_cached = stats.cached == stats.rows;
+            self.add(if all_cached { RequestPhase::CacheHit } else { RequestPhase::CacheMiss }, lookup);
         }
-        if effort.cached < effort.rows {
-            self.inferences.inc_by(effort.rows - effort.cached);
-            self.executions.inc_by(effort.executions);
+        if stats.cached < stats.rows {
+            self.inferences.inc_by(stats.rows - stats.cached);
+            self.executions.inc_by(stats.executions);
             self.computed.inc();
-            self.add(Part::Input, effort.prepared);
-            self.add(Part::Infer, effort.computed);
+            self.add(RequestPhase::Input, stats.input_time);
+            self.add(RequestPhase::Infer, stats.compute_time);
         }
     }
 
     /// Counts a request by its outcome.
-    pub fn ended<T>(&self, outcome: &Result<T, Failure>, took: Duration, now: Timestamp) {
+    pub fn record_outcome<T>(&self, outcome: &Result<T, Failure>, elapsed: Duration, now: Timestamp) {
         match outcome {
             Ok(_) => {
                 self.success.inc();
-                self.add(Part::Request, took);
+                self.add(RequestPhase::Request, elapsed);
                 let millis = u64::try_from(now.micros() / 1_000).unwrap_or(0);
-                self.last.store(millis, Ordering::Relaxed);
+                self.last_inference_millis.store(millis, Ordering::Relaxed);
             }
-            Err(failure) => self.fail(failure.into(), took),
+            Err(failure) => self.record_failure(failure.into(), elapsed),
         }
     }
 
-    fn fail(&self, reason: Reason, took: Duration) {
+    fn record_failure(&self, reason: Reason, elapsed: Duration) {
         self.failures[reason as usize].inc();
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        self.failed.fetch_add(nanos, Ordering::Relaxed);
+        let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
+        self.failed_nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
     /// Sets the number of pending requests.
-    pub fn wait(&self, requests: u32) {
+    pub fn set_pending(&self, requests: u32) {
         self.pending.set(i64::from(requests));
     }
 
     /// The counts and durations as a protocol message.
     pub fn statistics(&self, model: &str, version: u64) -> ModelStatistics {
-        let duration = |count: u64, part: Part| {
-            let ns = (self.durations[part as usize].get() * 1e3).round();
-            #[allow(
+        let duration = |count: u64, phase: RequestPhase| {
+            let ns = (self.durations[phase as usize].get() * 1e3).round();
+            #[check_size(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
                 reason = "a sum of durations is not negative"
@@ -313,22 +313,22 @@ impl Meter {
         let failures = self.failures.iter().map(IntCounter::get).sum();
         let (requests, computed) = (self.success.get(), self.computed.get());
         let inference_stats = InferStatistics {
-            success: duration(requests, Part::Request),
+            success: duration(requests, RequestPhase::Request),
             fail: Some(StatisticDuration {
                 count: failures,
-                ns: self.failed.load(Ordering::Relaxed),
+                ns: self.failed_nanos.load(Ordering::Relaxed),
             }),
-            queue: duration(requests, Part::Queue),
-            compute_input: duration(computed, Part::Input),
-            compute_infer: duration(computed, Part::Infer),
-            compute_output: duration(computed, Part::Output),
-            cache_hit: duration(self.cache_hits.get(), Part::CacheHit),
-            cache_miss: duration(self.cache_misses.get(), Part::CacheMiss),
+            queue: duration(requests, RequestPhase::Queue),
+            compute_input: duration(computed, RequestPhase::Input),
+            compute_infer: duration(computed, RequestPhase::Infer),
+            compute_output: duration(computed, RequestPhase::Output),
+            cache_hit: duration(self.cache_hits.get(), RequestPhase::CacheHit),
+            cache_miss: duration(self.cache_misses.get(), RequestPhase::CacheMiss),
         };
         ModelStatistics {
             name: model.to_owned(),
             version: version.to_string(),
-            last_inference: self.last.load(Ordering::Relaxed),
+            last_inference: self.last_inference_millis.load(Ordering::Relaxed),
             inference_count: self.inferences.get(),
             execution_count: self.executions.get(),
             inference_stats: Some(inference_stats),
@@ -336,32 +336,32 @@ impl Meter {
         }
     }
 
-    fn add(&self, part: Part, took: Duration) {
-        self.durations[part as usize].inc_by(took.as_nanos() as f64 / 1e3);
+    fn add(&self, phase: RequestPhase, elapsed: Duration) {
+        self.durations[phase as usize].inc_by(elapsed.as_nanos() as f64 / 1e3);
     }
 }
 
-impl Answering {
+impl InferenceGuard {
     /// A request that begins now.
     pub fn begin(meter: &Arc<Meter>) -> Self {
         Self {
             meter: Some(Arc::clone(meter)),
-            begun: Instant::now(),
+            started_at: Instant::now(),
         }
     }
 
     /// Records the request's outcome.
-    pub fn ended<T>(mut self, outcome: &Result<T, Failure>, now: Timestamp) {
+    pub fn finish<T>(mut self, outcome: &Result<T, Failure>, now: Timestamp) {
         if let Some(meter) = self.meter.take() {
-            meter.ended(outcome, self.begun.elapsed(), now);
+            meter.record_outcome(outcome, self.started_at.elapsed(), now);
         }
     }
 }
 
-impl Drop for Answering {
+impl Drop for InferenceGuard {
     fn drop(&mut self) {
         if let Some(meter) = &self.meter {
-            meter.fail(Reason::Canceled, self.begun.elapsed());
+            meter.record_failure(Reason::Canceled, self.started_at.elapsed());
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
 
-use super::failed;
+use super::metrics_error;
 use crate::error::Failure;
 
 /// Counts of loaded models and model faults.
@@ -14,7 +14,7 @@ pub struct ModelMetrics {
 
 /// A model in memory. It is counted until it is dropped.
 #[derive(Debug)]
-pub struct InMemory(IntGauge);
+pub struct LoadedModelGuard(IntGauge);
 
 /// The kind of a model fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,35 +35,35 @@ impl ModelMetrics {
             "Model calls that panicked or timed out, and rows with a NaN prediction.",
         );
         Ok(Self {
-            loaded: loaded.map_err(failed)?,
-            faults: IntCounterVec::new(faults, &["model", "version", "fault"]).map_err(failed)?,
+            loaded: loaded.map_err(metrics_error)?,
+            faults: IntCounterVec::new(faults, &["model", "version", "fault"]).map_err(metrics_error)?,
         })
     }
 
     pub(super) fn register(&self, registry: &Registry) -> Result<(), Failure> {
-        registry.register(Box::new(self.loaded.clone())).map_err(failed)?;
-        registry.register(Box::new(self.faults.clone())).map_err(failed)
+        registry.register(Box::new(self.loaded.clone())).map_err(metrics_error)?;
+        registry.register(Box::new(self.faults.clone())).map_err(metrics_error)
     }
 
     /// Counts one more model in memory.
-    pub fn in_memory(&self) -> InMemory {
+    pub fn track_loaded(&self) -> LoadedModelGuard {
         self.loaded.inc();
-        InMemory(self.loaded.clone())
+        LoadedModelGuard(self.loaded.clone())
     }
 
     /// Counts faults of a version.
-    pub fn failed(&self, model: &str, version: u64, (fault, times): (ModelFault, u64)) {
+    pub fn record_faults(&self, model: &str, version: u64, (fault, count): (ModelFault, u64)) {
         let fault = match fault {
             ModelFault::Panicked => "panic",
             ModelFault::Overdue => "overdue",
             ModelFault::NotANumber => "nan",
         };
         let labels = [model, &version.to_string(), fault];
-        self.faults.with_label_values(&labels).inc_by(times);
+        self.faults.with_label_values(&labels).inc_by(count);
     }
 }
 
-impl Drop for InMemory {
+impl Drop for LoadedModelGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -74,9 +74,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_model_is_counted_as_long_as_it_is_there() {
+    fn model_is_counted_until_dropped() {
         let metrics = ModelMetrics::new().unwrap();
-        let (one, other) = (metrics.in_memory(), metrics.in_memory());
+        let (one, other) = (metrics.track_loaded(), metrics.track_loaded());
         assert_eq!(metrics.loaded.get(), 2);
         drop((one, other));
         assert_eq!(metrics.loaded.get(), 0);

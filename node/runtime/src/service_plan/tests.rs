@@ -56,7 +56,7 @@ fn a_view_that_is_read_in_two_roles_has_two_keys() {
 }
 
 #[test]
-fn what_a_model_leaves_out_need_not_be_given() {
+fn inputs_unused_by_the_model_are_optional() {
     let plan = ServicePlan::resolve(&service(&["gust"]), &schemas()).unwrap();
     let model = |name: &str| {
         let kind = FeatureKind::Numeric;
@@ -65,23 +65,23 @@ fn what_a_model_leaves_out_need_not_be_given() {
             kind,
         }]
     };
-    let given =
+    let table =
         |name: &str| TableRows::new("rows", vec![name.to_owned()], vec![vec![Value::Int64(7)]]).unwrap();
-    let lean = plan.without_missing(&model("hour"), &given("hour")).unwrap();
-    assert_eq!((lean.names, lean.views.len()), (vec!["hour".to_owned()], 0));
-    let lean = plan
-        .without_missing(&model("weather__gust"), &given("origin"))
+    let pruned = plan.without_missing(&model("hour"), &table("hour")).unwrap();
+    assert_eq!((pruned.names, pruned.views.len()), (vec!["hour".to_owned()], 0));
+    let pruned = plan
+        .without_missing(&model("weather__gust"), &table("origin"))
         .unwrap();
     assert_eq!(
-        (lean.names, lean.request.len()),
+        (pruned.names, pruned.request.len()),
         (vec!["weather__gust".to_owned()], 0)
     );
-    let asked = plan.without_missing(&model("weather__gust"), &given("hour"));
-    assert_eq!(asked, None, "the missing join key is still required");
+    let unpruned = plan.without_missing(&model("weather__gust"), &table("hour"));
+    assert_eq!(unpruned, None, "the missing join key is still required");
 }
 
 #[test]
-fn no_names_mean_all_features() {
+fn empty_selection_means_all_features() {
     let plan = ServicePlan::resolve(&service(&[]), &schemas()).unwrap();
     assert_eq!(
         plan.names,
@@ -90,7 +90,7 @@ fn no_names_mean_all_features() {
 }
 
 #[test]
-fn an_unknown_feature_is_named_with_the_known_ones() {
+fn unknown_feature_error_lists_known_features() {
     assert_eq!(
         ServicePlan::resolve(&service(&["rain"]), &schemas())
             .unwrap_err()
@@ -100,7 +100,7 @@ fn an_unknown_feature_is_named_with_the_known_ones() {
 }
 
 #[test]
-fn what_a_transformation_of_the_model_reads_is_asked_for_and_other_ones_are_left_out() {
+fn pruning_keeps_only_transformations_that_the_model_needs() {
     let transformation = |name: &str, expression: &str| {
         let (name, expression) = (name.to_owned(), expression.to_owned());
         covey_proto::v1::Transformation { name, expression }
@@ -120,7 +120,7 @@ fn what_a_transformation_of_the_model_reads_is_asked_for_and_other_ones_are_left
         name: "night".to_owned(),
         kind: FeatureKind::Numeric,
     }];
-    let lean = plan.without_missing(&model, &TableRows::default()).unwrap();
-    assert_eq!(lean.names, ["hour", "late", "night"]);
-    assert_eq!(lean.computed[1].positions, [1, 0]);
+    let pruned = plan.without_missing(&model, &TableRows::default()).unwrap();
+    assert_eq!(pruned.names, ["hour", "late", "night"]);
+    assert_eq!(pruned.computed[1].positions, [1, 0]);
 }

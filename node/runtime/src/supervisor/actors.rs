@@ -12,13 +12,13 @@ use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, 
 use crate::error::Failure;
 
 /// The pause before an actor is restarted.
-const RESTART_PAUSE: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Starts an actor under a supervisor; it can be called any number of times.
-pub(super) type Start = Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorId, SpawnErr>> + Send + Sync>;
+pub(super) type ActorFactory = Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorId, SpawnErr>> + Send + Sync>;
 
 /// A function that starts `actor` with the same name and arguments each time.
-pub fn start<A, C>(name: String, make: fn() -> A, arguments: C) -> Start
+pub fn actor_factory<A, C>(name: String, make: fn() -> A, arguments: C) -> ActorFactory
 where
     A: Actor<Arguments = C>,
     C: Clone + Send + Sync + 'static,
@@ -33,58 +33,58 @@ where
 }
 
 /// Starts the actors and restarts them until the node stops.
-pub async fn keep(node: NodeId, part: &str, starts: Vec<Start>) -> Result<(), Failure> {
-    let name = Some(format!("{node}-{part}-supervisor"));
+pub async fn supervise(node: NodeId, subsystem: &str, factories: Vec<ActorFactory>) -> Result<(), Failure> {
+    let name = Some(format!("{node}-{subsystem}-supervisor"));
     // The root actor of the node is found by its name. When it stops, it also stops the actors that are linked to it.
     let started = match ractor::registry::where_is(format!("{node}/root")) {
-        Some(root) => Actor::spawn_linked(name, Keeper, starts, root).await,
-        None => Actor::spawn(name, Keeper, starts).await,
+        Some(root) => Actor::spawn_linked(name, SubsystemSupervisor, factories, root).await,
+        None => Actor::spawn(name, SubsystemSupervisor, factories).await,
     };
     started
         .map(drop)
-        .map_err(|error| Failure::internal(format!("starting {part}"), error.to_string()))
+        .map_err(|error| Failure::internal(format!("starting {subsystem}"), error.to_string()))
 }
 
 /// The actor type of the supervisor.
-struct Keeper;
+struct SubsystemSupervisor;
 
 /// The message that restarts the actor at this position.
-struct Again(usize);
+struct Restart(usize);
 
 /// The state of the supervisor.
-struct Kept {
-    starts: Vec<Start>,
+struct SupervisorState {
+    factories: Vec<ActorFactory>,
     running: BTreeMap<ActorId, usize>,
 }
 
-impl Actor for Keeper {
-    type Msg = Again;
-    type State = Kept;
-    type Arguments = Vec<Start>;
+impl Actor for SubsystemSupervisor {
+    type Msg = Restart;
+    type State = SupervisorState;
+    type Arguments = Vec<ActorFactory>;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<Again>,
-        starts: Vec<Start>,
-    ) -> Result<Kept, ActorProcessingErr> {
+        myself: ActorRef<Restart>,
+        factories: Vec<ActorFactory>,
+    ) -> Result<SupervisorState, ActorProcessingErr> {
         let mut running = BTreeMap::new();
-        for (position, start) in starts.iter().enumerate() {
+        for (position, start) in factories.iter().enumerate() {
             running.insert(start(myself.get_cell()).await?, position);
         }
-        Ok(Kept { starts, running })
+        Ok(SupervisorState { factories, running })
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Again>,
-        Again(position): Again,
-        kept: &mut Kept,
+        myself: ActorRef<Restart>,
+        Restart(position): Restart,
+        state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
-        match (kept.starts[position])(myself.get_cell()).await {
-            Ok(actor) => drop(kept.running.insert(actor, position)),
+        match (state.factories[position])(myself.get_cell()).await {
+            Ok(actor) => drop(state.running.insert(actor, position)),
             Err(error) => {
                 tracing::error!(%error, "cannot restart the actor");
-                myself.send_after(RESTART_PAUSE, move || Again(position));
+                myself.send_after(RESTART_DELAY, move || Restart(position));
             }
         }
         Ok(())
@@ -92,9 +92,9 @@ impl Actor for Keeper {
 
     async fn handle_supervisor_evt(
         &self,
-        myself: ActorRef<Again>,
+        myself: ActorRef<Restart>,
         event: SupervisionEvent,
-        kept: &mut Kept,
+        state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
         let ended = match event {
             SupervisionEvent::ActorFailed(actor, error) => {
@@ -104,8 +104,8 @@ impl Actor for Keeper {
             SupervisionEvent::ActorTerminated(actor, ..) => actor.get_id(),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => return Ok(()),
         };
-        if let Some(position) = kept.running.remove(&ended) {
-            myself.send_after(RESTART_PAUSE, move || Again(position));
+        if let Some(position) = state.running.remove(&ended) {
+            myself.send_after(RESTART_DELAY, move || Restart(position));
         }
         Ok(())
     }
@@ -121,9 +121,9 @@ mod tests {
 
     use super::*;
 
-    struct Fragile;
+    struct PanickingActor;
 
-    impl Actor for Fragile {
+    impl Actor for PanickingActor {
         type Msg = ();
         type State = ();
         type Arguments = (Arc<AtomicU32>, Arc<Notify>);
@@ -144,15 +144,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_actor_that_panics_comes_back_under_its_name() {
+    async fn panicked_actor_is_restarted_under_the_same_name() {
         let (starts, started) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
         let name = "supervisor-test-fragile".to_owned();
-        let start = start(
+        let start = actor_factory(
             name.clone(),
-            || Fragile,
+            || PanickingActor,
             (Arc::clone(&starts), Arc::clone(&started)),
         );
-        keep(NodeId::new(77), "test", vec![start]).await.unwrap();
+        supervise(NodeId::new(77), "test", vec![start]).await.unwrap();
         started.notified().await;
         let first: ActorRef<()> = ActorRef::where_is(name.clone()).expect("the actor is running");
         cast!(first, ()).unwrap();

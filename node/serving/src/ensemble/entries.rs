@@ -9,19 +9,19 @@ use covey_runtime::control::ControlState;
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::ensemble::Member;
 
-use super::team::Lineup;
+use super::active::ModelRouting;
 use crate::replica_table::ReplicaTable;
 
 /// The entry name for one of a deployment's models. The primary model uses the deployment's name.
 pub(super) fn entry(spec: &Deployment, member: &Member) -> String {
-    match *member == spec.own() {
+    match *member == spec.primary() {
         true => spec.name.clone(),
-        false => beside(&spec.name, member),
+        false => member_entry(&spec.name, member),
     }
 }
 
 /// The entry name for an additional model of this deployment.
-pub(crate) fn beside(deployment: &str, member: &Member) -> String {
+pub(crate) fn member_entry(deployment: &str, member: &Member) -> String {
     format!("{deployment}/{member}")
 }
 
@@ -31,10 +31,10 @@ pub(crate) fn deployment_of(entry: &str) -> &str {
 }
 
 /// The declared deployment to which an entry belongs; `None` if there is no such entry.
-pub(crate) fn declared<'a>(catalog: &'a ControlState, name: &str) -> Option<&'a DeploymentRecord> {
+pub(crate) fn find_deployment<'a>(catalog: &'a ControlState, name: &str) -> Option<&'a DeploymentRecord> {
     let record = catalog.deployments.get(deployment_of(name))?;
-    let is_there = name == record.spec.name || others(&record.spec).any(|(entry, _)| entry == name);
-    is_there.then_some(record)
+    let exists = name == record.spec.name || additional_models(&record.spec).any(|(entry, _)| entry == name);
+    exists.then_some(record)
 }
 
 /// The additional entries that this node should have, each as a deployment of its model. Includes those of an ensemble or rollout
@@ -46,14 +46,14 @@ pub(crate) fn records(
     let mut records = BTreeMap::new();
     for record in catalog.deployments.values() {
         let local = replica_table.local(&record.spec.name);
-        let lineup = local.as_ref().map(|local| &local.lineup);
-        let team = lineup.and_then(Lineup::team);
-        let specs = [Some(&record.spec), team.as_deref().map(|team| &team.spec)];
-        let tried = lineup.and_then(Lineup::split).map(|split| split.member.clone());
-        let tried = [record.candidate(), tried];
-        let tried = tried.iter().flatten();
-        let tried = tried.map(|member| (beside(&record.spec.name, member), member));
-        for (entry, member) in specs.into_iter().flatten().flat_map(others).chain(tried) {
+        let routing = local.as_ref().map(|local| &local.routing);
+        let active = routing.and_then(ModelRouting::ensemble);
+        let specs = [Some(&record.spec), active.as_deref().map(|active| &active.spec)];
+        let candidates = routing.and_then(ModelRouting::split).map(|split| split.member.clone());
+        let candidates = [record.candidate(), candidates];
+        let candidates = candidates.iter().flatten();
+        let candidates = candidates.map(|member| (member_entry(&record.spec.name, member), member));
+        for (entry, member) in specs.into_iter().flatten().flat_map(additional_models).chain(candidates) {
             let spec = Deployment {
                 name: entry.clone(),
                 model: member.model.clone(),
@@ -74,7 +74,7 @@ pub(crate) fn records(
 }
 
 /// A deployment's additional models with their entries, including the fallback.
-fn others(spec: &Deployment) -> impl Iterator<Item = (String, &Member)> {
+fn additional_models(spec: &Deployment) -> impl Iterator<Item = (String, &Member)> {
     let members = spec.ensemble.iter().flat_map(|ensemble| {
         let members = ensemble.members().into_iter().map(|(_, member)| member);
         members.chain(ensemble.fallback_member())

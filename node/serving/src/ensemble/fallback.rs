@@ -17,12 +17,12 @@ use super::deployment_of;
 use super::entries::entry;
 use crate::query::PredictQuery;
 use crate::replica_table::ReplicaTable;
-use crate::route::{self, PATIENCE, ROUND_PAUSE};
+use crate::route::{self, REPLICA_WAIT_TIMEOUT, RETRY_DELAY};
 
 /// The remaining time is divided by this to get the time reserved for the fallback.
-const KEPT_PART: u32 = 4;
+const RESERVE_DIVISOR: u32 = 4;
 /// The maximum time reserved for the fallback.
-const KEPT_MAX: Duration = Duration::from_millis(100);
+const RESERVE_MAX: Duration = Duration::from_millis(100);
 
 /// Predicts with a replica on any node, or with the fallback of the deployment.
 pub(crate) async fn predict(
@@ -32,28 +32,28 @@ pub(crate) async fn predict(
     query: &PredictQuery,
 ) -> Result<v1::PredictReply, Failure> {
     let Some((fallback, entry)) = fallback_of(context, query) else {
-        return route::anywhere(context, replica_table, caller, (query, PATIENCE)).await;
+        return route::predict(context, replica_table, caller, (query, REPLICA_WAIT_TIMEOUT)).await;
     };
-    let until = given_up(Instant::now(), caller.deadline);
-    let give_up = caller.deadline.min(Instant::now() + PATIENCE);
+    let until = primary_deadline(Instant::now(), caller.deadline);
+    let retry_deadline = caller.deadline.min(Instant::now() + REPLICA_WAIT_TIMEOUT);
     loop {
-        let first = caller.clone().by_deadline(until);
-        let asked = route::anywhere(context, replica_table, &first, (query, Duration::ZERO));
-        let failure = match timeout_at(until, asked).await {
-            Ok(Err(failure)) if is_covered(&failure) => failure,
-            Ok(answer) => return answer,
+        let first = caller.clone().with_deadline(until);
+        let attempt = route::predict(context, replica_table, &first, (query, Duration::ZERO));
+        let failure = match timeout_at(until, attempt).await {
+            Ok(Err(failure)) if triggers_fallback(&failure) => failure,
+            Ok(result) => return result,
             Err(_) => Failure::DeadlineExceeded {
                 what: format!("predicting with `{}`", query.deployment),
             },
         };
-        let covered = match (&fallback, &entry) {
-            (Fallback::Value(value), _) => Ok(constant(context, *value, query.rows.len())),
+        let fallback_result = match (&fallback, &entry) {
+            (Fallback::Value(value), _) => Ok(constant_reply(context, *value, query.rows.len())),
             (Fallback::Model(_), entry) => {
                 let query = query.to_entry(entry);
-                route::anywhere(context, replica_table, caller, (&query, Duration::ZERO)).await
+                route::predict(context, replica_table, caller, (&query, Duration::ZERO)).await
             }
         };
-        match covered {
+        match fallback_result {
             Ok(reply) => {
                 let fallbacks = &context.metrics.serving.fallbacks;
                 fallbacks.with_label_values(&[&query.deployment]).inc();
@@ -62,11 +62,11 @@ pub(crate) async fn predict(
                     ..reply
                 });
             }
-            Err(other) if is_covered(&other) && Instant::now() + ROUND_PAUSE < give_up => {}
+            Err(other) if triggers_fallback(&other) && Instant::now() + RETRY_DELAY < retry_deadline => {}
             Err(_) => return Err(failure),
         }
         // sleep: no event reports that a replica on another node is available again, and an immediate retry would only add load.
-        tokio::time::sleep(ROUND_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -99,18 +99,18 @@ fn fallback_of(context: &Context, query: &PredictQuery) -> Option<(Fallback, Str
         Fallback::Model(member) => entry(spec, member),
         Fallback::Value(_) => String::new(),
     };
-    let is_any = query.version().is_none() && !query.explains();
-    is_any.then_some((fallback, entry))
+    let is_eligible = query.version().is_none() && !query.explains();
+    is_eligible.then_some((fallback, entry))
 }
 
 /// When the models are abandoned so that the fallback can respond by the deadline.
-fn given_up(now: Instant, deadline: Instant) -> Instant {
+fn primary_deadline(now: Instant, deadline: Instant) -> Instant {
     let remaining = deadline.saturating_duration_since(now);
-    deadline - (remaining / KEPT_PART).min(KEPT_MAX)
+    deadline - (remaining / RESERVE_DIVISOR).min(RESERVE_MAX)
 }
 
 /// The reply of a constant fallback.
-fn constant(context: &Context, value: f64, rows: usize) -> v1::PredictReply {
+fn constant_reply(context: &Context, value: f64, rows: usize) -> v1::PredictReply {
     v1::PredictReply {
         predictions: vec![value; rows],
         node: context.groups.node().to_string(),
@@ -119,11 +119,11 @@ fn constant(context: &Context, value: f64, rows: usize) -> v1::PredictReply {
 }
 
 /// Whether the fault is with the models rather than the request.
-fn is_covered(failure: &Failure) -> bool {
+fn triggers_fallback(failure: &Failure) -> bool {
     match failure {
         Failure::Unavailable { .. }
         | Failure::Clock(_)
-        | Failure::NoRoom(_)
+        | Failure::DiskFull(_)
         | Failure::Busy { .. }
         | Failure::DeadlineExceeded { .. }
         | Failure::Storage(_)
@@ -136,7 +136,7 @@ fn is_covered(failure: &Failure) -> bool {
         | Failure::TooLarge { .. }
         | Failure::Unauthenticated { .. }
         | Failure::Denied { .. }
-        | Failure::InPart { .. } => false,
+        | Failure::Partial { .. } => false,
     }
 }
 
@@ -145,19 +145,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quarter_of_a_short_time_is_kept_and_little_of_a_long_one() {
+    fn quarter_of_remaining_time_is_reserved_up_to_a_limit() {
         let now = Instant::now();
         let after = |millis| now + Duration::from_millis(millis);
-        assert_eq!(given_up(now, after(20)), after(15));
-        assert_eq!(given_up(now, after(30_000)), after(29_900));
-        assert_eq!(given_up(after(9), after(5)), after(5));
+        assert_eq!(primary_deadline(now, after(20)), after(15));
+        assert_eq!(primary_deadline(now, after(30_000)), after(29_900));
+        assert_eq!(primary_deadline(after(9), after(5)), after(5));
     }
 
     #[test]
-    fn wrong_requests_get_no_fallback() {
-        assert!(is_covered(&Failure::unavailable("a replica")));
-        assert!(is_covered(&Failure::internal("scoring", "a panic")));
-        assert!(!is_covered(&Failure::invalid("rows", "no such column")));
-        assert!(!is_covered(&Failure::not_found("service", "s")));
+    fn invalid_requests_get_no_fallback() {
+        assert!(triggers_fallback(&Failure::unavailable("a replica")));
+        assert!(triggers_fallback(&Failure::internal("scoring", "a panic")));
+        assert!(!triggers_fallback(&Failure::invalid("rows", "no such column")));
+        assert!(!triggers_fallback(&Failure::not_found("service", "s")));
     }
 }

@@ -4,7 +4,7 @@ use covey_runtime::metrics::Metrics;
 use covey_state::deployment::Target;
 
 use super::*;
-use crate::call::tests::{REGRESSION, loaded};
+use crate::call::tests::{REGRESSION, load_model};
 
 /// A deployment of version 3 of the model `m`.
 pub(crate) fn live() -> Deployment {
@@ -23,23 +23,23 @@ pub(crate) fn live() -> Deployment {
 }
 
 #[test]
-fn the_memory_of_a_version_comes_back_when_its_last_request_was_answered() {
+fn version_is_freed_after_its_last_request() {
     let table = ReplicaTable::new(Tallies::default());
     let local = table.open(live());
     let metrics = Metrics::new().unwrap().inference;
-    let (first, second) = (Arc::new(loaded(REGRESSION)), Arc::new(loaded(REGRESSION)));
-    let gone = [Arc::downgrade(&first), Arc::downgrade(&second)];
+    let (first, second) = (Arc::new(load_model(REGRESSION)), Arc::new(load_model(REGRESSION)));
+    let weak = [Arc::downgrade(&first), Arc::downgrade(&second)];
     local.switch(first, metrics.meter("live", 3));
-    let asked = local.loaded();
+    let in_flight = local.loaded();
     local.switch(second, metrics.meter("live", 4));
     assert!(
         table.take_unused().is_empty(),
         "a request still has the first one"
     );
-    drop(asked);
+    drop(in_flight);
     assert_eq!(table.take_unused().len(), 1);
-    assert!(gone[0].upgrade().is_none() && gone[1].upgrade().is_some());
+    assert!(weak[0].upgrade().is_none() && weak[1].upgrade().is_some());
     table.close("live");
     drop((local, table.take_unused()));
-    assert!(gone[1].upgrade().is_none());
+    assert!(weak[1].upgrade().is_none());
 }

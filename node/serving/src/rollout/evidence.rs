@@ -7,7 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::deployment::DeploymentRecord;
-use covey_state::rollout::{Current, Evidence, Quality, Verdict, WHOLE, judge};
+use covey_state::rollout::{ActiveRollout, Evidence, Quality, Verdict, PPM_SCALE, evaluate};
 
 use crate::Reports;
 
@@ -23,22 +23,22 @@ pub(crate) async fn status(
 ) -> Option<v1::RolloutStatus> {
     let progress = record.progress.clone()?;
     let current = progress.current.clone();
-    let known = v1::RolloutStatus::from(progress);
+    let base = v1::RolloutStatus::from(progress);
     let Some(current) = current else {
-        return Some(known);
+        return Some(base);
     };
     Some(match gather(context, caller, record, reports).await {
         Ok(evidence) => v1::RolloutStatus {
-            waits_for: match judge(&current, &evidence, context.clock.now()) {
+            waits_for: match evaluate(&current, &evidence, context.clock.now()) {
                 Verdict::Wait(reason) => reason,
-                Verdict::GoOn(_) | Verdict::RollBack(_) => String::new(),
+                Verdict::Advance(_) | Verdict::RollBack(_) => String::new(),
             },
             evidence: Some(evidence.into()),
-            ..known
+            ..base
         },
         Err(failure) => v1::RolloutStatus {
             waits_for: chain(&failure),
-            ..known
+            ..base
         },
     })
 }
@@ -54,8 +54,8 @@ pub(super) async fn gather(
     let Some((progress, current)) = progress.and_then(|all| Some((all, all.current.as_ref()?))) else {
         return Ok(Evidence::default());
     };
-    let counted = counted(record, (progress.number, current.step), reports);
-    let is_labelled = |current: &Current| {
+    let counted = sum_counts(record, (progress.number, current.step), reports);
+    let is_labelled = |current: &ActiveRollout| {
         let is_split = current.step().is_some_and(covey_state::rollout::Step::is_split);
         is_split && current.plan.limits.auc_loss.is_some()
     };
@@ -71,27 +71,27 @@ pub(super) async fn gather(
 }
 
 /// Sums the counts for this step over all nodes with replicas.
-fn counted(record: &DeploymentRecord, at: (u64, Option<u32>), reports: &Reports) -> Evidence {
+fn sum_counts(record: &DeploymentRecord, at: (u64, Option<u32>), reports: &Reports) -> Evidence {
     let mut nodes = record.placement.clone();
     nodes.sort_unstable();
     nodes.dedup();
-    let mut all = Evidence {
+    let mut total = Evidence {
         // Without replicas there is nothing to load; the first request loads both versions.
         is_loaded: !nodes.is_empty() || record.replicas() == 0,
         ..Evidence::default()
     };
     for node in nodes {
         let report = reports.get(&node).and_then(Option::as_ref);
-        let of_it = |of: &&node_v1::DeploymentReplicas| of.deployment == record.spec.name;
-        let tried = report.and_then(|report| report.iter().find(of_it)?.tried.as_ref());
-        let tried = tried.filter(|tried| (tried.rollout, tried.step) == at);
-        let fault = match tried {
+        let is_match = |replicas: &&node_v1::DeploymentReplicas| replicas.deployment == record.spec.name;
+        let stats = report.and_then(|report| report.iter().find(is_match)?.tried.as_ref());
+        let stats = stats.filter(|stats| (stats.rollout, stats.step) == at);
+        let fault = match stats {
             None => "the node is not responding, or has not reached this step yet",
-            Some(tried) => tried.fault.as_str(),
+            Some(stats) => stats.fault.as_str(),
         };
         if !fault.is_empty() {
-            all.is_loaded = false;
-            all.fault = format!("{node}: {}", &fault[..fault.floor_char_boundary(FAULT_BYTES_MAX)]);
+            total.is_loaded = false;
+            total.fault = format!("{node}: {}", &fault[..fault.floor_char_boundary(FAULT_BYTES_MAX)]);
         }
         let Tried {
             asked,
@@ -100,47 +100,47 @@ fn counted(record: &DeploymentRecord, at: (u64, Option<u32>), reports: &Reports)
             difference,
             micros,
             ..
-        } = tried.cloned().unwrap_or_default();
-        all.asked += asked;
-        all.failed += failed;
-        all.rows += rows;
-        all.difference = all.difference.saturating_add(difference);
-        all.micros = all.micros.saturating_add(micros);
+        } = stats.cloned().unwrap_or_default();
+        total.asked += asked;
+        total.failed += failed;
+        total.rows += rows;
+        total.difference = total.difference.saturating_add(difference);
+        total.micros = total.micros.saturating_add(micros);
     }
-    all
+    total
 }
 
 /// The quality of two model versions over the windows in which both have labels of both classes, weighted by the candidate's
 /// label count.
-#[allow(
+#[check_size(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_precision_loss,
     reason = "AUCs are between 0 and 1, and label counts fit in a float exactly"
 )]
-fn quality(windows: &[v1::Performance], model: &str, (new, before): (u64, u64)) -> Option<Quality> {
-    let of = |version: u64| {
-        let known = windows
+fn quality(windows: &[v1::Performance], model: &str, (new, stable): (u64, u64)) -> Option<Quality> {
+    let windows_of = |version: u64| {
+        let matching = windows
             .iter()
             .filter(move |window| window.model == model && window.version == version);
-        known.filter(|window| !window.auc.is_nan())
+        matching.filter(|window| !window.auc.is_nan())
     };
-    let pairs = of(new).filter_map(|new| {
-        let same = |before: &&v1::Performance| before.window_start_micros == new.window_start_micros;
-        Some((new, of(before).find(same)?))
+    let pairs = windows_of(new).filter_map(|new| {
+        let same = |stable: &&v1::Performance| stable.window_start_micros == new.window_start_micros;
+        Some((new, windows_of(stable).find(same)?))
     });
-    let (mut labels, mut labels_before, mut sum, mut sum_before) = (0, 0, 0.0, 0.0);
-    for (new, before) in pairs {
+    let (mut labels, mut stable_labels, mut sum, mut stable_sum) = (0, 0, 0.0, 0.0);
+    for (new, stable) in pairs {
         labels += new.labels;
-        labels_before += before.labels;
+        stable_labels += stable.labels;
         sum += new.auc * new.labels as f64;
-        sum_before += before.auc * new.labels as f64;
+        stable_sum += stable.auc * new.labels as f64;
     }
-    let mean = |sum: f64| (sum / labels as f64 * f64::from(WHOLE)).round() as u32;
+    let mean = |sum: f64| (sum / labels as f64 * f64::from(PPM_SCALE)).round() as u32;
     (labels > 0).then(|| Quality {
-        labels: labels.min(labels_before),
+        labels: labels.min(stable_labels),
         auc: mean(sum),
-        auc_before: mean(sum_before),
+        auc_before: mean(stable_sum),
     })
 }
 
@@ -168,7 +168,7 @@ mod tests {
         step: Option<u32>,
         asked: u64,
     ) -> (NodeId, Option<Vec<node_v1::DeploymentReplicas>>) {
-        let tried = Tried {
+        let stats = Tried {
             rollout: 1,
             step,
             asked,
@@ -176,26 +176,26 @@ mod tests {
         };
         let replicas = node_v1::DeploymentReplicas {
             deployment: "live".to_owned(),
-            tried: Some(tried),
+            tried: Some(stats),
             ..node_v1::DeploymentReplicas::default()
         };
         (NodeId::new(node), Some(vec![replicas]))
     }
 
     #[test]
-    fn only_counts_of_the_present_step_are_evidence() {
+    fn only_counts_of_the_current_step_are_evidence() {
         let reports = [
             report(1, Some(0), 5),
             report(2, Some(1), 7),
             report(3, Some(1), 8),
         ]
         .into();
-        let found = counted(&record(&[1, 2, 3, 3]), (1, Some(1)), &reports);
+        let found = sum_counts(&record(&[1, 2, 3, 3]), (1, Some(1)), &reports);
         assert_eq!((found.asked, found.is_loaded), (15, false));
         assert!(found.fault.starts_with("n1: "), "{}", found.fault);
-        let all = counted(&record(&[2, 3]), (1, Some(1)), &reports);
+        let all = sum_counts(&record(&[2, 3]), (1, Some(1)), &reports);
         assert_eq!((all.asked, all.is_loaded), (15, true));
-        assert!(!counted(&record(&[]), (1, Some(1)), &reports).is_loaded);
+        assert!(!sum_counts(&record(&[]), (1, Some(1)), &reports).is_loaded);
     }
 
     #[test]

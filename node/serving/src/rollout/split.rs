@@ -13,69 +13,69 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
 use covey_state::deployment::DeploymentRecord;
 use covey_state::ensemble::Member;
-use covey_state::rollout::{Current, is_chosen};
+use covey_state::rollout::{ActiveRollout, routes_to_candidate};
 use tokio::time::Instant;
 
 use super::Side;
-use super::pair::{Counts, Pair};
-use crate::ensemble::{Meaning, beside, deployment_of};
-use crate::loaded::Loaded;
+use super::comparison::{ComparisonCounts, ShadowComparison};
+use crate::ensemble::{OutputSchema, member_entry, deployment_of};
+use crate::loaded::LoadedVersion;
 use crate::query::PredictQuery;
 use crate::replica_table::{ReplicaTable, ServedDeployment};
 
 /// The minimum interval between comparisons: a few hundred per second are as informative as comparing every request.
-const PAIR_PAUSE: Duration = Duration::from_millis(2);
+const COMPARISON_INTERVAL: Duration = Duration::from_millis(2);
 /// The maximum number of concurrent comparisons.
-const PAIRS_MAX: u32 = 16;
+const COMPARISONS_MAX: u32 = 16;
 
 /// The assignment of rows to two versions.
-pub(crate) struct Split {
+pub(crate) struct TrafficSplit {
     /// The new version.
     pub member: Member,
     /// Its entry in the replica table.
     entry: String,
     candidate: Arc<ServedDeployment>,
     /// The number of the rollout and its step, to which the counts belong.
-    at: (u64, Option<u32>),
+    step_id: (u64, Option<u32>),
     share: u32,
     salt: String,
     /// The columns whose values determine a row's version.
-    by: Vec<String>,
-    pub(super) counts: Counts,
-    begun: Instant,
+    key_columns: Vec<String>,
+    pub(super) counts: ComparisonCounts,
+    started_at: Instant,
     /// When the next comparison is due, in microseconds since the start.
-    next: AtomicU64,
-    pub(super) pairs: AtomicU32,
+    next_comparison: AtomicU64,
+    pub(super) comparisons: AtomicU32,
 }
 
-impl fmt::Debug for Split {
+impl fmt::Debug for TrafficSplit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {:?}", self.entry, self.at)
+        write!(f, "{} at {:?}", self.entry, self.step_id)
     }
 }
 
 /// Updates a deployment's traffic split to match the log.
-pub(crate) fn renew(
+pub(crate) fn update_split(
     context: &Context,
     replica_table: &ReplicaTable,
     (local, record): (&ServedDeployment, &DeploymentRecord),
 ) {
-    let known = local.lineup.split();
+    let existing = local.routing.split();
     let progress = record.progress.as_ref();
     let current = progress.and_then(|progress| Some((progress.number, progress.current.as_ref()?)));
-    if current.is_none() && known.is_none() {
+    if current.is_none() && existing.is_none() {
         return;
     }
     let catalog = context.control.current();
     let split = current.and_then(|current| {
-        let own = local.loaded()?;
-        Split::of(&catalog, replica_table, (record, &own), (current, known.as_ref()))
+        let primary = local.loaded()?;
+        TrafficSplit::for_step(&catalog, replica_table, (record, &primary), (current, existing.as_ref()))
     });
     let stable = progress.map(|progress| progress.stable);
-    if let (None, Some(known)) = (&split, &known)
-        && let Some(loaded) = known.candidate.loaded()
+    if let (None, Some(existing)) = (&split, &existing)
+        && let Some(loaded) = existing.candidate.loaded()
         && Some(loaded.id.number) == stable
-        && local.loaded().is_none_or(|own| own.id != loaded.id)
+        && local.loaded().is_none_or(|primary| primary.id != loaded.id)
     {
         // The promoted candidate keeps serving without being reloaded.
         let meter = context
@@ -84,46 +84,46 @@ pub(crate) fn renew(
             .meter(&record.spec.name, loaded.id.number);
         local.switch(loaded, meter);
     }
-    local.lineup.divide(split);
+    local.routing.set_split(split);
 }
 
-impl Split {
+impl TrafficSplit {
     /// The split for a rollout step, reusing the current one if nothing changed. `None` until the candidate has local replicas.
-    fn of(
+    fn for_step(
         catalog: &ControlState,
         replica_table: &ReplicaTable,
-        (record, own): (&DeploymentRecord, &Loaded),
-        ((number, current), known): ((u64, &Current), Option<&Arc<Self>>),
+        (record, primary): (&DeploymentRecord, &LoadedVersion),
+        ((number, current), existing): ((u64, &ActiveRollout), Option<&Arc<Self>>),
     ) -> Option<Arc<Self>> {
         let member = record.candidate()?;
-        let entry = beside(&record.spec.name, &member);
+        let entry = member_entry(&record.spec.name, &member);
         let candidate = replica_table.local(&entry)?;
-        let at = (number, current.step);
-        let is_same = |known: &&Arc<Self>| known.at == at && Arc::ptr_eq(&known.candidate, &candidate);
-        if let Some(known) = known.filter(is_same) {
-            return Some(Arc::clone(known));
+        let step_id = (number, current.step);
+        let is_same = |existing: &&Arc<Self>| existing.step_id == step_id && Arc::ptr_eq(&existing.candidate, &candidate);
+        if let Some(existing) = existing.filter(is_same) {
+            return Some(Arc::clone(existing));
         }
-        let by = match current.plan.by.is_empty() {
-            true => join_keys(catalog, own),
+        let key_columns = match current.plan.by.is_empty() {
+            true => join_keys(catalog, primary),
             false => current.plan.by.clone(),
         };
         Some(Arc::new(Self {
             member,
             entry,
             candidate,
-            at,
+            step_id,
             share: current.step().map_or(0, |step| step.share),
             salt: format!("{}/{number}", record.spec.name),
-            by,
-            counts: Counts::default(),
-            begun: Instant::now(),
-            next: AtomicU64::new(0),
-            pairs: AtomicU32::new(0),
+            key_columns,
+            counts: ComparisonCounts::default(),
+            started_at: Instant::now(),
+            next_comparison: AtomicU64::new(0),
+            comparisons: AtomicU32::new(0),
         }))
     }
 
     /// The rows for the stable version, and those for the candidate.
-    pub(super) fn deal(&self, query: &PredictQuery) -> (Vec<usize>, Vec<usize>) {
+    pub(super) fn assign_rows(&self, query: &PredictQuery) -> (Vec<usize>, Vec<usize>) {
         let all = || (0..query.rows.len()).collect::<Vec<usize>>();
         let Some(candidate) = self.candidate.loaded() else {
             return (all(), Vec::new());
@@ -134,20 +134,20 @@ impl Split {
             None if self.share == 0 => return (all(), Vec::new()),
             None => {}
         }
-        let named = self.by.iter().filter_map(|name| query.rows.column(name));
+        let named = self.key_columns.iter().filter_map(|name| query.rows.column(name));
         let mut columns: Vec<&[Value]> = named.collect();
         if columns.is_empty() {
             columns.extend(query.rows.columns().iter().map(Vec::as_slice));
         }
         let is_new = |row: &usize| {
             let values = columns.iter().map(|column| &column[*row]);
-            is_chosen(&self.salt, values, self.share)
+            routes_to_candidate(&self.salt, values, self.share)
         };
-        let (new, before): (Vec<usize>, Vec<usize>) = all().into_iter().partition(is_new);
+        let (new, stable): (Vec<usize>, Vec<usize>) = all().into_iter().partition(is_new);
         // Explanations must come from a single version.
-        match query.explains() && !before.is_empty() {
+        match query.explains() && !stable.is_empty() {
             true => (all(), Vec::new()),
-            false => (before, new),
+            false => (stable, new),
         }
     }
 
@@ -156,76 +156,76 @@ impl Split {
         &self.candidate
     }
 
-    /// One side's entry name and deployment. `own` is the deployment itself.
-    pub(super) fn named<'a>(
+    /// One side's entry name and deployment. `primary` is the deployment itself.
+    pub(super) fn entry_for<'a>(
         &'a self,
         side: Side,
-        own: &'a ServedDeployment,
+        primary: &'a ServedDeployment,
     ) -> (&'a str, &'a ServedDeployment) {
         match side {
-            Side::Before => (deployment_of(&self.entry), own),
-            Side::New => (&self.entry, &self.candidate),
+            Side::Stable => (deployment_of(&self.entry), primary),
+            Side::Candidate => (&self.entry, &self.candidate),
         }
     }
 
     /// Starts a comparison if this request qualifies and the rate limit allows. Requests that the candidate serves qualify, and
     /// in a shadow step all requests do.
-    pub(super) fn pair(self: &Arc<Self>, side: Side, query: &PredictQuery) -> Option<Pair> {
-        let is_shadow = self.share == 0 && self.at.1.is_some();
-        let is_wanted = (side == Side::New || is_shadow) && query.version().is_none();
-        if !is_wanted || self.candidate.loaded().is_none() || !self.is_due() {
+    pub(super) fn try_compare(self: &Arc<Self>, side: Side, query: &PredictQuery) -> Option<ShadowComparison> {
+        let is_shadow = self.share == 0 && self.step_id.1.is_some();
+        let qualifies = (side == Side::Candidate || is_shadow) && query.version().is_none();
+        if !qualifies || self.candidate.loaded().is_none() || !self.is_due() {
             return None;
         }
-        let one_more = |pairs: u32| (pairs < PAIRS_MAX).then_some(pairs + 1);
-        let entered = self
-            .pairs
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, one_more);
-        entered.ok().map(|_| Pair::new(Arc::clone(self), side))
+        let increment = |count: u32| (count < COMPARISONS_MAX).then_some(count + 1);
+        let acquired = self
+            .comparisons
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, increment);
+        acquired.ok().map(|_| ShadowComparison::new(Arc::clone(self), side))
     }
 
     fn is_due(&self) -> bool {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let (now, next) = (micros(self.begun.elapsed()), self.next.load(Ordering::Relaxed));
-        let after = now.saturating_add(micros(PAIR_PAUSE));
-        let taken = || {
-            self.next
+        let (now, next) = (micros(self.started_at.elapsed()), self.next_comparison.load(Ordering::Relaxed));
+        let after = now.saturating_add(micros(COMPARISON_INTERVAL));
+        let claim = || {
+            self.next_comparison
                 .compare_exchange(next, after, Ordering::Relaxed, Ordering::Relaxed)
         };
-        now >= next && taken().is_ok()
+        now >= next && claim().is_ok()
     }
 
-    /// This node's statistics for the candidate. `own` is the deployment itself.
-    pub(crate) fn report(&self, own: &ServedDeployment) -> Tried {
-        let (rollout, step) = self.at;
+    /// This node's statistics for the candidate. `primary` is the deployment itself.
+    pub(crate) fn report(&self, primary: &ServedDeployment) -> Tried {
+        let (rollout, step) = self.step_id;
         Tried {
             rollout,
             step,
-            fault: self.fault(own),
+            fault: self.fault(primary),
             ..self.counts.report()
         }
     }
 
     /// Why the candidate cannot serve on this node; empty if it can.
-    fn fault(&self, own: &ServedDeployment) -> String {
-        let (Some(new), Some(own)) = (self.candidate.loaded(), own.loaded()) else {
+    fn fault(&self, primary: &ServedDeployment) -> String {
+        let (Some(new), Some(primary)) = (self.candidate.loaded(), primary.loaded()) else {
             let error = self.candidate.error();
             return match error.is_empty() {
                 true => "it is being loaded".to_owned(),
                 false => error,
             };
         };
-        let [new, before] = [new, own].map(|loaded| Meaning::of(&loaded.model));
-        match new == before {
+        let [new, stable] = [new, primary].map(|loaded| OutputSchema::from_model(&loaded.model));
+        match new == stable {
             true => String::new(),
-            false => format!("it returns {}, but the previous version returns {}", new.text(), before.text()),
+            false => format!("it returns {}, but the previous version returns {}", new.describe(), stable.describe()),
         }
     }
 }
 
 /// The join keys of the features that a version reads; nothing if it reads none.
-fn join_keys(catalog: &ControlState, own: &Loaded) -> Vec<String> {
-    let service = own.version.spec.service.as_deref();
-    let plan = service.and_then(|service| ServicePlan::declared(catalog, service).ok());
+fn join_keys(catalog: &ControlState, primary: &LoadedVersion) -> Vec<String> {
+    let service = primary.version.spec.service.as_deref();
+    let plan = service.and_then(|service| ServicePlan::from_catalog(catalog, service).ok());
     let views = plan.iter().flat_map(|plan| &plan.views);
     let keys: BTreeSet<&String> = views.flat_map(|view| &view.keys).map(|key| &key.name).collect();
     keys.into_iter().cloned().collect()

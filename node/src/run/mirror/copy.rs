@@ -15,13 +15,13 @@ use covey_state::registry::Artifact;
 use covey_storage::{ArtifactStore, NewFile, SnapshotFile, SnapshotManifest};
 use tonic::Status;
 
-use crate::run::node::Opened;
+use crate::run::node::NodeStores;
 use crate::run::restore::check_name;
 
 /// Replaces a group's state with the cluster's current one, staging it in `staging`.
 pub(super) async fn group(
     source: &Client,
-    stores: &Opened,
+    stores: &NodeStores,
     (group, staging): (GroupId, &Path),
 ) -> anyhow::Result<()> {
     if staging.exists() {
@@ -33,11 +33,11 @@ pub(super) async fn group(
         .cluster()
         .backup_group(request)
         .await
-        .map_err(refused)?
+        .map_err(status_error)?
         .into_inner();
-    let (mut files, mut named, mut open, mut written) = (Vec::new(), Vec::new(), None::<NewFile>, 0);
+    let (mut files, mut referenced, mut open, mut written) = (Vec::new(), Vec::new(), None::<NewFile>, 0);
     let end = loop {
-        match parts.message().await.map_err(refused)?.and_then(|part| part.part) {
+        match parts.message().await.map_err(status_error)?.and_then(|part| part.part) {
             Some(Part::File(file)) => {
                 check_name(&file.name)?;
                 let next = stores.statedb.encryption().create(&staging.join(&file.name))?;
@@ -59,7 +59,7 @@ pub(super) async fn group(
                     .write_at(written, &data)?;
                 written += data.len() as u64;
             }
-            Some(Part::Artifact(artifact)) => named.push(artifact),
+            Some(Part::Artifact(artifact)) => referenced.push(artifact),
             Some(Part::End(end)) => break end,
             None => bail!("the stream ended early"),
         }
@@ -67,7 +67,7 @@ pub(super) async fn group(
     if let Some(target) = open {
         target.sync_all()?;
     }
-    for artifact in &named {
+    for artifact in &referenced {
         file(source, &stores.artifacts, artifact).await?;
     }
     let applied = Some(end.applied);
@@ -86,8 +86,8 @@ pub(super) async fn group(
 /// Fetches the chunks of a file, unless all of them are already stored.
 pub(super) async fn file(source: &Client, store: &ArtifactStore, file: &v1::Artifact) -> anyhow::Result<()> {
     let Artifact { name, chunks, .. } = Artifact::try_from(file.clone())?;
-    let is_here = || chunks.iter().all(|chunk| store.contains(*chunk));
-    if is_here() {
+    let is_stored = || chunks.iter().all(|chunk| store.contains(*chunk));
+    if is_stored() {
         return Ok(());
     }
     let fetched = async {
@@ -98,7 +98,7 @@ pub(super) async fn file(source: &Client, store: &ArtifactStore, file: &v1::Arti
             .registry()
             .download_artifact(request)
             .await
-            .map_err(refused)?
+            .map_err(status_error)?
             .into_inner();
         // Each part is one chunk.
         loop {
@@ -114,10 +114,10 @@ pub(super) async fn file(source: &Client, store: &ArtifactStore, file: &v1::Arti
                     );
                     return Ok(());
                 }
-                Err(status) => return Err(refused(status)),
+                Err(status) => return Err(status_error(status)),
             };
         }
-        ensure!(is_here(), "the received chunks do not match the artifact");
+        ensure!(is_stored(), "the received chunks do not match the artifact");
         anyhow::Ok(())
     };
     fetched.await.with_context(|| format!("cannot fetch `{name}`"))
@@ -129,6 +129,6 @@ fn is_lost(status: &Status) -> bool {
 }
 
 /// Converts a gRPC status to an error without its metadata.
-pub(super) fn refused(status: Status) -> anyhow::Error {
+pub(super) fn status_error(status: Status) -> anyhow::Error {
     anyhow!("{}", status.message())
 }

@@ -9,9 +9,9 @@ use std::io::{self, Write};
 const INDENT: &[u8] = b"    ";
 
 /// A writer that receives one whole event per write.
-pub(super) struct Lines<W>(pub(super) W);
+pub(super) struct IndentingWriter<W>(pub(super) W);
 
-impl<W: Write> Write for Lines<W> {
+impl<W: Write> Write for IndentingWriter<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let last = event.len().saturating_sub(1);
         let is_break = |(at, byte): (usize, &u8)| *byte == b'\r' || *byte == b'\n' && at < last;
@@ -41,9 +41,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_break_that_somebody_has_sent_begins_no_line_of_the_log() {
+    fn client_line_break_cannot_forge_a_log_event() {
         let written = |event: &str| {
-            let mut lines = Lines(Vec::new());
+            let mut lines = IndentingWriter(Vec::new());
             lines.write_all(event.as_bytes()).unwrap();
             String::from_utf8(lines.0).unwrap()
         };

@@ -12,67 +12,67 @@ use covey_state::pipeline::Pipeline;
 use covey_state::{GroupId, Key, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 
-use super::calendar;
-use super::run::{GoOn, Runner, Running};
+use super::schedule;
+use super::run::{AdvanceRun, Runner, RunnerState};
 
 /// How often the groups are checked for open runs.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The actor type.
 pub(super) struct Driver;
 
 /// The message that triggers a check for open runs.
-pub(super) struct Look;
+pub(super) struct PollRuns;
 
 /// The state of the actor.
 pub(super) struct State {
     context: Context,
     groups: LedGroups,
-    runners: BTreeMap<(String, u64), ActorRef<GoOn>>,
+    runners: BTreeMap<(String, u64), ActorRef<AdvanceRun>>,
     /// The scheduled time that was last handled, by pipeline.
-    seen_to: BTreeMap<String, Timestamp>,
+    last_handled: BTreeMap<String, Timestamp>,
 }
 
 impl Actor for Driver {
-    type Msg = Look;
+    type Msg = PollRuns;
     type State = State;
     type Arguments = Context;
 
-    async fn pre_start(&self, myself: ActorRef<Look>, context: Context) -> Result<State, ActorProcessingErr> {
-        cast!(myself, Look)?;
+    async fn pre_start(&self, myself: ActorRef<PollRuns>, context: Context) -> Result<State, ActorProcessingErr> {
+        cast!(myself, PollRuns)?;
         Ok(State {
             groups: LedGroups::new(context.groups.clone()),
             context,
             runners: BTreeMap::new(),
-            seen_to: BTreeMap::new(),
+            last_handled: BTreeMap::new(),
         })
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Look>,
-        _look: Look,
+        myself: ActorRef<PollRuns>,
+        _message: PollRuns,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let catalog = state.context.control.current();
         for pipeline in catalog.pipelines.values() {
-            state.keep_schedule(pipeline).await;
+            state.start_if_due(pipeline).await;
         }
         if !catalog.pipelines.is_empty() {
-            for group in state.groups.look() {
-                for run in state.open(group).await {
-                    state.drive(&myself, run).await;
+            for group in state.groups.poll_changed() {
+                for run in state.open_runs(group).await {
+                    state.ensure_runner(&myself, run).await;
                 }
             }
         }
         // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
-        myself.send_after(LOOK_EVERY, || Look);
+        myself.send_after(POLL_INTERVAL, || PollRuns);
         Ok(())
     }
 
     async fn handle_supervisor_evt(
         &self,
-        _myself: ActorRef<Look>,
+        _myself: ActorRef<PollRuns>,
         event: SupervisionEvent,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
@@ -91,7 +91,7 @@ impl Actor for Driver {
 
 impl State {
     /// Starts a pipeline that is due, if this node leads its group.
-    async fn keep_schedule(&mut self, pipeline: &Pipeline) {
+    async fn start_if_due(&mut self, pipeline: &Pipeline) {
         let (name, groups) = (&pipeline.name, &self.context.groups);
         let Some(schedule) = &pipeline.schedule else {
             return;
@@ -99,13 +99,13 @@ impl State {
         if !groups.leads(groups.group_of_name(name)) {
             return;
         }
-        let due = calendar::last_due(schedule, self.context.clock.now());
-        let Some(due) = due.filter(|due| self.seen_to.get(name) != Some(due)) else {
+        let due = schedule::last_due(schedule, self.context.clock.now());
+        let Some(due) = due.filter(|due| self.last_handled.get(name) != Some(due)) else {
             return;
         };
         match super::start_scheduled(&self.context, (pipeline, schedule), due).await {
             Ok(true) => {
-                self.seen_to.insert(name.clone(), due);
+                self.last_handled.insert(name.clone(), due);
             }
             Ok(false) => {}
             Err(error) => {
@@ -118,7 +118,7 @@ impl State {
         }
     }
 
-    async fn open(&self, group: GroupId) -> Vec<(String, u64)> {
+    async fn open_runs(&self, group: GroupId) -> Vec<(String, u64)> {
         let caller = Caller::internal("pipeline driver");
         let from = Key::OpenRun(String::new(), 0);
         let groups = &self.context.groups;
@@ -138,16 +138,16 @@ impl State {
         }
     }
 
-    async fn drive(&mut self, myself: &ActorRef<Look>, run: (String, u64)) {
+    async fn ensure_runner(&mut self, myself: &ActorRef<PollRuns>, run: (String, u64)) {
         if self.runners.contains_key(&run) {
             return;
         }
-        let running = Running {
+        let state = RunnerState {
             context: self.context.clone(),
             pipeline: run.0.clone(),
             number: run.1,
         };
-        match Actor::spawn_linked(None, Runner, running, myself.get_cell()).await {
+        match Actor::spawn_linked(None, Runner, state, myself.get_cell()).await {
             Ok((runner, _)) => {
                 self.runners.insert(run, runner);
             }

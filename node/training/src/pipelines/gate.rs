@@ -20,8 +20,8 @@ pub(super) fn decide(
 ) -> Result<Outcome, String> {
     let metric = pipeline.gate_metric.as_str();
     let measured = |metrics: &BTreeMap<String, f64>| {
-        let known = metrics.get(metric).copied();
-        known.ok_or_else(|| undefined(metric, metrics))
+        let value = metrics.get(metric).copied();
+        value.ok_or_else(|| undefined_metric_reason(metric, metrics))
     };
     let candidate = measured(candidate)?;
     let Some(champion) = champion else {
@@ -31,21 +31,21 @@ pub(super) fn decide(
         });
     };
     let champion = measured(champion)?;
-    let less_is_better = GATE_METRICS.iter().any(|(name, less)| *name == metric && *less);
-    let better_by = if less_is_better {
+    let lower_is_better = GATE_METRICS.iter().any(|(name, less)| *name == metric && *less);
+    let improvement = if lower_is_better {
         champion - candidate
     } else {
         candidate - champion
     };
     Ok(Outcome {
-        promote: better_by >= pipeline.gate_margin,
+        promote: improvement >= pipeline.gate_margin,
         evidence: (candidate, champion),
     })
 }
 
-fn undefined(metric: &str, metrics: &BTreeMap<String, f64>) -> String {
-    let of = |name: &str| metrics.get(name).copied();
-    match (of("positive_share"), of("rows")) {
+fn undefined_metric_reason(metric: &str, metrics: &BTreeMap<String, f64>) -> String {
+    let get = |name: &str| metrics.get(name).copied();
+    match (get("positive_share"), get("rows")) {
         (Some(share), Some(rows)) if share == 0.0 || share == 1.0 => format!(
             "the hold-out set has one class only: all its {rows} rows have the label {share}, and `{metric}` needs both; the \
              alias is unchanged, and a run as of a later time can start immediately"
@@ -92,7 +92,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_larger_area_and_a_smaller_loss_are_better() {
+    fn higher_auc_and_lower_loss_are_better() {
         assert!(promotes("auc", 0.01, (0.75, 0.9), (0.72, 0.1)));
         assert!(!promotes("auc", 0.05, (0.75, 0.1), (0.72, 0.9)));
         assert!(promotes("log_loss", 0.01, (0.1, 0.40), (0.9, 0.45)));
@@ -134,14 +134,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_hold_out_of_one_class_says_so_in_plain_words() {
-        let calm = [("positive_share", 0.0), ("rows", 84.0), ("log_loss", 0.1)];
-        let calm = calm.map(|(name, value)| (name.to_owned(), value)).into();
-        let reason = decide(&pipeline("auc", 0.0), &calm, None).unwrap_err();
+    fn single_class_holdout_is_reported() {
+        let one_class = [("positive_share", 0.0), ("rows", 84.0), ("log_loss", 0.1)];
+        let one_class = one_class.map(|(name, value)| (name.to_owned(), value)).into();
+        let reason = decide(&pipeline("auc", 0.0), &one_class, None).unwrap_err();
         assert!(
             reason.contains("one class only: all its 84 rows have the label 0,"),
             "{reason}"
         );
-        assert!(decide(&pipeline("log_loss", 0.0), &calm, None).is_ok());
+        assert!(decide(&pipeline("log_loss", 0.0), &one_class, None).is_ok());
     }
 }

@@ -10,7 +10,7 @@ use covey_state::pipeline::Pipeline;
 
 /// The datasets of a run.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Sets {
+pub(super) struct RunDatasets {
     /// The candidate's training set, which is a new version of the pipeline's dataset.
     pub(super) training: DatasetSpec,
     /// The set on which candidate and champion are compared; it belongs to a separate dataset.
@@ -18,7 +18,7 @@ pub(super) struct Sets {
 }
 
 /// The datasets of a run as of `as_of`, with the same specification as the newest version of the pipeline's dataset.
-pub(super) fn sets(pipeline: &Pipeline, newest: &DatasetSpec, as_of: Timestamp) -> Result<Sets, Failure> {
+pub(super) fn split(pipeline: &Pipeline, newest: &DatasetSpec, as_of: Timestamp) -> Result<RunDatasets, Failure> {
     let from = match &newest.spine {
         Spine::View { from, .. } | Spine::Served { from, .. } => *from,
         Spine::File { .. } => {
@@ -29,11 +29,11 @@ pub(super) fn sets(pipeline: &Pipeline, newest: &DatasetSpec, as_of: Timestamp) 
             return Err(Failure::invalid("dataset", reason));
         }
     };
-    let border = as_of.plus_micros(-pipeline.holdout_micros);
+    let cutoff = as_of.plus_micros(-pipeline.holdout_micros);
     let from = pipeline
         .lookback_micros
         .map_or(from, |lookback| as_of.plus_micros(-lookback));
-    if from >= border {
+    if from >= cutoff {
         let reason = format!(
             "{}us leaves no data to train on",
             pipeline.holdout_micros
@@ -50,9 +50,9 @@ pub(super) fn sets(pipeline: &Pipeline, newest: &DatasetSpec, as_of: Timestamp) 
         }
         spec
     };
-    Ok(Sets {
-        training: set(newest.name.clone(), from, border),
-        holdout: set(format!("{}-holdout", newest.name), border, as_of),
+    Ok(RunDatasets {
+        training: set(newest.name.clone(), from, cutoff),
+        holdout: set(format!("{}-holdout", newest.name), cutoff, as_of),
     })
 }
 
@@ -87,13 +87,13 @@ mod tests {
     }
 
     #[test]
-    fn the_sets_meet_at_the_hold_out_and_do_not_overlap() {
+    fn training_and_holdout_sets_are_adjacent() {
         let sets_of = |lookback_micros| {
             let pipeline = Pipeline {
                 lookback_micros,
                 ..pipeline("auc", 0.0)
             };
-            sets(&pipeline, &newest(7, 400), Timestamp::from_micros(1_000)).unwrap()
+            split(&pipeline, &newest(7, 400), Timestamp::from_micros(1_000)).unwrap()
         };
         let everything = sets_of(None);
         assert_eq!(
@@ -111,11 +111,11 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_out_that_leaves_nothing_is_refused() {
+    fn holdout_that_leaves_no_training_data_is_rejected() {
         let pipeline = Pipeline {
             lookback_micros: Some(100),
             ..pipeline("auc", 0.0)
         };
-        assert!(sets(&pipeline, &newest(0, 400), Timestamp::from_micros(1_000)).is_err());
+        assert!(split(&pipeline, &newest(0, 400), Timestamp::from_micros(1_000)).is_err());
     }
 }

@@ -15,11 +15,11 @@ use covey_state::{Command, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
 
-use super::{deterministic_caller, gate, ranges, seen};
+use super::{deterministic_caller, gate, ranges, leakage};
 use crate::programs;
 
 /// How often the state of a running training job is checked.
-const JOB_LOOK_EVERY: Duration = Duration::from_millis(200);
+const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum length of a recorded failure reason, in bytes.
 const REASON_BYTES_MAX: usize = 1_000;
 
@@ -27,10 +27,10 @@ const REASON_BYTES_MAX: usize = 1_000;
 pub(super) struct Runner;
 
 /// The message that continues the run.
-pub(super) struct GoOn;
+pub(super) struct AdvanceRun;
 
 /// The arguments of the actor, which are also its whole state; everything else is in the log.
-pub(super) struct Running {
+pub(super) struct RunnerState {
     pub(super) context: Context,
     pub(super) pipeline: String,
     pub(super) number: u64,
@@ -45,32 +45,32 @@ enum Step {
 }
 
 impl Actor for Runner {
-    type Msg = GoOn;
-    type State = Running;
-    type Arguments = Running;
+    type Msg = AdvanceRun;
+    type State = RunnerState;
+    type Arguments = RunnerState;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<GoOn>,
-        running: Running,
-    ) -> Result<Running, ActorProcessingErr> {
-        cast!(myself, GoOn)?;
-        Ok(running)
+        myself: ActorRef<AdvanceRun>,
+        state: RunnerState,
+    ) -> Result<RunnerState, ActorProcessingErr> {
+        cast!(myself, AdvanceRun)?;
+        Ok(state)
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<GoOn>,
-        _go_on: GoOn,
-        running: &mut Running,
+        myself: ActorRef<AdvanceRun>,
+        _message: AdvanceRun,
+        state: &mut RunnerState,
     ) -> Result<(), ActorProcessingErr> {
-        match running.go_on().await {
+        match state.advance().await {
             Ok(true) => {
-                myself.send_after(JOB_LOOK_EVERY, || GoOn);
+                myself.send_after(JOB_POLL_INTERVAL, || AdvanceRun);
             }
             Ok(false) => myself.stop(None),
             Err(error) => {
-                let (pipeline, run) = (&running.pipeline, running.number);
+                let (pipeline, run) = (&state.pipeline, state.number);
                 tracing::warn!(
                     pipeline,
                     run,
@@ -84,9 +84,9 @@ impl Actor for Runner {
     }
 }
 
-impl Running {
+impl RunnerState {
     /// Does the work of the current stage. Returns false if the run has ended or another node leads its group.
-    async fn go_on(&self) -> Result<bool, Failure> {
+    async fn advance(&self) -> Result<bool, Failure> {
         let groups = &self.context.groups;
         let run = super::run(
             &self.context,
@@ -101,8 +101,8 @@ impl Running {
         let stage = match self.step(&run).await {
             Ok(Step::Wait) => return Ok(true),
             Ok(Step::Enter(stage)) => stage,
-            Err(failure) if failure.may_pass() => return Err(failure),
-            Err(failure) => ended(&chain(&failure)),
+            Err(failure) if failure.is_transient() => return Err(failure),
+            Err(failure) => failed_stage(&chain(&failure)),
         };
         tracing::info!(
             pipeline = self.pipeline,
@@ -136,10 +136,10 @@ impl Running {
         // No client waits for a pipeline run, so its warnings go only to the log.
         covey_features::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
         let job = format!("{}-{}", pipeline.name, run.number);
-        let (caller, spec) = (self.caller(run, "job"), job_of(pipeline, dataset.version));
+        let (caller, spec) = (self.caller(run, "job"), build_job_spec(pipeline, dataset.version));
         match spec.is_training() {
             true => crate::submit(&self.context, &caller, &job, spec).await?,
-            false => programs::enter(&self.context, &caller, (&job, spec), true).await?,
+            false => programs::submit_admitted(&self.context, &caller, (&job, spec), true).await?,
         };
         Ok(Step::Enter(Stage::Training {
             dataset_version: dataset.version,
@@ -158,15 +158,15 @@ impl Running {
                     registry::versions(&self.context, &Caller::internal("pipeline"), model).await?;
                 let own = versions.iter().filter(|version| version.created_by == by);
                 let Some(newest) = own.map(|version| version.number).max() else {
-                    return Ok(failed(&format!(
+                    return Ok(failed_step(&format!(
                         "job `{job}` has registered no version of `{model}`"
                     )));
                 };
                 newest
             }
             JobState::Succeeded { version } => version,
-            JobState::Failed { reason } => return Ok(failed(&format!("job `{job}` failed: {reason}"))),
-            JobState::Cancelled => return Ok(failed(&format!("job `{job}` was cancelled"))),
+            JobState::Failed { reason } => return Ok(failed_step(&format!("job `{job}` failed: {reason}"))),
+            JobState::Cancelled => return Ok(failed_step(&format!("job `{job}` was cancelled"))),
         };
         let caller = self.caller(run, "hold-out set");
         let sets = self.sets(run, &caller).await?;
@@ -193,23 +193,23 @@ impl Running {
             None => None,
         };
         let rows = match &champion_version {
-            Some(champion) => seen::unseen(&self.context, &caller, champion, &holdout).await?,
+            Some(champion) => leakage::unseen_rows(&self.context, &caller, champion, &holdout).await?,
             None => 0..holdout.rows,
         };
         if rows.is_empty() {
-            return Ok(failed(&nothing_unseen(pipeline, (candidate, champion), &holdout)));
+            return Ok(failed_step(&no_unseen_rows_reason(pipeline, (candidate, champion), &holdout)));
         }
         let measure = async |version: &ModelVersion| {
             crate::evaluate(&self.context, version, &holdout, rows.clone()).await
         };
-        let of_candidate = measure(&version(candidate).await?).await?;
-        let of_champion = match &champion_version {
+        let candidate_metrics = measure(&version(candidate).await?).await?;
+        let champion_metrics = match &champion_version {
             Some(champion) => Some(measure(champion).await?),
             None => None,
         };
-        let outcome = match gate::decide(pipeline, &of_candidate, of_champion.as_ref()) {
+        let outcome = match gate::decide(pipeline, &candidate_metrics, champion_metrics.as_ref()) {
             Ok(outcome) => outcome,
-            Err(reason) => return Ok(failed(&reason)),
+            Err(reason) => return Ok(failed_step(&reason)),
         };
         if !outcome.promote {
             return Ok(Step::Enter(Stage::Kept {
@@ -227,7 +227,7 @@ impl Running {
                 run.number, pipeline.name, run.trigger
             ),
         };
-        registry::set_alias_as(&self.context, &caller, caller.request_part(0), change).await?;
+        registry::set_alias_with_id(&self.context, &caller, caller.request_part(0), change).await?;
         Ok(Step::Enter(Stage::Promoted {
             candidate,
             champion,
@@ -256,14 +256,14 @@ impl Running {
     }
 
     /// The datasets of the run, with the same specification as the newest version of the pipeline's dataset.
-    async fn sets(&self, run: &PipelineRun, caller: &Caller) -> Result<ranges::Sets, Failure> {
+    async fn sets(&self, run: &PipelineRun, caller: &Caller) -> Result<ranges::RunDatasets, Failure> {
         let newest =
             covey_features::dataset::manifest(&self.context, caller, &run.pipeline.dataset, None).await?;
-        ranges::sets(&run.pipeline, &newest.spec, run.as_of)
+        ranges::split(&run.pipeline, &newest.spec, run.as_of)
     }
 
     async fn enter(&self, run: &PipelineRun, stage: Stage) -> Result<bool, Failure> {
-        let goes_on = !stage.is_final();
+        let continues = !stage.is_final();
         let (name, number, from) = (self.pipeline.clone(), self.number, run.stage.rank());
         let groups = &self.context.groups;
         let command = Command::AdvancePipeline {
@@ -274,10 +274,10 @@ impl Running {
         };
         let caller = Caller::internal("pipeline");
         match groups
-            .ask_unique(&caller, groups.group_of_name(&self.pipeline), command)
+            .propose_unique(&caller, groups.group_of_name(&self.pipeline), command)
             .await
         {
-            Ok(_) => Ok(goes_on),
+            Ok(_) => Ok(continues),
             // Another node has already advanced the run.
             Err(Failure::Rejected(Rejection::Conflict { .. } | Rejection::WrongState { .. })) => Ok(false),
             Err(failure) => Err(failure),
@@ -294,7 +294,7 @@ impl Running {
 }
 
 /// The job that trains the candidate on this version of the pipeline's dataset.
-fn job_of(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
+fn build_job_spec(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
     let training = JobSpec {
         dataset: pipeline.dataset.clone(),
         dataset_version,
@@ -313,13 +313,13 @@ fn job_of(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
         return training;
     };
     let dataset = format!("{}@{dataset_version}", training.dataset);
-    let given = [
+    let variables = [
         ("COVEY_DATASET", dataset),
         ("COVEY_MODEL", pipeline.model.clone()),
     ];
     program
         .environment
-        .extend(given.map(|(name, value)| (name.to_owned(), value)));
+        .extend(variables.map(|(name, value)| (name.to_owned(), value)));
     JobSpec {
         dataset: String::new(),
         dataset_version: 0,
@@ -330,16 +330,16 @@ fn job_of(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
 }
 
 /// The final stage of a run that fails without changing the champion.
-fn ended(reason: &str) -> Stage {
+fn failed_stage(reason: &str) -> Stage {
     let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
     Stage::Failed { reason }
 }
 
-fn failed(reason: &str) -> Step {
-    Step::Enter(ended(reason))
+fn failed_step(reason: &str) -> Step {
+    Step::Enter(failed_stage(reason))
 }
 
-fn nothing_unseen(
+fn no_unseen_rows_reason(
     pipeline: &Pipeline,
     (candidate, champion): (u64, Option<u64>),
     holdout: &DatasetManifest,

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_registry::external::{JobProcess, Way};
-use covey_registry::registry::external::FOLDER;
+use covey_registry::external::{JobProcess, JobConnection};
+use covey_registry::registry::external::EXTERNAL_DIR;
 use covey_runtime::error::{Failure, chain};
 use covey_state::Command;
 use covey_state::access::Secret;
-use covey_state::program::{LEASE_MICROS, Network, Program};
-use covey_state::window::window_text;
+use covey_state::custom_job::{LEASE_MICROS, Network, Program};
+use covey_state::window::format_time_span;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -23,15 +23,15 @@ use crate::Claim;
 /// The maximum number of attempts per job. A job is retried if its node is lost, but not if its process fails.
 const ATTEMPTS_MAX: u64 = 10;
 /// How often the lease is renewed, along with the process's new output.
-const RENEW_EVERY: Duration = Duration::from_secs(2);
+const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node continues without a renewal: the lease minus the time needed to stop the process.
-const HELD_FOR: Duration =
+const RENEW_TIMEOUT: Duration =
     Duration::from_micros(LEASE_MICROS.unsigned_abs()).saturating_sub(Duration::from_secs(5));
 /// How long to wait for the remaining output after the process exits. Its children may still hold the pipe.
-const LAST_WITHIN: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outcome of an attempt.
-enum End {
+enum AttemptOutcome {
     Succeeded,
     /// The job fails, for this reason.
     Failed(String),
@@ -40,36 +40,36 @@ enum End {
 }
 
 /// Runs a claimed job until its process exits or the lease is lost.
-pub(super) async fn make(claim: Claim) {
+pub(super) async fn execute(claim: Claim) {
     let (secret, id, epoch) = (Secret::new(rand::random()), claim.job.id.clone(), claim.job.epoch);
     let log = Log::new(claim.job.checkpoint.clone(), &secret);
     let (ended, lost) = (CancellationToken::new(), CancellationToken::new());
     let work = async {
-        let end = match run(&claim, &secret, &log, &lost).await {
-            Ok(end) => end,
-            Err(error) if error.may_pass() => {
-                log.add(format!("covey: {}\n", chain(&error)).as_bytes());
-                End::Interrupted
+        let outcome = match run(&claim, &secret, &log, &lost).await {
+            Ok(outcome) => outcome,
+            Err(error) if error.is_transient() => {
+                log.append(format!("covey: {}\n", chain(&error)).as_bytes());
+                AttemptOutcome::Interrupted
             }
-            Err(error) => End::Failed(chain(&error)),
+            Err(error) => AttemptOutcome::Failed(chain(&error)),
         };
         let revoked = token::revoke_all(&claim.context, &claim.job).await;
         ended.cancel();
-        revoked.map(|()| end)
+        revoked.map(|()| outcome)
     };
     let lease = async {
-        let kept = keep(&claim, &log, &ended).await;
+        let renewal = renew_lease(&claim, &log, &ended).await;
         lost.cancel();
-        if let Err(error) = kept {
+        if let Err(error) = renewal {
             tracing::info!(job = claim.job.id, %error, "lost the lease on the job");
         }
     };
-    let (end, ()) = tokio::join!(work, lease);
-    let told = match end {
-        Ok(End::Succeeded) => {
+    let (outcome, ()) = tokio::join!(work, lease);
+    let recorded = match outcome {
+        Ok(AttemptOutcome::Succeeded) => {
             let (metrics, output) = (BTreeMap::new(), Vec::new());
             claim
-                .ask(Command::FinishJob {
+                .propose(Command::FinishJob {
                     id,
                     epoch,
                     version: 0,
@@ -78,11 +78,11 @@ pub(super) async fn make(claim: Claim) {
                 })
                 .await
         }
-        Ok(End::Failed(reason)) => claim.ask(Command::FailJob { id, epoch, reason }).await,
-        Ok(End::Interrupted) => Ok(()),
+        Ok(AttemptOutcome::Failed(reason)) => claim.propose(Command::FailJob { id, epoch, reason }).await,
+        Ok(AttemptOutcome::Interrupted) => Ok(()),
         Err(error) => Err(error),
     };
-    if let Err(error) = told {
+    if let Err(error) = recorded {
         tracing::warn!(
             job = claim.job.id,
             error = chain(&error),
@@ -91,44 +91,44 @@ pub(super) async fn make(claim: Claim) {
     }
 }
 
-async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken) -> Result<End, Failure> {
+async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken) -> Result<AttemptOutcome, Failure> {
     let (context, job) = (&claim.context, &claim.job);
     let program = job.spec.run.as_deref();
     let program = program.ok_or_else(|| Failure::invalid("job", "it has no program"))?;
     if job.epoch > ATTEMPTS_MAX {
-        return Ok(End::Failed(format!("it was interrupted {ATTEMPTS_MAX} times")));
+        return Ok(AttemptOutcome::Failed(format!("it was interrupted {ATTEMPTS_MAX} times")));
     }
     // The node that ran the previous attempt may have died.
     token::revoke_all(context, job).await?;
-    let way = match program.network {
-        Network::Host => Some(way(claim, program, secret).await?),
+    let access = match program.network {
+        Network::Host => Some(create_api_access(claim, program, secret).await?),
         Network::None => None,
     };
     if lost.is_cancelled() {
-        return Ok(End::Interrupted);
+        return Ok(AttemptOutcome::Interrupted);
     }
-    log.add(format!("covey: attempt {} on {}\n", job.epoch, context.groups.node()).as_bytes());
+    log.append(format!("covey: attempt {} on {}\n", job.epoch, context.groups.node()).as_bytes());
     tracing::info!(job = job.id, by = job.submitted_by, "starting the job's process");
-    let parent = context.config.store_path(FOLDER);
-    let (mut process, output) = JobProcess::start(&parent, program, way.as_ref()).await?;
+    let parent = context.config.store_path(EXTERNAL_DIR);
+    let (mut process, output) = JobProcess::start(&parent, program, access.as_ref()).await?;
     let (time, stopped) = (program.resources.time_micros, CancellationToken::new());
     let watch = async {
-        let ended = timeout(Duration::from_micros(time.unsigned_abs()), process.ended());
-        let end = match lost.run_until_cancelled(ended).await {
-            Some(Ok(Ok(()))) => End::Succeeded,
+        let ended = timeout(Duration::from_micros(time.unsigned_abs()), process.wait());
+        let outcome = match lost.run_until_cancelled(ended).await {
+            Some(Ok(Ok(()))) => AttemptOutcome::Succeeded,
             // A node shutdown may signal all of its processes.
-            Some(Ok(Err(_))) if context.jobs.is_stopped() => End::Interrupted,
-            Some(Ok(Err(how))) => End::Failed(format!("its process failed: {how}")),
-            Some(Err(_)) => End::Failed(format!(
+            Some(Ok(Err(_))) if context.jobs.is_stopped() => AttemptOutcome::Interrupted,
+            Some(Ok(Err(reason))) => AttemptOutcome::Failed(format!("its process failed: {reason}")),
+            Some(Err(_)) => AttemptOutcome::Failed(format!(
                 "its process exceeded its `time` of {}",
-                window_text(time)
+                format_time_span(time)
             )),
-            None => End::Interrupted,
+            None => AttemptOutcome::Interrupted,
         };
         process.stop().await;
-        let _ = timeout(LAST_WITHIN, stopped.cancelled()).await;
+        let _ = timeout(DRAIN_TIMEOUT, stopped.cancelled()).await;
         stopped.cancel();
-        end
+        outcome
     };
     let read = async {
         stopped.run_until_cancelled(log.follow(output)).await;
@@ -138,7 +138,7 @@ async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken
 }
 
 /// Creates the token and returns the settings with which the job connects to this node.
-async fn way(claim: &Claim, program: &Program, secret: &Secret) -> Result<Way, Failure> {
+async fn create_api_access(claim: &Claim, program: &Program, secret: &Secret) -> Result<JobConnection, Failure> {
     let config = &claim.context.config;
     let (scheme, authority) = match &config.tls {
         Some(identity) => {
@@ -151,21 +151,21 @@ async fn way(claim: &Claim, program: &Program, secret: &Secret) -> Result<Way, F
     };
     token::create(&claim.context, &claim.job, program, secret).await?;
     let url = format!("{scheme}://{}", config.api_advertise);
-    Ok(Way {
+    Ok(JobConnection {
         url,
         secret: secret.clone(),
-        authority,
+        ca_certificate: authority,
     })
 }
 
-/// Renews the lease and stores the log, with a final renewal when `ended` is cancelled. An error means that the lease is lost.
-async fn keep(claim: &Claim, log: &Log, ended: &CancellationToken) -> Result<(), Failure> {
+/// Renews the lease and stores the log, with a final renewal when `wait` is cancelled. An error means that the lease is lost.
+async fn renew_lease(claim: &Claim, log: &Log, ended: &CancellationToken) -> Result<(), Failure> {
     let (mut stored, mut step) = (claim.job.checkpoint.clone(), claim.job.step);
-    let (mut until, mut turns) = (Instant::now() + HELD_FOR, interval(RENEW_EVERY));
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut deadline, mut ticks) = (Instant::now() + RENEW_TIMEOUT, interval(RENEW_INTERVAL));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let is_last = ended.run_until_cancelled(turns.tick()).await.is_none();
-        let (text, asked_at) = (log.text(), Instant::now());
+        let is_last = ended.run_until_cancelled(ticks.tick()).await.is_none();
+        let (text, sent_at) = (log.text(), Instant::now());
         let kept = if text.starts_with(&stored) {
             stored.len()
         } else {
@@ -179,10 +179,10 @@ async fn keep(claim: &Claim, log: &Log, ended: &CancellationToken) -> Result<(),
             loss: 0.0,
             kept: kept as u64,
         };
-        match timeout_at(until, claim.ask(renew)).await {
+        match timeout_at(deadline, claim.propose(renew)).await {
             Ok(Ok(())) if is_last => return Ok(()),
-            Ok(Ok(())) => (stored, step, until) = (text, step + 1, asked_at + HELD_FOR),
-            Ok(Err(error)) if error.may_pass() && !is_last && Instant::now() + RENEW_EVERY < until => {}
+            Ok(Ok(())) => (stored, step, deadline) = (text, step + 1, sent_at + RENEW_TIMEOUT),
+            Ok(Err(error)) if error.is_transient() && !is_last && Instant::now() + RENEW_INTERVAL < deadline => {}
             Ok(Err(error)) => return Err(error),
             Err(_) => return Err(Failure::unavailable("the job's group")),
         }

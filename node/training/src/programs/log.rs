@@ -7,13 +7,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use covey_state::access::Secret;
-use covey_state::program::LOG_BYTES_MAX;
+use covey_state::custom_job::LOG_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The read rate limit. A process that writes faster blocks instead of consuming the node's CPU.
 const READ_BYTES_MAX: usize = 64 << 10;
-const READ_EVERY: Duration = Duration::from_millis(10);
+const READ_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A job's log, including the output of earlier attempts.
 pub(super) struct Log {
@@ -30,26 +30,26 @@ impl Log {
     }
 
     /// Appends bytes, dropping the oldest if the log is full.
-    pub(super) fn add(&self, bytes: &[u8]) {
+    pub(super) fn append(&self, bytes: &[u8]) {
         let mut text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
         let length = self.secret.len();
         let mut from = text.len().saturating_sub(length);
         text.extend_from_slice(bytes);
-        while let Some(at) = text[from..].windows(length).position(|some| some == self.secret) {
+        while let Some(at) = text[from..].windows(length).position(|window| window == self.secret) {
             text[from + at..][..length].fill(b'*');
             from += at + length;
         }
-        let surplus = text.len().saturating_sub(LOG_BYTES_MAX);
-        text.drain(..surplus);
+        let excess = text.len().saturating_sub(LOG_BYTES_MAX);
+        text.drain(..excess);
     }
 
     /// Appends a stream's output until it ends.
     pub(super) async fn follow(&self, mut output: impl AsyncRead + Unpin) {
-        let (mut part, mut turns) = (vec![0; READ_BYTES_MAX], interval(READ_EVERY));
-        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while let Ok(read @ 1..) = output.read(&mut part).await {
-            self.add(&part[..read]);
-            turns.tick().await;
+        let (mut chunk, mut ticks) = (vec![0; READ_BYTES_MAX], interval(READ_INTERVAL));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while let Ok(read @ 1..) = output.read(&mut chunk).await {
+            self.append(&chunk[..read]);
+            ticks.tick().await;
         }
     }
 
@@ -64,14 +64,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_is_kept_without_the_secret_even_if_that_comes_in_parts() {
+    fn tail_is_kept_and_secret_is_redacted_across_chunks() {
         let secret = Secret::new([7; 32]);
         let (log, text) = (Log::new(vec![b'a'; LOG_BYTES_MAX], &secret), secret.reveal());
-        for part in [&text[..9], &text[9..], &text[..], "end"] {
-            log.add(part.as_bytes());
+        for chunk in [&text[..9], &text[9..], &text[..], "end"] {
+            log.append(chunk.as_bytes());
         }
-        let kept = String::from_utf8(log.text()).unwrap();
-        assert_eq!(kept.len(), LOG_BYTES_MAX);
-        assert!(kept.ends_with(&format!("a{}end", "*".repeat(2 * text.len()))));
+        let tail = String::from_utf8(log.text()).unwrap();
+        assert_eq!(tail.len(), LOG_BYTES_MAX);
+        assert!(tail.ends_with(&format!("a{}end", "*".repeat(2 * text.len()))));
     }
 }

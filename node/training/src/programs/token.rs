@@ -6,18 +6,18 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::declared::wait_until_known;
+use covey_runtime::declared::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_state::access::{AccessCommand, Secret, TokenSpec};
 use covey_state::job::Job;
-use covey_state::program::Program;
+use covey_state::custom_job::Program;
 use covey_state::window::MINUTE;
 use covey_state::{Command, Digest, GroupId, Key, Record};
 
 use super::RUNNER;
 
 /// How long a token outlives the job's time limit, in microseconds.
-const SPARE_MICROS: i64 = MINUTE;
+const GRACE_MICROS: i64 = MINUTE;
 /// The number of digits of the job id's digest in a token name. The id itself may be too long for a name.
 const DIGITS: usize = 32;
 
@@ -41,12 +41,12 @@ pub(super) async fn create(
         expires_at: context
             .clock
             .now()
-            .plus_micros(program.resources.time_micros + SPARE_MICROS),
+            .plus_micros(program.resources.time_micros + GRACE_MICROS),
         once: false,
         parcel: None,
         job: Some(job.id.clone()),
     };
-    change(context, AccessCommand::CreateToken(spec)).await
+    commit_change(context, AccessCommand::CreateToken(spec)).await
 }
 
 /// Revokes the tokens of a job's attempts up to the current one.
@@ -55,26 +55,26 @@ pub async fn revoke_all(context: &Context, job: &Job) -> Result<(), Failure> {
     let keys = (1..=job.epoch)
         .map(|epoch| Key::Token(name(&job.id, epoch)))
         .collect();
-    let found = groups
+    let records = groups
         .get_many(&caller, GroupId::CONTROL, keys, Consistency::Linearizable)
         .await?;
-    for record in found {
+    for record in records {
         if let Some(Record::Token(token)) = record
             && token.revoked_at.is_none()
             && token.spec.job.as_ref() == Some(&job.id)
         {
-            change(context, AccessCommand::RevokeToken(token.spec.name)).await?;
+            commit_change(context, AccessCommand::RevokeToken(token.spec.name)).await?;
         }
     }
     Ok(())
 }
 
 /// Commits a change and waits until the nodes have applied it.
-async fn change(context: &Context, command: AccessCommand) -> Result<(), Failure> {
+async fn commit_change(context: &Context, command: AccessCommand) -> Result<(), Failure> {
     let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
-    let answered = groups
-        .ask_unique(&caller, GroupId::CONTROL, Command::Access(command))
+    let applied = groups
+        .propose_unique(&caller, GroupId::CONTROL, Command::Access(command))
         .await?;
-    let has_come = |copy: &ControlState| copy.index >= answered.position.index;
-    wait_until_known(context, &caller, has_come).await.map(drop)
+    let is_applied = |catalog: &ControlState| catalog.index >= applied.position.index;
+    wait_for_propagation(context, &caller, is_applied).await.map(drop)
 }

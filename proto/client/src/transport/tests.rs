@@ -15,7 +15,7 @@ fn refusal(code: Code, pushback: Option<&'static str>) -> Result<Response<Body>,
 }
 
 #[test]
-fn a_deadline_survives_the_way_into_the_header_and_back() {
+fn timeout_header_round_trips() {
     for timeout in [
         Duration::ZERO,
         Duration::from_micros(1),
@@ -30,7 +30,7 @@ fn a_deadline_survives_the_way_into_the_header_and_back() {
 }
 
 #[test]
-fn only_what_may_pass_is_tried_again() {
+fn only_transient_errors_are_retried() {
     assert_eq!(advice(&refusal(Code::Unavailable, None)), Some(Advice::GoOn));
     let busy = Some(Advice::Wait(Duration::from_millis(250)));
     assert_eq!(advice(&refusal(Code::ResourceExhausted, Some("250"))), busy);

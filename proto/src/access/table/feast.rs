@@ -3,7 +3,7 @@
 use covey_state::access::Action::{Read, Write};
 use covey_state::access::ObjectKind::{Service, View};
 
-use super::{Row, all, known, open, row};
+use super::{Row, all, authenticated, public, row};
 
 /// Object names are in the request body, so these require permission on all objects of a kind. Formatted manually.
 #[rustfmt::skip]
@@ -11,9 +11,9 @@ pub(super) const ROWS: &[Row] = &[
     row("get-online-features", &[all(Read, Service), all(Read, View)]),
     row("push", &[all(Write, View)]),
     row("write-to-online-store", &[all(Write, View)]),
-    known("materialize"),
-    known("materialize-incremental"),
-    known("search"),
-    known("retrieve-online-documents"),
-    open("health"),
+    authenticated("materialize"),
+    authenticated("materialize-incremental"),
+    authenticated("search"),
+    authenticated("retrieve-online-documents"),
+    public("health"),
 ];

@@ -3,7 +3,7 @@
 use covey_state::access::Action::{Alter, Describe, Read, Write};
 use covey_state::access::ObjectKind::{Experiment, Model};
 
-use super::{Row, all, known, open, row};
+use super::{Row, all, authenticated, public, row};
 
 /// Object names are in query strings or bodies, or are run IDs, so these routes require permission on all objects of a kind. A
 /// method prefix restricts a row to that HTTP method. Formatted by hand.
@@ -81,6 +81,6 @@ pub(super) const ROWS: &[Row] = &[
     row("api/2.0/mlflow/model-versions/set-tag", &[all(Write, Model)]),
     row("api/2.0/mlflow/model-versions/delete-tag", &[all(Write, Model)]),
 
-    open("version"),
-    known("api/{*path}"),
+    public("version"),
+    authenticated("api/{*path}"),
 ];

@@ -28,7 +28,7 @@ fn features() -> Vec<(&'static str, DataType, Value)> {
     ]
 }
 
-fn value(text: &str) -> Result<Value, String> {
+fn evaluate(text: &str) -> Result<Value, String> {
     let features = features();
     let find = |name: &str| features.iter().find(|(known, ..)| *known == name);
     let transformation = Transformation {
@@ -47,7 +47,7 @@ fn value(text: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn expressions_have_the_values_that_sql_gives_them() {
+fn expressions_follow_sql_semantics() {
     use Value::{Bool, Float64, Int64, Null};
     let text = |text: &str| Value::String(text.to_owned());
     for (expression, expected) in [
@@ -80,12 +80,12 @@ fn expressions_have_the_values_that_sql_gives_them() {
         ("cosine_similarity(taste, item)", Float64(0.96)),
         ("small::int + '12'::int", Int64(12)),
     ] {
-        assert_eq!(value(expression), Ok(expected), "{expression}");
+        assert_eq!(evaluate(expression), Ok(expected), "{expression}");
     }
 }
 
 #[test]
-fn what_has_no_value_is_null_and_fails_no_request() {
+fn undefined_results_are_null_instead_of_errors() {
     let long = format!("'{}' || user", "x".repeat(1_020));
     for expression in [
         "1 / 0",
@@ -100,12 +100,12 @@ fn what_has_no_value_is_null_and_fails_no_request() {
         "substring(user, 0)",
         &long,
     ] {
-        assert_eq!(value(expression), Ok(Value::Null), "{expression}");
+        assert_eq!(evaluate(expression), Ok(Value::Null), "{expression}");
     }
 }
 
 #[test]
-fn what_cannot_be_computed_is_refused_with_the_reason() {
+fn invalid_expressions_are_rejected_with_a_reason() {
     for (expression, reason) in [
         ("", "Expected: an expression"),
         (
@@ -128,13 +128,13 @@ fn what_cannot_be_computed_is_refused_with_the_reason() {
         ("null", "it is always null"),
         ("1e999", "`1e999` is not a finite number"),
     ] {
-        let refused = value(expression).unwrap_err();
-        assert!(refused.contains(reason), "{expression}: {refused}");
+        let error = evaluate(expression).unwrap_err();
+        assert!(error.contains(reason), "{expression}: {error}");
     }
 }
 
 #[test]
-fn no_text_overflows_the_stack_or_keeps_the_parser_busy() {
+fn no_input_overflows_the_stack_or_hangs_the_parser() {
     for part in [
         "(",
         "1+",
@@ -151,7 +151,7 @@ fn no_text_overflows_the_stack_or_keeps_the_parser_busy() {
     ] {
         for tail in ["", "1"] {
             let text = part.repeat((TEXT_BYTES_MAX - 1) / part.len()) + tail;
-            assert!(value(&text).is_err(), "{part}");
+            assert!(evaluate(&text).is_err(), "{part}");
         }
     }
     let chain = "1+".repeat(2_000);
@@ -161,6 +161,6 @@ fn no_text_overflows_the_stack_or_keeps_the_parser_busy() {
         format!("({chain}1) is true"),
         format!("{chain}1 << 2"),
     ] {
-        assert!(value(&text).is_err());
+        assert!(evaluate(&text).is_err());
     }
 }

@@ -46,15 +46,15 @@ impl TryFrom<v1::Aggregate> for Aggregate {
 }
 
 /// Converts a fraction to thousandths. Rejects finer values instead of silently rounding to a different quantile.
-fn permille(share: f64) -> Result<u16, InvalidField> {
-    let thousandths = (share * 1_000.0).round();
-    let is_exact = (thousandths / 1_000.0 - share).abs() < 1e-9;
+fn permille(fraction: f64) -> Result<u16, InvalidField> {
+    let thousandths = (fraction * 1_000.0).round();
+    let is_exact = (thousandths / 1_000.0 - fraction).abs() < 1e-9;
     if is_exact && (0.0..1_000.0).contains(&thousandths) {
         // The range was checked above.
-        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+        #[check_size(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         return Ok(thousandths as u16);
     }
-    let reason = format!("`{share}` must be from 0.001 to 0.999 in steps of 0.001");
+    let reason = format!("`{fraction}` must be from 0.001 to 0.999 in steps of 0.001");
     Err(InvalidField::new("quantile", reason))
 }
 

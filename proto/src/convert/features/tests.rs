@@ -62,7 +62,7 @@ fn view() -> FeatureView {
 }
 
 #[test]
-fn entities_views_and_services_survive_the_way_to_the_wire_and_back() {
+fn entities_views_and_services_round_trip() {
     let key = JoinKey {
         name: "origin".to_owned(),
         data_type: DataType::String,
@@ -103,7 +103,7 @@ fn entities_views_and_services_survive_the_way_to_the_wire_and_back() {
 }
 
 #[test]
-fn a_fault_deep_inside_is_named_by_its_path() {
+fn nested_error_reports_the_field_path() {
     let mut wire = v1::FeatureView::from(view());
     wire.columns[1].data_type = 0;
     assert_eq!(

@@ -58,7 +58,7 @@ impl Datatype {
     ];
 
     /// Looks up a type by its protocol name.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 

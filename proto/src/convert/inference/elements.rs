@@ -15,14 +15,14 @@ const LENGTH_BYTES: usize = 4;
 type Reason = String;
 
 /// Decodes raw bytes. Checks their length against `count` before reading them.
-pub(super) fn raw(
+pub(super) fn decode_raw(
     input: &Input,
     datatype: Datatype,
     bytes: &[u8],
     count: usize,
 ) -> Result<Vec<Value>, InferError> {
     let Some(size) = datatype.size() else {
-        return texts(input, bytes, count);
+        return decode_strings(input, bytes, count);
     };
     let expected = count.saturating_mul(size);
     if bytes.len() != expected {
@@ -34,28 +34,28 @@ pub(super) fn raw(
         });
     }
     let values = match datatype {
-        Datatype::Bool => each(bytes, |[byte]| Ok(Value::Bool(byte != 0))),
-        Datatype::Uint8 => each(bytes, |[byte]| Ok(Value::Int64(byte.into()))),
-        Datatype::Uint16 => each(bytes, |bytes| Ok(Value::Int64(u16::from_le_bytes(bytes).into()))),
-        Datatype::Uint32 => each(bytes, |bytes| Ok(Value::Int64(u32::from_le_bytes(bytes).into()))),
-        Datatype::Uint64 => each(bytes, |bytes| unsigned(u64::from_le_bytes(bytes))),
-        Datatype::Int8 => each(bytes, |bytes| Ok(Value::Int64(i8::from_le_bytes(bytes).into()))),
-        Datatype::Int16 => each(bytes, |bytes| Ok(Value::Int64(i16::from_le_bytes(bytes).into()))),
-        Datatype::Int32 => each(bytes, |bytes| Ok(Value::Int64(i32::from_le_bytes(bytes).into()))),
-        Datatype::Int64 => each(bytes, |bytes| Ok(Value::Int64(i64::from_le_bytes(bytes)))),
-        Datatype::Fp16 => each(bytes, |bytes| number(half(u16::from_le_bytes(bytes)))),
-        Datatype::Bf16 => each(bytes, |[low, high]| {
+        Datatype::Bool => decode_fixed_width(bytes, |[byte]| Ok(Value::Bool(byte != 0))),
+        Datatype::Uint8 => decode_fixed_width(bytes, |[byte]| Ok(Value::Int64(byte.into()))),
+        Datatype::Uint16 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(u16::from_le_bytes(bytes).into()))),
+        Datatype::Uint32 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(u32::from_le_bytes(bytes).into()))),
+        Datatype::Uint64 => decode_fixed_width(bytes, |bytes| unsigned(u64::from_le_bytes(bytes))),
+        Datatype::Int8 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i8::from_le_bytes(bytes).into()))),
+        Datatype::Int16 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i16::from_le_bytes(bytes).into()))),
+        Datatype::Int32 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i32::from_le_bytes(bytes).into()))),
+        Datatype::Int64 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i64::from_le_bytes(bytes)))),
+        Datatype::Fp16 => decode_fixed_width(bytes, |bytes| number(decode_f16(u16::from_le_bytes(bytes)))),
+        Datatype::Bf16 => decode_fixed_width(bytes, |[low, high]| {
             number(f32::from_le_bytes([0, 0, low, high]).into())
         }),
-        Datatype::Fp32 => each(bytes, |bytes| number(f32::from_le_bytes(bytes).into())),
-        Datatype::Fp64 => each(bytes, |bytes| number(f64::from_le_bytes(bytes))),
+        Datatype::Fp32 => decode_fixed_width(bytes, |bytes| number(f32::from_le_bytes(bytes).into())),
+        Datatype::Fp64 => decode_fixed_width(bytes, |bytes| number(f64::from_le_bytes(bytes))),
         Datatype::Bytes => Ok(Vec::new()),
     };
-    values.map_err(|at| element(input, at))
+    values.map_err(|at| element_error(input, at))
 }
 
 /// Decodes the typed contents field.
-pub(super) fn typed(
+pub(super) fn decode_typed(
     input: &Input,
     datatype: Datatype,
     contents: InferTensorContents,
@@ -68,7 +68,7 @@ pub(super) fn typed(
         uint64_contents: ulongs,
         fp32_contents: floats,
         fp64_contents: doubles,
-        bytes_contents: texts,
+        bytes_contents: strings,
     } = contents;
     let fields = [
         (flags.len(), "BOOL", &[Datatype::Bool][..]),
@@ -86,10 +86,10 @@ pub(super) fn typed(
         (ulongs.len(), "UINT64", &[Datatype::Uint64]),
         (floats.len(), "FP32", &[Datatype::Fp32]),
         (doubles.len(), "FP64", &[Datatype::Fp64]),
-        (texts.len(), "BYTES", &[Datatype::Bytes]),
+        (strings.len(), "BYTES", &[Datatype::Bytes]),
     ];
-    for (length, found, fitting) in fields {
-        if length > 0 && !fitting.contains(&datatype) {
+    for (length, found, compatible) in fields {
+        if length > 0 && !compatible.contains(&datatype) {
             return Err(InferError::Contents {
                 input: input.clone(),
                 found,
@@ -98,26 +98,26 @@ pub(super) fn typed(
         }
     }
     let values = match datatype {
-        Datatype::Bool => all(flags, |flag| Ok(Value::Bool(flag))),
+        Datatype::Bool => convert_all(flags, |flag| Ok(Value::Bool(flag))),
         Datatype::Int8 | Datatype::Int16 | Datatype::Int32 => {
-            all(ints, |number| Ok(Value::Int64(number.into())))
+            convert_all(ints, |number| Ok(Value::Int64(number.into())))
         }
-        Datatype::Int64 => all(longs, |number| Ok(Value::Int64(number))),
+        Datatype::Int64 => convert_all(longs, |number| Ok(Value::Int64(number))),
         Datatype::Uint8 | Datatype::Uint16 | Datatype::Uint32 => {
-            all(uints, |number| Ok(Value::Int64(number.into())))
+            convert_all(uints, |number| Ok(Value::Int64(number.into())))
         }
-        Datatype::Uint64 => all(ulongs, unsigned),
-        Datatype::Fp32 => all(floats, |float| number(float.into())),
-        Datatype::Fp64 => all(doubles, number),
-        Datatype::Bytes => all(texts, |bytes| text(&bytes)),
+        Datatype::Uint64 => convert_all(ulongs, unsigned),
+        Datatype::Fp32 => convert_all(floats, |float| number(float.into())),
+        Datatype::Fp64 => convert_all(doubles, number),
+        Datatype::Bytes => convert_all(strings, |bytes| text(&bytes)),
         // These have no field.
         Datatype::Fp16 | Datatype::Bf16 => Ok(Vec::new()),
     };
-    values.map_err(|at| element(input, at))
+    values.map_err(|at| element_error(input, at))
 }
 
 /// Decodes JSON elements, where null also means a missing value.
-pub(super) fn listed(
+pub(super) fn decode_json(
     input: &Input,
     datatype: Datatype,
     values: Vec<Value>,
@@ -126,11 +126,11 @@ pub(super) fn listed(
         let input = input.name.clone();
         return Err(InferError::NotInJson { input, datatype });
     }
-    let fit = |value| match (datatype, value) {
+    let coerce = |value| match (datatype, value) {
         (_, Value::Null) => Ok(Value::Null),
         (Datatype::Bool, Value::Int64(number @ (0 | 1))) => Ok(Value::Bool(number == 1)),
         (Datatype::Bool, value @ Value::Bool(_)) | (Datatype::Bytes, value @ Value::String(_)) => Ok(value),
-        #[allow(
+        #[check_size(
             clippy::cast_precision_loss,
             reason = "the client declared a float type"
         )]
@@ -142,20 +142,20 @@ pub(super) fn listed(
         (_, value @ Value::Int64(_)) => Ok(value),
         (_, value) => Err(format!("is {value}, which is not a valid {datatype}")),
     };
-    all(values, fit).map_err(|at| element(input, at))
+    convert_all(values, coerce).map_err(|at| element_error(input, at))
 }
 
 /// Rounds to the precision of `datatype`, to match the binary encoding.
 fn rounded(datatype: Datatype, float: f64) -> Result<Value, Reason> {
     match datatype {
-        #[allow(clippy::cast_possible_truncation, reason = "the client has declared FP32")]
+        #[check_size(clippy::cast_possible_truncation, reason = "the client has declared FP32")]
         Datatype::Fp32 => number(f64::from(float as f32)),
         _ => number(float),
     }
 }
 
-fn texts(input: &Input, bytes: &[u8], count: usize) -> Result<Vec<Value>, InferError> {
-    let incomplete = |expected, actual| InferError::Text {
+fn decode_strings(input: &Input, bytes: &[u8], count: usize) -> Result<Vec<Value>, InferError> {
+    let incomplete = |expected, actual| InferError::TruncatedString {
         input: input.clone(),
         expected,
         actual,
@@ -171,7 +171,7 @@ fn texts(input: &Input, bytes: &[u8], count: usize) -> Result<Vec<Value>, InferE
         let Some((content, following)) = following.split_at_checked(length) else {
             return Err(incomplete(length, following.len()));
         };
-        let value = text(content).map_err(|reason| element(input, (values.len(), reason)))?;
+        let value = text(content).map_err(|reason| element_error(input, (values.len(), reason)))?;
         values.push(value);
         rest = following;
     }
@@ -179,7 +179,7 @@ fn texts(input: &Input, bytes: &[u8], count: usize) -> Result<Vec<Value>, InferE
 }
 
 /// Reads elements of `N` bytes. An error has the position of the element.
-fn each<const N: usize>(
+fn decode_fixed_width<const N: usize>(
     bytes: &[u8],
     read: impl Fn([u8; N]) -> Result<Value, Reason>,
 ) -> Result<Vec<Value>, (usize, Reason)> {
@@ -189,7 +189,7 @@ fn each<const N: usize>(
 }
 
 /// Converts each element. An error has the position of the element.
-fn all<T>(
+fn convert_all<T>(
     elements: Vec<T>,
     convert: impl Fn(T) -> Result<Value, Reason>,
 ) -> Result<Vec<Value>, (usize, Reason)> {
@@ -197,7 +197,7 @@ fn all<T>(
     elements.into_iter().enumerate().map(convert).collect()
 }
 
-fn element(input: &Input, (position, reason): (usize, Reason)) -> InferError {
+fn element_error(input: &Input, (position, reason): (usize, Reason)) -> InferError {
     InferError::Element {
         input: input.clone(),
         position,
@@ -226,7 +226,7 @@ fn text(bytes: &[u8]) -> Result<Value, Reason> {
 }
 
 /// Decodes an IEEE 754 half-precision float: 1 sign, 5 exponent and 10 fraction bits.
-fn half(bits: u16) -> f64 {
+fn decode_f16(bits: u16) -> f64 {
     let (exponent, fraction) = (i32::from(bits >> 10 & 0x1f), f64::from(bits & 0x3ff) / 1024.0);
     let magnitude = match exponent {
         0 => fraction * 2f64.powi(-14),

@@ -75,13 +75,13 @@ pub enum InferError {
         .0.name,
         .0.model
     )]
-    TwoForms(Input),
+    MixedContents(Input),
     /// The tensor has no data.
     #[error("unable to find data for input tensor '{}' for model '{}' in request.", .0.name, .0.model)]
     NoData(Input),
     /// There is more data than tensors.
     #[error("unexpected additional input data for model '{0}'")]
-    MoreData(String),
+    ExtraData(String),
     /// The elements are in a field for another type.
     #[error(
         "unexpected explicit tensor data for input tensor '{}' for model '{}' of type '{found}', expected datatype '{expected}'",
@@ -119,7 +119,7 @@ pub enum InferError {
         .input.name,
         .input.model
     )]
-    Text {
+    TruncatedString {
         /// The input.
         input: Input,
         /// The number of bytes expected.

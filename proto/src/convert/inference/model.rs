@@ -30,9 +30,9 @@ pub struct ServedModel {
     /// The names and types of the inputs that a request must have.
     pub inputs: Vec<(String, Datatype)>,
     /// The model's raw input names, which a request may use instead.
-    pub own_inputs: Vec<String>,
+    pub raw_inputs: Vec<String>,
     /// The output names, if there are several per row.
-    pub answers: Vec<String>,
+    pub output_names: Vec<String>,
     /// Whether the outputs are class probabilities.
     pub classes: bool,
     /// The number of replicas.
@@ -49,9 +49,9 @@ impl ServedModel {
 
     /// The name, type and per-row dimensions of each output, in order.
     fn outputs(&self) -> Vec<(&'static str, Datatype, Vec<i64>)> {
-        let width = vec![i64::try_from(self.answers.len()).unwrap_or(i64::MAX)];
+        let width = vec![i64::try_from(self.output_names.len()).unwrap_or(i64::MAX)];
         let mut outputs = vec![(PREDICTION, Datatype::Fp64, Vec::new())];
-        match (self.answers.is_empty(), self.classes) {
+        match (self.output_names.is_empty(), self.classes) {
             (true, _) => {}
             (false, false) => outputs.push((VALUES, Datatype::Fp64, width)),
             (false, true) => outputs.extend([
@@ -85,7 +85,7 @@ impl From<&ServedModel> for ModelMetadataResponse {
             };
             if tensor.shape.len() > 1 {
                 let names = InferParameter {
-                    parameter_choice: Some(ParameterChoice::StringParam(array(&model.answers))),
+                    parameter_choice: Some(ParameterChoice::StringParam(array(&model.output_names))),
                 };
                 tensor.parameters.insert("names".to_owned(), names);
             }
@@ -125,10 +125,10 @@ impl From<&ServedModel> for ModelConfig {
         let parameters = [
             ("model", Some(model.model.clone())),
             ("service", model.service.clone()),
-            ("raw_inputs", Some(array(&model.own_inputs))),
+            ("raw_inputs", Some(array(&model.raw_inputs))),
             (
                 "names",
-                Some(array(&model.answers)).filter(|_| !model.answers.is_empty()),
+                Some(array(&model.output_names)).filter(|_| !model.output_names.is_empty()),
             ),
         ];
         let parameter = |(name, text): (&str, Option<String>)| {
@@ -150,7 +150,7 @@ impl From<&ServedModel> for ModelConfig {
             model_transaction_policy: Some(ModelTransactionPolicy { decoupled: false }),
             // Multi-output models are never cached.
             response_cache: Some(ModelResponseCache {
-                enable: model.answers.is_empty(),
+                enable: model.output_names.is_empty(),
             }),
         }
     }
@@ -166,7 +166,7 @@ mod tests {
             versions: vec![3],
             algorithm: "xgboost".to_owned(),
             inputs: vec![("origin".to_owned(), Datatype::Bytes)],
-            answers: ["early", "late"].map(str::to_owned).to_vec(),
+            output_names: ["early", "late"].map(str::to_owned).to_vec(),
             classes,
             rows_max: 10_000,
             ..ServedModel::default()
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_have_the_names_of_the_answers() {
+    fn metadata_includes_output_names() {
         let metadata = ModelMetadataResponse::from(&model(true));
         assert_eq!(
             (metadata.platform.as_str(), &metadata.versions[..]),

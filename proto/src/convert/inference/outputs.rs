@@ -38,7 +38,7 @@ pub enum OutputData {
     /// FP64.
     Numbers(Vec<f64>),
     /// BYTES.
-    Texts(Vec<String>),
+    Strings(Vec<String>),
 }
 
 impl Output {
@@ -46,24 +46,24 @@ impl Output {
     pub fn datatype(&self) -> Datatype {
         match self.data {
             OutputData::Numbers(_) => Datatype::Fp64,
-            OutputData::Texts(_) => Datatype::Bytes,
+            OutputData::Strings(_) => Datatype::Bytes,
         }
     }
 
     /// Returns each row's top `count` values as `value:position` strings, with `:name` appended if named.
-    fn classified(self, count: usize, names: &[String]) -> Result<Self, InferError> {
+    fn top_classes(self, count: usize, names: &[String]) -> Result<Self, InferError> {
         let OutputData::Numbers(numbers) = &self.data else {
             return Err(InferError::Classification(Datatype::Bytes));
         };
         let width = self.shape.get(1).copied().unwrap_or(1);
-        let mut texts = Vec::new();
+        let mut strings = Vec::new();
         for row in numbers.chunks(width.max(1)) {
-            let mut places: Vec<usize> = (0..row.len()).collect();
-            places.sort_by(|one, other| greatest_first(row[*one], row[*other]));
-            texts.extend(places.into_iter().take(count).map(|place| {
+            let mut indices: Vec<usize> = (0..row.len()).collect();
+            indices.sort_by(|left, right| compare_descending(row[*left], row[*right]));
+            strings.extend(indices.into_iter().take(count).map(|index| {
                 // Six decimals, as in Triton.
-                let text = format!("{:.6}:{place}", row[place]);
-                match names.get(place).filter(|_| names.len() == width) {
+                let text = format!("{:.6}:{index}", row[index]);
+                match names.get(index).filter(|_| names.len() == width) {
                     Some(name) => format!("{text}:{name}"),
                     None => text,
                 }
@@ -71,7 +71,7 @@ impl Output {
         }
         Ok(Self {
             shape: vec![self.shape[0], count.min(width)],
-            data: OutputData::Texts(texts),
+            data: OutputData::Strings(strings),
             ..self
         })
     }
@@ -90,9 +90,9 @@ pub fn select(
             .collect());
     }
     let mut selected = Vec::with_capacity(requested.len());
-    for wanted in requested {
-        let found = output(reply, &wanted.name).ok_or_else(|| InferError::Output {
-            name: wanted.name.clone(),
+    for spec in requested {
+        let found = output(reply, &spec.name).ok_or_else(|| InferError::Output {
+            name: spec.name.clone(),
             model: model.to_owned(),
         })?;
         let names: &[String] = if found.name == PREDICTION {
@@ -100,12 +100,12 @@ pub fn select(
         } else {
             &reply.outputs
         };
-        let found = match wanted.classes {
-            Some(count) => found.classified(count, names)?,
+        let found = match spec.classes {
+            Some(count) => found.top_classes(count, names)?,
             None => found,
         };
         selected.push(Output {
-            binary: wanted.binary,
+            binary: spec.binary,
             ..found
         });
     }
@@ -132,7 +132,7 @@ fn output(reply: &PredictReply, name: &str) -> Option<Output> {
             vec![rows, width],
             OutputData::Numbers(reply.values.clone()),
         ),
-        LABEL if has_classes => (LABEL, vec![rows], OutputData::Texts(labels(reply))),
+        LABEL if has_classes => (LABEL, vec![rows], OutputData::Strings(labels(reply))),
         _ => return None,
     };
     Some(Output {
@@ -147,14 +147,14 @@ fn output(reply: &PredictReply, name: &str) -> Option<Output> {
 fn labels(reply: &PredictReply) -> Vec<String> {
     let rows = reply.values.chunks_exact(reply.outputs.len());
     let label = |row: &[f64]| {
-        let place = (0..row.len()).min_by(|one, other| greatest_first(row[*one], row[*other]));
-        place.map_or_else(String::new, |place| reply.outputs[place].clone())
+        let index = (0..row.len()).min_by(|left, right| compare_descending(row[*left], row[*right]));
+        index.map_or_else(String::new, |index| reply.outputs[index].clone())
     };
     rows.map(label).collect()
 }
 
 /// Orders numbers descending, with NaN last.
-fn greatest_first(one: f64, other: f64) -> Ordering {
+fn compare_descending(left: f64, right: f64) -> Ordering {
     let key = |number: f64| {
         if number.is_nan() {
             f64::NEG_INFINITY
@@ -162,7 +162,7 @@ fn greatest_first(one: f64, other: f64) -> Ordering {
             number
         }
     };
-    key(other).total_cmp(&key(one))
+    key(right).total_cmp(&key(left))
 }
 
 #[cfg(test)]
@@ -179,7 +179,7 @@ mod tests {
         }
     }
 
-    fn wanted(name: &str, classes: Option<usize>) -> RequestedOutput {
+    fn requested_output(name: &str, classes: Option<usize>) -> RequestedOutput {
         RequestedOutput {
             name: name.to_owned(),
             classes,
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_model_has_the_outputs_that_its_answers_need() {
+    fn default_outputs_depend_on_the_model_type() {
         let names = |reply: &PredictReply| -> Vec<&str> {
             let outputs = select(reply, "m", &[]).unwrap();
             outputs.iter().map(|output| output.name).collect()
@@ -199,25 +199,25 @@ mod tests {
             ..classes()
         };
         assert_eq!(names(&targets), ["prediction", "values"]);
-        let one = PredictReply {
+        let single = PredictReply {
             predictions: vec![0.5],
             ..PredictReply::default()
         };
-        assert_eq!(names(&one), ["prediction"]);
+        assert_eq!(names(&single), ["prediction"]);
     }
 
     #[test]
     fn the_label_is_the_first_of_the_most_probable_classes() {
-        let outputs = select(&classes(), "m", &[wanted("label", None)]).unwrap();
-        let texts = ["lost", "early"].map(str::to_owned).to_vec();
-        assert_eq!(outputs[0].data, OutputData::Texts(texts));
+        let outputs = select(&classes(), "m", &[requested_output("label", None)]).unwrap();
+        let strings = ["lost", "early"].map(str::to_owned).to_vec();
+        assert_eq!(outputs[0].data, OutputData::Strings(strings));
         assert_eq!((outputs[0].shape.as_slice(), outputs.len()), (&[2_usize][..], 1));
     }
 
     #[test]
-    fn classification_gives_the_greatest_values_with_their_names() {
-        let outputs = select(&classes(), "m", &[wanted("probabilities", Some(2))]).unwrap();
-        let texts = [
+    fn classification_returns_top_values_with_names() {
+        let outputs = select(&classes(), "m", &[requested_output("probabilities", Some(2))]).unwrap();
+        let strings = [
             "0.500000:2:lost",
             "0.300000:1:late",
             "0.400000:0:early",
@@ -225,13 +225,13 @@ mod tests {
         ];
         assert_eq!(
             outputs[0].data,
-            OutputData::Texts(texts.map(str::to_owned).to_vec())
+            OutputData::Strings(strings.map(str::to_owned).to_vec())
         );
         assert_eq!(outputs[0].shape, [2, 2]);
-        let outputs = select(&classes(), "m", &[wanted("prediction", Some(9))]).unwrap();
+        let outputs = select(&classes(), "m", &[requested_output("prediction", Some(9))]).unwrap();
         assert_eq!(outputs[0].shape, [2, 1]);
         assert_eq!(
-            select(&classes(), "m", &[wanted("label", Some(1))])
+            select(&classes(), "m", &[requested_output("label", Some(1))])
                 .unwrap_err()
                 .to_string(),
             "class result not available for output due to unsupported type 'BYTES'"
@@ -239,9 +239,9 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_the_model_does_not_have_is_refused() {
+    fn unknown_output_is_rejected() {
         assert_eq!(
-            select(&classes(), "m", &[wanted("values", None)])
+            select(&classes(), "m", &[requested_output("values", None)])
                 .unwrap_err()
                 .to_string(),
             "unexpected inference output 'values' for model 'm'"

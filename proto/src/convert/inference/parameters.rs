@@ -23,7 +23,7 @@ pub struct Options {
 
 impl Options {
     /// Extracts the options from request parameters.
-    pub(super) fn of(parameters: &Parameters) -> Result<Self, InferError> {
+    pub(super) fn from_parameters(parameters: &Parameters) -> Result<Self, InferError> {
         let timeout = number(parameters, "timeout")?.filter(|micros| *micros > 0);
         Ok(Self {
             raw: flag(parameters, "raw")?.unwrap_or(false),
@@ -38,21 +38,21 @@ pub(super) fn flag(parameters: &Parameters, name: &str) -> Result<Option<bool>, 
     match choice(parameters, name) {
         None => Ok(None),
         Some(ParameterChoice::BoolParam(flag)) => Ok(Some(*flag)),
-        Some(_) => Err(wrong(name, "bool_param")),
+        Some(_) => Err(type_mismatch(name, "bool_param")),
     }
 }
 
 /// Reads a non-negative integer parameter.
 pub(super) fn number(parameters: &Parameters, name: &str) -> Result<Option<u64>, InferError> {
-    let given = match choice(parameters, name) {
+    let value = match choice(parameters, name) {
         None => return Ok(None),
         Some(ParameterChoice::Uint64Param(number)) => Some(*number),
         Some(ParameterChoice::Int64Param(number)) => u64::try_from(*number).ok(),
         Some(_) => None,
     };
-    given
+    value
         .map(Some)
-        .ok_or_else(|| wrong(name, "uint64_param or a positive int64_param"))
+        .ok_or_else(|| type_mismatch(name, "uint64_param or a positive int64_param"))
 }
 
 /// Reads a string parameter.
@@ -60,7 +60,7 @@ pub(super) fn text<'a>(parameters: &'a Parameters, name: &str) -> Result<Option<
     match choice(parameters, name) {
         None => Ok(None),
         Some(ParameterChoice::StringParam(text)) => Ok(Some(text)),
-        Some(_) => Err(wrong(name, "string_param")),
+        Some(_) => Err(type_mismatch(name, "string_param")),
     }
 }
 
@@ -68,7 +68,7 @@ fn choice<'a>(parameters: &'a Parameters, name: &str) -> Option<&'a ParameterCho
     parameters.get(name)?.parameter_choice.as_ref()
 }
 
-fn wrong(name: &str, expected: &'static str) -> InferError {
+fn type_mismatch(name: &str, expected: &'static str) -> InferError {
     let name = name.to_owned();
     InferError::Parameter { name, expected }
 }
@@ -85,23 +85,23 @@ mod tests {
     }
 
     #[test]
-    fn numbers_may_have_a_sign_or_none() {
+    fn integers_may_be_signed_or_unsigned() {
         for choice in [ParameterChoice::Int64Param(7), ParameterChoice::Uint64Param(7)] {
-            let options = Options::of(&parameters("timeout", choice)).unwrap();
+            let options = Options::from_parameters(&parameters("timeout", choice)).unwrap();
             assert_eq!(options.timeout, Some(Duration::from_micros(7)));
         }
-        assert_eq!(Options::of(&Parameters::new()), Ok(Options::default()));
+        assert_eq!(Options::from_parameters(&Parameters::new()), Ok(Options::default()));
     }
 
     #[test]
-    fn a_parameter_of_another_type_is_refused() {
+    fn parameter_of_wrong_type_is_rejected() {
         let text = || ParameterChoice::StringParam("yes".to_owned());
         assert_eq!(
-            Options::of(&parameters("raw", text())).unwrap_err().to_string(),
+            Options::from_parameters(&parameters("raw", text())).unwrap_err().to_string(),
             "invalid value type for 'raw' parameter, expected bool_param."
         );
-        assert!(Options::of(&parameters("priority", text())).is_err());
-        assert!(Options::of(&parameters("timeout", ParameterChoice::Int64Param(-1))).is_err());
-        assert!(Options::of(&parameters("colour", text())).is_ok());
+        assert!(Options::from_parameters(&parameters("priority", text())).is_err());
+        assert!(Options::from_parameters(&parameters("timeout", ParameterChoice::Int64Param(-1))).is_err());
+        assert!(Options::from_parameters(&parameters("colour", text())).is_ok());
     }
 }

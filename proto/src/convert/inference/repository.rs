@@ -50,16 +50,16 @@ pub fn to_load(request: RepositoryModelLoadRequest) -> Result<String, Status> {
         );
         return Err(Status::unimplemented(reason));
     }
-    named(request.repository_name, request.model_name)
+    pick_model_name(request.repository_name, request.model_name)
 }
 
 /// The name of the model to unload. No model depends on another one, so parameters are ignored.
 pub fn to_unload(request: RepositoryModelUnloadRequest) -> Result<String, Status> {
-    named(request.repository_name, request.model_name)
+    pick_model_name(request.repository_name, request.model_name)
 }
 
 /// KServe clients send the model name in the first field; all others use the second.
-fn named(first: String, second: String) -> Result<String, Status> {
+fn pick_model_name(first: String, second: String) -> Result<String, Status> {
     match (first.is_empty(), second.is_empty()) {
         (true, false) => Ok(second),
         (false, true) => Ok(first),
@@ -112,8 +112,8 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_model_is_found_in_the_field_of_either_client() {
-        let name = |first: &str, second: &str| named(first.to_owned(), second.to_owned());
+    fn model_name_is_accepted_in_either_field() {
+        let name = |first: &str, second: &str| pick_model_name(first.to_owned(), second.to_owned());
         assert_eq!(name("", "m").unwrap(), "m");
         assert_eq!(name("m", "").unwrap(), "m");
         assert_eq!(name("r", "m").unwrap_err().code(), tonic::Code::Unimplemented);

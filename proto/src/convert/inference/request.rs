@@ -66,17 +66,17 @@ impl TryFrom<ModelInferRequest> for InferRequest {
         let mut raw = raw.into_iter();
         let mut tensors = Vec::with_capacity(inputs.len());
         for tensor in inputs {
-            refuse_shared_memory(&tensor.parameters)?;
-            let place = |name: &str| Input {
+            reject_shared_memory(&tensor.parameters)?;
+            let location = |name: &str| Input {
                 name: name.to_owned(),
                 model: wire.model_name.clone(),
             };
             let data = match (tensor.contents, has_raw) {
-                (Some(_), true) => return Err(InferError::TwoForms(place(&tensor.name))),
+                (Some(_), true) => return Err(InferError::MixedContents(location(&tensor.name))),
                 (Some(contents), false) => Data::Typed(contents),
                 (None, _) => match raw.next() {
                     Some(bytes) => Data::Raw(bytes),
-                    None => return Err(InferError::NoData(place(&tensor.name))),
+                    None => return Err(InferError::NoData(location(&tensor.name))),
                 },
             };
             tensors.push(Tensor {
@@ -87,7 +87,7 @@ impl TryFrom<ModelInferRequest> for InferRequest {
             });
         }
         if raw.next().is_some() {
-            return Err(InferError::MoreData(wire.model_name));
+            return Err(InferError::ExtraData(wire.model_name));
         }
         Self::new(wire, tensors, has_raw)
     }
@@ -102,7 +102,7 @@ impl InferRequest {
     ) -> Result<Self, InferError> {
         let model = head.model_name;
         let outputs = head.outputs.into_iter();
-        let outputs = outputs.map(|output| requested(output.name, &output.parameters));
+        let outputs = outputs.map(|output| parse_requested_output(output.name, &output.parameters));
         let outputs: Vec<RequestedOutput> = outputs.collect::<Result<_, _>>()?;
         let mut names = BTreeSet::new();
         if let Some(output) = outputs.iter().find(|output| !names.insert(&output.name)) {
@@ -111,7 +111,7 @@ impl InferRequest {
         Ok(Self {
             version: version(&head.model_version)?,
             id: head.id,
-            options: Options::of(&head.parameters)?,
+            options: Options::from_parameters(&head.parameters)?,
             columns: columns(&model, tensors)?,
             outputs,
             binary: parameters::flag(&head.parameters, "binary_data_output")?.unwrap_or(binary),
@@ -131,19 +131,19 @@ pub fn version(text: &str) -> Result<Option<u64>, InferError> {
         .ok_or_else(|| InferError::Version(text.to_owned()))
 }
 
-fn requested(name: String, given: &Parameters) -> Result<RequestedOutput, InferError> {
-    refuse_shared_memory(given)?;
-    let classes = parameters::number(given, "classification")?.filter(|count| *count > 0);
+fn parse_requested_output(name: String, params: &Parameters) -> Result<RequestedOutput, InferError> {
+    reject_shared_memory(params)?;
+    let classes = parameters::number(params, "classification")?.filter(|count| *count > 0);
     Ok(RequestedOutput {
         name,
         classes: classes.map(|count| usize::try_from(count).unwrap_or(usize::MAX)),
-        binary: parameters::flag(given, "binary_data")?,
+        binary: parameters::flag(params, "binary_data")?,
     })
 }
 
 /// Shared memory regions cannot be registered, so any reference to one is an error.
-pub(super) fn refuse_shared_memory(given: &Parameters) -> Result<(), InferError> {
-    match parameters::text(given, "shared_memory_region")? {
+pub(super) fn reject_shared_memory(params: &Parameters) -> Result<(), InferError> {
+    match parameters::text(params, "shared_memory_region")? {
         Some(region) => Err(InferError::SharedMemory(region.to_owned())),
         None => Ok(()),
     }
@@ -159,7 +159,7 @@ fn columns(model: &str, tensors: Vec<Tensor>) -> Result<Columns, InferError> {
             limit: TENSORS_MAX,
         });
     }
-    let mut known = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let mut columns = Columns {
         names: Vec::with_capacity(count),
         values: Vec::with_capacity(count),
@@ -173,7 +173,7 @@ fn columns(model: &str, tensors: Vec<Tensor>) -> Result<Columns, InferError> {
             model: model.to_owned(),
         };
         if count == 1 {
-            return Ok(of_one_tensor(name, values));
+            return Ok(single_tensor_columns(name, values));
         }
         let [values] = <[Vec<Value>; 1]>::try_from(values).map_err(|columns| InferError::Shape {
             input: input(),
@@ -186,7 +186,7 @@ fn columns(model: &str, tensors: Vec<Tensor>) -> Result<Columns, InferError> {
         {
             return Err(InferError::BatchSize(input()));
         }
-        if !known.insert(name.clone()) {
+        if !seen.insert(name.clone()) {
             return Err(InferError::RepeatedInput(name));
         }
         columns.names.push(name);
@@ -196,7 +196,7 @@ fn columns(model: &str, tensors: Vec<Tensor>) -> Result<Columns, InferError> {
 }
 
 /// A single tensor has all inputs of the model if it has several columns, and may have them if it is called `input`.
-fn of_one_tensor(name: String, values: Vec<Vec<Value>>) -> Columns {
+fn single_tensor_columns(name: String, values: Vec<Vec<Value>>) -> Columns {
     Columns {
         in_order: values.len() > 1 || name == ALL_INPUTS,
         names: vec![name],

@@ -28,7 +28,7 @@ pub(super) enum Data {
     /// In the typed contents field.
     Typed(InferTensorContents),
     /// From JSON.
-    Listed(Vec<Value>),
+    Json(Vec<Value>),
 }
 
 impl Tensor {
@@ -38,18 +38,18 @@ impl Tensor {
             name: self.name,
             model: model.to_owned(),
         };
-        let Some(datatype) = Datatype::named(&self.datatype) else {
+        let Some(datatype) = Datatype::from_name(&self.datatype) else {
             let found = self.datatype;
             return Err(InferError::Datatype { input, found });
         };
         let (rows, width) = dimensions(&self.shape).ok_or_else(|| InferError::Shape {
             input: input.clone(),
-            shape: shown(&self.shape),
+            shape: format_shape(&self.shape),
         })?;
         let values = match self.data {
-            Data::Raw(bytes) => elements::raw(&input, datatype, &bytes, rows * width)?,
-            Data::Typed(contents) => elements::typed(&input, datatype, contents)?,
-            Data::Listed(values) => elements::listed(&input, datatype, values)?,
+            Data::Raw(bytes) => elements::decode_raw(&input, datatype, &bytes, rows * width)?,
+            Data::Typed(contents) => elements::decode_typed(&input, datatype, contents)?,
+            Data::Json(values) => elements::decode_json(&input, datatype, values)?,
         };
         if values.len() != rows * width {
             return Err(InferError::Size {
@@ -59,7 +59,7 @@ impl Tensor {
                 actual: values.len(),
             });
         }
-        Ok(transposed(values, (rows, width)))
+        Ok(transpose(values, (rows, width)))
     }
 }
 
@@ -75,7 +75,7 @@ fn dimensions(shape: &[i64]) -> Option<(usize, usize)> {
 }
 
 /// Transposes row-major values into columns.
-fn transposed(values: Vec<Value>, (rows, width): (usize, usize)) -> Vec<Vec<Value>> {
+fn transpose(values: Vec<Value>, (rows, width): (usize, usize)) -> Vec<Vec<Value>> {
     if width == 1 {
         return vec![values];
     }
@@ -90,11 +90,11 @@ fn transposed(values: Vec<Value>, (rows, width): (usize, usize)) -> Vec<Vec<Valu
 }
 
 /// Formats a shape in the protocol's notation.
-fn shown(shape: &[i64]) -> String {
+fn format_shape(shape: &[i64]) -> String {
     /// Longer shapes are truncated.
-    const SHOWN_MAX: usize = 8;
-    let dimensions: Vec<String> = shape.iter().take(SHOWN_MAX).map(i64::to_string).collect();
-    let more = if shape.len() > SHOWN_MAX { ",..." } else { "" };
+    const DIMENSIONS_MAX: usize = 8;
+    let dimensions: Vec<String> = shape.iter().take(DIMENSIONS_MAX).map(i64::to_string).collect();
+    let more = if shape.len() > DIMENSIONS_MAX { ",..." } else { "" };
     format!("[{}{more}]", dimensions.join(","))
 }
 
@@ -117,35 +117,35 @@ mod tests {
 
     #[test]
     fn a_tensor_of_rows_and_columns_is_read_row_by_row() {
-        let columns = tensor(&[2, 3], Data::Listed(numbers(0..6)))
+        let columns = tensor(&[2, 3], Data::Json(numbers(0..6)))
             .into_columns("m")
             .unwrap();
         let column = |one, other| vec![Value::Int64(one), Value::Int64(other)];
         assert_eq!(columns, [column(0, 3), column(1, 4), column(2, 5)]);
         for shape in [&[6][..], &[6, 1]] {
-            let columns = tensor(shape, Data::Listed(numbers(0..6))).into_columns("m");
+            let columns = tensor(shape, Data::Json(numbers(0..6))).into_columns("m");
             assert_eq!(columns.unwrap(), [numbers(0..6)]);
         }
     }
 
     #[test]
-    fn a_shape_that_is_none_or_does_not_fit_the_data_is_refused_without_work() {
+    fn invalid_or_mismatched_shape_is_rejected_early() {
         for shape in [&[][..], &[-1], &[2, 0], &[1, 1, 6], &[i64::MAX, i64::MAX]] {
-            let refused = tensor(shape, Data::Listed(numbers(0..6))).into_columns("m");
-            assert!(matches!(refused, Err(InferError::Shape { .. })), "{shape:?}");
+            let invalid = tensor(shape, Data::Json(numbers(0..6))).into_columns("m");
+            assert!(matches!(invalid, Err(InferError::Shape { .. })), "{shape:?}");
         }
-        let refused = tensor(&[1_000_000_000_000], Data::Raw(Bytes::from_static(&[0; 16])));
+        let invalid = tensor(&[1_000_000_000_000], Data::Raw(Bytes::from_static(&[0; 16])));
         assert_eq!(
-            refused.into_columns("m").unwrap_err().to_string(),
+            invalid.into_columns("m").unwrap_err().to_string(),
             "input byte size mismatch for input 'x' for model 'm'. Expected 8000000000000, got 16"
         );
-        let refused = tensor(&[5], Data::Listed(numbers(0..6))).into_columns("m");
+        let invalid = tensor(&[5], Data::Json(numbers(0..6))).into_columns("m");
         assert_eq!(
-            refused.unwrap_err().to_string(),
+            invalid.unwrap_err().to_string(),
             "input element count mismatch for input 'x' for model 'm'. Expected 5, got 6"
         );
         assert_eq!(
-            tensor(&[1, 1, 1], Data::Listed(Vec::new()))
+            tensor(&[1, 1, 1], Data::Json(Vec::new()))
                 .into_columns("m")
                 .unwrap_err()
                 .to_string(),

@@ -2,9 +2,9 @@
 
 use covey_state::Value;
 use covey_state::deployment::Target;
-use covey_state::ensemble::{Case, Choice, Ensemble, Fallback, Member, Step, Weighted};
+use covey_state::ensemble::{Case, EnsembleStrategy, Ensemble, Fallback, Member, Step, WeightedMember};
 
-use crate::convert::{InvalidField, all, each, non_empty, required};
+use crate::convert::{InvalidField, convert_all, try_convert_all, non_empty, required};
 use crate::v1;
 use crate::v1::ensemble as wire;
 
@@ -16,22 +16,22 @@ impl TryFrom<v1::Ensemble> for Ensemble {
 
     fn try_from(ensemble: v1::Ensemble) -> Result<Self, InvalidField> {
         let choice = match ensemble.choice {
-            None => Choice::Own,
-            Some(wire::Choice::Switch(switch)) => Choice::Switch {
+            None => EnsembleStrategy::Own,
+            Some(wire::Choice::Switch(switch)) => EnsembleStrategy::Switch {
                 feature: switch.feature,
-                cases: each(switch.cases, "switch.cases")?,
+                cases: try_convert_all(switch.cases, "switch.cases")?,
             },
-            Some(wire::Choice::Average(average)) => Choice::Average {
+            Some(wire::Choice::Average(average)) => EnsembleStrategy::Average {
                 weight: weight(average.weight),
-                others: each(average.others, "average.others")?,
+                others: try_convert_all(average.others, "average.others")?,
             },
         };
         let fallback = ensemble.fallback.map(Fallback::try_from).transpose();
         Ok(Self {
             service: non_empty(ensemble.service),
-            steps: each(ensemble.steps, "steps")?,
+            steps: try_convert_all(ensemble.steps, "steps")?,
             choice,
-            fallback: fallback.map_err(|fault| fault.within("fallback"))?,
+            fallback: fallback.map_err(|error| error.within("fallback"))?,
         })
     }
 }
@@ -39,37 +39,37 @@ impl TryFrom<v1::Ensemble> for Ensemble {
 impl From<Ensemble> for v1::Ensemble {
     fn from(ensemble: Ensemble) -> Self {
         let choice = match ensemble.choice {
-            Choice::Own => None,
-            Choice::Switch { feature, cases } => Some(wire::Choice::Switch(wire::Switch {
+            EnsembleStrategy::Own => None,
+            EnsembleStrategy::Switch { feature, cases } => Some(wire::Choice::Switch(wire::Switch {
                 feature,
-                cases: all(cases),
+                cases: convert_all(cases),
             })),
-            Choice::Average { weight, others } => Some(wire::Choice::Average(wire::Average {
+            EnsembleStrategy::Average { weight, others } => Some(wire::Choice::Average(wire::Average {
                 weight,
-                others: all(others),
+                others: convert_all(others),
             })),
         };
         Self {
             service: ensemble.service.unwrap_or_default(),
-            steps: all(ensemble.steps),
+            steps: convert_all(ensemble.steps),
             choice,
             fallback: ensemble.fallback.map(wire::Fallback::from),
         }
     }
 }
 
-fn weight(given: f64) -> f64 {
-    if given == 0.0 { WEIGHT_DEFAULT } else { given }
+fn weight(raw: f64) -> f64 {
+    if raw == 0.0 { WEIGHT_DEFAULT } else { raw }
 }
 
-fn member(given: Option<wire::Member>) -> Result<Member, InvalidField> {
-    let given = required(given, "member")?;
-    let target = match required(given.target, "member.target")? {
+fn member(raw: Option<wire::Member>) -> Result<Member, InvalidField> {
+    let raw = required(raw, "member")?;
+    let target = match required(raw.target, "member.target")? {
         wire::member::Target::Alias(alias) => Target::Alias(alias),
         wire::member::Target::Version(version) => Target::Version(version),
     };
     Ok(Member {
-        model: given.model,
+        model: raw.model,
         target,
     })
 }
@@ -113,7 +113,7 @@ impl TryFrom<wire::Case> for Case {
     fn try_from(case: wire::Case) -> Result<Self, InvalidField> {
         let value = Value::try_from(required(case.value, "value")?);
         Ok(Self {
-            value: value.map_err(|fault| fault.within("value"))?,
+            value: value.map_err(|error| error.within("value"))?,
             member: member(case.member)?,
         })
     }
@@ -128,7 +128,7 @@ impl From<Case> for wire::Case {
     }
 }
 
-impl TryFrom<wire::Weighted> for Weighted {
+impl TryFrom<wire::Weighted> for WeightedMember {
     type Error = InvalidField;
 
     fn try_from(weighted: wire::Weighted) -> Result<Self, InvalidField> {
@@ -139,8 +139,8 @@ impl TryFrom<wire::Weighted> for Weighted {
     }
 }
 
-impl From<Weighted> for wire::Weighted {
-    fn from(weighted: Weighted) -> Self {
+impl From<WeightedMember> for wire::Weighted {
+    fn from(weighted: WeightedMember) -> Self {
         Self {
             member: Some(weighted.member.into()),
             weight: weighted.weight,
@@ -153,7 +153,7 @@ impl TryFrom<wire::Fallback> for Fallback {
 
     fn try_from(fallback: wire::Fallback) -> Result<Self, InvalidField> {
         match required(fallback.answer, "answer")? {
-            wire::fallback::Answer::Member(given) => member(Some(given)).map(Self::Model),
+            wire::fallback::Answer::Member(raw) => member(Some(raw)).map(Self::Model),
             wire::fallback::Answer::Value(value) => Ok(Self::Value(value)),
         }
     }
@@ -173,7 +173,7 @@ impl From<Fallback> for wire::Fallback {
 mod tests {
     use super::*;
 
-    fn named(model: &str) -> Member {
+    fn sample_member(model: &str) -> Member {
         Member {
             model: model.to_owned(),
             target: Target::Version(2),
@@ -181,59 +181,59 @@ mod tests {
     }
 
     #[test]
-    fn ensembles_survive_the_way_to_the_wire_and_back() {
-        let switch = Choice::Switch {
+    fn ensembles_round_trip() {
+        let switch = EnsembleStrategy::Switch {
             feature: "country".to_owned(),
             cases: vec![Case {
                 value: Value::String("NZ".to_owned()),
-                member: named("nz"),
+                member: sample_member("nz"),
             }],
         };
-        let average = Choice::Average {
+        let average = EnsembleStrategy::Average {
             weight: 0.5,
-            others: vec![Weighted {
-                member: named("b"),
+            others: vec![WeightedMember {
+                member: sample_member("b"),
                 weight: 2.0,
             }],
         };
-        let fallbacks = [Fallback::Model(named("rules")), Fallback::Value(0.0)];
+        let fallbacks = [Fallback::Model(sample_member("rules")), Fallback::Value(0.0)];
         for (choice, fallback) in [switch, average].into_iter().zip(fallbacks) {
             let ensemble = Ensemble {
                 service: Some("all".to_owned()),
                 steps: vec![Step {
                     input: "risk".to_owned(),
-                    member: named("risk"),
+                    member: sample_member("risk"),
                 }],
                 choice,
                 fallback: Some(fallback),
             };
-            let again = Ensemble::try_from(v1::Ensemble::from(ensemble.clone()));
-            assert_eq!(again, Ok(ensemble));
+            let decoded = Ensemble::try_from(v1::Ensemble::from(ensemble.clone()));
+            assert_eq!(decoded, Ok(ensemble));
         }
     }
 
     #[test]
-    fn a_part_that_is_missing_is_named_by_its_path() {
+    fn missing_field_is_reported_with_its_path() {
         let step = wire::Step {
             member: Some(wire::Member::default()),
             ..wire::Step::default()
         };
-        let lacking = v1::Ensemble {
+        let incomplete = v1::Ensemble {
             steps: vec![
                 wire::Step::from(Step {
                     input: "risk".to_owned(),
-                    member: named("risk"),
+                    member: sample_member("risk"),
                 }),
                 step,
             ],
             ..v1::Ensemble::default()
         };
-        let fault = Ensemble::try_from(lacking).unwrap_err();
-        assert_eq!(fault.field, "steps[1].member.target");
-        let lacking = v1::Ensemble {
+        let error = Ensemble::try_from(incomplete).unwrap_err();
+        assert_eq!(error.field, "steps[1].member.target");
+        let incomplete = v1::Ensemble {
             fallback: Some(wire::Fallback::default()),
             ..v1::Ensemble::default()
         };
-        assert_eq!(Ensemble::try_from(lacking).unwrap_err().field, "fallback.answer");
+        assert_eq!(Ensemble::try_from(incomplete).unwrap_err().field, "fallback.answer");
     }
 }

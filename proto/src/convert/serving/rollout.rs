@@ -1,8 +1,8 @@
 //! Rollouts. Traffic shares and differences are floats on the wire and integer millionths in the domain.
 
-use covey_state::rollout::{Evidence, Limits, Move, Order, Progress, Rollout, Stage, Step, WHOLE};
+use covey_state::rollout::{Evidence, Limits, RolloutTransition, ManualAction, Progress, Rollout, Stage, Step, PPM_SCALE};
 
-use crate::convert::{InvalidField, all, each};
+use crate::convert::{InvalidField, convert_all, try_convert_all};
 use crate::v1;
 use crate::v1::{rollout as wire, rollout_status as status};
 
@@ -19,8 +19,8 @@ impl TryFrom<v1::Rollout> for Rollout {
     fn try_from(rollout: v1::Rollout) -> Result<Self, InvalidField> {
         let limits = Limits::try_from(rollout.limits.unwrap_or_default());
         Ok(Self {
-            steps: each(rollout.steps, "steps")?,
-            limits: limits.map_err(|fault| fault.within("limits"))?,
+            steps: try_convert_all(rollout.steps, "steps")?,
+            limits: limits.map_err(|error| error.within("limits"))?,
             by: rollout.by,
         })
     }
@@ -29,7 +29,7 @@ impl TryFrom<v1::Rollout> for Rollout {
 impl From<Rollout> for v1::Rollout {
     fn from(rollout: Rollout) -> Self {
         Self {
-            steps: all(rollout.steps),
+            steps: convert_all(rollout.steps),
             limits: Some(rollout.limits.into()),
             by: rollout.by,
         }
@@ -41,7 +41,7 @@ impl TryFrom<wire::Step> for Step {
 
     fn try_from(step: wire::Step) -> Result<Self, InvalidField> {
         Ok(Self {
-            share: part("share", step.share)?,
+            share: fraction_millionths("share", step.share)?,
             hold_micros: step.hold_micros,
         })
     }
@@ -61,11 +61,11 @@ impl TryFrom<wire::Limits> for Limits {
 
     fn try_from(limits: wire::Limits) -> Result<Self, InvalidField> {
         let or_default = |number, default| if number == 0 { default } else { number };
-        let errors = limits.errors.map(|errors| part("errors", errors)).transpose()?;
+        let errors = limits.errors.map(|errors| fraction_millionths("errors", errors)).transpose()?;
         let difference = limits
             .difference
             .map(|difference| millionths("difference", difference));
-        let auc_loss = limits.auc_loss.map(|loss| part("auc_loss", loss));
+        let auc_loss = limits.auc_loss.map(|loss| fraction_millionths("auc_loss", loss));
         Ok(Self {
             requests_min: or_default(limits.requests_min, REQUESTS_MIN_DEFAULT),
             errors: errors.unwrap_or(ERRORS_DEFAULT),
@@ -90,7 +90,7 @@ impl From<Limits> for wire::Limits {
     }
 }
 
-impl TryFrom<v1::steer_rollout_request::Order> for Order {
+impl TryFrom<v1::steer_rollout_request::Order> for ManualAction {
     type Error = InvalidField;
 
     fn try_from(order: v1::steer_rollout_request::Order) -> Result<Self, InvalidField> {
@@ -110,18 +110,18 @@ impl TryFrom<v1::steer_rollout_request::Order> for Order {
 /// Converts the replicated state. The caller adds node-local data: the current step's evidence and what it is waiting for.
 impl From<Progress> for v1::RolloutStatus {
     fn from(progress: Progress) -> Self {
-        let last = progress.history.last().map(|moved| stage(moved.to));
+        let last = progress.history.last().map(|transition| stage(transition.to));
         let (stage, _) = last.unwrap_or_default();
-        let known = Self {
+        let base = Self {
             stable: progress.stable,
             number: progress.number,
             stage,
-            refused: progress.refused.unwrap_or(0),
-            history: all(progress.history),
+            refused: progress.rolled_back.unwrap_or(0),
+            history: convert_all(progress.history),
             ..Self::default()
         };
         let Some(current) = progress.current else {
-            return known;
+            return base;
         };
         Self {
             candidate: current.version,
@@ -129,23 +129,23 @@ impl From<Progress> for v1::RolloutStatus {
             steps: u32::try_from(current.plan.steps.len()).unwrap_or(u32::MAX),
             share: decimal(current.step().map_or(0, |step| step.share.into())),
             since_micros: current.since.micros(),
-            ..known
+            ..base
         }
     }
 }
 
-impl From<Move> for status::Move {
-    fn from(moved: Move) -> Self {
-        let (to, step) = stage(moved.to);
+impl From<RolloutTransition> for status::Move {
+    fn from(transition: RolloutTransition) -> Self {
+        let (to, step) = stage(transition.to);
         Self {
-            at_micros: moved.at.micros(),
-            number: moved.number,
-            version: moved.version,
+            at_micros: transition.at.micros(),
+            number: transition.number,
+            version: transition.version,
             to,
             step,
-            reason: moved.reason,
-            by: moved.by,
-            evidence: Some(moved.evidence.into()),
+            reason: transition.reason,
+            by: transition.by,
+            evidence: Some(transition.evidence.into()),
         }
     }
 }
@@ -181,27 +181,27 @@ fn stage(stage: Stage) -> (String, u32) {
 }
 
 /// Converts a fixed-point value to a float.
-#[allow(
+#[check_size(
     clippy::cast_precision_loss,
     reason = "exact for typical values; larger ones are only displayed"
 )]
-pub(super) fn decimal_of(parts: u64, whole: f64) -> f64 {
-    parts as f64 / whole
+pub(super) fn from_fixed_point(parts: u64, scale: f64) -> f64 {
+    parts as f64 / scale
 }
 
 fn decimal(millionths: u64) -> f64 {
-    decimal_of(millionths, f64::from(WHOLE))
+    from_fixed_point(millionths, f64::from(PPM_SCALE))
 }
 
 /// Converts a float to millionths.
-#[allow(
+#[check_size(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "checked to be non-negative, and the cast saturates"
 )]
 pub(super) fn millionths(field: &str, number: f64) -> Result<u64, InvalidField> {
     match number.is_finite() && number >= 0.0 {
-        true => Ok((number * f64::from(WHOLE)).round() as u64),
+        true => Ok((number * f64::from(PPM_SCALE)).round() as u64),
         false => Err(InvalidField::new(
             field,
             format!("{number} is not a finite, non-negative number"),
@@ -210,17 +210,17 @@ pub(super) fn millionths(field: &str, number: f64) -> Result<u64, InvalidField> 
 }
 
 /// Converts a fraction from 0 to 1 to millionths.
-fn part(field: &str, number: f64) -> Result<u32, InvalidField> {
+fn fraction_millionths(field: &str, number: f64) -> Result<u32, InvalidField> {
     let part = u32::try_from(millionths(field, number)?).ok();
-    let is_part = part.filter(|part| *part <= WHOLE);
-    is_part.ok_or_else(|| InvalidField::new(field, format!("{number} is not a number from 0 to 1")))
+    let in_range = part.filter(|part| *part <= PPM_SCALE);
+    in_range.ok_or_else(|| InvalidField::new(field, format!("{number} is not a number from 0 to 1")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn declared() -> v1::Rollout {
+    fn sample_rollout() -> v1::Rollout {
         let step = |share, hold_micros| wire::Step { share, hold_micros };
         v1::Rollout {
             steps: vec![step(0.0, Some(7)), step(0.05, Some(7)), step(0.5, None)],
@@ -229,8 +229,8 @@ mod tests {
     }
 
     #[test]
-    fn rollouts_survive_the_way_to_the_wire_and_back() {
-        let rollout = Rollout::try_from(declared()).unwrap();
+    fn rollouts_round_trip() {
+        let rollout = Rollout::try_from(sample_rollout()).unwrap();
         assert_eq!(
             (rollout.steps[1].share, rollout.limits.requests_min),
             (50_000, 100)
@@ -238,20 +238,20 @@ mod tests {
         let wire = v1::Rollout::from(rollout.clone());
         assert_eq!(
             wire.steps,
-            declared().steps,
+            sample_rollout().steps,
             "shares round-trip exactly"
         );
         assert_eq!(Rollout::try_from(wire), Ok(rollout));
     }
 
     #[test]
-    fn a_share_that_is_none_is_refused_by_its_path() {
+    fn invalid_share_is_rejected_with_its_path() {
         for share in [-0.1, 1.5, f64::NAN] {
-            let mut rollout = declared();
+            let mut rollout = sample_rollout();
             rollout.steps[1].share = share;
             assert_eq!(Rollout::try_from(rollout).unwrap_err().field, "steps[1].share");
         }
-        let mut rollout = declared();
+        let mut rollout = sample_rollout();
         rollout.limits = Some(wire::Limits {
             auc_loss: Some(2.0),
             ..wire::Limits::default()

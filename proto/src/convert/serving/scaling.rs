@@ -1,9 +1,9 @@
 //! Replica autoscaling.
 
-use covey_state::scaling::{Aim, CALM_MICROS_DEFAULT, Scaled, ScaledAt, Scaling};
+use covey_state::scaling::{ScalingMetric, STABILIZATION_MICROS_DEFAULT, AutoscalingState, ScalingRecord, Scaling};
 
-use super::rollout::{decimal_of, millionths};
-use crate::convert::{InvalidField, all, required};
+use super::rollout::{from_fixed_point, millionths};
+use crate::convert::{InvalidField, convert_all, required};
 use crate::v1;
 use crate::v1::scaling as wire;
 
@@ -14,17 +14,17 @@ impl TryFrom<v1::Scaling> for Scaling {
     type Error = InvalidField;
 
     fn try_from(scaling: v1::Scaling) -> Result<Self, InvalidField> {
-        let aim = match required(scaling.target, "target")? {
-            wire::Target::QueueMicros(micros) => Aim::Queue(micros),
-            wire::Target::LatencyMicros(micros) => Aim::Latency(micros),
-            wire::Target::InFlight(requests) => Aim::InFlight(millionths("in_flight", requests)? / 1_000),
-            wire::Target::Processor(share) => Aim::Processor(millionths("processor", share)? / 1_000),
+        let target = match required(scaling.target, "target")? {
+            wire::Target::QueueMicros(micros) => ScalingMetric::Queue(micros),
+            wire::Target::LatencyMicros(micros) => ScalingMetric::Latency(micros),
+            wire::Target::InFlight(requests) => ScalingMetric::InFlight(millionths("in_flight", requests)? / 1_000),
+            wire::Target::Processor(share) => ScalingMetric::Processor(millionths("processor", share)? / 1_000),
         };
         Ok(Self {
             min: scaling.min,
             max: scaling.max,
-            aim,
-            calm_micros: scaling.calm_micros.unwrap_or(CALM_MICROS_DEFAULT),
+            aim: target,
+            calm_micros: scaling.calm_micros.unwrap_or(STABILIZATION_MICROS_DEFAULT),
         })
     }
 }
@@ -32,10 +32,10 @@ impl TryFrom<v1::Scaling> for Scaling {
 impl From<Scaling> for v1::Scaling {
     fn from(scaling: Scaling) -> Self {
         let target = match scaling.aim {
-            Aim::Queue(micros) => wire::Target::QueueMicros(micros),
-            Aim::Latency(micros) => wire::Target::LatencyMicros(micros),
-            Aim::InFlight(thousandths) => wire::Target::InFlight(decimal_of(thousandths, THOUSAND)),
-            Aim::Processor(thousandths) => wire::Target::Processor(decimal_of(thousandths, THOUSAND)),
+            ScalingMetric::Queue(micros) => wire::Target::QueueMicros(micros),
+            ScalingMetric::Latency(micros) => wire::Target::LatencyMicros(micros),
+            ScalingMetric::InFlight(thousandths) => wire::Target::InFlight(from_fixed_point(thousandths, THOUSAND)),
+            ScalingMetric::Processor(thousandths) => wire::Target::Processor(from_fixed_point(thousandths, THOUSAND)),
         };
         Self {
             min: scaling.min,
@@ -46,17 +46,17 @@ impl From<Scaling> for v1::Scaling {
     }
 }
 
-impl From<Scaled> for v1::Scaled {
-    fn from(scaled: Scaled) -> Self {
+impl From<AutoscalingState> for v1::Scaled {
+    fn from(scaled: AutoscalingState) -> Self {
         Self {
             replicas: scaled.replicas,
-            history: all(scaled.history),
+            history: convert_all(scaled.history),
         }
     }
 }
 
-impl From<ScaledAt> for v1::scaled::Change {
-    fn from(change: ScaledAt) -> Self {
+impl From<ScalingRecord> for v1::scaled::Change {
+    fn from(change: ScalingRecord) -> Self {
         Self {
             at_micros: change.at.micros(),
             replicas: change.replicas,

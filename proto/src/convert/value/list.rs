@@ -16,24 +16,24 @@ pub(super) fn from_wire(kind: Kind) -> Result<Value, InvalidField> {
             let reason = format!("a vector must have 1 to {DIMENSION_MAX} finite numbers");
             InvalidField::new("", reason)
         }),
-        Kind::BoolList(list) => of(DataType::Bool, list.values, Value::Bool),
-        Kind::Int64List(list) => of(DataType::Int64, list.values, Value::Int64),
-        Kind::Float64List(list) => of(DataType::Float64, list.values, Value::Float64),
-        Kind::StringList(list) => of(DataType::String, list.values, Value::String),
-        Kind::TimestampList(list) => of(DataType::Timestamp, list.values, |micros| {
+        Kind::BoolList(list) => build_list(DataType::Bool, list.values, Value::Bool),
+        Kind::Int64List(list) => build_list(DataType::Int64, list.values, Value::Int64),
+        Kind::Float64List(list) => build_list(DataType::Float64, list.values, Value::Float64),
+        Kind::StringList(list) => build_list(DataType::String, list.values, Value::String),
+        Kind::TimestampList(list) => build_list(DataType::Timestamp, list.values, |micros| {
             Value::Timestamp(Timestamp::from_micros(micros))
         }),
-        Kind::Int32List(list) => of(DataType::Int32, list.values, Value::Int32),
-        Kind::Float32List(list) => of(DataType::Float32, list.values, Value::Float32),
-        Kind::BytesList(list) => of(DataType::Bytes, list.values, |bytes| {
+        Kind::Int32List(list) => build_list(DataType::Int32, list.values, Value::Int32),
+        Kind::Float32List(list) => build_list(DataType::Float32, list.values, Value::Float32),
+        Kind::BytesList(list) => build_list(DataType::Bytes, list.values, |bytes| {
             Value::Bytes(bytes.as_ref().into())
         }),
-        Kind::DateList(list) => of(DataType::Date, list.values, Value::Date),
+        Kind::DateList(list) => build_list(DataType::Date, list.values, Value::Date),
         _ => Err(InvalidField::new("", "expected a list")),
     }
 }
 
-fn of<T>(data_type: DataType, values: Vec<T>, value: fn(T) -> Value) -> Result<Value, InvalidField> {
+fn build_list<T>(data_type: DataType, values: Vec<T>, value: fn(T) -> Value) -> Result<Value, InvalidField> {
     let element = Element::new(data_type).expect("the element type is scalar");
     let values: Vec<Value> = values.into_iter().map(value).collect();
     let list = List::new(element, &values).map(Value::List);
@@ -44,7 +44,7 @@ fn of<T>(data_type: DataType, values: Vec<T>, value: fn(T) -> Value) -> Result<V
 pub(super) fn to_wire(list: &List) -> Kind {
     match list.element().data_type() {
         DataType::Bool => Kind::BoolList(Box::new(v1::BoolList {
-            values: all(list, |value| match value {
+            values: collect_values(list, |value| match value {
                 Value::Bool(flag) => Some(flag),
                 _ => None,
             }),
@@ -52,10 +52,10 @@ pub(super) fn to_wire(list: &List) -> Kind {
         DataType::Int64 => Kind::Int64List(longs(list)),
         DataType::Timestamp => Kind::TimestampList(longs(list)),
         DataType::Float64 => Kind::Float64List(Box::new(v1::Float64List {
-            values: all(list, |value| value.as_number()),
+            values: collect_values(list, |value| value.as_number()),
         })),
         DataType::String => Kind::StringList(Box::new(v1::StringList {
-            values: all(list, |value| match value {
+            values: collect_values(list, |value| match value {
                 Value::String(text) => Some(text),
                 _ => None,
             }),
@@ -63,14 +63,14 @@ pub(super) fn to_wire(list: &List) -> Kind {
         DataType::Int32 => Kind::Int32List(ints(list)),
         DataType::Date => Kind::DateList(ints(list)),
         DataType::Float32 => Kind::Float32List(Box::new(v1::Float32List {
-            values: all(list, |value| match value {
+            values: collect_values(list, |value| match value {
                 Value::Float32(number) => Some(number),
                 _ => None,
             }),
         })),
         DataType::Bytes | DataType::Vector(_) | DataType::List(_) => {
             Kind::BytesList(Box::new(v1::BytesList {
-                values: all(list, |value| match value {
+                values: collect_values(list, |value| match value {
                     Value::Bytes(bytes) => Some(Vec::from(bytes).into()),
                     _ => None,
                 }),
@@ -79,12 +79,12 @@ pub(super) fn to_wire(list: &List) -> Kind {
     }
 }
 
-fn all<T>(list: &List, read: fn(Value) -> Option<T>) -> Vec<T> {
+fn collect_values<T>(list: &List, read: fn(Value) -> Option<T>) -> Vec<T> {
     list.values().filter_map(read).collect()
 }
 
 fn longs(list: &List) -> Box<v1::Int64List> {
-    let values = all(list, |value| match value {
+    let values = collect_values(list, |value| match value {
         Value::Int64(number) => Some(number),
         Value::Timestamp(at) => Some(at.micros()),
         _ => None,
@@ -93,7 +93,7 @@ fn longs(list: &List) -> Box<v1::Int64List> {
 }
 
 fn ints(list: &List) -> Box<v1::Int32List> {
-    let values = all(list, |value| match value {
+    let values = collect_values(list, |value| match value {
         Value::Int32(number) | Value::Date(number) => Some(number),
         _ => None,
     });

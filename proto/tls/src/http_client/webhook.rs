@@ -128,7 +128,7 @@ mod tests {
     #[tokio::test]
     async fn https_is_tunneled_and_neither_proxy_nor_error_sees_the_path() {
         let ca = tempfile::NamedTempFile::new().unwrap();
-        let authority = crate::Authority::create("hooks", Duration::from_secs(3_600)).unwrap();
+        let authority = crate::CertificateAuthority::create("hooks", Duration::from_secs(3_600)).unwrap();
         std::fs::write(ca.path(), authority.certificate).unwrap();
         let (proxy, served) = mock_server("403 Forbidden").await;
         let webhook = Webhook::new("https://hooks.invalid/secret", Some(ca.path().to_owned())).unwrap();

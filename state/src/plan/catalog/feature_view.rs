@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use crate::catalog::{Column, FeatureView, JoinKey, Rule};
 use crate::event::DELETED;
 use crate::plan::catalog::{AGGREGATES_MAX, COLUMNS_MAX, ONE_OF_MAX};
-use crate::plan::field::{check_column_name, check_finite, check_text, ensure, invalid, quoted, within};
+use crate::plan::field::{check_column_name, check_finite, check_text, ensure, invalid, abbreviate, check_limit};
 use crate::rejection::Rejection;
 use crate::tile::Layout;
 use crate::value::vector::DIMENSION_MAX;
 use crate::value::{DataType, Value};
 use crate::window::condition::CONDITIONS_MAX;
 use crate::window::{
-    Aggregate, DAY, Function, LISTED_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN, window_text,
+    Aggregate, DAY, Function, LIST_LENGTH_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN, format_time_span,
 };
 
 /// Maximum TTL and future tolerance: 100 years.
@@ -24,8 +24,8 @@ pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rej
     ensure(!view.columns.is_empty(), "columns", || {
         "a feature view needs at least one column".to_owned()
     })?;
-    within(view.columns.len(), COLUMNS_MAX, "columns of a feature view")?;
-    within(
+    check_limit(view.columns.len(), COLUMNS_MAX, "columns of a feature view")?;
+    check_limit(
         view.aggregates.len(),
         AGGREGATES_MAX,
         "aggregates of a feature view",
@@ -34,7 +34,7 @@ pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rej
     for (position, column) in view.columns.iter().enumerate() {
         let field = format!("columns[{position}]");
         check_column_name(&format!("{field}.name"), &column.name)?;
-        check_is_new(&mut names, &format!("{field}.name"), column.name.clone())?;
+        check_unique(&mut names, &format!("{field}.name"), column.name.clone())?;
         if let DataType::Vector(dimension) = column.data_type {
             ensure(
                 (1..=DIMENSION_MAX).contains(&dimension),
@@ -50,7 +50,7 @@ pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rej
     for (position, aggregate) in view.aggregates.iter().enumerate() {
         let field = format!("aggregates[{position}]");
         check_aggregate(&field, view, aggregate)?;
-        check_is_new(&mut names, &field, aggregate.name())?;
+        check_unique(&mut names, &field, aggregate.name())?;
     }
     check_event_key(view)?;
     if let Some(ttl) = view.ttl_micros {
@@ -76,8 +76,8 @@ fn check_event_key(view: &FeatureView) -> Result<(), Rejection> {
         let Some(column) = view.columns.iter().find(|column| column.name == *name) else {
             return Err(invalid(field, format!("there is no column `{name}`")));
         };
-        let can_tell = column.data_type.can_be_key() && !column.nullable;
-        ensure(can_tell, &field, || {
+        let can_identify = column.data_type.can_be_key() && !column.nullable;
+        ensure(can_identify, &field, || {
             format!(
                 "`{name}` must be an int64 or a string, and never null, to say which event a row is about"
             )
@@ -96,37 +96,37 @@ fn check_event_key(view: &FeatureView) -> Result<(), Rejection> {
 
 /// Checks that retention covers every read as of now.
 fn check_retention(view: &FeatureView, retention: i64) -> Result<(), Rejection> {
-    let Some(reach) = view.reach_micros() else {
+    let Some(lookback) = view.lookback_micros() else {
         let reason = "a view whose rows are current for ever keeps them for ever; declare a `ttl` too";
         return Err(invalid("retention_micros", reason.to_owned()));
     };
     ensure(
-        (reach..=LIFETIME_MICROS_MAX).contains(&retention),
+        (lookback..=LIFETIME_MICROS_MAX).contains(&retention),
         "retention_micros",
         || {
             format!(
                 "{} is not a length of time from {}, which the `ttl` and the windows reach back, to a hundred years",
-                window_text(retention),
-                window_text(reach)
+                format_time_span(retention),
+                format_time_span(lookback)
             )
         },
     )
 }
 
-/// Checks that `next` is compatible with `known`: existing rows and tiles must keep their meaning.
-pub(super) fn check_succession(known: &FeatureView, next: &FeatureView) -> Result<(), Rejection> {
-    ensure(known.entity == next.entity, "entity", || {
+/// Checks that `next` is compatible with `previous`: existing rows and tiles must keep their meaning.
+pub(super) fn check_compatible(previous: &FeatureView, next: &FeatureView) -> Result<(), Rejection> {
+    ensure(previous.entity == next.entity, "entity", || {
         format!(
             "the view is about `{}`, which cannot change to `{}`",
-            known.entity, next.entity
+            previous.entity, next.entity
         )
     })?;
-    ensure(known.event_key == next.event_key, "event_key", || {
+    ensure(previous.event_key == next.event_key, "event_key", || {
         "what makes an event one event cannot change: declare a new view for it".to_owned()
     })?;
-    for (position, column) in known.columns.iter().enumerate() {
-        let kept = next.columns.get(position);
-        let same = kept.is_some_and(|kept| kept.name == column.name && kept.data_type == column.data_type);
+    for (position, column) in previous.columns.iter().enumerate() {
+        let counterpart = next.columns.get(position);
+        let same = counterpart.is_some_and(|counterpart| counterpart.name == column.name && counterpart.data_type == column.data_type);
         ensure(same, &format!("columns[{position}]"), || {
             format!(
                 "`{}` ({}) must stay where it is: columns can only be appended; declare a new view for another shape",
@@ -134,17 +134,17 @@ pub(super) fn check_succession(known: &FeatureView, next: &FeatureView) -> Resul
             )
         })?;
     }
-    if let Some((parts, names)) = Layout::of(known).lost_in(&Layout::of(next)) {
+    if let Some((parts, names)) = Layout::of(previous).incompatibility_with(&Layout::of(next)) {
         let names = names.join(", ");
         let reason = format!("the {parts} were {names} in this order; others can only follow them");
         return Err(invalid("aggregates", reason));
     }
-    let hops = known.hops();
+    let hops = previous.hops();
     for (position, aggregate) in next.aggregates.iter().enumerate() {
         let name = aggregate.name();
-        let mut before = known.aggregates.iter();
-        let is_another = before.any(|known| known.name() == name && known != aggregate);
-        ensure(!is_another, &format!("aggregates[{position}]"), || {
+        let mut before = previous.aggregates.iter();
+        let is_redefined = before.any(|previous| previous.name() == name && previous != aggregate);
+        ensure(!is_redefined, &format!("aggregates[{position}]"), || {
             format!("`{name}` was another window: give this one a name of its own")
         })?;
         // Stored rows are not in the tiles of a new hop size, so the window would miss them.
@@ -155,7 +155,7 @@ pub(super) fn check_succession(known: &FeatureView, next: &FeatureView) -> Resul
                 format!(
                     "{} needs tiles of {}, which this view does not keep; declare a new view for it",
                     aggregate.name(),
-                    window_text(aggregate.hop().micros())
+                    format_time_span(aggregate.hop().micros())
                 )
             },
         )?;
@@ -163,7 +163,7 @@ pub(super) fn check_succession(known: &FeatureView, next: &FeatureView) -> Resul
     Ok(())
 }
 
-fn check_is_new(names: &mut BTreeSet<String>, field: &str, name: String) -> Result<(), Rejection> {
+fn check_unique(names: &mut BTreeSet<String>, field: &str, name: String) -> Result<(), Rejection> {
     if names.contains(&name) {
         return Err(invalid(
             field,
@@ -176,17 +176,17 @@ fn check_is_new(names: &mut BTreeSet<String>, field: &str, name: String) -> Resu
 
 /// Checks that the bounds admit at least one value.
 fn check_bounds(field: &str, column: &Column) -> Result<(), Rejection> {
-    let (mut least, mut largest) = (f64::NEG_INFINITY, f64::INFINITY);
+    let (mut min, mut max) = (f64::NEG_INFINITY, f64::INFINITY);
     for rule in &column.rules {
         match rule {
-            Rule::Min(bound) => least = least.max(*bound),
-            Rule::Max(bound) => largest = largest.min(*bound),
+            Rule::Min(bound) => min = min.max(*bound),
+            Rule::Max(bound) => max = max.min(*bound),
             Rule::OneOf(_) => {}
         }
     }
-    ensure(least <= largest, field, || {
+    ensure(min <= max, field, || {
         format!(
-            "`{}` could hold no value: it is to be at least {least} and at most {largest}",
+            "`{}` could hold no value: it is to be at least {min} and at most {max}",
             column.name
         )
     })
@@ -207,12 +207,12 @@ fn check_rule(field: &str, column: &Column, rule: &Rule) -> Result<(), Rejection
             ensure(!values.is_empty(), field, || {
                 "no value would be allowed".to_owned()
             })?;
-            within(values.len(), ONE_OF_MAX, "values of a one-of rule")?;
-            let stranger = values
+            check_limit(values.len(), ONE_OF_MAX, "values of a one-of rule")?;
+            let mistyped = values
                 .iter()
                 .find(|value| value.data_type() != Some(column.data_type));
-            if let Some(value) = stranger {
-                let value = quoted(&value.to_string());
+            if let Some(value) = mistyped {
+                let value = abbreviate(&value.to_string());
                 return Err(invalid(
                     field,
                     format!("{value} is not {}, as `{}` is", column.data_type, column.name),
@@ -235,7 +235,7 @@ fn check_aggregate(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Re
         ));
     };
     ensure(
-        aggregate.function.takes(column.data_type),
+        aggregate.function.accepts(column.data_type),
         &format!("{field}.column"),
         || {
             format!(
@@ -247,20 +247,20 @@ fn check_aggregate(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Re
     if let Some(title) = &aggregate.title {
         check_column_name(&format!("{field}.name"), title)?;
     }
-    check_share(&format!("{field}.quantile"), aggregate)?;
+    check_quantile(&format!("{field}.quantile"), aggregate)?;
     check_count(&format!("{field}.count"), aggregate)?;
     check_conditions(&format!("{field}.condition"), view, aggregate)?;
     check_window(field, aggregate)
 }
 
 /// Checks that the quantile parameter is set for quantile aggregates only.
-fn check_share(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
-    let (function, share) = (aggregate.function, aggregate.quantile_permille);
+fn check_quantile(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
+    let (function, permille) = (aggregate.function, aggregate.quantile_permille);
     match function {
-        Function::Quantile => ensure((1..1_000).contains(&share), field, || {
-            format!("{share} thousandths are no quantile: give one from 0.001 to 0.999")
+        Function::Quantile => ensure((1..1_000).contains(&permille), field, || {
+            format!("{permille} thousandths are no quantile: give one from 0.001 to 0.999")
         }),
-        _ => ensure(share == 0, field, || {
+        _ => ensure(permille == 0, field, || {
             format!("a {function} has none; the function `quantile` does")
         }),
     }
@@ -270,8 +270,8 @@ fn check_share(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
 fn check_count(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
     let (function, count) = (aggregate.function, aggregate.count);
     match function.yields_list() {
-        true => ensure((1..=LISTED_MAX).contains(&count), field, || {
-            format!("a {function} yields 1 to {LISTED_MAX} values, not {count}")
+        true => ensure((1..=LIST_LENGTH_MAX).contains(&count), field, || {
+            format!("a {function} yields 1 to {LIST_LENGTH_MAX} values, not {count}")
         }),
         false => ensure(count == 0, field, || {
             format!("a {function} has none; the functions `top_k` and `last_n` do")
@@ -280,7 +280,7 @@ fn check_count(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
 }
 
 fn check_conditions(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Result<(), Rejection> {
-    within(
+    check_limit(
         aggregate.conditions.len(),
         CONDITIONS_MAX,
         "conditions of a window",
@@ -304,19 +304,19 @@ fn check_window(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
     if let Some(step) = aggregate.step_micros {
         let divides = (STEP_MICROS_MIN..=hop).contains(&step) && hop % step == 0;
         ensure(divides, &format!("{field}.step_micros"), || {
-            let (finest, hop) = (window_text(STEP_MICROS_MIN), window_text(hop));
+            let (finest, hop) = (format_time_span(STEP_MICROS_MIN), format_time_span(hop));
             format!(
                 "{} is not a step from {finest} that divides {hop}, the width of its tiles",
-                window_text(step)
+                format_time_span(step)
             )
         })?;
     }
     let field = format!("{field}.window_micros");
     ensure((shortest..=WINDOW_MICROS_MAX).contains(&window), &field, || {
-        let (shortest, longest) = (window_text(shortest), window_text(WINDOW_MICROS_MAX));
+        let (shortest, longest) = (format_time_span(shortest), format_time_span(WINDOW_MICROS_MAX));
         format!(
             "{} is not a window from {shortest} to {longest}",
-            window_text(window)
+            format_time_span(window)
         )
     })?;
     let (step, what) = match aggregate.step_micros {
@@ -326,8 +326,8 @@ fn check_window(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
     ensure(window % step == 0, &field, || {
         format!(
             "{} is not a multiple of {}, {what}",
-            window_text(window),
-            window_text(step)
+            format_time_span(window),
+            format_time_span(step)
         )
     })
 }

@@ -8,8 +8,8 @@ use std::ops::ControlFlow;
 
 use crate::catalog::{FeatureService, FeatureView, InstalledView};
 use crate::key::Key;
-use crate::plan::draft::{Draft, Stop};
-use crate::plan::field::{check_column_name, check_text, ensure, invalid, within};
+use crate::plan::draft::{Draft, PlanError};
+use crate::plan::field::{check_column_name, check_text, ensure, invalid, check_limit};
 use crate::record::Record;
 use crate::transformation::{Formula, TRANSFORMATIONS_MAX};
 use crate::value::DataType;
@@ -18,17 +18,17 @@ use crate::value::DataType;
 type Types = BTreeMap<String, DataType>;
 
 /// Validates the transformations of an otherwise valid service, and records their lineage.
-pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result<(), Stop> {
+pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result<(), PlanError> {
     let declared = &service.transformations;
     if declared.is_empty() {
         return Ok(());
     }
-    within(
+    check_limit(
         declared.len(),
         TRANSFORMATIONS_MAX,
         "transformations of a service",
     )?;
-    let (mut types, keys) = given(draft, service, None)?;
+    let (mut types, keys) = resolve_inputs(draft, service, None)?;
     let mut origins: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (position, transformation) in declared.iter().enumerate() {
         let (field, name) = (format!("transformations[{position}]"), &transformation.name);
@@ -48,9 +48,9 @@ pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result
     }
     for (name, inputs) in origins {
         for input in inputs {
-            let place = Key::Derived(name.to_owned(), input.to_owned());
-            if draft.view().get(&place)?.is_none() {
-                draft.put(place, Record::Marker);
+            let key = Key::Derived(name.to_owned(), input.to_owned());
+            if draft.view().get(&key)?.is_none() {
+                draft.put(key, Record::Marker);
             }
         }
     }
@@ -58,18 +58,18 @@ pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result
 }
 
 /// Rejects a new view version that would break a transformation.
-pub(super) fn check_they_still_fit(draft: &Draft<'_>, next: &FeatureView) -> Result<(), Stop> {
+pub(super) fn check_view_change(draft: &Draft<'_>, next: &FeatureView) -> Result<(), PlanError> {
     let mut services = Vec::new();
     draft.scan(&Key::Service(String::new()), &mut |_, record| {
         let Record::Service(service) = record else {
             return ControlFlow::Break(());
         };
-        let reads_it = service.views.iter().any(|selection| selection.view == next.name);
-        services.extend((reads_it && !service.transformations.is_empty()).then_some(service));
+        let reads_view = service.views.iter().any(|selection| selection.view == next.name);
+        services.extend((reads_view && !service.transformations.is_empty()).then_some(service));
         ControlFlow::Continue(())
     })?;
     for service in services {
-        let (mut types, _) = given(draft, &service, Some(next))?;
+        let (mut types, _) = resolve_inputs(draft, &service, Some(next))?;
         for transformation in &service.transformations {
             let formula = Formula::new(transformation, &|name| types.get(name).copied());
             let formula = formula.map_err(|reason| {
@@ -85,11 +85,11 @@ pub(super) fn check_they_still_fit(draft: &Draft<'_>, next: &FeatureView) -> Res
 }
 
 /// A service's input feature types and join key names, with `next` replacing the view of the same name.
-fn given(
+fn resolve_inputs(
     draft: &Draft<'_>,
     service: &FeatureService,
     next: Option<&FeatureView>,
-) -> Result<(Types, BTreeSet<String>), Stop> {
+) -> Result<(Types, BTreeSet<String>), PlanError> {
     let request = service.request.iter();
     let mut types: Types = request
         .map(|feature| (feature.name.clone(), feature.data_type))
@@ -97,16 +97,16 @@ fn given(
     let mut keys = BTreeSet::new();
     for selection in &service.views {
         let name = &selection.view;
-        let known: InstalledView = draft.need(&Key::View(name.clone()), "feature view", name)?;
+        let installed: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
         let view = next
             .filter(|next| next.name == *name)
-            .unwrap_or(&known.definition);
+            .unwrap_or(&installed.definition);
         for (position, feature) in view.feature_names().iter().enumerate() {
             if selection.features.is_empty() || selection.features.contains(feature) {
                 types.insert(selection.name_of(feature), view.feature_type(position));
             }
         }
-        let names = known.join_keys.iter().map(|key| selection.key_name(&key.name));
+        let names = installed.join_keys.iter().map(|key| selection.key_name(&key.name));
         keys.extend(names.map(str::to_owned));
     }
     Ok((types, keys))

@@ -1,15 +1,15 @@
 //! Static validation of ensemble declarations.
 
-use crate::ensemble::{Case, Choice, Ensemble, Fallback, MEMBERS_MAX, Member, Step, Weighted};
+use crate::ensemble::{Case, EnsembleStrategy, Ensemble, Fallback, MEMBERS_MAX, Member, Step, WeightedMember};
 use crate::plan::deployment::check_target;
-use crate::plan::field::{check_finite, check_name, check_text, ensure, invalid, within};
+use crate::plan::field::{check_finite, check_name, check_text, ensure, invalid, check_limit};
 use crate::rejection::Rejection;
 
-/// Validates an ensemble whose primary model is `own`.
-pub(super) fn check(own: &Member, ensemble: &Ensemble) -> Result<(), Rejection> {
+/// Validates an ensemble whose primary model is `primary`.
+pub(super) fn check(primary: &Member, ensemble: &Ensemble) -> Result<(), Rejection> {
     let members = ensemble.members();
     let others = members.len() + usize::from(ensemble.fallback_member().is_some());
-    within(others, MEMBERS_MAX, "other models of a deployment")?;
+    check_limit(others, MEMBERS_MAX, "other models of a deployment")?;
     ensure(
         !members.is_empty() || ensemble.fallback.is_some(),
         "ensemble",
@@ -23,16 +23,16 @@ pub(super) fn check(own: &Member, ensemble: &Ensemble) -> Result<(), Rejection> 
     }
     check_steps(&ensemble.steps)?;
     match &ensemble.choice {
-        Choice::Own => {}
-        Choice::Switch { feature, cases } => check_switch(feature, cases)?,
-        Choice::Average { weight, others } => check_average(own, *weight, others)?,
+        EnsembleStrategy::Own => {}
+        EnsembleStrategy::Switch { feature, cases } => check_switch(feature, cases)?,
+        EnsembleStrategy::Average { weight, others } => check_average(primary, *weight, others)?,
     }
     match &ensemble.fallback {
         None => Ok(()),
         Some(Fallback::Value(value)) => check_finite("ensemble.fallback.value", *value),
         Some(Fallback::Model(member)) => {
             check_member("ensemble.fallback", member)?;
-            ensure(member != own, "ensemble.fallback.member", || {
+            ensure(member != primary, "ensemble.fallback.member", || {
                 "it is the model that it stands in for".to_owned()
             })
         }
@@ -45,13 +45,13 @@ fn check_member(field: &str, member: &Member) -> Result<(), Rejection> {
 }
 
 fn check_steps(steps: &[Step]) -> Result<(), Rejection> {
-    for (place, step) in steps.iter().enumerate() {
-        let field = format!("ensemble.steps[{place}].input");
+    for (index, step) in steps.iter().enumerate() {
+        let field = format!("ensemble.steps[{index}].input");
         check_text(&field, &step.input)?;
         ensure(!step.input.is_empty(), &field, || {
             "name the input that the answer is".to_owned()
         })?;
-        let is_new = steps[..place].iter().all(|earlier| earlier.input != step.input);
+        let is_new = steps[..index].iter().all(|earlier| earlier.input != step.input);
         ensure(is_new, &field, || format!("`{}` is there twice", step.input))?;
     }
     Ok(())
@@ -66,8 +66,8 @@ fn check_switch(feature: &str, cases: &[Case]) -> Result<(), Rejection> {
     ensure(!cases.is_empty(), "ensemble.switch.cases", || {
         "give at least one value with its model".to_owned()
     })?;
-    for (place, case) in cases.iter().enumerate() {
-        let field = format!("ensemble.switch.cases[{place}].value");
+    for (index, case) in cases.iter().enumerate() {
+        let field = format!("ensemble.switch.cases[{index}].value");
         if case.value.is_null() {
             let reason = "rows without a value are answered by the deployment's own model";
             return Err(invalid(field, reason));
@@ -75,22 +75,22 @@ fn check_switch(feature: &str, cases: &[Case]) -> Result<(), Rejection> {
         if let Some(number) = case.value.as_number() {
             check_finite(&field, number)?;
         }
-        let is_new = cases[..place].iter().all(|earlier| !earlier.answers(&case.value));
+        let is_new = cases[..index].iter().all(|earlier| !earlier.matches(&case.value));
         ensure(is_new, &field, || format!("{} is there twice", case.value))?;
     }
     Ok(())
 }
 
-fn check_average(own: &Member, weight: f64, others: &[Weighted]) -> Result<(), Rejection> {
+fn check_average(primary: &Member, weight: f64, others: &[WeightedMember]) -> Result<(), Rejection> {
     check_weight("ensemble.average.weight", weight)?;
     ensure(!others.is_empty(), "ensemble.average.others", || {
         "give at least one other model".to_owned()
     })?;
-    for (place, other) in others.iter().enumerate() {
-        let field = format!("ensemble.average.others[{place}]");
+    for (index, other) in others.iter().enumerate() {
+        let field = format!("ensemble.average.others[{index}]");
         check_weight(&format!("{field}.weight"), other.weight)?;
-        let mut earlier = others[..place].iter().map(|other| &other.member);
-        let is_new = other.member != *own && earlier.all(|earlier| *earlier != other.member);
+        let mut earlier = others[..index].iter().map(|other| &other.member);
+        let is_new = other.member != *primary && earlier.all(|earlier| *earlier != other.member);
         ensure(is_new, &format!("{field}.member"), || {
             format!("{} is there twice; give it more weight instead", other.member)
         })?;

@@ -1,28 +1,28 @@
 //! Handles rollout transitions. See [`crate::rollout`] for the invariants.
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::deployment::{Deployment, DeploymentRecord, Target};
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft};
-use crate::plan::field::{check_text, conflict, ensure, within, wrong_state};
+use crate::plan::draft::{PlanResult, Draft};
+use crate::plan::field::{check_text, conflict, ensure, check_limit, wrong_state};
 use crate::rejection::Rejection;
 use crate::rollout::{
-    BY_MAX, Current, Evidence, MOVES_KEPT_MAX, Move, Order, Progress, Rollout, RolloutChange, STEPS_MAX,
-    Stage, Verdict, WHOLE, judge,
+    ROUTING_COLUMNS_MAX, ActiveRollout, Evidence, TRANSITION_HISTORY_MAX, RolloutTransition, ManualAction, Progress, Rollout, RolloutChange, STEPS_MAX,
+    Stage, Verdict, PPM_SCALE, evaluate,
 };
 
 /// Advances a deployment's rollout. Returns the number of the latest rollout.
-pub(in crate::plan) fn roll(draft: &mut Draft<'_>, name: &str, change: &RolloutChange) -> Decided {
-    let place = Key::Deployment(name.to_owned());
-    let mut record: DeploymentRecord = draft.need(&place, "deployment", name)?;
+pub(in crate::plan) fn update_rollout(draft: &mut Draft<'_>, name: &str, change: &RolloutChange) -> PlanResult {
+    let key = Key::Deployment(name.to_owned());
+    let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
     let Some(plan) = record.spec.rollout.clone() else {
         let hint = "declare `rollout`, or change the version without one";
         return Err(wrong_state("deployment", name, "without a rollout", hint).into());
     };
-    let known = record.progress.take().unwrap_or_default();
-    let mut rolling = Rolling {
-        progress: known.clone(),
+    let previous = record.progress.take().unwrap_or_default();
+    let mut update = RolloutUpdate {
+        progress: previous.clone(),
         at: draft.now,
         by: draft.by,
     };
@@ -31,33 +31,33 @@ pub(in crate::plan) fn roll(draft: &mut Draft<'_>, name: &str, change: &RolloutC
             if *model != record.spec.model {
                 return Err(conflict("model of deployment", name, model, &record.spec.model).into());
             }
-            rolling.aim(plan, *version);
+            update.set_target(plan, *version);
         }
         RolloutChange::Judge {
             number,
             step,
             evidence,
-        } => rolling.judge(name, (*number, *step), evidence)?,
+        } => update.evaluate(name, (*number, *step), evidence)?,
         RolloutChange::Steer {
             order,
             reason,
             evidence,
-        } => rolling.steer(name, *order, (reason, evidence))?,
+        } => update.apply_action(name, *order, (reason, evidence))?,
     }
-    let number = rolling.progress.number;
-    if rolling.progress != known {
-        record.progress = Some(rolling.progress);
-        draft.put(place, record);
+    let number = update.progress.number;
+    if update.progress != previous {
+        record.progress = Some(update.progress);
+        draft.put(key, record);
     }
-    Ok(Answer::Number(number))
+    Ok(CommandOutput::Number(number))
 }
 
 /// The rollout state preserved when a deployment is redeclared: all of it, unless the model changes or the rollout is removed.
-pub(super) fn carried(known: &DeploymentRecord, spec: &Deployment) -> Option<Progress> {
-    if spec.rollout.is_none() || spec.model != known.spec.model {
+pub(super) fn carry_over(previous: &DeploymentRecord, spec: &Deployment) -> Option<Progress> {
+    if spec.rollout.is_none() || spec.model != previous.spec.model {
         return None;
     }
-    match (&known.progress, &known.spec.target) {
+    match (&previous.progress, &previous.spec.target) {
         (Some(progress), _) => Some(progress.clone()),
         (None, Target::Version(stable)) => Some(Progress {
             stable: *stable,
@@ -76,22 +76,22 @@ pub(super) fn check(spec: &Deployment, plan: &Rollout) -> Result<(), Rejection> 
     ensure(!plan.steps.is_empty(), "rollout.steps", || {
         "give at least one step".to_owned()
     })?;
-    within(plan.steps.len(), STEPS_MAX, "steps of a rollout")?;
-    for (place, step) in plan.steps.iter().enumerate() {
-        let field = format!("rollout.steps[{place}].share");
-        ensure(step.share <= WHOLE, &field, || "it is above 1".to_owned())?;
-        let before = place.checked_sub(1).map_or(0, |before| plan.steps[before].share);
+    check_limit(plan.steps.len(), STEPS_MAX, "steps of a rollout")?;
+    for (index, step) in plan.steps.iter().enumerate() {
+        let field = format!("rollout.steps[{index}].share");
+        ensure(step.share <= PPM_SCALE, &field, || "it is above 1".to_owned())?;
+        let before = index.checked_sub(1).map_or(0, |before| plan.steps[before].share);
         ensure(before <= step.share, &field, || {
             "it is below that of the step before".to_owned()
         })?;
         let hold = step.hold_micros.unwrap_or_default();
-        ensure(hold >= 0, &format!("rollout.steps[{place}].hold_micros"), || {
+        ensure(hold >= 0, &format!("rollout.steps[{index}].hold_micros"), || {
             format!("{hold} is below zero")
         })?;
     }
-    within(plan.by.len(), BY_MAX, "columns that decide which version answers")?;
-    for (place, column) in plan.by.iter().enumerate() {
-        check_text(&format!("rollout.by[{place}]"), column)?;
+    check_limit(plan.by.len(), ROUTING_COLUMNS_MAX, "columns that decide which version answers")?;
+    for (index, column) in plan.by.iter().enumerate() {
+        check_text(&format!("rollout.by[{index}]"), column)?;
     }
     let limits = &plan.limits;
     ensure(limits.requests_min > 0, "rollout.limits.requests_min", || {
@@ -108,15 +108,15 @@ pub(super) fn check(spec: &Deployment, plan: &Rollout) -> Result<(), Rejection> 
 }
 
 /// An in-progress update to a deployment's rollout state.
-struct Rolling<'a> {
+struct RolloutUpdate<'a> {
     progress: Progress,
     at: Timestamp,
     by: &'a str,
 }
 
-impl Rolling<'_> {
+impl RolloutUpdate<'_> {
     /// Records that the target now resolves to `version`.
-    fn aim(&mut self, plan: Rollout, version: u64) {
+    fn set_target(&mut self, plan: Rollout, version: u64) {
         if self.progress.is_settled_on(version) {
             return;
         }
@@ -128,23 +128,23 @@ impl Rolling<'_> {
             let reason = format!("version {version} is wanted now");
             self.end(Stage::RolledBack, &reason, &Evidence::default());
         }
-        self.progress.refused = None;
+        self.progress.rolled_back = None;
         if self.progress.stable == version {
             return;
         }
         self.progress.number += 1;
-        self.progress.current = Some(Current {
+        self.progress.current = Some(ActiveRollout {
             version,
             plan,
             step: None,
             since: self.at,
             is_paused: false,
         });
-        self.note(Stage::Loading, "it is wanted now", &Evidence::default());
+        self.record(Stage::Loading, "it is wanted now", &Evidence::default());
     }
 
     /// Acts on the evidence, if it is for the current step.
-    fn judge(
+    fn evaluate(
         &mut self,
         name: &str,
         (number, step): (u64, Option<u32>),
@@ -153,51 +153,51 @@ impl Rolling<'_> {
         check_text("evidence.fault", &evidence.fault)?;
         let current = self.current(name)?;
         if (self.progress.number, current.step) != (number, step) {
-            let text = |number, step: Option<u32>| {
+            let describe = |number, step: Option<u32>| {
                 let step = step.map_or("loading".to_owned(), |step| format!("step {}", step + 1));
                 format!("rollout {number}, {step}")
             };
-            let found = text(self.progress.number, current.step);
-            return Err(conflict("rollout of deployment", name, text(number, step), found));
+            let found = describe(self.progress.number, current.step);
+            return Err(conflict("rollout of deployment", name, describe(number, step), found));
         }
-        match judge(current, evidence, self.at) {
+        match evaluate(current, evidence, self.at) {
             Verdict::Wait(_) => {}
-            Verdict::GoOn(reason) => self.go_on(&reason, evidence),
+            Verdict::Advance(reason) => self.advance(&reason, evidence),
             Verdict::RollBack(reason) => self.end(Stage::RolledBack, &reason, evidence),
         }
         Ok(())
     }
 
     /// Applies a manual action.
-    fn steer(
+    fn apply_action(
         &mut self,
         name: &str,
-        order: Order,
+        order: ManualAction,
         (reason, evidence): (&str, &Evidence),
     ) -> Result<(), Rejection> {
         check_text("reason", reason)?;
         check_text("evidence.fault", &evidence.fault)?;
-        if order == Order::Retry {
+        if order == ManualAction::Retry {
             let hint = "only a version that was rolled back is tried again";
-            let nothing = || wrong_state("deployment", name, "without such a version", hint);
-            return self.progress.refused.take().map(drop).ok_or_else(nothing);
+            let no_version = || wrong_state("deployment", name, "without such a version", hint);
+            return self.progress.rolled_back.take().map(drop).ok_or_else(no_version);
         }
         let is_loading = self.current(name)?.step.is_none();
         match order {
-            Order::Pause | Order::Resume => self.pause(order == Order::Pause, (reason, evidence)),
-            Order::Promote if is_loading => {
+            ManualAction::Pause | ManualAction::Resume => self.pause(order == ManualAction::Pause, (reason, evidence)),
+            ManualAction::Promote if is_loading => {
                 let hint = "wait until its first step, or promote it fully";
                 return Err(wrong_state("rollout of deployment", name, "loading", hint));
             }
-            Order::Promote => self.go_on(reason, evidence),
-            Order::PromoteFully => self.end(Stage::Promoted, reason, evidence),
-            Order::Abort => self.end(Stage::RolledBack, reason, evidence),
-            Order::Retry => {}
+            ManualAction::Promote => self.advance(reason, evidence),
+            ManualAction::PromoteFully => self.end(Stage::Promoted, reason, evidence),
+            ManualAction::Abort => self.end(Stage::RolledBack, reason, evidence),
+            ManualAction::Retry => {}
         }
         Ok(())
     }
 
-    fn current(&self, name: &str) -> Result<&Current, Rejection> {
+    fn current(&self, name: &str) -> Result<&ActiveRollout, Rejection> {
         self.progress.current.as_ref().ok_or_else(|| {
             let state = format!("served by version {} alone", self.progress.stable);
             wrong_state("deployment", name, state, "there is no rollout to move")
@@ -217,11 +217,11 @@ impl Rolling<'_> {
             (false, None) => Stage::Loading,
             (false, Some(step)) => Stage::Step(step),
         };
-        self.note(to, reason, evidence);
+        self.record(to, reason, evidence);
     }
 
     /// Begins the next step, or ends the rollout after the last one.
-    fn go_on(&mut self, reason: &str, evidence: &Evidence) {
+    fn advance(&mut self, reason: &str, evidence: &Evidence) {
         let Some(current) = self.progress.current.as_mut() else {
             return;
         };
@@ -232,33 +232,33 @@ impl Rolling<'_> {
         current.step = Some(next);
         current.since = self.at;
         current.is_paused = false;
-        self.note(Stage::Step(next), reason, evidence);
+        self.record(Stage::Step(next), reason, evidence);
     }
 
     fn end(&mut self, to: Stage, reason: &str, evidence: &Evidence) {
-        self.note(to, reason, evidence);
-        if let Some(Current { version, .. }) = self.progress.current.take() {
+        self.record(to, reason, evidence);
+        if let Some(ActiveRollout { version, .. }) = self.progress.current.take() {
             match to {
                 Stage::Promoted => self.progress.stable = version,
                 Stage::RolledBack | Stage::Loading | Stage::Step(_) | Stage::Paused => {
-                    self.progress.refused = Some(version);
+                    self.progress.rolled_back = Some(version);
                 }
             }
         }
     }
 
     /// Appends a transition to the history.
-    fn note(&mut self, to: Stage, reason: &str, evidence: &Evidence) {
+    fn record(&mut self, to: Stage, reason: &str, evidence: &Evidence) {
         let version = self
             .progress
             .current
             .as_ref()
             .map_or(0, |current| current.version);
         let history = &mut self.progress.history;
-        if history.len() >= MOVES_KEPT_MAX {
+        if history.len() >= TRANSITION_HISTORY_MAX {
             history.remove(0);
         }
-        history.push(Move {
+        history.push(RolloutTransition {
             at: self.at,
             number: self.progress.number,
             version,

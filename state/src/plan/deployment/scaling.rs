@@ -1,18 +1,18 @@
 //! Applies autoscaling decisions. [`crate::scaling`] computes the replica count.
 
-use crate::answer::Answer;
+use crate::output::CommandOutput;
 use crate::deployment::DeploymentRecord;
 use crate::key::Key;
 use crate::plan::deployment::REPLICAS_MAX;
-use crate::plan::draft::{Decided, Draft};
+use crate::plan::draft::{PlanResult, Draft};
 use crate::plan::field::{check_text, conflict, ensure, wrong_state};
 use crate::rejection::Rejection;
-use crate::scaling::{Aim, CHANGES_KEPT_MAX, ScaledAt, Scaling, ScalingChange};
+use crate::scaling::{ScalingMetric, SCALING_HISTORY_MAX, ScalingRecord, Scaling, ScalingChange};
 
 /// Sets the replica count, if it still has the expected value.
-pub(in crate::plan) fn scale(draft: &mut Draft<'_>, name: &str, change: &ScalingChange) -> Decided {
-    let place = Key::Deployment(name.to_owned());
-    let mut record: DeploymentRecord = draft.need(&place, "deployment", name)?;
+pub(in crate::plan) fn scale(draft: &mut Draft<'_>, name: &str, change: &ScalingChange) -> PlanResult {
+    let key = Key::Deployment(name.to_owned());
+    let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
     let Some(scaling) = record.spec.scaling else {
         let hint = "declare `replicas` with `min` and `max`";
         return Err(wrong_state("deployment", name, "with a fixed number of replicas", hint).into());
@@ -28,10 +28,10 @@ pub(in crate::plan) fn scale(draft: &mut Draft<'_>, name: &str, change: &Scaling
     })?;
     let scaled = record.scaled.get_or_insert_default();
     scaled.replicas = change.to;
-    if scaled.history.len() >= CHANGES_KEPT_MAX {
+    if scaled.history.len() >= SCALING_HISTORY_MAX {
         scaled.history.remove(0);
     }
-    scaled.history.push(ScaledAt {
+    scaled.history.push(ScalingRecord {
         at: draft.now,
         replicas: change.to,
         reason: change.reason.clone(),
@@ -40,8 +40,8 @@ pub(in crate::plan) fn scale(draft: &mut Draft<'_>, name: &str, change: &Scaling
     record.revision += 1;
     record.changed_at = draft.now;
     let revision = record.revision;
-    draft.put(place, record);
-    Ok(Answer::Number(revision))
+    draft.put(key, record);
+    Ok(CommandOutput::Number(revision))
 }
 
 /// Validates an autoscaling policy.
@@ -52,9 +52,9 @@ pub(super) fn check(scaling: &Scaling) -> Result<(), Rejection> {
     ensure(scaling.min <= scaling.max, "scaling.min", || {
         format!("{} is above the {} of `max`", scaling.min, scaling.max)
     })?;
-    let (Aim::Queue(wanted) | Aim::InFlight(wanted) | Aim::Latency(wanted) | Aim::Processor(wanted)) =
+    let (ScalingMetric::Queue(target) | ScalingMetric::InFlight(target) | ScalingMetric::Latency(target) | ScalingMetric::Processor(target)) =
         scaling.aim;
-    ensure(wanted > 0, "scaling.target", || "it is not above zero".to_owned())?;
+    ensure(target > 0, "scaling.target", || "it is not above zero".to_owned())?;
     ensure(scaling.calm_micros >= 0, "scaling.calm_micros", || {
         format!("{} is below zero", scaling.calm_micros)
     })

@@ -8,32 +8,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::predictions::oldest;
-use super::{book, check_window};
-use crate::answer::Answer;
-use crate::due::Due;
+use super::predictions::oldest_keys;
+use super::{read_summary, check_window};
+use crate::output::CommandOutput;
+use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::monitor::{DriftBook, KeptPrediction, Outcome};
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::field::{TEXT_BYTES_MAX, ensure, within};
+use crate::monitor::{DriftBook, PredictionRecord, Outcome};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::field::{TEXT_BYTES_MAX, ensure, check_limit};
 use crate::rejection::Rejection;
-use crate::served::{EARLY_LABELS_SPAN_MICROS, EarlyLabel, EarlyLabels, JoinedLabel, ServedPrediction};
+use crate::prediction_log::{EARLY_LABEL_BUCKET_MICROS, EarlyLabel, EarlyLabels, JoinedLabel, ServedPrediction};
 use crate::version::ClusterVersion;
 
 /// Maximum number of labels per command.
 pub const LABELS_MAX: usize = 10_000;
 /// Maximum number of outcomes retained per deployment.
-pub const OUTCOMES_KEPT_MAX: u64 = 2_000_000;
+pub const RETAINED_OUTCOMES_MAX: u64 = 2_000_000;
 /// Maximum number of early labels per deployment per day.
 pub const EARLY_LABELS_MAX: u64 = 1_000_000;
 
 /// Early labels by prediction id, each with the start of its arrival bucket.
-pub(super) type Early = BTreeMap<String, (Timestamp, EarlyLabel)>;
+pub(super) type EarlyLabelMap = BTreeMap<String, (Timestamp, EarlyLabel)>;
 
 /// A command's labels, grouped by outcome.
 #[derive(Default)]
-struct Sorted<'a> {
+struct ClassifiedLabels<'a> {
     outcomes: Vec<(Key, Outcome)>,
     /// Labels whose predictions have not arrived.
     early: Vec<(&'a String, f64)>,
@@ -46,41 +46,41 @@ pub(in crate::plan) fn record_labels(
     deployment: &str,
     window_micros: i64,
     labels: &[(String, f64)],
-) -> Decided {
+) -> PlanResult {
     check(window_micros, labels)?;
-    let mut book = book(draft, deployment)?;
-    let before = book;
-    let sorted = sort(draft, (deployment, &book), window_micros, labels)?;
-    let found = sorted.outcomes.len() as u64;
-    let joined = put_outcomes(draft, deployment, &mut book, sorted.outcomes)?;
+    let mut summary = read_summary(draft, deployment)?;
+    let before = summary;
+    let classified = classify(draft, (deployment, &summary), window_micros, labels)?;
+    let found = classified.outcomes.len() as u64;
+    let joined = put_outcomes(draft, deployment, &mut summary, classified.outcomes)?;
     // If there is an outcome already, its prediction was deleted and then sent again.
-    let repeated = sorted.repeated + found - joined;
+    let repeated = classified.repeated + found - joined;
     let count = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
-    let answer = if draft.version < ClusterVersion::V2 {
-        Answer::Labels {
+    let output = if draft.version < ClusterVersion::V2 {
+        CommandOutput::Labels {
             joined: count(joined),
             unmatched: count(labels.len() as u64 - joined),
             waiting: None,
             repeated: None,
         }
     } else {
-        let waiting = put_early(draft, deployment, &mut book, (window_micros, &sorted.early));
-        Answer::Labels {
+        let waiting = put_early(draft, deployment, &mut summary, (window_micros, &classified.early));
+        CommandOutput::Labels {
             joined: count(joined),
-            unmatched: count(sorted.early.len() as u64),
+            unmatched: count(classified.early.len() as u64),
             waiting: Some(count(waiting)).filter(|waiting| *waiting > 0),
             repeated: Some(count(repeated)).filter(|repeated| *repeated > 0),
         }
     };
-    if joined > 0 || book != before {
-        draft.put(Key::DriftBook(deployment.to_owned()), book);
+    if joined > 0 || summary != before {
+        draft.put(Key::DriftBook(deployment.to_owned()), summary);
     }
-    Ok(answer)
+    Ok(output)
 }
 
 fn check(window_micros: i64, labels: &[(String, f64)]) -> Result<(), Rejection> {
     check_window("window_micros", window_micros)?;
-    within(labels.len(), LABELS_MAX, "labels of one command")?;
+    check_limit(labels.len(), LABELS_MAX, "labels of one command")?;
     for (id, label) in labels {
         ensure(label.is_finite(), "labels", || {
             format!("the label of `{id}` is {label}")
@@ -90,54 +90,54 @@ fn check(window_micros: i64, labels: &[(String, f64)]) -> Result<(), Rejection> 
 }
 
 /// Looks up the prediction of each label, and marks those without a label as labelled.
-fn sort<'a>(
+fn classify<'a>(
     draft: &mut Draft<'_>,
-    (deployment, book): (&str, &DriftBook),
+    (deployment, summary): (&str, &DriftBook),
     window_micros: i64,
     labels: &'a [(String, f64)],
-) -> Result<Sorted<'a>, Stop> {
-    let place = |id: &String| Key::Prediction(deployment.to_owned(), id.clone());
-    let kept: Vec<Key> = labels.iter().map(|(id, _)| place(id)).collect();
-    let kept = draft.get_many::<KeptPrediction>(&kept)?;
-    let early = early(draft, (deployment, book), labels.iter().map(|(id, _)| id))?;
+) -> Result<ClassifiedLabels<'a>, PlanError> {
+    let key_for = |id: &String| Key::Prediction(deployment.to_owned(), id.clone());
+    let stored: Vec<Key> = labels.iter().map(|(id, _)| key_for(id)).collect();
+    let stored = draft.get_many::<PredictionRecord>(&stored)?;
+    let early = find_early(draft, (deployment, summary), labels.iter().map(|(id, _)| id))?;
     let (now, log_index) = (draft.now, draft.position.index);
-    let (mut seen, mut sorted) = (BTreeSet::new(), Sorted::default());
-    for ((id, label), kept) in labels.iter().zip(kept) {
+    let (mut seen, mut classified) = (BTreeSet::new(), ClassifiedLabels::default());
+    for ((id, label), stored) in labels.iter().zip(stored) {
         let is_first = seen.insert(id);
-        let (version, score, at, labelled) = match kept.filter(|kept| !is_gone(kept, now)) {
+        let (version, score, at, labelled) = match stored.filter(|stored| !is_expired(stored, now)) {
             None if is_first && !early.contains_key(id) => {
-                sorted.early.push((id, *label));
+                classified.early.push((id, *label));
                 continue;
             }
-            Some(KeptPrediction::Waiting(made)) if is_first => {
-                (made.version, made.score, made.at, KeptPrediction::Labelled)
+            Some(PredictionRecord::Waiting(prediction)) if is_first => {
+                (prediction.version, prediction.score, prediction.at, PredictionRecord::Labelled)
             }
-            Some(KeptPrediction::Served(made)) if is_first && made.label.is_none() => {
+            Some(PredictionRecord::Served(prediction)) if is_first && prediction.label.is_none() => {
                 let label = Some(JoinedLabel {
                     label: *label,
                     log_index,
                 });
                 let labelled = ServedPrediction {
                     label,
-                    ..made.clone()
+                    ..prediction.clone()
                 };
                 (
-                    made.version,
-                    made.score,
-                    made.at,
-                    KeptPrediction::Served(labelled),
+                    prediction.version,
+                    prediction.score,
+                    prediction.at,
+                    PredictionRecord::Served(labelled),
                 )
             }
             None
-            | Some(KeptPrediction::Waiting(_) | KeptPrediction::Served(_) | KeptPrediction::Labelled) => {
-                sorted.repeated += 1;
+            | Some(PredictionRecord::Waiting(_) | PredictionRecord::Served(_) | PredictionRecord::Labelled) => {
+                classified.repeated += 1;
                 continue;
             }
         };
-        draft.put(place(id), labelled);
+        draft.put(key_for(id), labelled);
         let (key, start) = (deployment.to_owned(), at.floor_to(window_micros));
         let label = *label;
-        sorted.outcomes.push((
+        classified.outcomes.push((
             Key::Outcome(key, start, id.clone()),
             Outcome {
                 version,
@@ -146,25 +146,25 @@ fn sort<'a>(
             },
         ));
     }
-    Ok(sorted)
+    Ok(classified)
 }
 
 /// Whether a prediction has expired. This log entry or one of the next deletes it.
-fn is_gone(kept: &KeptPrediction, now: Timestamp) -> bool {
-    matches!(kept, KeptPrediction::Served(made) if made.until <= now)
+fn is_expired(stored: &PredictionRecord, now: Timestamp) -> bool {
+    matches!(stored, PredictionRecord::Served(prediction) if prediction.until <= now)
 }
 
 /// The early labels for these ids.
-pub(super) fn early<'a>(
+pub(super) fn find_early<'a>(
     draft: &Draft<'_>,
-    (deployment, book): (&str, &DriftBook),
+    (deployment, summary): (&str, &DriftBook),
     ids: impl Iterator<Item = &'a String> + Clone,
-) -> Result<Early, Stop> {
+) -> Result<EarlyLabelMap, PlanError> {
     // Labels in older buckets have expired; this same entry may delete them.
-    let newest = draft.now.floor_to(EARLY_LABELS_SPAN_MICROS);
-    let oldest = newest.plus_micros(-EARLY_LABELS_SPAN_MICROS);
-    let Some(last) = book.early_labels.filter(|early| early.span >= oldest) else {
-        return Ok(Early::new());
+    let newest = draft.now.floor_to(EARLY_LABEL_BUCKET_MICROS);
+    let oldest = newest.plus_micros(-EARLY_LABEL_BUCKET_MICROS);
+    let Some(last) = summary.early_labels.filter(|early| early.span >= oldest) else {
+        return Ok(EarlyLabelMap::new());
     };
     let spans = [oldest, newest].into_iter().filter(|span| *span <= last.span);
     let keys: Vec<Key> = spans
@@ -186,16 +186,16 @@ pub(super) fn early<'a>(
 fn put_early(
     draft: &mut Draft<'_>,
     deployment: &str,
-    book: &mut DriftBook,
+    summary: &mut DriftBook,
     (window_micros, labels): (i64, &[(&String, f64)]),
 ) -> u64 {
-    let span = draft.now.floor_to(EARLY_LABELS_SPAN_MICROS);
-    let known = book.early_labels.filter(|early| early.span == span);
-    let before = known.map_or(0, |early| early.count);
-    let room = usize::try_from(EARLY_LABELS_MAX - before).unwrap_or(usize::MAX);
+    let span = draft.now.floor_to(EARLY_LABEL_BUCKET_MICROS);
+    let existing = summary.early_labels.filter(|early| early.span == span);
+    let before = existing.map_or(0, |early| early.count);
+    let capacity = usize::try_from(EARLY_LABELS_MAX - before).unwrap_or(usize::MAX);
     let mut count = before;
     let can_wait = labels.iter().filter(|(id, _)| id.len() <= TEXT_BYTES_MAX);
-    for (id, label) in can_wait.take(room) {
+    for (id, label) in can_wait.take(capacity) {
         count += 1;
         draft.put(
             Key::EarlyLabel(deployment.to_owned(), span, (*id).clone()),
@@ -206,12 +206,12 @@ fn put_early(
         );
     }
     if count > before {
-        if known.is_none() {
-            let ends = span.plus_micros(2 * EARLY_LABELS_SPAN_MICROS);
-            let left = ends.micros() - draft.now.micros();
-            draft.let_go_after(left, Due::EarlyLabels(deployment.to_owned(), span));
+        if existing.is_none() {
+            let ends = span.plus_micros(2 * EARLY_LABEL_BUCKET_MICROS);
+            let remaining = ends.micros() - draft.now.micros();
+            draft.schedule_deletion(remaining, Expiry::EarlyLabels(deployment.to_owned(), span));
         }
-        book.early_labels = Some(EarlyLabels { span, count });
+        summary.early_labels = Some(EarlyLabels { span, count });
     }
     count - before
 }
@@ -220,20 +220,20 @@ fn put_early(
 pub(super) fn put_outcomes(
     draft: &mut Draft<'_>,
     deployment: &str,
-    book: &mut DriftBook,
+    summary: &mut DriftBook,
     outcomes: Vec<(Key, Outcome)>,
-) -> Result<u64, Stop> {
+) -> Result<u64, PlanError> {
     let keys: Vec<Key> = outcomes.iter().map(|(key, _)| key.clone()).collect();
-    let known = draft.get_many::<Outcome>(&keys)?;
-    let fresh = outcomes.into_iter().zip(known);
+    let existing = draft.get_many::<Outcome>(&keys)?;
+    let fresh = outcomes.into_iter().zip(existing);
     let fresh: Vec<_> = fresh
-        .filter_map(|(outcome, known)| known.is_none().then_some(outcome))
+        .filter_map(|(outcome, existing)| existing.is_none().then_some(outcome))
         .collect();
     let joined = fresh.len() as u64;
-    let surplus = (book.outcomes + joined).saturating_sub(OUTCOMES_KEPT_MAX);
+    let surplus = (summary.outcomes + joined).saturating_sub(RETAINED_OUTCOMES_MAX);
     let from = Key::Outcome(deployment.to_owned(), Timestamp::MIN, String::new());
-    let oldest = oldest(draft, deployment, surplus, &from)?;
-    book.outcomes += joined - oldest.len() as u64;
+    let oldest = oldest_keys(draft, deployment, surplus, &from)?;
+    summary.outcomes += joined - oldest.len() as u64;
     for key in oldest {
         draft.delete(key);
     }

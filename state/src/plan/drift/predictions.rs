@@ -8,49 +8,49 @@ use std::ops::ControlFlow;
 
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::monitor::{DriftBook, KeptPrediction, LoggedPrediction};
-use crate::plan::draft::{Draft, Stop};
+use crate::monitor::{DriftBook, PredictionRecord, LoggedPrediction};
+use crate::plan::draft::{Draft, PlanError};
 use crate::plan::field::TEXT_BYTES_MAX;
 use crate::record::Record;
 
 /// Maximum number of predictions retained per deployment, labeled or not.
-pub const PREDICTIONS_KEPT_MAX: u64 = 1_000_000;
+pub const RETAINED_PREDICTIONS_MAX: u64 = 1_000_000;
 
 /// Stores predictions with unused ids. One that could never be joined to a label is skipped rather than rejected, so that the
 /// flush's counters are still applied.
 pub(super) fn put(
     draft: &mut Draft<'_>,
     deployment: &str,
-    book: &mut DriftBook,
+    summary: &mut DriftBook,
     predictions: &[LoggedPrediction],
-) -> Result<(), Stop> {
-    let place = |id: &String| Key::Prediction(deployment.to_owned(), id.clone());
+) -> Result<(), PlanError> {
+    let key_for = |id: &String| Key::Prediction(deployment.to_owned(), id.clone());
     let keys: Vec<Key> = predictions
         .iter()
-        .map(|prediction| place(&prediction.id))
+        .map(|prediction| key_for(&prediction.id))
         .collect();
-    let known = draft.get_many::<KeptPrediction>(&keys)?;
+    let existing = draft.get_many::<PredictionRecord>(&keys)?;
     let mut seen = BTreeSet::new();
-    for ((key, prediction), known) in keys.into_iter().zip(predictions).zip(known) {
+    for ((key, prediction), existing) in keys.into_iter().zip(predictions).zip(existing) {
         let can_be_joined = prediction.score.is_finite() && prediction.id.len() <= TEXT_BYTES_MAX;
-        if known.is_none() && can_be_joined && seen.insert(&prediction.id) {
+        if existing.is_none() && can_be_joined && seen.insert(&prediction.id) {
             let (at, id) = (prediction.at, prediction.id.clone());
             draft.put(Key::PredictionAge(deployment.to_owned(), at, id), Record::Marker);
-            draft.put(key, KeptPrediction::Waiting(prediction.clone()));
+            draft.put(key, PredictionRecord::Waiting(prediction.clone()));
         }
     }
     // Only predictions of earlier entries are deleted: reads do not see those that this entry adds.
-    let surplus = (book.predictions + seen.len() as u64).saturating_sub(PREDICTIONS_KEPT_MAX);
-    let oldest = oldest(
+    let surplus = (summary.predictions + seen.len() as u64).saturating_sub(RETAINED_PREDICTIONS_MAX);
+    let oldest = oldest_keys(
         draft,
         deployment,
         surplus,
         &Key::PredictionAge(deployment.to_owned(), Timestamp::MIN, String::new()),
     )?;
-    book.predictions += seen.len() as u64 - oldest.len() as u64;
+    summary.predictions += seen.len() as u64 - oldest.len() as u64;
     for key in oldest {
         if let Key::PredictionAge(_, _, id) = &key {
-            draft.delete(place(id));
+            draft.delete(key_for(id));
         }
         draft.delete(key);
     }
@@ -58,7 +58,7 @@ pub(super) fn put(
 }
 
 /// The first `count` keys of the kind and deployment of `from`.
-pub(super) fn oldest(draft: &Draft<'_>, deployment: &str, count: u64, from: &Key) -> Result<Vec<Key>, Stop> {
+pub(super) fn oldest_keys(draft: &Draft<'_>, deployment: &str, count: u64, from: &Key) -> Result<Vec<Key>, PlanError> {
     let mut oldest = Vec::new();
     if count == 0 {
         return Ok(oldest);

@@ -1,7 +1,7 @@
 //! Validates batch prediction jobs.
 
 use crate::job::{BatchPrediction, JobSpec, RowTime};
-use crate::plan::field::{check_name, check_text, ensure, within};
+use crate::plan::field::{check_name, check_text, ensure, check_limit};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
 
@@ -10,7 +10,7 @@ pub const FILE_PARTS_MAX: usize = 16;
 /// Maximum number of parts in the result, which has the same rows with more columns.
 pub(super) const RESULT_PARTS_MAX: usize = 64;
 /// Maximum number of chunks per batch prediction. The job record lists the finished ones.
-pub const PIECES_MAX: u64 = 20_000;
+pub const BATCH_CHUNKS_MAX: u64 = 20_000;
 
 /// Validates a batch prediction's input, model and chunking.
 pub(super) fn check(spec: &JobSpec, batch: &BatchPrediction) -> Result<(), Rejection> {
@@ -25,18 +25,18 @@ pub(super) fn check(spec: &JobSpec, batch: &BatchPrediction) -> Result<(), Rejec
     ensure(!batch.file.is_empty(), "batch.file", || {
         "a batch prediction needs a file of rows".to_owned()
     })?;
-    within(batch.file.len(), FILE_PARTS_MAX, "parts of a file")?;
+    check_limit(batch.file.len(), FILE_PARTS_MAX, "parts of a file")?;
     for (position, part) in batch.file.iter().enumerate() {
         check_artifact(&format!("batch.file[{position}]"), part)?;
     }
-    let pieces = batch.pieces();
-    ensure(pieces > 0, "batch.rows", || {
+    let chunks = batch.chunk_count();
+    ensure(chunks > 0, "batch.rows", || {
         format!("{} rows in pieces of {}", batch.rows, batch.piece_rows)
     })?;
-    if pieces > PIECES_MAX {
+    if chunks > BATCH_CHUNKS_MAX {
         return Err(Rejection::Limit {
             what: "pieces of a batch prediction".to_owned(),
-            limit: PIECES_MAX,
+            limit: BATCH_CHUNKS_MAX,
         });
     }
     match &batch.as_of {

@@ -3,7 +3,7 @@
 use crate::catalog::{Column, FeatureView, InstalledView, JoinKey, Rule};
 use crate::entity::{EntityKey, KeyPart};
 use crate::id::Timestamp;
-use crate::plan::field::quoted;
+use crate::plan::field::abbreviate;
 use crate::row::IncomingRow;
 use crate::tile::SQUARED_MAGNITUDE_MAX;
 use crate::value::{DataType, Value};
@@ -64,7 +64,7 @@ impl<'a> Checker<'a> {
             earliest: schema
                 .definition
                 .retention_micros
-                .map(|kept| now.plus_micros(-kept)),
+                .map(|retention| now.plus_micros(-retention)),
             now,
             limits,
         }
@@ -85,7 +85,7 @@ impl<'a> Checker<'a> {
             );
         }
         let key = self.key(row)?;
-        let from_the_future = |what: &str, at: Timestamp| {
+        let future_error = |what: &str, at: Timestamp| {
             format!(
                 "{what} time {}us is after the group's clock {}us by more than the tolerance of {}us",
                 at.micros(),
@@ -94,10 +94,10 @@ impl<'a> Checker<'a> {
             )
         };
         if row.event_time > self.latest {
-            return Err(from_the_future("event", row.event_time));
+            return Err(future_error("event", row.event_time));
         }
         if row.created_time > self.latest_created {
-            return Err(from_the_future("created", row.created_time));
+            return Err(future_error("created", row.created_time));
         }
         if let Some(earliest) = self.earliest.filter(|earliest| row.event_time < *earliest) {
             return Err(format!(
@@ -117,8 +117,8 @@ impl<'a> Checker<'a> {
         }
         let mut values = Vec::with_capacity(columns.len());
         for ((column, value), limits) in columns.iter().zip(&row.values).zip(&self.limits) {
-            let names_event = event_key.contains(&column.name);
-            if is_deletion && !names_event {
+            let is_event_key = event_key.contains(&column.name);
+            if is_deletion && !is_event_key {
                 values.push(Value::Null);
                 continue;
             }
@@ -129,8 +129,8 @@ impl<'a> Checker<'a> {
                 values.push(Value::Float64(number + 0.0));
                 continue;
             }
-            values.push(stored(column, value, *limits)?);
-            if let (true, Value::String(text)) = (names_event, value)
+            values.push(check_value(column, value, *limits)?);
+            if let (true, Value::String(text)) = (is_event_key, value)
                 && text.len() > KEY_BYTES_MAX
             {
                 let (name, bytes) = (&column.name, text.len());
@@ -174,7 +174,7 @@ fn key_part(key: &JoinKey, value: &Value) -> Result<KeyPart, String> {
             "join key `{}` must be {}, found {}",
             key.name,
             key.data_type,
-            shown(value)
+            describe_value(value)
         )),
     }
 }
@@ -219,7 +219,7 @@ const fn is_float(data_type: DataType) -> bool {
 }
 
 /// The value as it is stored in `column`.
-fn stored(column: &Column, value: &Value, limits: Limits) -> Result<Value, String> {
+fn check_value(column: &Column, value: &Value, limits: Limits) -> Result<Value, String> {
     let name = &column.name;
     let expected = column.data_type;
     let stored = match value {
@@ -230,13 +230,13 @@ fn stored(column: &Column, value: &Value, limits: Limits) -> Result<Value, Strin
         }
         found => found
             .stored_as(expected)
-            .ok_or_else(|| format!("column `{name}` must be {expected}, found {}", shown(found)))?,
+            .ok_or_else(|| format!("column `{name}` must be {expected}, found {}", describe_value(found)))?,
     };
     let bytes = stored.content_bytes();
     if bytes > limits.bytes {
-        let most = limits.bytes;
+        let max_bytes = limits.bytes;
         return Err(format!(
-            "column `{name}` has {bytes} bytes, at most {most} are taken"
+            "column `{name}` has {bytes} bytes, at most {max_bytes} are taken"
         ));
     }
     if let (Some(largest), Some(number)) = (limits.magnitude, stored.as_number())
@@ -247,12 +247,12 @@ fn stored(column: &Column, value: &Value, limits: Limits) -> Result<Value, Strin
         ));
     }
     for rule in &column.rules {
-        obey(rule, name, &stored)?;
+        check_rule(rule, name, &stored)?;
     }
     Ok(stored)
 }
 
-fn obey(rule: &Rule, name: &str, value: &Value) -> Result<(), String> {
+fn check_rule(rule: &Rule, name: &str, value: &Value) -> Result<(), String> {
     match rule {
         Rule::Min(bound) if value.as_number().is_some_and(|number| number < *bound) => {
             Err(format!("column `{name}` must be at least {bound}, found {value}"))
@@ -261,7 +261,7 @@ fn obey(rule: &Rule, name: &str, value: &Value) -> Result<(), String> {
             Err(format!("column `{name}` must be at most {bound}, found {value}"))
         }
         Rule::OneOf(allowed) if !allowed.contains(value) => {
-            let found = quoted(&value.to_string());
+            let found = abbreviate(&value.to_string());
             Err(format!(
                 "column `{name}` must be one of {} declared values, found {found}",
                 allowed.len()
@@ -272,9 +272,9 @@ fn obey(rule: &Rule, name: &str, value: &Value) -> Result<(), String> {
 }
 
 /// A value with its type, shortened.
-fn shown(value: &Value) -> String {
+fn describe_value(value: &Value) -> String {
     match value.data_type() {
-        Some(data_type) => format!("{data_type} {}", quoted(&value.to_string())),
+        Some(data_type) => format!("{data_type} {}", abbreviate(&value.to_string())),
         None => "null".to_owned(),
     }
 }

@@ -12,9 +12,9 @@ use crate::entity::EntityKey;
 use crate::event::{Event, EventVersion, Replacement};
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
-use crate::plan::draft::{Draft, Stop};
-use crate::plan::rows::present::has_same_values;
-use crate::plan::rows::{Batch, GoodRow};
+use crate::plan::draft::{Draft, PlanError};
+use crate::plan::rows::dedup::has_same_values;
+use crate::plan::rows::{Batch, ValidRow};
 use crate::read::event_of;
 use crate::record::Record;
 use crate::row::{Row, RowVersion};
@@ -22,19 +22,19 @@ use crate::state_reader::{Fault, StateReader};
 
 /// A command's changes other than the rows it adds to history.
 #[derive(Default)]
-pub(super) struct Settled {
+pub(super) struct EventChanges {
     /// The row versions that the command has superseded, by their entity's position in the batch.
     pub(super) removed: BTreeMap<usize, BTreeSet<RowVersion>>,
     /// Event times of replaced versions: a tile that covers one cannot serve a read from before the replacement.
     pub(super) changed: Vec<(usize, Timestamp, Replacement)>,
     /// Rows that repeat a known version.
-    pub(super) present: u32,
+    pub(super) duplicates: u32,
     /// Accepted rows that do not become current: deletions, and versions older than the current one.
-    pub(super) beside: u32,
+    pub(super) non_current: u32,
 }
 
 /// Visits an entity's history rows that remain current, newest first, starting at event time `newest`.
-pub(super) fn left(
+pub(super) fn visit_remaining(
     view: &dyn StateReader,
     (entity, schema): (&EntityKey, &InstalledView),
     newest: Timestamp,
@@ -43,7 +43,7 @@ pub(super) fn left(
 ) -> Result<(), Fault> {
     let from = Key::history_from(entity.clone(), schema.id, newest);
     view.glance(&from, &mut |key, record| match (key, record) {
-        (Key::History(of, in_view, version), Record::Row(row)) if of == entity && *in_view == schema.id => {
+        (Key::History(key_entity, key_view, version), Record::Row(row)) if key_entity == entity && *key_view == schema.id => {
             match removed.contains(&version.0) {
                 true => ControlFlow::Continue(()),
                 false => visit(row),
@@ -54,12 +54,12 @@ pub(super) fn left(
 }
 
 /// An event that the command updates.
-struct Told {
+struct EventUpdate {
     entity: usize,
     key: Key,
     event: Event,
     /// The version that history holds.
-    was_in_force: Option<RowVersion>,
+    previous_current: Option<RowVersion>,
     /// Its stored rows.
     stored: Vec<Row>,
     /// Its new rows.
@@ -67,50 +67,50 @@ struct Told {
 }
 
 /// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
-pub(super) fn settle(
+pub(super) fn resolve_versions(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
     batch: &mut Batch,
     deleted: &BTreeSet<u32>,
-) -> Result<Settled, Stop> {
+) -> Result<EventChanges, PlanError> {
     let positions = schema.definition.event_positions();
     if positions.is_empty() {
-        return Ok(Settled::default());
+        return Ok(EventChanges::default());
     }
-    let mut settled = Settled::default();
-    let mut told = known(draft, schema.id, batch, &positions)?;
-    for GoodRow { entity, row } in std::mem::take(&mut batch.rows) {
+    let mut changes = EventChanges::default();
+    let mut pending = load_events(draft, schema.id, batch, &positions)?;
+    for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
         let event = event_of(&row, &positions).unwrap_or(EntityKey(Vec::new()));
-        let told = told
+        let pending = pending
             .get_mut(&(entity, event))
             .expect("every row's event was looked up");
         let is_deletion = deleted.contains(&row.ordinal);
-        settled.present += u32::from(!told.tell(row, is_deletion));
+        changes.duplicates += u32::from(!pending.add_version(row, is_deletion));
     }
     let mut replacements: BTreeMap<usize, Replacement> = BTreeMap::new();
-    for told in told.into_values().filter(|told| !told.new.is_empty()) {
-        let entity = told.entity;
-        if let Some(replacement) = told.write(draft, (schema.id, batch), &mut settled) {
+    for pending in pending.into_values().filter(|pending| !pending.new.is_empty()) {
+        let entity = pending.entity;
+        if let Some(replacement) = pending.write(draft, (schema.id, batch), &mut changes) {
             let last = replacements.entry(entity).or_insert(replacement);
-            *last = last.or_later(replacement);
+            *last = last.fieldwise_max(replacement);
         }
     }
     for (entity, replacement) in replacements {
         let key = Key::Replacement(batch.entities[entity].clone(), schema.id);
         let last = draft.get::<Replacement>(&key)?;
-        draft.put(key, last.map_or(replacement, |last| last.or_later(replacement)));
+        draft.put(key, last.map_or(replacement, |last| last.fieldwise_max(replacement)));
     }
-    Ok(settled)
+    Ok(changes)
 }
 
-type Events = BTreeMap<(usize, EntityKey), Told>;
+type Events = BTreeMap<(usize, EntityKey), EventUpdate>;
 
 /// Loads the stored state of the batch's events.
-fn known(draft: &Draft<'_>, view: ViewId, batch: &Batch, positions: &[usize]) -> Result<Events, Stop> {
-    let event = |good: &GoodRow| {
+fn load_events(draft: &Draft<'_>, view: ViewId, batch: &Batch, positions: &[usize]) -> Result<Events, PlanError> {
+    let event = |valid: &ValidRow| {
         (
-            good.entity,
-            event_of(&good.row, positions).unwrap_or(EntityKey(Vec::new())),
+            valid.entity,
+            event_of(&valid.row, positions).unwrap_or(EntityKey(Vec::new())),
         )
     };
     let events: BTreeSet<(usize, EntityKey)> = batch.rows.iter().map(event).collect();
@@ -119,63 +119,63 @@ fn known(draft: &Draft<'_>, view: ViewId, batch: &Batch, positions: &[usize]) ->
     };
     let keys: Vec<Key> = events.iter().map(key).collect();
     let stored = draft.get_many::<Event>(&keys)?;
-    let mut known = Events::new();
+    let mut updates = Events::new();
     for (((entity, event), key), stored) in events.into_iter().zip(keys).zip(stored) {
         let stored = stored.unwrap_or_default();
         let rows: Vec<Key> = row_keys(&batch.entities[entity], view, &stored);
-        let told = Told {
+        let pending = EventUpdate {
             entity,
             key,
             stored: draft.get_many::<Row>(&rows)?.into_iter().flatten().collect(),
-            was_in_force: stored.in_force().map(|version| version.row),
+            previous_current: stored.current().map(|version| version.row),
             event: stored,
             new: Vec::new(),
         };
-        known.insert((entity, event), told);
+        updates.insert((entity, event), pending);
     }
-    Ok(known)
+    Ok(updates)
 }
 
 /// The keys of an event's stored rows.
 fn row_keys(entity: &EntityKey, view: ViewId, event: &Event) -> Vec<Key> {
-    let in_force = event.in_force().map(|version| version.row);
-    let told = event.versions().iter().filter(|version| !version.deleted);
-    told.map(|version| row_key(entity, view, version.row, Some(version.row) == in_force))
+    let current = event.current().map(|version| version.row);
+    let live = event.versions().iter().filter(|version| !version.deleted);
+    live.map(|version| row_key(entity, view, version.row, Some(version.row) == current))
         .collect()
 }
 
-fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_in_force: bool) -> Key {
-    match is_in_force {
+fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) -> Key {
+    match is_current {
         true => Key::History(entity.clone(), view, Reverse(row)),
         false => Key::Replaced(entity.clone(), view, Reverse(row)),
     }
 }
 
-impl Told {
+impl EventUpdate {
     /// Adds a row as a version of the event. Returns `false` if it repeats a known version.
-    fn tell(&mut self, mut row: Row, is_deletion: bool) -> bool {
-        let says_when_made = row.created_time != row.event_time;
-        let in_force = self.event.in_force().copied();
-        let is_known = match is_deletion {
-            true if says_when_made => {
-                let mut deletions = self.event.versions().iter().filter(|known| known.deleted);
-                deletions.any(|known| known.row.created_time == row.created_time)
+    fn add_version(&mut self, mut row: Row, is_deletion: bool) -> bool {
+        let has_created_time = row.created_time != row.event_time;
+        let current = self.event.current().copied();
+        let is_duplicate = match is_deletion {
+            true if has_created_time => {
+                let mut deletions = self.event.versions().iter().filter(|existing| existing.deleted);
+                deletions.any(|existing| existing.row.created_time == row.created_time)
             }
-            true => in_force.is_some_and(|known| known.deleted),
-            false => self.stored.iter().chain(&self.new).any(|known| {
-                known.event_time == row.event_time
-                    && (!says_when_made || known.created_time == row.created_time)
-                    && has_same_values(known, &row)
+            true => current.is_some_and(|existing| existing.deleted),
+            false => self.stored.iter().chain(&self.new).any(|existing| {
+                existing.event_time == row.event_time
+                    && (!has_created_time || existing.created_time == row.created_time)
+                    && has_same_values(existing, &row)
             }),
         };
-        if is_known {
+        if is_duplicate {
             return false;
         }
         // A row without its own created time is treated as no older than the version it corrects.
-        if let (false, Some(known)) = (says_when_made, in_force) {
-            row.created_time = row.created_time.max(known.row.created_time);
+        if let (false, Some(existing)) = (has_created_time, current) {
+            row.created_time = row.created_time.max(existing.row.created_time);
         }
-        self.event.tell(EventVersion {
+        self.event.insert(EventVersion {
             row: row.version(),
             deleted: is_deletion,
         });
@@ -189,47 +189,47 @@ impl Told {
         self,
         draft: &mut Draft<'_>,
         (view, batch): (ViewId, &mut Batch),
-        settled: &mut Settled,
+        changes: &mut EventChanges,
     ) -> Option<Replacement> {
-        let (place, entity) = (self.entity, batch.entities[self.entity].clone());
-        let in_force = self.event.in_force().expect("a version was just added").row;
+        let (index, entity) = (self.entity, batch.entities[self.entity].clone());
+        let current = self.event.current().expect("a version was just added").row;
         let version = |row: &Row| {
             self.event
                 .versions()
                 .iter()
-                .find(|known| known.row == row.version())
+                .find(|existing| existing.row == row.version())
         };
         for row in self.stored {
-            let (was_in_force, is_kept) = (Some(row.version()) == self.was_in_force, version(&row).is_some());
-            if was_in_force && row.version() != in_force {
-                draft.delete(row_key(&entity, view, row.version(), was_in_force));
-                settled.removed.entry(place).or_default().insert(row.version());
-                if is_kept {
+            let (was_current, is_retained) = (Some(row.version()) == self.previous_current, version(&row).is_some());
+            if was_current && row.version() != current {
+                draft.delete(row_key(&entity, view, row.version(), was_current));
+                changes.removed.entry(index).or_default().insert(row.version());
+                if is_retained {
                     draft.put(row_key(&entity, view, row.version(), false), row);
                 }
-            } else if !was_in_force && !is_kept {
+            } else if !was_current && !is_retained {
                 draft.delete(row_key(&entity, view, row.version(), false));
             }
         }
         for row in self.new {
             match version(&row) {
-                Some(known) if known.row == in_force && !known.deleted => {
-                    batch.rows.push(GoodRow { entity: place, row });
+                Some(existing) if existing.row == current && !existing.deleted => {
+                    batch.rows.push(ValidRow { entity: index, row });
                     continue;
                 }
-                Some(known) if !known.deleted => draft.put(row_key(&entity, view, known.row, false), row),
+                Some(existing) if !existing.deleted => draft.put(row_key(&entity, view, existing.row, false), row),
                 Some(_) | None => {}
             }
-            settled.beside += 1;
+            changes.non_current += 1;
         }
         let replacement = Replacement {
-            created_time: in_force.created_time,
+            created_time: current.created_time,
             log_index: draft.position.index,
         };
         let was_replaced = self.event.versions().len() > 1;
         if was_replaced {
             let times = self.event.versions().iter().map(|version| version.row.event_time);
-            settled.changed.extend(times.map(|at| (place, at, replacement)));
+            changes.changed.extend(times.map(|at| (index, at, replacement)));
         }
         draft.put(self.key, self.event);
         was_replaced.then_some(replacement)

@@ -8,10 +8,10 @@ use crate::entity::EntityKey;
 use crate::event::Replacement;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{Draft, Stop};
-use crate::plan::rows::events::{self, Settled};
-use crate::plan::rows::{Batch, GoodRow};
-use crate::read::{AsOf, rebuilt_tile};
+use crate::plan::draft::{Draft, PlanError};
+use crate::plan::rows::events::{self, EventChanges};
+use crate::plan::rows::{Batch, ValidRow};
+use crate::read::{AsOf, rebuild_tile};
 use crate::row::RowVersion;
 use crate::tile::{Layout, Tile};
 use crate::version::ClusterVersion;
@@ -19,9 +19,9 @@ use crate::window::Hop;
 
 /// The tiles that a command touches. An entity is identified by its position in the batch, so that no keys are copied.
 #[derive(Default)]
-struct Touched(BTreeMap<(usize, Hop, Timestamp), usize>);
+struct TouchedTiles(BTreeMap<(usize, Hop, Timestamp), usize>);
 
-impl Touched {
+impl TouchedTiles {
     /// The number of the tile that covers `at`. A tile that was not touched before gets the next number.
     fn number(&mut self, entity: usize, hop: Hop, at: Timestamp) -> usize {
         let next = self.0.len();
@@ -37,21 +37,21 @@ pub(super) fn put(
     draft: &mut Draft<'_>,
     head: &InstalledView,
     batch: &Batch,
-    settled: &Settled,
-) -> Result<(), Stop> {
+    changes: &EventChanges,
+) -> Result<(), PlanError> {
     let layout = Layout::of(&head.definition);
     let hops = head.definition.hops();
     if layout.is_empty() {
         return Ok(());
     }
-    let mut touched = Touched::default();
+    let mut touched = TouchedTiles::default();
     let mut counted: Vec<(usize, usize)> = Vec::with_capacity(batch.rows.len() * hops.len());
     let mut replaced: Vec<(usize, Replacement)> = Vec::new();
     for hop in &hops {
-        for (place, GoodRow { entity, row }) in batch.rows.iter().enumerate() {
-            counted.push((touched.number(*entity, *hop, row.event_time), place));
+        for (index, ValidRow { entity, row }) in batch.rows.iter().enumerate() {
+            counted.push((touched.number(*entity, *hop, row.event_time), index));
         }
-        for (entity, at, replacement) in &settled.changed {
+        for (entity, at, replacement) in &changes.changed {
             replaced.push((touched.number(*entity, *hop, *at), *replacement));
         }
     }
@@ -61,7 +61,7 @@ pub(super) fn put(
     }
     let mut tiles = Vec::with_capacity(keys.len());
     for (key, stored) in keys.iter().zip(draft.get_many::<Tile>(&keys)?) {
-        let mut tile = complete(draft, (head, key), stored, &layout)?;
+        let mut tile = complete_tile(draft, (head, key), stored, &layout)?;
         tile.known = match draft.version {
             ClusterVersion::V1 => None,
             // Tiles from cluster version 1 do not record when their rows became known; all are known by now.
@@ -71,10 +71,10 @@ pub(super) fn put(
     }
     for ((entity, hop, start), number) in &touched.0 {
         let end = start.plus_micros(hop.micros());
-        let removed = settled.removed.get(entity);
+        let removed = changes.removed.get(entity);
         if let Some(removed) = removed.filter(|removed| has_any(removed, *start..end)) {
-            let of = (&batch.entities[*entity], head);
-            let counted = without(draft, of, (*start, end), &layout, removed)?;
+            let scope = (&batch.entities[*entity], head);
+            let counted = rebuild_without(draft, scope, (*start, end), &layout, removed)?;
             tiles[*number] = Tile {
                 through: tiles[*number].through,
                 known: tiles[*number].known,
@@ -82,8 +82,8 @@ pub(super) fn put(
             };
         }
     }
-    for (tile, place) in counted {
-        tiles[tile].observe(&batch.rows[place].row, &layout);
+    for (tile, index) in counted {
+        tiles[tile].observe(&batch.rows[index].row, &layout);
     }
     for (tile, replacement) in replaced {
         tiles[tile].replace(replacement);
@@ -100,15 +100,15 @@ fn has_any(versions: &BTreeSet<RowVersion>, times: Range<Timestamp>) -> bool {
 }
 
 /// Computes a tile from history without the `removed` rows. The caller has to add the times of the replacements.
-fn without(
+fn rebuild_without(
     draft: &Draft<'_>,
-    of: (&EntityKey, &InstalledView),
+    scope: (&EntityKey, &InstalledView),
     (start, end): (Timestamp, Timestamp),
     layout: &Layout<'_>,
     removed: &BTreeSet<RowVersion>,
-) -> Result<Tile, Stop> {
+) -> Result<Tile, PlanError> {
     let mut tile = Tile::empty(layout);
-    events::left(draft.view(), of, end.plus_micros(-1), removed, &mut |row| {
+    events::visit_remaining(draft.view(), scope, end.plus_micros(-1), removed, &mut |row| {
         if row.event_time < start {
             return ControlFlow::Break(());
         }
@@ -120,15 +120,15 @@ fn without(
 
 /// The tile at `key` with everything the newest schema needs. An incomplete tile from an earlier schema version is rebuilt from
 /// history.
-fn complete(
+fn complete_tile(
     draft: &Draft<'_>,
     (head, key): (&InstalledView, &Key),
     stored: Option<Tile>,
     layout: &Layout<'_>,
-) -> Result<Tile, Stop> {
+) -> Result<Tile, PlanError> {
     match (stored, key) {
         (None, _) => Ok(Tile::empty(layout)),
-        (Some(tile), Key::Tile(entity, _, hop, start)) if !layout.is_filled(&tile) => Ok(rebuilt_tile(
+        (Some(tile), Key::Tile(entity, _, hop, start)) if !layout.is_complete(&tile) => Ok(rebuild_tile(
             draft.view(),
             (entity, head),
             (*hop, *start),

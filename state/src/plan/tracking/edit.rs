@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use crate::key::Key;
 use crate::plan::draft::Draft;
 use crate::record::Record;
-use crate::tracking::{Indexed, Run, RunPart};
+use crate::tracking::{IndexValue, Run, RunPart};
 
 /// An in-progress update to a run.
-pub(super) struct Edit<'d, 'a> {
+pub(super) struct RunEditor<'d, 'a> {
     pub(super) draft: &'d mut Draft<'a>,
     pub(super) run: Run,
     /// Index entries to add (`true`) or remove (`false`).
-    index: BTreeMap<Indexed, bool>,
+    index: BTreeMap<IndexValue, bool>,
 }
 
-impl<'d, 'a> Edit<'d, 'a> {
+impl<'d, 'a> RunEditor<'d, 'a> {
     pub(super) const fn new(draft: &'d mut Draft<'a>, run: Run) -> Self {
         let index = BTreeMap::new();
         Self { draft, run, index }
@@ -27,31 +27,31 @@ impl<'d, 'a> Edit<'d, 'a> {
     }
 
     /// Stores one of its parts; `before` is the previous value.
-    pub(super) fn put<T: Into<Record>>(&mut self, part: RunPart, before: Option<T>, now: T) {
+    pub(super) fn put<T: Into<Record>>(&mut self, part: RunPart, before: Option<T>, after: T) {
         if let Some(before) = before {
-            self.mark(Indexed::of_part(&part, &before.into()), false);
+            self.mark(IndexValue::of_part(&part, &before.into()), false);
         }
-        let now = now.into();
-        self.mark(Indexed::of_part(&part, &now), true);
+        let after = after.into();
+        self.mark(IndexValue::of_part(&part, &after), true);
         let key = self.key(part);
-        self.draft.put(key, now);
+        self.draft.put(key, after);
     }
 
     /// Removes a part; `before` is its current value.
-    pub(super) fn take(&mut self, part: RunPart, before: &Record) {
-        self.mark(Indexed::of_part(&part, before), false);
+    pub(super) fn remove_part(&mut self, part: RunPart, before: &Record) {
+        self.mark(IndexValue::of_part(&part, before), false);
         let key = self.key(part);
         self.draft.delete(key);
     }
 
     /// Adds or removes the index entries for the current head. The last call wins.
-    pub(super) fn mark_head(&mut self, is_found: bool) {
-        self.mark(Indexed::of_head(&self.run), is_found);
+    pub(super) fn mark_head(&mut self, is_indexed: bool) {
+        self.mark(IndexValue::of_head(&self.run), is_indexed);
     }
 
-    fn mark(&mut self, indexed: impl IntoIterator<Item = Indexed>, is_found: bool) {
+    fn mark(&mut self, indexed: impl IntoIterator<Item = IndexValue>, is_indexed: bool) {
         self.index
-            .extend(indexed.into_iter().map(|indexed| (indexed, is_found)));
+            .extend(indexed.into_iter().map(|indexed| (indexed, is_indexed)));
     }
 
     /// Writes its head and the index changes.
@@ -71,9 +71,9 @@ impl<'d, 'a> Edit<'d, 'a> {
 
     /// Writes only the index changes.
     pub(super) fn store_index(&mut self) {
-        for (indexed, is_found) in std::mem::take(&mut self.index) {
+        for (indexed, is_indexed) in std::mem::take(&mut self.index) {
             let key = Key::RunIndex(self.run.kind, self.run.experiment, indexed, self.run.id.clone());
-            match is_found {
+            match is_indexed {
                 true => self.draft.put(key, Record::Marker),
                 false => self.draft.delete(key),
             }

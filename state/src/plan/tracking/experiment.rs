@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::answer::Answer;
-use crate::due::Due;
+use crate::output::CommandOutput;
+use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::field::{within, wrong_state};
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::field::{check_limit, wrong_state};
 use crate::plan::topology;
 use crate::plan::tracking::{check_length, check_tag, check_title};
 use crate::rejection::Rejection;
 use crate::tracking::{
-    DELETED_KEPT_MICROS, EXPERIMENT_TAGS_MAX, EXPERIMENTS_MAX, Experiment, ExperimentChange,
+    SOFT_DELETE_RETENTION_MICROS, EXPERIMENT_TAGS_MAX, EXPERIMENTS_MAX, Experiment, ExperimentChange,
 };
 
 /// The object kind used in rejections.
@@ -27,7 +27,7 @@ pub(super) fn create(
     name: &str,
     tags: &BTreeMap<String, String>,
     files_at: Option<&str>,
-) -> Decided {
+) -> PlanResult {
     topology::cluster(draft)?;
     check_title("name", name)?;
     check_length(
@@ -36,9 +36,9 @@ pub(super) fn create(
         LOCATION_CHARS_MAX,
     )?;
     tags.iter().try_for_each(|(name, text)| check_tag(name, text))?;
-    within(tags.len(), EXPERIMENT_TAGS_MAX, "tags of an experiment")?;
-    check_free(draft, name)?;
-    within(count(draft)? + 1, EXPERIMENTS_MAX, "experiments")?;
+    check_limit(tags.len(), EXPERIMENT_TAGS_MAX, "tags of an experiment")?;
+    check_name_available(draft, name)?;
+    check_limit(count(draft)? + 1, EXPERIMENTS_MAX, "experiments")?;
     let id = draft
         .get::<u64>(&Key::NextExperiment)?
         .unwrap_or(Experiment::DEFAULT + 1);
@@ -47,19 +47,19 @@ pub(super) fn create(
         name: name.to_owned(),
         tags: tags.clone(),
         files_at: files_at.map(str::to_owned),
-        ..Experiment::first(draft.now)
+        ..Experiment::initial(draft.now)
     };
     draft.put(Key::NextExperiment, id + 1);
     draft.put(Key::ExperimentName(name.to_owned()), id);
     draft.put(Key::Experiment(id), experiment);
-    Ok(Answer::Number(id))
+    Ok(CommandOutput::Number(id))
 }
 
 /// Changes an experiment.
-pub(super) fn change(draft: &mut Draft<'_>, id: u64, change: &ExperimentChange) -> Decided {
-    let mut experiment = needed(draft, id)?;
+pub(super) fn change(draft: &mut Draft<'_>, id: u64, change: &ExperimentChange) -> PlanResult {
+    let mut experiment = require_experiment(draft, id)?;
     match (experiment.deleted_at, change) {
-        (None, ExperimentChange::Restore) | (Some(_), ExperimentChange::Delete) => return Ok(Answer::Done),
+        (None, ExperimentChange::Restore) | (Some(_), ExperimentChange::Delete) => return Ok(CommandOutput::Done),
         (Some(_), ExperimentChange::Restore) | (None, _) => {}
         (Some(_), _) => return Err(wrong_state(KIND, &experiment.name, "deleted", "restore it first").into()),
     }
@@ -73,20 +73,20 @@ pub(super) fn change(draft: &mut Draft<'_>, id: u64, change: &ExperimentChange) 
         ExperimentChange::SetTag(name, text) => set_tag(&mut experiment, name, text.as_ref())?,
         ExperimentChange::Delete => {
             experiment.deleted_at = Some(draft.now);
-            draft.let_go_after(DELETED_KEPT_MICROS, Due::Experiment(id, draft.now));
+            draft.schedule_deletion(SOFT_DELETE_RETENTION_MICROS, Expiry::Experiment(id, draft.now));
         }
         ExperimentChange::Restore => restore(draft.now, &mut experiment)?,
     }
     experiment.updated_at = draft.now;
     draft.put(Key::Experiment(id), experiment);
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
-fn needed(draft: &Draft<'_>, id: u64) -> Result<Experiment, Stop> {
+fn require_experiment(draft: &Draft<'_>, id: u64) -> Result<Experiment, PlanError> {
     let cluster = topology::cluster(draft)?;
     match draft.get(&Key::Experiment(id))? {
         Some(experiment) => Ok(experiment),
-        None if id == Experiment::DEFAULT => Ok(Experiment::first(cluster.created_at)),
+        None if id == Experiment::DEFAULT => Ok(Experiment::initial(cluster.created_at)),
         None => Err(Rejection::NotFound {
             kind: KIND.to_owned(),
             name: id.to_string(),
@@ -95,12 +95,12 @@ fn needed(draft: &Draft<'_>, id: u64) -> Result<Experiment, Stop> {
     }
 }
 
-fn rename(draft: &mut Draft<'_>, experiment: &mut Experiment, name: &str) -> Result<(), Stop> {
+fn rename(draft: &mut Draft<'_>, experiment: &mut Experiment, name: &str) -> Result<(), PlanError> {
     check_title("name", name)?;
     if experiment.name == name {
         return Ok(());
     }
-    check_free(draft, name)?;
+    check_name_available(draft, name)?;
     draft.put(Key::ExperimentName(name.to_owned()), experiment.id);
     let before = std::mem::replace(&mut experiment.name, name.to_owned());
     draft.delete(Key::ExperimentName(before));
@@ -117,7 +117,7 @@ fn set_tag(experiment: &mut Experiment, name: &str, text: Option<&String>) -> Re
     };
     check_tag(name, text)?;
     experiment.tags.insert(name.to_owned(), text.clone());
-    within(
+    check_limit(
         experiment.tags.len(),
         EXPERIMENT_TAGS_MAX,
         "tags of an experiment",
@@ -137,14 +137,14 @@ pub(super) fn check_restorable(
     now: Timestamp,
 ) -> Result<(), Rejection> {
     match deleted_at {
-        Some(at) if at.plus_micros(DELETED_KEPT_MICROS) <= now => {
+        Some(at) if at.plus_micros(SOFT_DELETE_RETENTION_MICROS) <= now => {
             Err(wrong_state(kind, name, "deleted for good", "make a new one"))
         }
         Some(_) | None => Ok(()),
     }
 }
 
-fn check_free(draft: &Draft<'_>, name: &str) -> Result<(), Stop> {
+fn check_name_available(draft: &Draft<'_>, name: &str) -> Result<(), PlanError> {
     let is_taken = name == Experiment::DEFAULT_NAME
         || draft.get::<u64>(&Key::ExperimentName(name.to_owned()))?.is_some();
     match is_taken {
@@ -157,7 +157,7 @@ fn check_free(draft: &Draft<'_>, name: &str) -> Result<(), Stop> {
     }
 }
 
-fn count(draft: &Draft<'_>) -> Result<usize, Stop> {
+fn count(draft: &Draft<'_>) -> Result<usize, PlanError> {
     let mut count = 0;
     draft.scan(&Key::ExperimentName(String::new()), &mut |key, _| match key {
         Key::ExperimentName(_) => {

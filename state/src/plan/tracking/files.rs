@@ -3,34 +3,34 @@
 use std::ops::ControlFlow;
 
 use crate::key::Key;
-use crate::plan::draft::Stop;
-use crate::plan::field::{ensure, quoted, wrong_state};
+use crate::plan::draft::PlanError;
+use crate::plan::field::{ensure, abbreviate, wrong_state};
 use crate::plan::registry::check_artifact;
-use crate::plan::tracking::edit::Edit;
-use crate::plan::tracking::log::within_total;
+use crate::plan::tracking::edit::RunEditor;
+use crate::plan::tracking::log::check_total;
 use crate::registry::Artifact;
 use crate::rejection::Rejection;
 use crate::tracking::{FILES_MAX, PATH_BYTES_MAX, RunFile};
 
-impl Edit<'_, '_> {
+impl RunEditor<'_, '_> {
     /// Stores a file under a path.
-    pub(super) fn put_file(&mut self, path: &str, content: &Artifact) -> Result<(), Stop> {
+    pub(super) fn put_file(&mut self, path: &str, content: &Artifact) -> Result<(), PlanError> {
         check_path(path)?;
         check_artifact("content", content)?;
         let file = |path: &str| Key::RunFile(self.run.id.clone(), path.to_owned());
-        let folders: Vec<&str> = path.match_indices('/').map(|(end, _)| &path[..end]).collect();
-        let keys: Vec<Key> = folders.iter().copied().chain([path]).map(file).collect();
-        let mut known = self.draft.view().get_many(&keys)?;
-        let is_there = known.pop().flatten().is_some();
-        if let Some((folder, _)) = folders.iter().zip(&known).find(|(_, known)| known.is_some()) {
-            return Err(wrong_state("path", folder, "a file", "store the new file beside it").into());
+        let directories: Vec<&str> = path.match_indices('/').map(|(end, _)| &path[..end]).collect();
+        let keys: Vec<Key> = directories.iter().copied().chain([path]).map(file).collect();
+        let mut existing = self.draft.view().get_many(&keys)?;
+        let exists = existing.pop().flatten().is_some();
+        if let Some((directory, _)) = directories.iter().zip(&existing).find(|(_, existing)| existing.is_some()) {
+            return Err(wrong_state("path", directory, "a file", "store the new file beside it").into());
         }
-        if !is_there {
+        if !exists {
             if !self.files_in(path)?.is_empty() {
                 return Err(wrong_state("path", path, "a folder", "store the file in it").into());
             }
             self.run.counts.files += 1;
-            within_total(self.run.counts.files, FILES_MAX, "files of a run")?;
+            check_total(self.run.counts.files, FILES_MAX, "files of a run")?;
         }
         let (content, at) = (content.clone(), self.draft.now);
         self.draft.put(
@@ -41,33 +41,33 @@ impl Edit<'_, '_> {
     }
 
     /// Removes the file at a path, or a directory recursively.
-    pub(super) fn remove_file(&mut self, path: &str) -> Result<(), Stop> {
-        let place = Key::RunFile(self.run.id.clone(), path.to_owned());
-        let gone = match self.draft.view().get(&place)? {
-            Some(_) => vec![place],
+    pub(super) fn remove_file(&mut self, path: &str) -> Result<(), PlanError> {
+        let file_key = Key::RunFile(self.run.id.clone(), path.to_owned());
+        let removed = match self.draft.view().get(&file_key)? {
+            Some(_) => vec![file_key],
             None => self.files_in(path)?,
         };
-        if gone.is_empty() {
+        if removed.is_empty() {
             return Err(Rejection::NotFound {
                 kind: "file".to_owned(),
                 name: path.to_owned(),
             }
             .into());
         }
-        self.run.counts.files -= gone.len() as u64;
-        gone.into_iter().for_each(|key| self.draft.delete(key));
+        self.run.counts.files -= removed.len() as u64;
+        removed.into_iter().for_each(|key| self.draft.delete(key));
         Ok(())
     }
 
     /// The keys of all files under a directory.
-    fn files_in(&self, folder: &str) -> Result<Vec<Key>, Stop> {
-        let start = format!("{folder}/");
+    fn files_in(&self, directory: &str) -> Result<Vec<Key>, PlanError> {
+        let start = format!("{directory}/");
         let mut found = Vec::new();
         let from = Key::RunFile(self.run.id.clone(), start.clone());
         self.draft.scan(&from, &mut |key, _| {
-            let is_in =
-                matches!(&key, Key::RunFile(of, path) if *of == self.run.id && path.starts_with(&start));
-            if !is_in {
+            let is_inside =
+                matches!(&key, Key::RunFile(run_id, path) if *run_id == self.run.id && path.starts_with(&start));
+            if !is_inside {
                 return ControlFlow::Break(());
             }
             found.push(key);
@@ -86,7 +86,7 @@ fn check_path(path: &str) -> Result<(), Rejection> {
         path.len() <= PATH_BYTES_MAX && path.split('/').all(is_name),
         "path",
         || {
-            let path = quoted(path);
+            let path = abbreviate(path);
             format!(
                 "`{}` must be names joined by `/`, without `.`, `..` and `\\`, and have at most {PATH_BYTES_MAX} bytes",
                 path.escape_debug()

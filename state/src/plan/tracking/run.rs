@@ -1,23 +1,23 @@
 //! Handles the run lifecycle.
 
-use crate::answer::Answer;
-use crate::due::Due;
+use crate::output::CommandOutput;
+use crate::expiry::Expiry;
 use crate::key::Key;
-use crate::plan::draft::{Decided, Draft, Stop};
-use crate::plan::field::{check_token, ensure, quoted, wrong_state};
-use crate::plan::tracking::edit::Edit;
+use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::field::{check_token, ensure, abbreviate, wrong_state};
+use crate::plan::tracking::edit::RunEditor;
 use crate::plan::tracking::experiment::check_restorable;
 use crate::plan::tracking::{check_length, check_title};
 use crate::rejection::Rejection;
 use crate::tracking::{
-    DELETED_KEPT_MICROS, NAME_CHARS_MAX, Run, RunChange, RunCounts, RunPart, RunSpec, RunStatus, RunUpdate,
+    SOFT_DELETE_RETENTION_MICROS, NAME_CHARS_MAX, Run, RunChange, RunCounts, RunPart, RunSpec, RunStatus, RunUpdate,
 };
 
 /// The object kind used in rejections.
 const KIND: &str = "run";
 
 /// Creates a run, leaving an existing one unchanged.
-pub(super) fn create(draft: &mut Draft<'_>, spec: &RunSpec) -> Decided {
+pub(super) fn create(draft: &mut Draft<'_>, spec: &RunSpec) -> PlanResult {
     check_id(&spec.id)?;
     check_title("name", &spec.name)?;
     check_length("user", &spec.user, NAME_CHARS_MAX)?;
@@ -29,7 +29,7 @@ pub(super) fn create(draft: &mut Draft<'_>, spec: &RunSpec) -> Decided {
         .get::<Run>(&Key::Run(spec.id.clone(), RunPart::Head))?
         .is_some()
     {
-        return Ok(Answer::Done);
+        return Ok(CommandOutput::Done);
     }
     let run = Run {
         id: spec.id.clone(),
@@ -48,19 +48,19 @@ pub(super) fn create(draft: &mut Draft<'_>, spec: &RunSpec) -> Decided {
         counts: RunCounts::default(),
         files_at: spec.files_at.clone(),
     };
-    let mut edit = Edit::new(draft, run);
+    let mut edit = RunEditor::new(draft, run);
     edit.mark_head(true);
     edit.log(&spec.logged)?;
     edit.store();
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
 /// Changes a run.
-pub(super) fn change(draft: &mut Draft<'_>, id: &str, change: &RunChange) -> Decided {
-    let run: Run = draft.need(&Key::Run(id.to_owned(), RunPart::Head), KIND, id)?;
-    let mut edit = Edit::new(draft, run);
+pub(super) fn change(draft: &mut Draft<'_>, id: &str, change: &RunChange) -> PlanResult {
+    let run: Run = draft.require(&Key::Run(id.to_owned(), RunPart::Head), KIND, id)?;
+    let mut edit = RunEditor::new(draft, run);
     match (edit.run.deleted_at, change) {
-        (None, RunChange::Restore) | (Some(_), RunChange::Delete) => return Ok(Answer::Done),
+        (None, RunChange::Restore) | (Some(_), RunChange::Delete) => return Ok(CommandOutput::Done),
         (Some(_), RunChange::Restore) | (None, _) => {}
         (Some(_), _) => return Err(wrong_state(KIND, id, "deleted", "restore it first").into()),
     }
@@ -75,10 +75,10 @@ pub(super) fn change(draft: &mut Draft<'_>, id: &str, change: &RunChange) -> Dec
         RunChange::Restore => edit.restore()?,
     }
     edit.store();
-    Ok(Answer::Done)
+    Ok(CommandOutput::Done)
 }
 
-impl Edit<'_, '_> {
+impl RunEditor<'_, '_> {
     fn update(&mut self, update: &RunUpdate) -> Result<(), Rejection> {
         self.mark_head(false);
         if let Some(name) = &update.name {
@@ -91,10 +91,10 @@ impl Edit<'_, '_> {
         Ok(())
     }
 
-    fn remove_tag(&mut self, name: &str) -> Result<(), Stop> {
+    fn remove_tag(&mut self, name: &str) -> Result<(), PlanError> {
         let part = RunPart::Tag(name.to_owned());
-        let text: String = self.draft.need(&self.key(part.clone()), "tag", name)?;
-        self.take(part, &text.into());
+        let text: String = self.draft.require(&self.key(part.clone()), "tag", name)?;
+        self.remove_part(part, &text.into());
         self.run.counts.tags -= 1;
         Ok(())
     }
@@ -103,7 +103,7 @@ impl Edit<'_, '_> {
         let now = self.draft.now;
         self.run.deleted_at = Some(now);
         self.draft
-            .let_go_after(DELETED_KEPT_MICROS, Due::Run(self.run.id.clone(), now));
+            .schedule_deletion(SOFT_DELETE_RETENTION_MICROS, Expiry::Run(self.run.id.clone(), now));
     }
 
     fn restore(&mut self) -> Result<(), Rejection> {
@@ -115,15 +115,15 @@ impl Edit<'_, '_> {
 
 /// Validates a run id, which is also used in paths.
 fn check_id(id: &str) -> Result<(), Rejection> {
-    let fits = id
+    let has_valid_chars = id
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
-    let starts_well = id.starts_with(|first: char| first.is_ascii_alphanumeric());
-    ensure(fits && starts_well && id.len() <= NAME_CHARS_MAX, "id", || {
+    let has_valid_start = id.starts_with(|first: char| first.is_ascii_alphanumeric());
+    ensure(has_valid_chars && has_valid_start && id.len() <= NAME_CHARS_MAX, "id", || {
         format!(
             "`{}` must start with a letter or digit, go on with letters, digits, `-` and `_`, and have at most \
              {NAME_CHARS_MAX} characters",
-            quoted(id).escape_debug()
+            abbreviate(id).escape_debug()
         )
     })
 }

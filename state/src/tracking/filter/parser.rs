@@ -1,9 +1,9 @@
 //! Parses clauses and columns from tokens.
 
-use super::token::{Span, Token, tokens};
+use super::token::{Span, Token, tokenize};
 use super::vocabulary::{Entity, Kind, Vocabulary};
 use super::{CLAUSES_MAX, Name};
-use crate::tracking::{Comparison, Test};
+use crate::tracking::{Comparison, ValuePredicate};
 
 pub(super) struct Parser<'t> {
     text: &'t str,
@@ -14,7 +14,7 @@ pub(super) struct Parser<'t> {
 
 impl<'t> Parser<'t> {
     pub(super) fn new(text: &'t str, vocabulary: &'t Vocabulary) -> Result<Self, String> {
-        let tokens = tokens(text).map_err(|(at, reason)| located(text, at, &reason))?;
+        let tokens = tokenize(text).map_err(|(at, reason)| with_position(text, at, &reason))?;
         Ok(Self {
             text,
             vocabulary,
@@ -24,18 +24,18 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses clauses until the end of input.
-    pub(super) fn filter(mut self) -> Result<Vec<(Name, Test)>, String> {
+    pub(super) fn filter(mut self) -> Result<Vec<(Name, ValuePredicate)>, String> {
         let mut clauses = Vec::new();
         while !self.is_at_end() {
-            if !clauses.is_empty() && !self.takes_word("AND") {
+            if !clauses.is_empty() && !self.eat_word("AND") {
                 let reason = format!(
                     "Invalid clause(s) in filter string: '{}'; only AND joins clauses",
-                    self.piece()
+                    self.token_text()
                 );
-                return Err(self.wrong(&reason));
+                return Err(self.error(&reason));
             }
             if clauses.len() == CLAUSES_MAX {
-                return Err(self.wrong(&format!("a filter has at most {CLAUSES_MAX} clauses")));
+                return Err(self.error(&format!("a filter has at most {CLAUSES_MAX} clauses")));
             }
             clauses.push(self.clause()?);
         }
@@ -50,23 +50,23 @@ impl<'t> Parser<'t> {
                 "Datasets have no order; sort by a metric, a parameter, a tag or an attribute".to_owned(),
             );
         }
-        let descending = self.takes_word("DESC");
+        let descending = self.eat_word("DESC");
         if !descending {
-            self.takes_word("ASC");
+            self.eat_word("ASC");
         }
         match self.is_at_end() {
             true => Ok((name, descending)),
-            false => Err(self.wrong(&format!("'{}' is not expected; write ASC or DESC", self.piece()))),
+            false => Err(self.error(&format!("'{}' is not expected; write ASC or DESC", self.token_text()))),
         }
     }
 
-    fn clause(&mut self) -> Result<(Name, Test), String> {
+    fn clause(&mut self) -> Result<(Name, ValuePredicate), String> {
         let (name, kind) = self.name()?;
-        let test = match kind {
-            Kind::Number => self.number_test(&name)?,
-            Kind::Text => self.text_test(&name)?,
+        let predicate = match kind {
+            Kind::Number => self.numeric_predicate(&name)?,
+            Kind::Text => self.string_predicate(&name)?,
         };
-        Ok((name, test))
+        Ok((name, predicate))
     }
 
     fn name(&mut self) -> Result<(Name, Kind), String> {
@@ -76,9 +76,9 @@ impl<'t> Parser<'t> {
             _ => {
                 let reason = format!(
                     "Invalid clause(s) in filter string: '{}'; a name is expected",
-                    self.piece()
+                    self.token_text()
                 );
-                return Err(self.wrong(&reason));
+                return Err(self.error(&reason));
             }
         };
         let entity = entity.map_or(Ok(Entity::Attribute), |entity| self.vocabulary.entity(&entity));
@@ -86,14 +86,14 @@ impl<'t> Parser<'t> {
             let (key, kind) = self.vocabulary.resolve(entity, &key)?;
             Ok((Name { entity, key }, kind))
         });
-        let resolved = resolved.map_err(|reason| self.wrong(&reason))?;
+        let resolved = resolved.map_err(|reason| self.error(&reason))?;
         self.next += 1;
         Ok(resolved)
     }
 
-    fn number_test(&mut self, name: &Name) -> Result<Test, String> {
+    fn numeric_predicate(&mut self, name: &Name) -> Result<ValuePredicate, String> {
         let Some(Token::Comparison(comparison)) = self.peek().cloned() else {
-            return Err(self.wrong(&self.no_comparator(name, "=, !=, <, <=, >, >=")));
+            return Err(self.error(&self.invalid_comparator(name, "=, !=, <, <=, >, >=")));
         };
         self.next += 1;
         let Some(Token::Number(number)) = self.peek().cloned() else {
@@ -101,49 +101,49 @@ impl<'t> Parser<'t> {
                 Entity::Attribute => format!("numeric attribute: {}", name.key),
                 _ => name.entity.name().to_owned(),
             };
-            let reason = format!("Expected numeric value type for {what}. Found {}", self.piece());
-            return Err(self.wrong(&reason));
+            let reason = format!("Expected numeric value type for {what}. Found {}", self.token_text());
+            return Err(self.error(&reason));
         };
         self.next += 1;
-        Ok(Test::Number(comparison, number))
+        Ok(ValuePredicate::Number(comparison, number))
     }
 
-    fn text_test(&mut self, name: &Name) -> Result<Test, String> {
+    fn string_predicate(&mut self, name: &Name) -> Result<ValuePredicate, String> {
         let can_be_missing = matches!(name.entity, Entity::Param | Entity::Tag);
         match self.peek() {
-            Some(Token::Comparison(Comparison::Equal)) => return Ok(Test::Is(self.value(name)?)),
-            Some(Token::Comparison(Comparison::Unequal)) => return Ok(Test::IsNot(self.value(name)?)),
+            Some(Token::Comparison(Comparison::Equal)) => return Ok(ValuePredicate::Is(self.value(name)?)),
+            Some(Token::Comparison(Comparison::Unequal)) => return Ok(ValuePredicate::IsNot(self.value(name)?)),
             _ => {}
         }
-        for (word, any_case) in [("LIKE", false), ("ILIKE", true)] {
+        for (word, ignore_case) in [("LIKE", false), ("ILIKE", true)] {
             if self.is_word(word) {
                 let pattern = self.value(name)?;
-                return Ok(Test::Like { pattern, any_case });
+                return Ok(ValuePredicate::Like { pattern, any_case: ignore_case });
             }
         }
-        let begin = self.next;
-        if can_be_missing && self.takes_word("IS") {
-            let is_there = self.takes_word("NOT");
-            if self.takes_word("NULL") {
-                return Ok(if is_there { Test::Present } else { Test::Missing });
+        let start = self.next;
+        if can_be_missing && self.eat_word("IS") {
+            let is_not_null = self.eat_word("NOT");
+            if self.eat_word("NULL") {
+                return Ok(if is_not_null { ValuePredicate::Present } else { ValuePredicate::Missing });
             }
         } else if !can_be_missing {
-            let are_others = self.takes_word("NOT");
-            if self.takes_word("IN") {
-                let texts = self.list()?;
-                return Ok(if are_others {
-                    Test::NoneOf(texts)
+            let is_negated = self.eat_word("NOT");
+            if self.eat_word("IN") {
+                let strings = self.list()?;
+                return Ok(if is_negated {
+                    ValuePredicate::NoneOf(strings)
                 } else {
-                    Test::OneOf(texts)
+                    ValuePredicate::OneOf(strings)
                 });
             }
         }
-        self.next = begin;
-        let known = match can_be_missing {
+        self.next = start;
+        let supported = match can_be_missing {
             true => "=, !=, LIKE, ILIKE, IS NULL, IS NOT NULL",
             false => "=, !=, LIKE, ILIKE, IN, NOT IN",
         };
-        Err(self.wrong(&self.no_comparator(name, known)))
+        Err(self.error(&self.invalid_comparator(name, supported)))
     }
 
     /// Skips the next token and parses a string.
@@ -153,9 +153,9 @@ impl<'t> Parser<'t> {
             let reason = format!(
                 "Expected a quoted string value for {} (e.g. 'my-value'). Got value {}",
                 name.entity.name(),
-                self.piece()
+                self.token_text()
             );
-            return Err(self.wrong(&reason));
+            return Err(self.error(&reason));
         };
         self.next += 1;
         Ok(text)
@@ -163,31 +163,31 @@ impl<'t> Parser<'t> {
 
     /// Parses a non-empty, parenthesized list of strings.
     fn list(&mut self) -> Result<Vec<String>, String> {
-        let mut texts = Vec::new();
+        let mut strings = Vec::new();
         let mut expected = Token::Open;
         while self.peek() == Some(&expected) {
             self.next += 1;
             let Some(Token::Text(text)) = self.peek().cloned() else {
                 break;
             };
-            texts.push(text);
+            strings.push(text);
             self.next += 1;
             if self.peek() == Some(&Token::Close) {
                 self.next += 1;
-                return Ok(texts);
+                return Ok(strings);
             }
             expected = Token::Comma;
         }
         let reason = "While parsing a list in the query, expected a non-empty list of string values";
-        Err(self.wrong(&format!("{reason}, as ('a', 'b'), but got '{}'", self.piece())))
+        Err(self.error(&format!("{reason}, as ('a', 'b'), but got '{}'", self.token_text())))
     }
 
-    fn no_comparator(&self, name: &Name, known: &str) -> String {
+    fn invalid_comparator(&self, name: &Name, supported: &str) -> String {
         let Name { entity, key } = name;
         let entity = entity.name();
         format!(
-            "Invalid comparator '{}' for {entity} '{key}', not one of {known}",
-            self.piece()
+            "Invalid comparator '{}' for {entity} '{key}', not one of {supported}",
+            self.token_text()
         )
     }
 
@@ -199,26 +199,26 @@ impl<'t> Parser<'t> {
         self.next == self.tokens.len()
     }
 
-    fn is_word(&self, wanted: &str) -> bool {
-        matches!(self.peek(), Some(Token::Word(word)) if word.eq_ignore_ascii_case(wanted))
+    fn is_word(&self, expected: &str) -> bool {
+        matches!(self.peek(), Some(Token::Word(word)) if word.eq_ignore_ascii_case(expected))
     }
 
-    fn takes_word(&mut self, wanted: &str) -> bool {
-        let is_next = self.is_word(wanted);
+    fn eat_word(&mut self, expected: &str) -> bool {
+        let is_next = self.is_word(expected);
         self.next += usize::from(is_next);
         is_next
     }
 
     /// The next token's source text; empty at the end.
-    fn piece(&self) -> &str {
+    fn token_text(&self) -> &str {
         let token = self.tokens.get(self.next);
         token.map_or("", |((from, to), _)| &self.text[*from..*to])
     }
 
     /// An error at the next token.
-    fn wrong(&self, reason: &str) -> String {
+    fn error(&self, reason: &str) -> String {
         let token = self.tokens.get(self.next);
-        located(
+        with_position(
             self.text,
             token.map_or(self.text.len(), |((from, _), _)| *from),
             reason,
@@ -227,6 +227,6 @@ impl<'t> Parser<'t> {
 }
 
 /// Appends the 1-based character position to a message.
-fn located(text: &str, at: usize, reason: &str) -> String {
+fn with_position(text: &str, at: usize, reason: &str) -> String {
     format!("{reason} (at character {})", text[..at].chars().count() + 1)
 }

@@ -30,34 +30,34 @@ pub(super) enum Token {
 pub(super) type Span = (usize, usize);
 
 /// Returns the tokens with their spans, or the offset and reason of the first error.
-pub(super) fn tokens(text: &str) -> Result<Vec<(Span, Token)>, (usize, String)> {
-    let mut cutter = Cutter {
+pub(super) fn tokenize(text: &str) -> Result<Vec<(Span, Token)>, (usize, String)> {
+    let mut lexer = Lexer {
         text,
-        left: text.char_indices().peekable(),
+        chars: text.char_indices().peekable(),
     };
     let mut tokens = Vec::new();
-    while let Some((at, first)) = cutter.left.peek().copied() {
+    while let Some((at, first)) = lexer.chars.peek().copied() {
         if first.is_whitespace() {
-            cutter.left.next();
+            lexer.chars.next();
             continue;
         }
-        let token = cutter.token(first).map_err(|reason| (at, reason))?;
-        tokens.push(((at, cutter.place()), token));
+        let token = lexer.token(first).map_err(|reason| (at, reason))?;
+        tokens.push(((at, lexer.offset()), token));
     }
     Ok(tokens)
 }
 
-struct Cutter<'t> {
+struct Lexer<'t> {
     text: &'t str,
-    left: Peekable<CharIndices<'t>>,
+    chars: Peekable<CharIndices<'t>>,
 }
 
 /// Whether a character can be in a name without quotes.
-fn is_bare(letter: char) -> bool {
-    letter.is_alphanumeric() || "_.-/:@".contains(letter)
+fn is_bare(ch: char) -> bool {
+    ch.is_alphanumeric() || "_.-/:@".contains(ch)
 }
 
-impl Cutter<'_> {
+impl Lexer<'_> {
     fn token(&mut self, first: char) -> Result<Token, String> {
         match first {
             '(' => Ok(self.single(Token::Open)),
@@ -67,9 +67,9 @@ impl Cutter<'_> {
             '\'' | '"' => self.quoted().map(Token::Text),
             '`' => self.name(None),
             '0'..='9' | '+' | '-' | '.' => self.number(),
-            letter if is_bare(letter) => {
+            ch if is_bare(ch) => {
                 let word = self.take_while(is_bare);
-                match (word.split_once('.'), self.left.peek()) {
+                match (word.split_once('.'), self.chars.peek()) {
                     (Some((entity, "")), Some((_, '`' | '"'))) => self.name(Some(entity.to_owned())),
                     (Some((entity, key)), _) => Ok(Token::Name(Some(entity.to_owned()), key.to_owned())),
                     (None, _) => Ok(Token::Word(word)),
@@ -82,10 +82,10 @@ impl Cutter<'_> {
     /// A quoted key, or a quoted entity and its key.
     fn name(&mut self, entity: Option<String>) -> Result<Token, String> {
         let quoted = self.quoted()?;
-        if entity.is_some() || self.left.next_if(|(_, next)| *next == '.').is_none() {
+        if entity.is_some() || self.chars.next_if(|(_, next)| *next == '.').is_none() {
             return Ok(Token::Name(entity, quoted));
         }
-        match self.left.peek() {
+        match self.chars.peek() {
             Some((_, '`' | '"')) => Ok(Token::Name(Some(quoted), self.quoted()?)),
             _ => Ok(Token::Name(Some(quoted), self.take_while(is_bare))),
         }
@@ -93,15 +93,15 @@ impl Cutter<'_> {
 
     /// Reads a quoted string. A doubled quote is an escaped quote.
     fn quoted(&mut self) -> Result<String, String> {
-        let Some((_, quote)) = self.left.next() else {
+        let Some((_, quote)) = self.chars.next() else {
             return Ok(String::new());
         };
         let mut text = String::new();
-        while let Some((_, letter)) = self.left.next() {
-            if letter == quote && self.left.next_if(|(_, next)| *next == quote).is_none() {
+        while let Some((_, ch)) = self.chars.next() {
+            if ch == quote && self.chars.next_if(|(_, next)| *next == quote).is_none() {
                 return Ok(text);
             }
-            text.push(letter);
+            text.push(ch);
         }
         Err(format!("the quote {quote} is not closed"))
     }
@@ -109,10 +109,10 @@ impl Cutter<'_> {
     fn number(&mut self) -> Result<Token, String> {
         let mut last = ' ';
         let number = self.take_while(|next| {
-            let goes_on =
+            let continues =
                 next.is_alphanumeric() || next == '.' || "+-".contains(next) && " eE".contains(last);
             last = next;
-            goes_on
+            continues
         });
         let is_plain = number
             .chars()
@@ -124,8 +124,8 @@ impl Cutter<'_> {
     }
 
     fn comparison(&mut self) -> Result<Token, String> {
-        let sign = self.take_while(|next| "=!<>".contains(next));
-        let comparison = match sign.as_str() {
+        let operator = self.take_while(|next| "=!<>".contains(next));
+        let comparison = match operator.as_str() {
             "=" => Comparison::Equal,
             "!=" | "<>" => Comparison::Unequal,
             "<" => Comparison::Less,
@@ -142,20 +142,20 @@ impl Cutter<'_> {
     }
 
     fn single(&mut self, token: Token) -> Token {
-        self.left.next();
+        self.chars.next();
         token
     }
 
-    fn take_while(&mut self, mut takes: impl FnMut(char) -> bool) -> String {
+    fn take_while(&mut self, mut predicate: impl FnMut(char) -> bool) -> String {
         let mut taken = String::new();
-        while let Some((_, letter)) = self.left.next_if(|(_, next)| takes(*next)) {
-            taken.push(letter);
+        while let Some((_, ch)) = self.chars.next_if(|(_, next)| predicate(*next)) {
+            taken.push(ch);
         }
         taken
     }
 
     /// The current byte offset.
-    fn place(&mut self) -> usize {
-        self.left.peek().map_or(self.text.len(), |(at, _)| *at)
+    fn offset(&mut self) -> usize {
+        self.chars.peek().map_or(self.text.len(), |(at, _)| *at)
     }
 }

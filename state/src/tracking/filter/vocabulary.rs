@@ -34,7 +34,7 @@ pub struct Vocabulary {
 }
 
 /// The fields of a dataset.
-const OF_DATASETS: [&str; 3] = ["name", "digest", "context"];
+const DATASET_FIELDS: [&str; 3] = ["name", "digest", "context"];
 
 /// Runs, and the models that they have logged.
 pub const RUNS: Vocabulary = Vocabulary {
@@ -127,7 +127,7 @@ impl Vocabulary {
         let found = entities.find(|entity| entity.names().contains(&name));
         found.ok_or_else(|| {
             let known = self.entities.iter().map(|entity| entity.name());
-            format!("Invalid entity type '{name}'. Valid values are {}", listed(known))
+            format!("Invalid entity type '{name}'. Valid values are {}", quote_list(known))
         })
     }
 
@@ -136,20 +136,20 @@ impl Vocabulary {
         match entity {
             Entity::Metric => Ok((key.to_owned(), Kind::Number)),
             Entity::Param | Entity::Tag => Ok((key.to_owned(), Kind::Text)),
-            Entity::Dataset if OF_DATASETS.contains(&key) => Ok((key.to_owned(), Kind::Text)),
+            Entity::Dataset if DATASET_FIELDS.contains(&key) => Ok((key.to_owned(), Kind::Text)),
             Entity::Dataset => Err(format!(
                 "Invalid dataset key '{key}' specified. Valid keys are {}",
-                listed(OF_DATASETS)
+                quote_list(DATASET_FIELDS)
             )),
             Entity::Attribute => {
                 let known = self.attributes.iter().find(|(name, ..)| *name == key);
                 known
-                    .map(|(_, meant, kind)| ((*meant).to_owned(), *kind))
+                    .map(|(_, canonical, kind)| ((*canonical).to_owned(), *kind))
                     .ok_or_else(|| {
                         let names = self.attributes.iter().map(|(name, ..)| *name);
                         format!(
                             "Invalid attribute key '{key}' specified. Valid keys are {}",
-                            listed(names)
+                            quote_list(names)
                         )
                     })
             }
@@ -157,7 +157,7 @@ impl Vocabulary {
     }
 }
 
-fn listed<'n>(names: impl IntoIterator<Item = &'n str>) -> String {
+fn quote_list<'n>(names: impl IntoIterator<Item = &'n str>) -> String {
     let names: Vec<String> = names.into_iter().map(|name| format!("'{name}'")).collect();
     names.join(", ")
 }

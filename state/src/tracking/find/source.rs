@@ -4,20 +4,20 @@ use std::ops::{ControlFlow, Range};
 
 use crate::key::Key;
 use crate::state_reader::{Fault, StateReader};
-use crate::tracking::{Indexed, MetricValue, RunKind};
+use crate::tracking::{IndexValue, MetricValue, RunKind};
 
 /// The run kind and experiment being searched.
 pub(super) type Scope = (RunKind, u64);
 
 /// A run id from the index, with its value for a metric index and NaN otherwise.
-pub(super) type Listed = (MetricValue, String);
+pub(super) type IndexEntry = (MetricValue, String);
 
 /// An index scan in progress.
 pub(super) enum Source {
     /// An ascending range scan.
-    Upwards(Keys),
+    Ascending(RangeScan),
     /// A descending scan of a metric.
-    Downwards(Largest),
+    Descending(DescendingScan),
 }
 
 impl Source {
@@ -27,30 +27,30 @@ impl Source {
         view: &dyn StateReader,
         scope: Scope,
         keys: usize,
-    ) -> Result<Vec<Listed>, Fault> {
+    ) -> Result<Vec<IndexEntry>, Fault> {
         match self {
-            Self::Upwards(range) => range.read(view, scope, keys),
-            Self::Downwards(largest) => largest.read(view, scope),
+            Self::Ascending(range) => range.read(view, scope, keys),
+            Self::Descending(scan) => scan.read(view, scope),
         }
     }
 
     /// Whether the scan is complete.
-    pub(super) const fn is_over(&self) -> bool {
+    pub(super) const fn is_exhausted(&self) -> bool {
         match self {
-            Self::Upwards(range) => range.next.is_none(),
-            Self::Downwards(largest) => largest.top == 0,
+            Self::Ascending(range) => range.next.is_none(),
+            Self::Descending(scan) => scan.top == 0,
         }
     }
 
     /// A bound that no unread run sorts before; `None` at the end.
     pub(super) const fn next_value(&self) -> Option<MetricValue> {
         match self {
-            Self::Upwards(Keys {
-                next: Some((Indexed::Metric(_, value), _)),
+            Self::Ascending(RangeScan {
+                next: Some((IndexValue::Metric(_, value), _)),
                 ..
             }) => Some(*value),
-            Self::Upwards(_) => None,
-            Self::Downwards(largest) => match largest.top {
+            Self::Ascending(_) => None,
+            Self::Descending(scan) => match scan.top {
                 0 => None,
                 top => Some(MetricValue::from_bits(top - 1)),
             },
@@ -59,21 +59,21 @@ impl Source {
 }
 
 /// A range of the index.
-pub(super) struct Keys {
+pub(super) struct RangeScan {
     /// The resume position; `None` at the end.
-    next: Option<(Indexed, String)>,
-    end: Indexed,
+    next: Option<(IndexValue, String)>,
+    end: IndexValue,
 }
 
-impl Keys {
-    pub(super) fn new(range: Range<Indexed>) -> Self {
+impl RangeScan {
+    pub(super) fn new(range: Range<IndexValue>) -> Self {
         Self {
             next: Some((range.start, String::new())),
             end: range.end,
         }
     }
 
-    fn read(&mut self, view: &dyn StateReader, scope: Scope, keys: usize) -> Result<Vec<Listed>, Fault> {
+    fn read(&mut self, view: &dyn StateReader, scope: Scope, keys: usize) -> Result<Vec<IndexEntry>, Fault> {
         let mut runs = Vec::new();
         let Some((indexed, run)) = self.next.take() else {
             return Ok(runs);
@@ -88,8 +88,8 @@ impl Keys {
                     return ControlFlow::Break(());
                 }
                 let value = match indexed {
-                    Indexed::Metric(_, value) => value,
-                    Indexed::Started(_) | Indexed::Text(..) => MetricValue::NAN,
+                    IndexValue::Metric(_, value) => value,
+                    IndexValue::Started(_) | IndexValue::Text(..) => MetricValue::NAN,
                 };
                 runs.push((value, run));
                 ControlFlow::Continue(())
@@ -101,14 +101,14 @@ impl Keys {
 }
 
 /// Batch size of a descending scan, and the count up to which all remaining runs are read at once.
-const LARGEST_AT_ONCE: usize = 100;
-const LARGEST_ALL: usize = 1_000;
+const DESCENDING_BATCH: usize = 100;
+const DESCENDING_READ_ALL_MAX: usize = 1_000;
 
 /// Scans runs by descending metric value, excluding NaN.
 ///
 /// Stores only scan forward, so this bisects the range below the largest value until it holds few enough runs. That takes a few
 /// dozen short reads regardless of the number of runs, and fewer for later batches.
-pub(super) struct Largest {
+pub(super) struct DescendingScan {
     metric: String,
     /// The runs with this value or higher have been read.
     top: u64,
@@ -116,9 +116,9 @@ pub(super) struct Largest {
     width: u64,
 }
 
-impl Largest {
+impl DescendingScan {
     /// Starts at `value`, inclusive.
-    pub(super) const fn from(metric: String, value: MetricValue) -> Self {
+    pub(super) const fn starting_at(metric: String, value: MetricValue) -> Self {
         let top = match value {
             MetricValue::NAN => value.bits(),
             value => value.bits() + 1,
@@ -130,25 +130,25 @@ impl Largest {
         }
     }
 
-    fn read(&mut self, view: &dyn StateReader, scope: Scope) -> Result<Vec<Listed>, Fault> {
-        let value = |bits| Indexed::Metric(self.metric.clone(), MetricValue::from_bits(bits));
+    fn read(&mut self, view: &dyn StateReader, scope: Scope) -> Result<Vec<IndexEntry>, Fault> {
+        let value = |bits| IndexValue::Metric(self.metric.clone(), MetricValue::from_bits(bits));
         let (mut low, mut start) = (0, self.top.saturating_sub(self.width));
         while self.top > 0 {
-            let most = match start {
+            let limit = match start {
                 // A single value cannot be bisected.
                 start if self.top - start <= 1 => usize::MAX,
-                0 => LARGEST_ALL,
-                _ => LARGEST_AT_ONCE,
+                0 => DESCENDING_READ_ALL_MAX,
+                _ => DESCENDING_BATCH,
             };
-            let mut range = Keys::new(value(start)..value(self.top));
-            let runs = range.read(view, scope, most)?;
+            let mut range = RangeScan::new(value(start)..value(self.top));
+            let runs = range.read(view, scope, limit)?;
             if range.next.is_some() {
                 // The range holds too many runs and these are the smallest, so search above them.
                 low = runs.last().map_or(start, |(last, _)| last.bits());
             } else {
                 let width = self.top - start;
                 self.width = match runs.len() {
-                    few if few < LARGEST_AT_ONCE / 2 => width.saturating_mul(2),
+                    few if few < DESCENDING_BATCH / 2 => width.saturating_mul(2),
                     _ => width,
                 };
                 self.top = start;

@@ -14,13 +14,13 @@ use covey_state::{Command, Digest, RequestId};
 use crate::suite::world::START;
 
 /// Audit metadata for a request on a model.
-pub(crate) fn origin(kept_days: i64) -> Origin {
+pub(crate) fn origin(retention_days: i64) -> Origin {
     Origin {
         method: Method::Certificate,
         source: "10.0.0.9".to_owned(),
         action: Action::Alter,
         object: Object::named(ObjectKind::Model, "fraud"),
-        kept_micros: kept_days * DAY,
+        kept_micros: retention_days * DAY,
     }
 }
 

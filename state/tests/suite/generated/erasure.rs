@@ -2,7 +2,7 @@
 
 use covey_state::Command;
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{Erasure, ServedPlace};
+use covey_state::erasure::{Erasure, PredictionLogPosition};
 use covey_state::window::{DAY, HOUR};
 use proptest::prelude::*;
 
@@ -18,7 +18,7 @@ pub(crate) fn erasure() -> impl Strategy<Value = Command> {
     });
     let letters = prop::collection::btree_set((1u64..80, 0u32..4), 0..20);
     let ids = || prop::collection::btree_set((0u8..6).prop_map(|id| format!("q{id}")), 0..4);
-    let place = (1u64..80).prop_map(move |index| ServedPlace {
+    let place = (1u64..80).prop_map(move |index| PredictionLogPosition {
         deployment: deployment(),
         day: START.floor_to(DAY),
         index,

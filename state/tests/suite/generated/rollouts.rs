@@ -5,8 +5,8 @@ use proptest::sample::select;
 
 use covey_state::Command;
 use covey_state::deployment::Deployment;
-use covey_state::rollout::{Evidence, Order, RolloutChange};
-use covey_state::scaling::{Aim, Scaling, ScalingChange};
+use covey_state::rollout::{Evidence, ManualAction, RolloutChange};
+use covey_state::scaling::{ScalingMetric, Scaling, ScalingChange};
 
 use crate::suite::{rollouts, samples};
 
@@ -14,7 +14,7 @@ pub(super) fn rollouts() -> impl Strategy<Value = Command> {
     let scaling = Scaling {
         min: 0,
         max: 3,
-        aim: Aim::Queue(1_000),
+        aim: ScalingMetric::Queue(1_000),
         calm_micros: 0,
     };
     let declared = any::<(bool, bool)>().prop_map(move |(is_rolled, is_scaled)| {
@@ -42,12 +42,12 @@ pub(super) fn rollouts() -> impl Strategy<Value = Command> {
         }
     });
     let orders = [
-        Order::Pause,
-        Order::Resume,
-        Order::Promote,
-        Order::PromoteFully,
-        Order::Abort,
-        Order::Retry,
+        ManualAction::Pause,
+        ManualAction::Resume,
+        ManualAction::Promote,
+        ManualAction::PromoteFully,
+        ManualAction::Abort,
+        ManualAction::Retry,
     ];
     let steer = select(orders.to_vec()).prop_map(|order| RolloutChange::Steer {
         order,

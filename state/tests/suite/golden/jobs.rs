@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use covey_state::Command;
 use covey_state::id::NodeId;
 
-use super::Story;
+use super::Scenario;
 use crate::suite::samples;
 
 #[test]
@@ -16,14 +16,14 @@ fn a_job_changes_its_coordinator_and_finishes() {
         node: NodeId::new(node),
     };
     let metrics = BTreeMap::from([("auc".to_owned(), 0.75)]);
-    Story::default()
-        .tell("the job", samples::submit_job())
-        .tell("node 1 takes it", claim(1))
-        .tell("its first step", samples::advance_job(1, 1))
-        .tell("node 2 takes it over", claim(2))
-        .tell("node 1 has not heard", samples::advance_job(1, 2))
-        .tell("the second step", samples::advance_job(2, 2))
-        .tell(
+    Scenario::default()
+        .step("the job", samples::submit_job())
+        .step("node 1 takes it", claim(1))
+        .step("its first step", samples::advance_job(1, 1))
+        .step("node 2 takes it over", claim(2))
+        .step("node 1 has not heard", samples::advance_job(1, 2))
+        .step("the second step", samples::advance_job(2, 2))
+        .step(
             "it is done",
             Command::FinishJob {
                 id: id(),
@@ -33,12 +33,12 @@ fn a_job_changes_its_coordinator_and_finishes() {
                 output: Vec::new(),
             },
         )
-        .tell("nothing stops it any more", Command::CancelJob { id: id() })
-        .ends_as("job");
+        .step("nothing stops it any more", Command::CancelJob { id: id() })
+        .assert_golden("job");
 }
 
 #[test]
-fn a_batch_prediction_names_its_pieces_and_then_its_result() {
+fn batch_prediction_records_its_chunks_and_then_its_result() {
     let id = || "job-1".to_owned();
     let spec = samples::batch_job();
     let finish = Command::FinishJob {
@@ -52,10 +52,10 @@ fn a_batch_prediction_names_its_pieces_and_then_its_result() {
         id: id(),
         node: NodeId::new(1),
     };
-    Story::default()
-        .tell("the rows", Command::SubmitJob { id: id(), spec })
-        .tell("node 1 takes it", claim)
-        .tell("some pieces are done", samples::advance_job(1, 1))
-        .tell("all of it is written", finish)
-        .ends_as("batch");
+    Scenario::default()
+        .step("the rows", Command::SubmitJob { id: id(), spec })
+        .step("node 1 takes it", claim)
+        .step("some pieces are done", samples::advance_job(1, 1))
+        .step("all of it is written", finish)
+        .assert_golden("batch");
 }

@@ -7,13 +7,13 @@ use covey_state::tracking::{
 };
 use covey_state::{Command, Timestamp};
 
-use super::Story;
+use super::Scenario;
 use crate::suite::generated::tracking::spec;
 use crate::suite::samples;
 use crate::suite::tracking::{change, point};
 
 #[test]
-fn a_run_logs_and_ends_and_goes() {
+fn run_logs_finishes_and_is_deleted() {
     let track = Command::Track;
     let create = |name: &str| {
         track(TrackingCommand::CreateExperiment {
@@ -42,22 +42,22 @@ fn a_run_logs_and_ends_and_goes() {
         ended_at: Some(Timestamp::from_micros(9)),
         name: None,
     };
-    Story::after([samples::init()])
-        .tell("an experiment", create("owls"))
-        .tell("its name is taken", create("owls"))
-        .tell(
+    Scenario::after([samples::init()])
+        .step("an experiment", create("owls"))
+        .step("its name is taken", create("owls"))
+        .step(
             "a run with what it starts from",
             track(TrackingCommand::CreateRun(RunSpec {
                 logged,
                 ..spec("r1", 1)
             })),
         )
-        .tell(
+        .step(
             "a newer point, and one that is there",
             log(vec![point("loss", 0.25, 2), point("loss", 0.5, 1)]),
         )
-        .tell("a point that came late", log(vec![point("loss", 0.75, 0)]))
-        .tell(
+        .step("a point that came late", log(vec![point("loss", 0.75, 0)]))
+        .step(
             "a parameter is written once",
             change(
                 "r1",
@@ -67,19 +67,19 @@ fn a_run_logs_and_ends_and_goes() {
                 }),
             ),
         )
-        .tell(
+        .step(
             "a file",
             change(
                 "r1",
                 RunChange::PutFile("model/a".to_owned(), samples::artifact("a")),
             ),
         )
-        .tell("the end", change("r1", RunChange::Update(end)))
-        .tell("it is deleted", change("r1", RunChange::Delete))
-        .tell("a deleted run takes nothing", log(vec![point("loss", 0.1, 3)]))
-        .tell(
+        .step("the end", change("r1", RunChange::Update(end)))
+        .step("it is deleted", change("r1", RunChange::Delete))
+        .step("a deleted run takes nothing", log(vec![point("loss", 0.1, 3)]))
+        .step(
             "the experiment is deleted, too",
             track(TrackingCommand::ChangeExperiment(1, ExperimentChange::Delete)),
         )
-        .ends_as("tracking");
+        .assert_golden("tracking");
 }

@@ -12,12 +12,12 @@ use covey_state::topology::{Cluster, NodeState, Pins, Placement};
 use covey_state::{Change, ClusterVersion, Command, Key, Record};
 
 use super::clusters::{Placements, history, node, plain};
-use crate::suite::world::World;
+use crate::suite::world::TestGroup;
 
 const FIRST: NodeId = NodeId::new(1);
 
 /// A control group that knows the nodes, policies and placements of a problem.
-fn control(problem: &Problem, before: &Placements) -> World {
+fn control(problem: &Problem, before: &Placements) -> TestGroup {
     let cluster = Cluster {
         id: 7,
         name: "test".to_owned(),
@@ -45,7 +45,7 @@ fn control(problem: &Problem, before: &Placements) -> World {
     });
     let placements = before.iter();
     let placements = placements.map(|(group, placed)| (Key::Placement(*group), Record::from(placed.clone())));
-    let mut world = World::default();
+    let mut world = TestGroup::default();
     let records = nodes.chain(namespaces).chain(placements);
     for (key, record) in records.chain([(Key::Cluster, cluster.into())]) {
         world.map.apply(Change::Put(key, record));
@@ -54,7 +54,7 @@ fn control(problem: &Problem, before: &Placements) -> World {
 }
 
 /// Every group on the first node, as in a new cluster.
-fn begun(problem: &Problem) -> Placements {
+fn initial_placements(problem: &Problem) -> Placements {
     let alone = Placement {
         revision: 1,
         voters: BTreeSet::from([FIRST]),
@@ -70,7 +70,7 @@ fn begun(problem: &Problem) -> Placements {
 }
 
 /// Plans, submits every change to the control group, and returns the rejections.
-fn refused(problem: &Problem, before: &Placements) -> (Placements, Vec<String>) {
+fn plan_and_submit(problem: &Problem, before: &Placements) -> (Placements, Vec<String>) {
     let after = place(problem, before);
     let mut world = control(problem, before);
     let changed = after.iter().filter(|(group, placed)| before[*group] != **placed);
@@ -81,25 +81,25 @@ fn refused(problem: &Problem, before: &Placements) -> (Placements, Vec<String>) 
             placement: placed.clone(),
         };
         world
-            .ask(command)
+            .execute(command)
             .err()
-            .map(|refusal| format!("{group}: {refusal}"))
+            .map(|rejection| format!("{group}: {rejection}"))
     });
-    let refusals = outcomes.flatten().collect();
-    (after, refusals)
+    let rejections = outcomes.flatten().collect();
+    (after, rejections)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn no_planned_placement_is_refused(
+    fn no_planned_placement_is_rejected(
         history in history(),
         pinned in prop::collection::vec(any::<(bool, bool)>(), 33),
     ) {
-        let mut before = begun(&history[0]);
+        let mut before = initial_placements(&history[0]);
         for problem in history {
-            let (mut after, refusals) = refused(&problem, &before);
+            let (mut after, refusals) = plan_and_submit(&problem, &before);
             prop_assert!(refusals.is_empty(), "{refusals:?}");
             for (placement, (replicas, leader)) in after.values_mut().zip(&pinned) {
                 let leader = *leader && placement.preferred_leader.is_some();
@@ -111,13 +111,13 @@ proptest! {
 }
 
 #[test]
-fn a_node_that_drains_before_it_follows_the_control_group_does_not_stop_the_planning_of_all_groups() {
+fn draining_a_node_before_it_follows_the_control_group_does_not_block_planning() {
     let mut problem = plain(3, 2);
-    let mut placed = place(&problem, &begun(&problem));
+    let mut placed = place(&problem, &initial_placements(&problem));
     let control = placed.get_mut(&GroupId::CONTROL).expect("it was placed");
     control.pins.replicas = true;
     problem.nodes.push(node(4, NodeState::Draining, 0, 0));
-    let (after, refusals) = refused(&problem, &placed);
-    assert_eq!(refusals, Vec::<String>::new());
+    let (after, rejections) = plan_and_submit(&problem, &placed);
+    assert_eq!(rejections, Vec::<String>::new());
     assert!(after[&GroupId::CONTROL].learners.contains(&NodeId::new(4)));
 }

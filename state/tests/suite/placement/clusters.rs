@@ -30,7 +30,7 @@ pub(crate) fn node(id: u64, state: NodeState, region: u8, zone: u8) -> Node {
 pub(crate) fn plain(nodes: u64, groups: u64) -> Problem {
     Problem {
         nodes: (1..=nodes).map(|id| node(id, NodeState::Active, 0, 0)).collect(),
-        silent: BTreeSet::new(),
+        unresponsive: BTreeSet::new(),
         dead: BTreeSet::new(),
         groups: (0..=groups)
             .map(|group| (GroupId::new(group), Demand::default()))
@@ -40,7 +40,7 @@ pub(crate) fn plain(nodes: u64, groups: u64) -> Problem {
 }
 
 /// The same with one more active node.
-pub(crate) fn grown(mut problem: Problem) -> Problem {
+pub(crate) fn with_extra_node(mut problem: Problem) -> Problem {
     let id = problem.nodes.len() as u64 + 1;
     problem.nodes.push(node(id, NodeState::Active, 0, 0));
     problem
@@ -59,19 +59,19 @@ pub(crate) fn state() -> impl Strategy<Value = NodeState> {
 fn nodes(labels: u8) -> impl Strategy<Value = (Vec<Node>, BTreeSet<NodeId>, BTreeSet<NodeId>)> {
     let health = prop_oneof![8 => Just(0), 1 => Just(1), 1 => Just(2)];
     prop::collection::vec((state(), health, 0..labels, 0..labels), 1..10).prop_map(|nodes| {
-        let (mut silent, mut dead) = (BTreeSet::new(), BTreeSet::new());
-        let mut there = Vec::new();
+        let (mut unresponsive, mut dead) = (BTreeSet::new(), BTreeSet::new());
+        let mut members = Vec::new();
         for (id, (state, health, region, zone)) in (1..).zip(nodes) {
             let state = if id == 1 { NodeState::Active } else { state };
-            there.push(node(id, state, region, zone));
+            members.push(node(id, state, region, zone));
             if health > 0 && id > 1 {
-                silent.insert(NodeId::new(id));
+                unresponsive.insert(NodeId::new(id));
             }
             if health > 1 && id > 1 {
                 dead.insert(NodeId::new(id));
             }
         }
-        (there, silent, dead)
+        (members, unresponsive, dead)
     })
 }
 
@@ -99,10 +99,10 @@ fn weights() -> impl Strategy<Value = Vec<Weight>> {
 pub(crate) fn history() -> impl Strategy<Value = Vec<Problem>> {
     let groups = (0u32..6).prop_map(|power| 1u64 << power);
     let factor = (0u32..4).prop_map(|half| 2 * half + 1);
-    let moment = |labels| (nodes(labels), policy(labels), weights());
-    let moments = (1u8..5).prop_flat_map(move |labels| prop::collection::vec(moment(labels), 1..5));
-    (groups, factor, moments).prop_map(|(groups, replication_factor, moments)| {
-        let problem = |((nodes, silent, dead), policy, weights): (_, Policy, Vec<Weight>)| {
+    let snapshot = |labels| (nodes(labels), policy(labels), weights());
+    let snapshots = (1u8..5).prop_flat_map(move |labels| prop::collection::vec(snapshot(labels), 1..5));
+    (groups, factor, snapshots).prop_map(|(groups, replication_factor, snapshots)| {
+        let problem = |((nodes, unresponsive, dead), policy, weights): (_, Policy, Vec<Weight>)| {
             let demand = |(group, weight): (u64, Weight)| {
                 // Half of the data groups have a home region; the rest and the control group do not.
                 let policy = if group % 2 == 1 {
@@ -115,12 +115,12 @@ pub(crate) fn history() -> impl Strategy<Value = Vec<Problem>> {
             let groups = (0..=groups).zip(weights).map(demand).collect();
             Problem {
                 nodes,
-                silent,
+                unresponsive,
                 dead,
                 groups,
                 replication_factor,
             }
         };
-        moments.into_iter().map(problem).collect()
+        snapshots.into_iter().map(problem).collect()
     })
 }

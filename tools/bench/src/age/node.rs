@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use covey_demo::{Fleet, settled};
+use covey_demo::{Fleet, wait_until_settled};
 use tokio::process::{Child, Command};
 
 use crate::failover::load::declare;
@@ -17,15 +17,15 @@ use crate::failover::load::declare;
 /// Debian's path for libfaketime, relative to `/usr/lib/<architecture>`.
 const FAKETIME: &str = "faketime/libfaketimeMT.so.1";
 /// Time limit for the process to stop after SIGTERM.
-const STOP_WITHIN: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the node's clock can be moved while the process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Clock {
     /// The process rereads the offset on every clock access, which adds a little overhead.
-    Moves,
+    Adjustable,
     /// The offset is fixed at startup.
-    Stays,
+    Fixed,
 }
 
 /// A node with a data directory and an adjustable clock; its process runs between `start` and `stop`.
@@ -40,7 +40,7 @@ pub(super) struct AgingNode {
 
 impl AgingNode {
     /// Initializes a single-node cluster in a new directory without starting it.
-    pub(super) async fn make(binary: &Path, directory: &Path) -> Result<Self> {
+    pub(super) async fn create(binary: &Path, directory: &Path) -> Result<Self> {
         let library = faketime();
         let node = Self {
             binary: binary.to_owned(),
@@ -53,12 +53,12 @@ impl AgingNode {
         };
         let mut init = node.command("init");
         init.args(["--groups", "1", "--replication-factor", "1"]);
-        let made = init.output().await;
-        let made = made.with_context(|| format!("cannot run {}", binary.display()))?;
+        let output = init.output().await;
+        let output = output.with_context(|| format!("cannot run {}", binary.display()))?;
         ensure!(
-            made.status.success(),
+            output.status.success(),
             "`covey init`: {}",
-            String::from_utf8_lossy(&made.stderr).trim()
+            String::from_utf8_lossy(&output.stderr).trim()
         );
         Ok(node)
     }
@@ -84,13 +84,13 @@ impl AgingNode {
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
             .env("NO_FAKE_STAT", "1");
         match clock {
-            Clock::Moves => command.env("FAKETIME_NO_CACHE", "1"),
-            Clock::Stays => command.env("FAKETIME_CACHE_DURATION", "3600"),
+            Clock::Adjustable => command.env("FAKETIME_NO_CACHE", "1"),
+            Clock::Fixed => command.env("FAKETIME_CACHE_DURATION", "3600"),
         };
         command.stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
         self.child = Some(command.spawn().context("cannot start the node")?);
         let fleet = self.fleet()?;
-        settled(&fleet, 1).await.context("the node is not serving")?;
+        wait_until_settled(&fleet, 1).await.context("the node is not serving")?;
         declare(&fleet).await
     }
 
@@ -107,11 +107,11 @@ impl AgingNode {
         let mut child = self.child.take().context("the node is not running")?;
         let id = child.id().context("the node exited unexpectedly")?;
         let mut kill = Command::new("kill");
-        let told = kill.args(["-TERM", &id.to_string()]).status().await?;
-        ensure!(told.success(), "cannot send SIGTERM to the node");
-        if tokio::time::timeout(STOP_WITHIN, child.wait()).await.is_err() {
+        let status = kill.args(["-TERM", &id.to_string()]).status().await?;
+        ensure!(status.success(), "cannot send SIGTERM to the node");
+        if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
             child.kill().await?;
-            bail!("the node did not stop within {STOP_WITHIN:?}");
+            bail!("the node did not stop within {STOP_TIMEOUT:?}");
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl AgingNode {
     fn fleet(&self) -> Result<Fleet> {
         let fleet = Fleet::default();
         fleet.add(&self.endpoint())?;
-        fleet.is_up(&self.endpoint());
+        fleet.mark_up(&self.endpoint());
         Ok(fleet)
     }
 
@@ -127,10 +127,10 @@ impl AgingNode {
         self.directory.with_extension("clock")
     }
 
-    fn command(&self, verb: &str) -> Command {
+    fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(&self.binary);
         command
-            .arg(verb)
+            .arg(subcommand)
             .arg("--data-dir")
             .arg(&self.directory)
             .stdin(Stdio::null());
@@ -140,9 +140,9 @@ impl AgingNode {
 
 /// The path of libfaketime, if installed.
 fn faketime() -> Option<PathBuf> {
-    let machines = std::fs::read_dir("/usr/lib").ok()?.filter_map(Result::ok);
-    machines
-        .map(|machine| machine.path().join(FAKETIME))
+    let architectures = std::fs::read_dir("/usr/lib").ok()?.filter_map(Result::ok);
+    architectures
+        .map(|architecture| architecture.path().join(FAKETIME))
         .find(|library| library.is_file())
 }
 

@@ -28,20 +28,20 @@ pub(super) struct Limit {
 
 /// Client-side measurements.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct WriteStats {
     requests: usize,
     /// Sorted latencies in milliseconds, of requests sent and completed within the measured time.
     latencies: Vec<f64>,
 }
 
 impl Limit {
-    /// Ends after this many requests, or after `within` if they take longer.
-    pub(super) fn count(requests: usize, within: Duration) -> Self {
+    /// Ends after this many requests, or after `timeout` if they take longer.
+    pub(super) fn count(requests: usize, timeout: Duration) -> Self {
         let now = Instant::now();
         Self {
             requests,
             from: now,
-            until: now + within,
+            until: now + timeout,
         }
     }
 
@@ -56,64 +56,64 @@ impl Limit {
     }
 }
 
-impl Seen {
+impl WriteStats {
     /// The number of completed requests, including those of the warm-up.
     pub(super) fn requests(&self) -> usize {
         self.requests
     }
 
-    /// Responses per second over a measurement window of length `watched`.
-    pub(super) fn per_second(&self, watched: Duration) -> f64 {
-        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
-        let answers = self.latencies.len() as f64;
-        answers / watched.as_secs_f64()
+    /// Responses per second over a measurement window of length `window`.
+    pub(super) fn per_second(&self, window: Duration) -> f64 {
+        #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+        let responses = self.latencies.len() as f64;
+        responses / window.as_secs_f64()
     }
 
     /// The latency in milliseconds at this quantile (0 to 1).
-    pub(super) fn percentile(&self, share: f64) -> f64 {
-        percentile(&self.latencies, share)
+    pub(super) fn percentile(&self, quantile: f64) -> f64 {
+        percentile(&self.latencies, quantile)
     }
 }
 
 /// Runs the clients until the limit is reached.
-pub(super) async fn run(endpoint: &str, limit: Limit) -> Result<Seen> {
+pub(super) async fn run(endpoint: &str, limit: Limit) -> Result<WriteStats> {
     let mut connections = Vec::with_capacity(CONNECTIONS);
     for _ in 0..CONNECTIONS {
         connections.push(connect(endpoint).await?);
     }
-    let turn = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::new(AtomicUsize::new(0));
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
         let client = connections[number % CONNECTIONS].clone();
-        clients.spawn(write(client, Arc::clone(&turn), limit));
+        clients.spawn(write(client, Arc::clone(&counter), limit));
     }
-    let mut all = Seen::default();
-    while let Some(seen) = clients.join_next().await {
-        let seen = seen??;
-        all.requests += seen.requests;
-        all.latencies.extend(seen.latencies);
+    let mut all = WriteStats::default();
+    while let Some(stats) = clients.join_next().await {
+        let stats = stats??;
+        all.requests += stats.requests;
+        all.latencies.extend(stats.latencies);
     }
     all.latencies.sort_by(f64::total_cmp);
     Ok(all)
 }
 
-/// Runs one client. All clients share the counter `turn`, which also selects the entity.
-async fn write(client: Client, turn: Arc<AtomicUsize>, limit: Limit) -> Result<Seen> {
+/// Runs one client. All clients share the counter `counter`, which also selects the entity.
+async fn write(client: Client, counter: Arc<AtomicUsize>, limit: Limit) -> Result<WriteStats> {
     let mut features = client.features();
-    let mut seen = Seen::default();
+    let mut stats = WriteStats::default();
     loop {
-        let number = turn.fetch_add(1, Ordering::Relaxed);
-        let sent = Instant::now();
-        if number >= limit.requests || sent >= limit.until {
-            return Ok(seen);
+        let number = counter.fetch_add(1, Ordering::Relaxed);
+        let sent_at = Instant::now();
+        if number >= limit.requests || sent_at >= limit.until {
+            return Ok(stats);
         }
         let request = rows(&[format!("item-{}", number % ENTITIES)], "a day in the life");
         let reply = features.push(request).await.context("a push failed")?;
         ensure!(reply.get_ref().accepted == 1, "a row was rejected");
-        seen.requests += 1;
-        let answered = Instant::now();
-        if sent >= limit.from && answered < limit.until {
-            seen.latencies.push((answered - sent).as_secs_f64() * 1e3);
+        stats.requests += 1;
+        let completed_at = Instant::now();
+        if sent_at >= limit.from && completed_at < limit.until {
+            stats.latencies.push((completed_at - sent_at).as_secs_f64() * 1e3);
         }
     }
 }

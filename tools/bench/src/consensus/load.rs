@@ -19,9 +19,9 @@ const VALUE_BYTES: usize = 256;
 /// Clients that share a connection.
 const CLIENTS_PER_CONNECTION: usize = 8;
 /// Timeout for the cluster's first response.
-const COMES_UP_WITHIN: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two attempts to reach a starting cluster.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The operation under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) enum Operation {
 
 /// The duration of a run.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Span {
+pub(super) struct RunDuration {
     /// The warm-up, which is not measured.
     pub(super) warm_up: Duration,
     /// The measured part.
@@ -43,17 +43,17 @@ pub(super) struct Span {
 
 /// The result of a run.
 #[derive(Debug, Clone)]
-pub(super) struct Rate {
+pub(super) struct RunStats {
     /// Responses per second.
     pub(super) per_second: f64,
     /// Sorted latencies in milliseconds.
     latencies: Vec<f64>,
 }
 
-impl Rate {
+impl RunStats {
     /// The latency in milliseconds at this quantile (0 to 1).
-    pub(super) fn percentile(&self, share: f64) -> f64 {
-        percentile(&self.latencies, share)
+    pub(super) fn percentile(&self, quantile: f64) -> f64 {
+        percentile(&self.latencies, quantile)
     }
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Clients {
 
 impl Clients {
     /// Clients of the nodes at these addresses.
-    pub(super) fn of(addresses: &[String]) -> Result<Self> {
+    pub(super) fn new(addresses: &[String]) -> Result<Self> {
         let endpoints = addresses
             .iter()
             .map(|address| Ok(Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true)))
@@ -78,45 +78,45 @@ impl Clients {
     }
 
     /// Waits until the cluster is up, by writing a few keys.
-    pub(super) async fn greet(&self) -> Result<()> {
+    pub(super) async fn wait_until_ready(&self) -> Result<()> {
         self.write_first(64).await
     }
 
     async fn write_first(&self, keys: u64) -> Result<()> {
-        let until = Instant::now() + COMES_UP_WITHIN;
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
         let mut connections = Vec::new();
         for endpoint in &self.endpoints {
             connections.push(KvClient::new(endpoint.connect_lazy()));
         }
-        let lanes = (0..64_u64).map(|lane| {
-            let mut client = connections[lane as usize % connections.len()].clone();
+        let workers = (0..64_u64).map(|worker| {
+            let mut client = connections[worker as usize % connections.len()].clone();
             async move {
-                for key in (lane..keys).step_by(64) {
-                    put_until(&mut client, key, until).await?;
+                for key in (worker..keys).step_by(64) {
+                    put_until(&mut client, key, deadline).await?;
                 }
                 Ok::<_, anyhow::Error>(())
             }
         });
-        try_join_all(lanes).await.map(drop)
+        try_join_all(workers).await.map(drop)
     }
 
     /// Runs `count` clients, spread over all nodes, that repeat the operation.
-    pub(super) async fn run(&self, count: usize, operation: Operation, span: Span) -> Result<Rate> {
+    pub(super) async fn run(&self, count: usize, operation: Operation, duration: RunDuration) -> Result<RunStats> {
         let nodes = self.endpoints.len();
         let per_node = count.div_ceil(nodes).div_ceil(CLIENTS_PER_CONNECTION).max(1);
         let mut channels = Vec::new();
         for endpoint in &self.endpoints {
-            let mut of_node = Vec::new();
+            let mut node_channels = Vec::new();
             for _ in 0..per_node {
-                of_node.push(endpoint.connect().await.context("connecting")?);
+                node_channels.push(endpoint.connect().await.context("connecting")?);
             }
-            channels.push(of_node);
+            channels.push(node_channels);
         }
         let started = Instant::now();
         let clients = (0..count).map(|number| {
-            let of_node = &channels[number % nodes];
-            let channel = of_node[number / nodes % of_node.len()].clone();
-            tokio::spawn(client(channel, number as u64, operation, started, span))
+            let node_channels = &channels[number % nodes];
+            let channel = node_channels[number / nodes % node_channels.len()].clone();
+            tokio::spawn(client(channel, number as u64, operation, started, duration))
         });
         let mut latencies = Vec::new();
         for finished in try_join_all(clients.collect::<Vec<_>>()).await? {
@@ -124,9 +124,9 @@ impl Clients {
         }
         ensure!(!latencies.is_empty(), "no responses in the measurement window");
         latencies.sort_by(f64::total_cmp);
-        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
-        let per_second = latencies.len() as f64 / span.measured.as_secs_f64();
-        Ok(Rate {
+        #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+        let per_second = latencies.len() as f64 / duration.measured.as_secs_f64();
+        Ok(RunStats {
             per_second,
             latencies,
         })
@@ -139,18 +139,18 @@ async fn client(
     seed: u64,
     operation: Operation,
     started: Instant,
-    span: Span,
+    duration: RunDuration,
 ) -> Result<Vec<f64>> {
     let mut client = KvClient::new(channel);
-    let mut random = SmallRng::seed_from_u64(seed);
-    let (begin, end) = (started + span.warm_up, started + span.warm_up + span.measured);
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let (begin, end) = (started + duration.warm_up, started + duration.warm_up + duration.measured);
     let mut latencies = Vec::new();
     loop {
-        let sent = Instant::now();
-        let key = key(random.gen_range(0..KEYS));
+        let sent_at = Instant::now();
+        let key = key(rng.gen_range(0..KEYS));
         match operation {
             Operation::Put => {
-                let value = value(&mut random);
+                let value = value(&mut rng);
                 client
                     .put(PutRequest { key, value })
                     .await
@@ -166,33 +166,33 @@ async fn client(
                 ensure!(found == VALUE_BYTES, "a get found {found} of {VALUE_BYTES} bytes");
             }
         }
-        let answered = Instant::now();
-        if answered >= end {
+        let completed_at = Instant::now();
+        if completed_at >= end {
             return Ok(latencies);
         }
-        if sent >= begin {
-            latencies.push((answered - sent).as_secs_f64() * 1e3);
+        if sent_at >= begin {
+            latencies.push((completed_at - sent_at).as_secs_f64() * 1e3);
         }
     }
 }
 
-async fn put_until(client: &mut KvClient<Channel>, number: u64, until: Instant) -> Result<()> {
-    let mut random = SmallRng::seed_from_u64(number);
+async fn put_until(client: &mut KvClient<Channel>, number: u64, deadline: Instant) -> Result<()> {
+    let mut rng = SmallRng::seed_from_u64(number);
     loop {
         let request = PutRequest {
             key: key(number),
-            value: value(&mut random),
+            value: value(&mut rng),
         };
         match client.put(request).await {
             Ok(_) => return Ok(()),
-            Err(status) if Instant::now() >= until => {
+            Err(status) if Instant::now() >= deadline => {
                 bail!(
-                    "the cluster did not come up within {COMES_UP_WITHIN:?}: {}",
+                    "the cluster did not come up within {STARTUP_TIMEOUT:?}: {}",
                     status.message()
                 )
             }
             // sleep: the cluster is electing a leader; polling more often would not speed it up.
-            Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -201,8 +201,8 @@ fn key(number: u64) -> Bytes {
     format!("key-{number:08}").into()
 }
 
-fn value(random: &mut SmallRng) -> Bytes {
+fn value(rng: &mut SmallRng) -> Bytes {
     let mut bytes = vec![0; VALUE_BYTES];
-    random.fill(bytes.as_mut_slice());
+    rng.fill(bytes.as_mut_slice());
     bytes.into()
 }

@@ -14,12 +14,12 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use uuid::Uuid;
 
-use crate::process::use_of;
+use crate::process::read_usage;
 
 /// Nodes of a cluster.
 pub(super) const NODES: usize = 3;
 /// Time limit for a process to stop after SIGTERM.
-const STOP_WITHIN: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// A system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum System {
@@ -57,7 +57,7 @@ impl Servers {
     }
 
     /// Like `start`, with extra command-line arguments.
-    pub(super) fn start_with(system: System, root: &Path, more: &[String]) -> Result<Self> {
+    pub(super) fn start_with(system: System, root: &Path, extra_args: &[String]) -> Result<Self> {
         let clients = addresses()?;
         let peers = addresses()?;
         let mut servers = Self {
@@ -66,18 +66,18 @@ impl Servers {
             children: Vec::new(),
         };
         let cluster = Uuid::new_v4().to_string();
-        for place in 0..NODES {
-            let dir = servers.dir(place);
+        for index in 0..NODES {
+            let dir = servers.dir(index);
             std::fs::create_dir_all(&dir)?;
             let mut command = match system {
-                System::Etcd => etcd(place, &dir, &servers.clients, &peers),
+                System::Etcd => etcd(index, &dir, &servers.clients, &peers),
                 System::Covey { groups } => {
-                    let mut command = covey(place, &dir, &servers.clients, &peers);
+                    let mut command = covey(index, &dir, &servers.clients, &peers);
                     command.args(["--groups", &groups.to_string(), "--cluster", &cluster]);
                     command
                 }
             };
-            command.args(more);
+            command.args(extra_args);
             let log = File::create(dir.with_extension("log"))?;
             command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
             let child = command.kill_on_drop(true).spawn().with_context(|| {
@@ -96,19 +96,19 @@ impl Servers {
         let mut seconds = 0.0;
         for child in &self.children {
             let id = child.id().context("a server exited unexpectedly")?;
-            seconds += use_of(id)?.cpu_seconds;
+            seconds += read_usage(id)?.cpu_seconds;
         }
         Ok(seconds)
     }
 
     /// The highest peak RSS of any process, in MiB.
     pub(super) fn peak_mib(&self) -> Result<f64> {
-        let mut most = 0.0;
+        let mut peak = 0.0;
         for child in &self.children {
             let id = child.id().context("a server exited unexpectedly")?;
-            most = f64::max(most, use_of(id)?.peak_mib);
+            peak = f64::max(peak, read_usage(id)?.peak_mib);
         }
-        Ok(most)
+        Ok(peak)
     }
 
     /// Sends SIGTERM to all processes and waits for them to exit.
@@ -122,9 +122,9 @@ impl Servers {
             }
         }
         for child in &mut self.children {
-            if tokio::time::timeout(STOP_WITHIN, child.wait()).await.is_err() {
+            if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
                 child.kill().await?;
-                bail!("a server did not stop within {STOP_WITHIN:?}");
+                bail!("a server did not stop within {STOP_TIMEOUT:?}");
             }
         }
         Ok(())
@@ -134,7 +134,7 @@ impl Servers {
     pub(super) async fn counter(&self, name: &str) -> Result<f64> {
         let mut sum = 0.0;
         for address in &self.clients {
-            let text = metrics_of(address).await?;
+            let text = scrape_metrics(address).await?;
             let line = text
                 .lines()
                 .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
@@ -144,47 +144,47 @@ impl Servers {
         Ok(sum)
     }
 
-    fn dir(&self, place: usize) -> PathBuf {
-        self.root.join(format!("n{}", place + 1))
+    fn dir(&self, index: usize) -> PathBuf {
+        self.root.join(format!("n{}", index + 1))
     }
 }
 
-fn etcd(place: usize, dir: &Path, clients: &[String], peers: &[String]) -> Command {
-    let name = |place: usize| format!("n{}", place + 1);
+fn etcd(index: usize, dir: &Path, clients: &[String], peers: &[String]) -> Command {
+    let name = |index: usize| format!("n{}", index + 1);
     let url = |address: &str| format!("http://{address}");
-    let everybody: Vec<String> = peers
+    let members: Vec<String> = peers
         .iter()
         .enumerate()
-        .map(|(place, peer)| format!("{}={}", name(place), url(peer)))
+        .map(|(index, peer)| format!("{}={}", name(index), url(peer)))
         .collect();
     let mut command = Command::new("etcd");
     command
-        .args(["--name", &name(place)])
+        .args(["--name", &name(index)])
         .arg("--data-dir")
         .arg(dir)
-        .args(["--listen-client-urls", &url(&clients[place])])
-        .args(["--advertise-client-urls", &url(&clients[place])])
-        .args(["--listen-peer-urls", &url(&peers[place])])
-        .args(["--initial-advertise-peer-urls", &url(&peers[place])])
-        .args(["--initial-cluster", &everybody.join(",")])
+        .args(["--listen-client-urls", &url(&clients[index])])
+        .args(["--advertise-client-urls", &url(&clients[index])])
+        .args(["--listen-peer-urls", &url(&peers[index])])
+        .args(["--initial-advertise-peer-urls", &url(&peers[index])])
+        .args(["--initial-cluster", &members.join(",")])
         .args(["--initial-cluster-state", "new", "--log-level", "error"]);
     command
 }
 
-fn covey(place: usize, dir: &Path, clients: &[String], peers: &[String]) -> Command {
+fn covey(index: usize, dir: &Path, clients: &[String], peers: &[String]) -> Command {
     let binary = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("covey"));
     let mut command = Command::new(binary);
     command
         .arg("kv-node")
         .arg("--data-dir")
         .arg(dir)
-        .args(["--node", &(place + 1).to_string()])
+        .args(["--node", &(index + 1).to_string()])
         .args(["--peers", &peers.join(",")])
         .args(["--clients", &clients.join(",")]);
     command
 }
 
-async fn metrics_of(address: &str) -> Result<String> {
+async fn scrape_metrics(address: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
     let mut text = String::new();

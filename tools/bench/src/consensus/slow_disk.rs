@@ -22,19 +22,19 @@ const VALUE_BYTES: usize = 256 << 10;
 /// The connections that the clients share.
 const CONNECTIONS: usize = 96;
 /// The duration of the load.
-const SPAN: Duration = Duration::from_secs(30);
+const LOAD_DURATION: Duration = Duration::from_secs(30);
 /// Bounds of the backoff after a rejection. It doubles each time, as in gRPC clients.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// The timeout of one write.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the benchmark and returns the results by name.
 pub(crate) async fn measure() -> Result<Vec<(&'static str, f64)>> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let slow = ["--sync-takes-ms".to_owned(), SYNC.as_millis().to_string()];
-    let mut servers = Servers::start_with(System::Covey { groups: 8 }, folder.path(), &slow)?;
-    Clients::of(&servers.clients)?.greet().await?;
+    let mut servers = Servers::start_with(System::Covey { groups: 8 }, directory.path(), &slow)?;
+    Clients::new(&servers.clients)?.wait_until_ready().await?;
     let outcomes = write(&servers).await;
     let peak = servers.peak_mib();
     servers.stop().await?;
@@ -42,21 +42,21 @@ pub(crate) async fn measure() -> Result<Vec<(&'static str, f64)>> {
     println!("a slow disk:\n{outcomes}");
     Ok(vec![
         ("slow_disk_acknowledged", outcomes.acknowledged()),
-        ("slow_disk_refused_busy", outcomes.refused_busy()),
-        ("slow_disk_otherwise", outcomes.otherwise()),
+        ("slow_disk_refused_busy", outcomes.rejected_busy()),
+        ("slow_disk_otherwise", outcomes.unexpected()),
         ("slow_disk_peak_mib", peak),
     ])
 }
 
 async fn write(servers: &Servers) -> Result<Outcomes> {
-    let dialled = (0..CONNECTIONS).map(|number| {
+    let connections = (0..CONNECTIONS).map(|number| {
         let address = &servers.clients[number % servers.clients.len()];
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         async move { endpoint?.connect().await.context("connecting") }
     });
-    let channels = try_join_all(dialled).await?;
+    let channels = try_join_all(connections).await?;
     let value = Bytes::from(vec![7; VALUE_BYTES]);
-    let until = Instant::now() + SPAN;
+    let deadline = Instant::now() + LOAD_DURATION;
     let mut writers = JoinSet::new();
     for number in 0..CLIENTS {
         let mut client = KvClient::new(channels[number % CONNECTIONS].clone());
@@ -66,15 +66,15 @@ async fn write(servers: &Servers) -> Result<Outcomes> {
         };
         writers.spawn(async move {
             let mut outcomes = Outcomes::default();
-            let mut pause = PAUSE_MIN;
-            while Instant::now() < until {
-                let answer = tokio::time::timeout(PATIENCE, client.put(request.clone())).await;
-                if outcomes.add(answer) {
+            let mut backoff = BACKOFF_MIN;
+            while Instant::now() < deadline {
+                let result = tokio::time::timeout(WRITE_TIMEOUT, client.put(request.clone())).await;
+                if outcomes.add(result) {
                     // sleep: back off while the node is busy.
-                    tokio::time::sleep(pause).await;
-                    pause = PAUSE_MAX.min(pause * 2);
+                    tokio::time::sleep(backoff).await;
+                    backoff = BACKOFF_MAX.min(backoff * 2);
                 } else {
-                    pause = PAUSE_MIN;
+                    backoff = BACKOFF_MIN;
                 }
             }
             outcomes
@@ -82,7 +82,7 @@ async fn write(servers: &Servers) -> Result<Outcomes> {
     }
     let mut all = Outcomes::default();
     while let Some(outcomes) = writers.join_next().await {
-        all.add_all(outcomes?);
+        all.merge(outcomes?);
     }
     Ok(all)
 }

@@ -27,42 +27,42 @@ const FILE_MIB: usize = 128;
 /// The group that gets only the small writes; the large rows go to the other groups.
 const QUIET_GROUP: u64 = 1;
 /// How often the new node's metrics are read.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The metric with the number of received snapshot bytes.
-const RECEIVED: &str = "covey_raft_snapshot_received_bytes_total";
+const RECEIVED_BYTES_METRIC: &str = "covey_raft_snapshot_received_bytes_total";
 
 const MIB: f64 = (1 << 20) as f64;
 
 /// Latencies of the concurrent small writes in milliseconds, sorted.
-pub(super) struct Meanwhile(Vec<f64>);
+pub(super) struct WriteLatencies(Vec<f64>);
 
-impl Meanwhile {
+impl WriteLatencies {
     /// The latency in milliseconds at this quantile (0 to 1).
-    pub(super) fn waited_ms(&self, share: f64) -> f64 {
-        percentile(&self.0, share)
+    pub(super) fn percentile_ms(&self, quantile: f64) -> f64 {
+        percentile(&self.0, quantile)
     }
 }
 
 /// Writes single rows to the quiet group, one after the other, until `work` is done.
-pub(super) async fn beside<T>(
+pub(super) async fn with_concurrent_writes<T>(
     fleet: &Fleet,
     groups: u64,
     work: impl Future<Output = Result<T>>,
-) -> Result<(T, Meanwhile)> {
+) -> Result<(T, WriteLatencies)> {
     let key = entity_of_group(QUIET_GROUP, groups).context("no key maps to the quiet group")?;
     let mut work = std::pin::pin!(work);
-    let mut waits = Vec::new();
+    let mut latencies = Vec::new();
     loop {
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         let mut write = std::pin::pin!(push(fleet, std::slice::from_ref(&key), "small"));
         tokio::select! {
             done = &mut work => {
-                waits.sort_by(f64::total_cmp);
-                return Ok((done?, Meanwhile(waits)));
+                latencies.sort_by(f64::total_cmp);
+                return Ok((done?, WriteLatencies(latencies)));
             }
             written = &mut write => {
                 written?;
-                waits.push(asked.elapsed().as_secs_f64() * 1e3);
+                latencies.push(sent_at.elapsed().as_secs_f64() * 1e3);
             }
         }
     }
@@ -77,7 +77,7 @@ pub(super) async fn entries(fleet: &Fleet, groups: u64) -> Result<f64> {
         .filter_map(|group| entity_of_group(*group, groups))
         .collect();
     ensure!(!keys.is_empty(), "there is only one group");
-    let begun = Instant::now();
+    let started = Instant::now();
     let writers = (0..WRITERS).map(|writer| {
         // All rows of a push belong to one group, so each push makes a few large log entries.
         let key = vec![keys[writer % keys.len()].clone(); ROWS];
@@ -91,13 +91,13 @@ pub(super) async fn entries(fleet: &Fleet, groups: u64) -> Result<f64> {
     });
     try_join_all(writers).await?;
     let bytes = WRITERS * PUSHES * ROWS * VALUE_BYTES;
-    #[allow(clippy::cast_precision_loss)] // A few hundred megabytes.
-    Ok(bytes as f64 / MIB / begun.elapsed().as_secs_f64())
+    #[check_size(clippy::cast_precision_loss)] // A few hundred megabytes.
+    Ok(bytes as f64 / MIB / started.elapsed().as_secs_f64())
 }
 
 async fn push(fleet: &Fleet, keys: &[String], value: &str) -> Result<()> {
     let request = rows(keys, value);
-    let pushed = fleet.ask(|connection| {
+    let pushed = fleet.call(|connection| {
         let request = request.clone();
         async move { connection.features().push(request).await }
     });
@@ -116,13 +116,13 @@ pub(super) async fn artifact(endpoint: &str) -> Result<f64> {
             data: Bytes::from(data),
         }
     };
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut request = tonic::Request::new(futures::stream::iter((0..FILE_MIB).map(part)));
     // Nodes of the first release abort an upload after 30 s unless the request has a longer timeout.
     request.set_timeout(Duration::from_secs(600));
     registry.upload_artifact(request).await.context("upload failed")?;
-    #[allow(clippy::cast_precision_loss)] // A small constant.
-    Ok(FILE_MIB as f64 / begun.elapsed().as_secs_f64())
+    #[check_size(clippy::cast_precision_loss)] // A small constant.
+    Ok(FILE_MIB as f64 / started.elapsed().as_secs_f64())
 }
 
 /// Takes snapshots of all groups on every node, so that their logs are truncated.
@@ -130,8 +130,8 @@ pub(super) async fn take_snapshots(cluster: &DemoCluster, groups: u64) -> Result
     for endpoint in cluster.endpoints() {
         let mut admin = connect(&endpoint).await?.admin();
         for group in 1..=groups {
-            let taken = admin.take_snapshot(v1::TakeSnapshotRequest { group }).await;
-            taken.with_context(|| format!("cannot snapshot group {group}"))?;
+            let result = admin.take_snapshot(v1::TakeSnapshotRequest { group }).await;
+            result.with_context(|| format!("cannot snapshot group {group}"))?;
         }
     }
     Ok(())
@@ -149,10 +149,10 @@ pub(super) async fn snapshots(address: &str, done: impl Future<Output = Result<(
                 break;
             }
             // sleep: the node counts the bytes but sends no event.
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         // The node may not be listening yet.
-        let bytes = received(address).await.unwrap_or(0.0);
+        let bytes = fetch_received_bytes(address).await.unwrap_or(0.0);
         if bytes > last.1 {
             first.get_or_insert(last.0);
             last = (Instant::now(), bytes);
@@ -164,12 +164,12 @@ pub(super) async fn snapshots(address: &str, done: impl Future<Output = Result<(
     Ok(last.1 / MIB / (last.0 - first).as_secs_f64())
 }
 
-async fn received(address: &str) -> Result<f64> {
+async fn fetch_received_bytes(address: &str) -> Result<f64> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;
-    let line = text.lines().find_map(|line| line.strip_prefix(RECEIVED));
+    let line = text.lines().find_map(|line| line.strip_prefix(RECEIVED_BYTES_METRIC));
     line.context("the counter is missing")?
         .trim()
         .parse()

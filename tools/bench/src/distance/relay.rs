@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 /// Read buffer size.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Maximum delayed chunks per direction of a connection; far more than any flow-control window allows.
-const PIECES_MAX: usize = 1_024;
+const CHUNKS_MAX: usize = 1_024;
 
 /// Relays connections until it is dropped.
 pub(super) struct Relay {
@@ -25,7 +25,7 @@ pub(super) struct Relay {
 
 impl Relay {
     /// Starts a relay to `target` with this round-trip time.
-    pub(super) async fn to(target: String, round_trip: Duration) -> Result<Self> {
+    pub(super) async fn start(target: String, round_trip: Duration) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.context("no free port for a relay")?;
         let address = listener.local_addr()?.to_string();
@@ -38,55 +38,55 @@ impl Relay {
     }
 }
 
-async fn accept(listener: TcpListener, target: String, way: Duration) {
+async fn accept(listener: TcpListener, target: String, delay: Duration) {
     // Dropping this task drops the set, which ends the connections.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                let Ok((near, _)) = accepted else { return };
-                connections.spawn(connect(near, target.clone(), way));
+                let Ok((client, _)) = accepted else { return };
+                connections.spawn(connect(client, target.clone(), delay));
             }
             Some(_) = connections.join_next() => {}
         }
     }
 }
 
-/// Relays one connection until either side closes it. `way` is the delay in one direction.
-async fn connect(near: TcpStream, target: String, way: Duration) {
-    let Ok(far) = TcpStream::connect(&target).await else {
+/// Relays one connection until either side closes it. `delay` is the delay in one direction.
+async fn connect(client: TcpStream, target: String, delay: Duration) {
+    let Ok(server) = TcpStream::connect(&target).await else {
         return;
     };
-    if near.set_nodelay(true).and(far.set_nodelay(true)).is_err() {
+    if client.set_nodelay(true).and(server.set_nodelay(true)).is_err() {
         return;
     }
-    let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
+    let ((client_read, client_write), (server_read, server_write)) = (client.into_split(), server.into_split());
     tokio::select! {
-        () = carry(near_read, far_write, way) => {}
-        () = carry(far_read, near_write, way) => {}
+        () = forward(client_read, server_write, delay) => {}
+        () = forward(server_read, client_write, delay) => {}
     }
 }
 
-async fn carry(from: OwnedReadHalf, to: OwnedWriteHalf, way: Duration) {
-    let (pieces, arriving) = mpsc::channel(PIECES_MAX);
-    tokio::join!(take(from, pieces, way), give(arriving, to));
+async fn forward(from: OwnedReadHalf, to: OwnedWriteHalf, delay: Duration) {
+    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
+    tokio::join!(read_chunks(from, sender, delay), write_chunks(receiver, to));
 }
 
-async fn take(mut from: OwnedReadHalf, pieces: mpsc::Sender<(Instant, Vec<u8>)>, way: Duration) {
-    let mut buffer = vec![0; PIECE_BYTES];
+async fn read_chunks(mut from: OwnedReadHalf, sender: mpsc::Sender<(Instant, Vec<u8>)>, delay: Duration) {
+    let mut buffer = vec![0; CHUNK_BYTES];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
-        let piece = (Instant::now() + way, buffer[..count].to_vec());
-        if pieces.send(piece).await.is_err() {
+        let chunk = (Instant::now() + delay, buffer[..count].to_vec());
+        if sender.send(chunk).await.is_err() {
             return;
         }
     }
 }
 
-async fn give(mut arriving: mpsc::Receiver<(Instant, Vec<u8>)>, mut to: OwnedWriteHalf) {
-    while let Some((arrives, piece)) = arriving.recv().await {
+async fn write_chunks(mut receiver: mpsc::Receiver<(Instant, Vec<u8>)>, mut to: OwnedWriteHalf) {
+    while let Some((due, chunk)) = receiver.recv().await {
         // Wait until the chunk is due: the inner future never completes.
-        let _ = timeout_at(arrives, pending::<()>()).await;
-        if to.write_all(&piece).await.is_err() {
+        let _ = timeout_at(due, pending::<()>()).await;
+        if to.write_all(&chunk).await.is_err() {
             return;
         }
     }

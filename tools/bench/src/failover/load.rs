@@ -20,7 +20,7 @@ pub(crate) const VIEW: &str = "items";
 /// Clients that write concurrently.
 const WRITERS: usize = 8;
 /// Maximum number of keys to try when searching for one in a given group.
-const KEYS_TRIED: u32 = 100_000;
+const KEY_ATTEMPTS_MAX: u32 = 100_000;
 
 /// Declares the entity, the view, and a service named after the view.
 pub(crate) async fn declare(fleet: &Fleet) -> Result<()> {
@@ -52,7 +52,7 @@ pub(crate) async fn declare(fleet: &Fleet) -> Result<()> {
             ..v1::FeatureService::default()
         }],
     };
-    let applied = fleet.ask(|connection| {
+    let applied = fleet.call(|connection| {
         let request = request.clone();
         async move { connection.features().apply_catalog(request).await }
     });
@@ -62,9 +62,9 @@ pub(crate) async fn declare(fleet: &Fleet) -> Result<()> {
 
 /// A key that belongs to the group, if one is found.
 pub(crate) fn entity_of_group(group: u64, groups: u64) -> Option<String> {
-    (0..KEYS_TRIED)
+    (0..KEY_ATTEMPTS_MAX)
         .map(item)
-        .find(|key| falls_into(key, group, groups))
+        .find(|key| belongs_to_group(key, group, groups))
 }
 
 /// The key with this number.
@@ -73,7 +73,7 @@ pub(crate) fn item(number: u32) -> String {
 }
 
 /// Whether a key belongs to the group.
-pub(crate) fn falls_into(key: &str, group: u64, groups: u64) -> bool {
+pub(crate) fn belongs_to_group(key: &str, group: u64, groups: u64) -> bool {
     let entity = EntityKey(vec![KeyPart::String(key.to_owned())]);
     Span::initial(groups).group_of_entity(&entity) == GroupId::new(group)
 }
@@ -103,7 +103,7 @@ fn micros_now() -> i64 {
 /// Writes one row, through any node that accepts it.
 pub(crate) async fn push_one(fleet: &Fleet, key: &str, value: &str) -> Result<()> {
     let request = rows(&[key.to_owned()], value);
-    let reply = fleet.ask(|connection| {
+    let reply = fleet.call(|connection| {
         let request = request.clone();
         async move { connection.features().push(request).await }
     });
@@ -114,7 +114,7 @@ pub(crate) async fn push_one(fleet: &Fleet, key: &str, value: &str) -> Result<()
 
 /// Client-side measurements.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct LoadStats {
     /// Latencies in milliseconds, one for each acknowledged write.
     pub(super) latencies_ms: Vec<f64>,
     /// The number of writes that returned an error.
@@ -126,7 +126,7 @@ pub(super) struct Seen {
 /// Running clients.
 pub(super) struct Load {
     stop: Arc<AtomicBool>,
-    writers: Vec<JoinHandle<Result<Seen>>>,
+    writers: Vec<JoinHandle<Result<LoadStats>>>,
 }
 
 impl Load {
@@ -149,14 +149,14 @@ impl Load {
     }
 
     /// Stops the clients after their current requests, and returns their measurements.
-    pub(super) async fn stop(self) -> Result<Seen> {
+    pub(super) async fn stop(self) -> Result<LoadStats> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Seen::default();
-        for seen in try_join_all(self.writers).await? {
-            let seen = seen?;
-            all.latencies_ms.extend(seen.latencies_ms);
-            all.acknowledged.extend(seen.acknowledged);
-            all.errors += seen.errors;
+        let mut all = LoadStats::default();
+        for stats in try_join_all(self.writers).await? {
+            let stats = stats?;
+            all.latencies_ms.extend(stats.latencies_ms);
+            all.acknowledged.extend(stats.acknowledged);
+            all.errors += stats.errors;
         }
         Ok(all)
     }
@@ -167,23 +167,23 @@ async fn write(
     keys: Arc<[String]>,
     first: usize,
     (stop, started): (Arc<AtomicBool>, Instant),
-) -> Result<Seen> {
+) -> Result<LoadStats> {
     let mut features = client.features();
-    let mut seen = Seen::default();
-    for turn in first.. {
+    let mut stats = LoadStats::default();
+    for iteration in first.. {
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        let request = rows(&[keys[turn % keys.len()].clone()], "load");
+        let request = rows(&[keys[iteration % keys.len()].clone()], "load");
         let sent = Instant::now();
         match features.push(request).await {
             Ok(reply) => {
                 ensure!(reply.into_inner().accepted == 1, "a row was rejected");
-                seen.latencies_ms.push(sent.elapsed().as_secs_f64() * 1e3);
-                seen.acknowledged.push(started.elapsed());
+                stats.latencies_ms.push(sent.elapsed().as_secs_f64() * 1e3);
+                stats.acknowledged.push(started.elapsed());
             }
-            Err(_) => seen.errors += 1,
+            Err(_) => stats.errors += 1,
         }
     }
-    Ok(seen)
+    Ok(stats)
 }

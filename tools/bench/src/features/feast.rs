@@ -5,28 +5,28 @@ use std::path::Path;
 use anyhow::Result;
 use serde::Deserialize;
 
-use super::numbers::{COLUMNS, ENTITIES, name, of};
+use super::values::{COLUMNS, ENTITIES, name, entity_values};
 use crate::serving::feast::FeastServer;
 use crate::serving::http::Http;
 use crate::serving::target::ONLINE_FEATURES;
 
 /// Starts Feast with all entities. Returns `None` if it is not installed.
 pub(super) async fn start(root: &Path) -> Result<Option<FeastServer>> {
-    FeastServer::start(root, &csv(), &question(&[0])).await
+    FeastServer::start(root, &csv(), &request_body(&[0])).await
 }
 
 fn csv() -> String {
     let names: Vec<String> = (0..COLUMNS).map(name).collect();
     let mut text = format!("id,{}\n", names.join(","));
     for entity in 0..ENTITIES {
-        let numbers = of(entity).map(|number| number.to_string());
-        text.push_str(&format!("{entity},{}\n", numbers.join(",")));
+        let values = entity_values(entity).map(|number| number.to_string());
+        text.push_str(&format!("{entity},{}\n", values.join(",")));
     }
     text
 }
 
 /// The request body for these entities' features.
-fn question(entities: &[u64]) -> String {
+fn request_body(entities: &[u64]) -> String {
     format!(r#"{{"feature_service":"numbers","entities":{{"id":{entities:?}}}}}"#)
 }
 
@@ -35,7 +35,7 @@ pub(super) struct FeastClient(Http);
 
 /// The response fields that the benchmark reads.
 #[derive(Deserialize)]
-struct Online {
+struct OnlineResponse {
     metadata: Metadata,
     results: Vec<Column>,
 }
@@ -57,20 +57,20 @@ impl FeastClient {
     }
 
     /// Reads the entities' features in row-major order.
-    pub(super) async fn ask(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
-        let online = self.0.post(ONLINE_FEATURES, &question(entities)).await?;
-        let online: Online = serde_json::from_slice(&online)?;
-        let mut numbers = vec![f64::NAN; entities.len() * COLUMNS];
-        for (name, column) in online.metadata.feature_names.iter().zip(online.results) {
+    pub(super) async fn read_features(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
+        let response = self.0.post(ONLINE_FEATURES, &request_body(entities)).await?;
+        let response: OnlineResponse = serde_json::from_slice(&response)?;
+        let mut values = vec![f64::NAN; entities.len() * COLUMNS];
+        for (name, column) in response.metadata.feature_names.iter().zip(response.results) {
             let position = name.strip_prefix('f').and_then(|number| number.parse().ok());
             let Some(position) = position.filter(|position: &usize| *position < COLUMNS) else {
                 continue;
             };
-            let places = numbers.iter_mut().skip(position).step_by(COLUMNS);
-            places
+            let slots = values.iter_mut().skip(position).step_by(COLUMNS);
+            slots
                 .zip(column.values)
-                .for_each(|(place, number)| *place = number);
+                .for_each(|(slot, number)| *slot = number);
         }
-        Ok(numbers)
+        Ok(values)
     }
 }

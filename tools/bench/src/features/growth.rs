@@ -11,21 +11,21 @@ use covey_demo::command;
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::value::Kind;
-use covey_state::window::{DAY, HOUR, window_text};
+use covey_state::window::{DAY, HOUR, format_time_span};
 
 use super::load::{Cell, Session};
 use super::store::Store;
-use super::{MANY, TURNS};
+use super::{BATCH_ENTITIES, ROUNDS};
 use crate::process;
 
 /// The read timestamp in microseconds: 2024-02-01 10:07, which is not a tile boundary.
 const READ_AT: i64 = 1_706_782_020_000_000;
 /// The longest window.
-const LONGEST: i64 = 7 * DAY;
+const LONGEST_WINDOW: i64 = 7 * DAY;
 /// An entity's rows are spread evenly over this period before the reads. An hour later, the longest window still covers them.
-const SPREAD: i64 = LONGEST - HOUR;
+const SPREAD: i64 = LONGEST_WINDOW - HOUR;
 /// Rows per push.
-const PUSHED_AT_ONCE: usize = 10_000;
+const PUSH_ROWS: usize = 10_000;
 
 /// The dimensions of a data set.
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +58,7 @@ const SHAPES: [Shape; 5] = [
 
 /// Whether a read can reuse the sums cached by the previous one.
 #[derive(Debug, Clone, Copy)]
-enum Sums {
+enum CacheMode {
     /// All reads use the same timestamp.
     Hot,
     /// Consecutive reads of an entity are an hour apart, so each merges all tiles.
@@ -75,47 +75,47 @@ pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f
     for shape in SHAPES {
         shape.fill(store).await?;
     }
-    let mut figures = read(store, Sums::Hot).await?;
-    figures.extend(read(store, Sums::Cold).await?);
-    Ok(figures)
+    let mut results = read(store, CacheMode::Hot).await?;
+    results.extend(read(store, CacheMode::Cold).await?);
+    Ok(results)
 }
 
-async fn read(store: &Store, sums: Sums) -> Result<Vec<(String, f64)>> {
+async fn read(store: &Store, cache_mode: CacheMode) -> Result<Vec<(String, f64)>> {
     let processes = store.process_ids();
     let mut measured = SHAPES.map(|shape| (shape, Cell::default(), 0.0_f64));
-    for _ in 0..TURNS {
-        for (shape, cell, risen) in &mut measured {
-            processes.iter().copied().try_for_each(process::forget_peak)?;
+    for _ in 0..ROUNDS {
+        for (shape, cell, max_increase) in &mut measured {
+            processes.iter().copied().try_for_each(process::reset_peak)?;
             let before = peaks(&processes)?;
-            let reader = Session::Windows(WindowReader(store.features()?, *shape, sums));
-            cell.measure(vec![reader], MANY, &processes).await?;
-            let rises = peaks(&processes)?.into_iter().zip(before);
-            *risen = rises.map(|(after, before)| after - before).fold(*risen, f64::max);
+            let reader = Session::Windows(WindowReader(store.features()?, *shape, cache_mode));
+            cell.measure(vec![reader], BATCH_ENTITIES, &processes).await?;
+            let increases = peaks(&processes)?.into_iter().zip(before);
+            *max_increase = increases.map(|(after, before)| after - before).fold(*max_increase, f64::max);
         }
     }
     let micros = |shape: &Shape, cell: &Cell| {
-        cell.latency(0.5) * 1e3 / f64::from(shape.windows * shape.views) / MANY as f64
+        cell.latency(0.5) * 1e3 / f64::from(shape.windows * shape.views) / BATCH_ENTITIES as f64
     };
     let small = micros(&SMALL, &measured[0].1);
-    let figures = measured.iter().flat_map(|(shape, cell, risen)| {
-        let name = match sums {
-            Sums::Hot => shape.name.to_owned(),
-            Sums::Cold => format!("cold_{}", shape.name),
+    let results = measured.iter().flat_map(|(shape, cell, max_increase)| {
+        let name = match cache_mode {
+            CacheMode::Hot => shape.name.to_owned(),
+            CacheMode::Cold => format!("cold_{}", shape.name),
         };
         let micros = micros(shape, cell);
         [
             (format!("growth_{name}_value_us"), micros),
             (format!("growth_{name}_times_small"), micros / small),
-            (format!("growth_{name}_memory_rise_mib"), *risen),
+            (format!("growth_{name}_memory_rise_mib"), *max_increase),
         ]
     });
-    Ok(figures.collect())
+    Ok(results.collect())
 }
 
 fn peaks(processes: &[u32]) -> Result<Vec<f64>> {
     processes
         .iter()
-        .map(|id| Ok(process::use_of(*id)?.peak_mib))
+        .map(|id| Ok(process::read_usage(*id)?.peak_mib))
         .collect()
 }
 
@@ -127,17 +127,17 @@ impl Shape {
     /// The view and service definitions. The first window is the longest, and counts all rows.
     fn definitions(self) -> String {
         let hours = (0..self.windows)
-            .map(|window| LONGEST / HOUR * i64::from(self.windows - window) / i64::from(self.windows));
-        let windows = listed(
+            .map(|window| LONGEST_WINDOW / HOUR * i64::from(self.windows - window) / i64::from(self.windows));
+        let windows = yaml_list(
             hours
                 .clone()
                 .map(|hours| format!("{{column: x, function: count, window: {hours}h}}")),
         );
-        let features = listed(hours.map(|hours| format!("x_count_{}", window_text(hours * HOUR))));
+        let features = yaml_list(hours.map(|hours| format!("x_count_{}", format_time_span(hours * HOUR))));
         let views = self.view_names().map(|view| {
             format!("---\nkind: FeatureView\nname: {view}\nentity: grown\ncolumns: [{{name: x, type: float64}}]\naggregates: {windows}\n")
         });
-        let selected = listed(
+        let selected = yaml_list(
             self.view_names()
                 .map(|view| format!("{{view: {view}, features: {features}}}")),
         );
@@ -149,16 +149,16 @@ impl Shape {
     }
 
     async fn fill(self, store: &Store) -> Result<()> {
-        let apart = SPREAD / i64::from(self.rows);
-        let of_all = |row: u32| {
+        let spacing = SPREAD / i64::from(self.rows);
+        let entity_rows = |row: u32| {
             let at = move |entity: u32| {
-                READ_AT - SPREAD + i64::from(row) * apart + i64::from(entity) * 7_919_000 % apart
+                READ_AT - SPREAD + i64::from(row) * spacing + i64::from(entity) * 7_919_000 % spacing
             };
             (0..self.entities).map(move |entity| (i64::from(entity), at(entity)))
         };
-        let rows: Vec<(i64, i64)> = (0..self.rows).flat_map(of_all).collect();
+        let rows: Vec<(i64, i64)> = (0..self.rows).flat_map(entity_rows).collect();
         for view in self.view_names() {
-            for (number, rows) in (0..).zip(rows.chunks(PUSHED_AT_ONCE)) {
+            for (number, rows) in (0..).zip(rows.chunks(PUSH_ROWS)) {
                 let table = TableBuilder::default()
                     .integers("id", rows.iter().map(|(entity, _)| Some(*entity)))
                     .numbers("x", rows.iter().map(|_| Some(1.5)))
@@ -171,23 +171,23 @@ impl Shape {
 }
 
 /// Formats a YAML list.
-fn listed(items: impl Iterator<Item = String>) -> String {
+fn yaml_list(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.collect::<Vec<_>>().join(", "))
 }
 
 /// A client that reads the windows of a shape.
-pub(super) struct WindowReader(FeaturesClient<Transport>, Shape, Sums);
+pub(super) struct WindowReader(FeaturesClient<Transport>, Shape, CacheMode);
 
 impl WindowReader {
     /// Reads `count` entities and checks that the longest window counts all of their rows.
-    pub(super) async fn ask(&mut self, request: u64, count: usize) -> Result<()> {
-        let Self(client, shape, sums) = self;
+    pub(super) async fn read_windows(&mut self, request: u64, count: usize) -> Result<()> {
+        let Self(client, shape, cache_mode) = self;
         let first = request * count as u64;
         // Each round reads every entity once.
         let round = i64::try_from(first / u64::from(shape.entities))?;
-        let at = match sums {
-            Sums::Hot => READ_AT,
-            Sums::Cold => READ_AT + round % 2 * HOUR,
+        let at = match cache_mode {
+            CacheMode::Hot => READ_AT,
+            CacheMode::Cold => READ_AT + round % 2 * HOUR,
         };
         let numbers = (first..).take(count);
         let ids = numbers.map(|number| i64::try_from(number * 7_919 % u64::from(shape.entities)).ok());

@@ -9,53 +9,53 @@ use anyhow::{Context, Result, ensure};
 use covey_demo::{DemoCluster, command, example};
 use tokio::process::Command;
 
-use crate::serving::peers::programs;
+use crate::serving::baselines::find_bin_dir;
 
 /// Runs the other systems' joins and compares the output.
-const PROGRAM: &str = include_str!("join.py");
+const SCRIPT: &str = include_str!("join.py");
 /// The features that are joined.
 const DEFINITIONS: &str = include_str!("join.yaml");
 /// The join keys, one view each.
 const KEYS: [&str; 3] = ["origin", "carrier", "tailnum"];
 /// Runs per system. The fastest counts.
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 
 /// Returns the ratio of the faster baseline's time to Covey's, then the join times in seconds. Prints a notice and returns
 /// nothing if polars and DuckDB are not installed.
 pub(super) async fn measure(root: &Path) -> Result<Vec<(String, f64)>> {
-    let Some(programs) = programs("join") else {
+    let Some(bin_dir) = find_bin_dir("join") else {
         return Ok(Vec::new());
     };
-    let folder = root.join("join");
-    std::fs::create_dir_all(&folder)?;
-    let peers = Peers {
-        python: programs.join("python"),
-        folder: &folder,
+    let directory = root.join("join");
+    std::fs::create_dir_all(&directory)?;
+    let baselines = Baselines {
+        python: bin_dir.join("python"),
+        directory: &directory,
     };
-    let flights = example::folder(root)?.join("data/flights.parquet");
-    peers.run(&["make", &flights.display().to_string()]).await?;
-    let cluster = DemoCluster::form(&folder).await?;
-    let measured = all(&cluster, &peers).await;
+    let flights = example::locate_or_extract(root)?.join("data/flights.parquet");
+    baselines.run(&["make", &flights.display().to_string()]).await?;
+    let cluster = DemoCluster::form(&directory).await?;
+    let measured = measure_joins(&cluster, &baselines).await;
     cluster.stop().await?;
     measured
 }
 
-async fn all(cluster: &DemoCluster, peers: &Peers<'_>) -> Result<Vec<(String, f64)>> {
+async fn measure_joins(cluster: &DemoCluster, baselines: &Baselines<'_>) -> Result<Vec<(String, f64)>> {
     let endpoint = cluster
         .endpoints()
         .into_iter()
         .next()
         .context("no nodes")?;
-    let definitions = peers.folder.join("join.yaml");
+    let definitions = baselines.directory.join("join.yaml");
     std::fs::write(&definitions, DEFINITIONS)?;
     command::apply(&endpoint, &definitions).await?;
     let started = Instant::now();
     for key in KEYS {
-        let words = ["feature", "push", &format!("by_{key}"), "--file"];
-        command::run_with(&endpoint, &words, &peers.folder.join(format!("{key}.parquet"))).await?;
+        let args = ["feature", "push", &format!("by_{key}"), "--file"];
+        command::run_with(&endpoint, &args, &baselines.directory.join(format!("{key}.parquet"))).await?;
     }
     let ingestion = started.elapsed().as_secs_f64();
-    let examples = peers.folder.join("examples.parquet");
+    let examples = baselines.directory.join("examples.parquet");
     let build = [
         "dataset",
         "build",
@@ -67,16 +67,16 @@ async fn all(cluster: &DemoCluster, peers: &Peers<'_>) -> Result<Vec<(String, f6
         "--spine-file",
     ];
     let (mut covey, mut polars, mut duckdb) = (f64::MAX, f64::MAX, f64::MAX);
-    for _ in 0..TURNS {
-        let begun = Instant::now();
+    for _ in 0..ROUNDS {
+        let build_started = Instant::now();
         command::run_with(&endpoint, &build, &examples).await?;
-        covey = covey.min(begun.elapsed().as_secs_f64());
-        duckdb = duckdb.min(peers.run(&["duckdb"]).await?.trim().parse()?);
-        polars = polars.min(peers.run(&["polars"]).await?.trim().parse()?);
+        covey = covey.min(build_started.elapsed().as_secs_f64());
+        duckdb = duckdb.min(baselines.run(&["duckdb"]).await?.trim().parse()?);
+        polars = polars.min(baselines.run(&["polars"]).await?.trim().parse()?);
     }
-    let joined = peers.folder.join("covey.parquet");
+    let joined = baselines.directory.join("covey.parquet");
     command::run_with(&endpoint, &["dataset", "download", "joined", "--to"], &joined).await?;
-    peers.run(&["compare", &joined.display().to_string()]).await?;
+    baselines.run(&["compare", &joined.display().to_string()]).await?;
     Ok(vec![
         ("join_ratio".to_owned(), polars.min(duckdb) / covey),
         ("covey_join_s".to_owned(), covey),
@@ -87,20 +87,20 @@ async fn all(cluster: &DemoCluster, peers: &Peers<'_>) -> Result<Vec<(String, f6
 }
 
 /// The other systems, in an environment created by `deploy/prerequisites.sh --bench`.
-struct Peers<'a> {
+struct Baselines<'a> {
     python: PathBuf,
-    folder: &'a Path,
+    directory: &'a Path,
 }
 
-impl Peers<'_> {
+impl Baselines<'_> {
     /// Runs a task and returns its stdout.
-    async fn run(&self, words: &[&str]) -> Result<String> {
-        let (task, rest) = words.split_first().context("missing task name")?;
-        let mut program = Command::new(&self.python);
-        program.args(["-c", PROGRAM, task]).args(rest).arg(self.folder);
-        let output = program.output().await?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`{task}` failed: {said}");
+    async fn run(&self, args: &[&str]) -> Result<String> {
+        let (task, rest) = args.split_first().context("missing task name")?;
+        let mut python = Command::new(&self.python);
+        python.args(["-c", SCRIPT, task]).args(rest).arg(self.directory);
+        let output = python.output().await?;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "`{task}` failed: {stderr}");
         Ok(String::from_utf8(output.stdout)?)
     }
 }

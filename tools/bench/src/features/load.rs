@@ -11,7 +11,7 @@ use super::feast::FeastClient;
 use super::growth::WindowReader;
 use super::redis::RedisClient;
 use super::store::{Predictor, Reader};
-use super::{check, numbers};
+use super::{check, values};
 use crate::{percentile, process};
 
 /// The warm-up period, which is not measured.
@@ -31,19 +31,19 @@ pub(super) enum Session {
 
 impl Session {
     /// Queries `count` entities and verifies the last one.
-    async fn ask(&mut self, request: u64, count: usize) -> Result<()> {
-        let entities: Vec<u64> = numbers::entities(request, count).collect();
+    async fn query(&mut self, request: u64, count: usize) -> Result<()> {
+        let entities: Vec<u64> = values::entities(request, count).collect();
         let (system, rows) = match self {
-            Self::Predict(predictor) => return predictor.ask(request, count).await,
-            Self::Windows(reader) => return reader.ask(request, count).await,
-            Self::Covey(reader) => ("covey", reader.ask(&entities).await?),
+            Self::Predict(predictor) => return predictor.predict(request, count).await,
+            Self::Windows(reader) => return reader.read_windows(request, count).await,
+            Self::Covey(reader) => ("covey", reader.read_features(&entities).await?),
             Self::Redis(redis) => ("redis", redis.fields(&entities).await?),
             Self::RedisPacked(redis) => ("redis", redis.packed(&entities).await?),
-            Self::Feast(feast) => ("feast", feast.ask(&entities).await?),
+            Self::Feast(feast) => ("feast", feast.read_features(&entities).await?),
         };
         match (entities.last(), rows.as_chunks().0.last()) {
-            (Some(entity), Some(last)) if rows.len() == count * numbers::COLUMNS => {
-                let last: &[f64; numbers::COLUMNS] = last;
+            (Some(entity), Some(last)) if rows.len() == count * values::COLUMNS => {
+                let last: &[f64; values::COLUMNS] = last;
                 check(system, *entity, last)
             }
             _ => bail!("{system} returned {} values for {count} entities", rows.len()),
@@ -71,8 +71,8 @@ impl Cell {
         let next = Arc::new(AtomicU64::new(self.latencies.len() as u64));
         let (sessions, _) = run(sessions, entities, (&next, WARM_UP)).await?;
         let cpu_seconds = || {
-            let each = processes.iter().map(|id| process::tree_cpu_seconds(*id));
-            each.sum::<Result<f64>>()
+            let per_process = processes.iter().map(|id| process::tree_cpu_seconds(*id));
+            per_process.sum::<Result<f64>>()
         };
         let before = cpu_seconds()?;
         let started = Instant::now();
@@ -85,8 +85,8 @@ impl Cell {
     }
 
     /// The latency in milliseconds at this quantile (0 to 1).
-    pub(super) fn latency(&self, share: f64) -> f64 {
-        percentile(&self.latencies, share)
+    pub(super) fn latency(&self, quantile: f64) -> f64 {
+        percentile(&self.latencies, quantile)
     }
 
     /// Requests per second.
@@ -99,7 +99,7 @@ impl Cell {
         self.cpu_seconds * 1e3 / self.requests()
     }
 
-    #[allow(
+    #[check_size(
         clippy::cast_precision_loss,
         reason = "the count is exact in an f64"
     )]
@@ -114,25 +114,25 @@ async fn run(
     entities: usize,
     (next, time): (&Arc<AtomicU64>, Duration),
 ) -> Result<(Vec<Session>, Vec<f64>)> {
-    let until = Instant::now() + time;
+    let deadline = Instant::now() + time;
     let clients = sessions.into_iter().map(|mut session| {
         let next = Arc::clone(next);
         tokio::spawn(async move {
             let mut latencies = Vec::new();
-            while Instant::now() < until {
+            while Instant::now() < deadline {
                 let request = next.fetch_add(1, Ordering::Relaxed);
                 let sent = Instant::now();
-                session.ask(request, entities).await?;
+                session.query(request, entities).await?;
                 latencies.push(sent.elapsed().as_secs_f64() * 1e3);
             }
             Ok::<_, anyhow::Error>((session, latencies))
         })
     });
     let (mut sessions, mut latencies) = (Vec::new(), Vec::new());
-    for ended in try_join_all(clients.collect::<Vec<_>>()).await? {
-        let (session, of_session) = ended?;
+    for result in try_join_all(clients.collect::<Vec<_>>()).await? {
+        let (session, session_latencies) = result?;
         sessions.push(session);
-        latencies.extend(of_session);
+        latencies.extend(session_latencies);
     }
     Ok((sessions, latencies))
 }

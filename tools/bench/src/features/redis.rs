@@ -8,15 +8,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::numbers::{COLUMNS, ENTITIES, name, of};
-use crate::serving::peers::Peer;
+use super::values::{COLUMNS, ENTITIES, name, entity_values};
+use crate::serving::baselines::BaselineServer;
 
 /// Timeout for a response.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Read buffer size.
 const READ_BYTES: usize = 64 << 10;
 /// Entities per write pipeline.
-const WRITTEN_AT_ONCE: u64 = 1_000;
+const PIPELINE_ENTITIES: u64 = 1_000;
 
 /// When Redis makes a write durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) enum Layout {
 }
 
 /// A running server.
-pub(super) struct Redis(Peer);
+pub(super) struct Redis(BaselineServer);
 
 impl Redis {
     /// Starts a server with all entities' features. Prints a notice and returns `None` if Redis is not installed.
@@ -46,7 +46,7 @@ impl Redis {
             Sync::Never => &[],
             Sync::Always => &["--appendonly", "yes", "--appendfsync", "always"],
         };
-        let Some(peer) = Peer::redis(&root.join(format!("redis-{sync:?}")), options).await? else {
+        let Some(peer) = BaselineServer::redis(&root.join(format!("redis-{sync:?}")), options).await? else {
             return Ok(None);
         };
         let redis = Self(peer);
@@ -59,13 +59,13 @@ impl Redis {
     /// Stores each entity twice: as a hash with a field per feature, and as one packed value.
     async fn fill(&self) -> Result<()> {
         let mut client = self.connect().await?;
-        for first in (0..ENTITIES).step_by(usize::try_from(WRITTEN_AT_ONCE)?) {
-            let entities = first..(first + WRITTEN_AT_ONCE).min(ENTITIES);
+        for first in (0..ENTITIES).step_by(usize::try_from(PIPELINE_ENTITIES)?) {
+            let entities = first..(first + PIPELINE_ENTITIES).min(ENTITIES);
             for layout in [Layout::Hash, Layout::Packed] {
                 let mut writes = Writes::new(layout);
                 entities
                     .clone()
-                    .for_each(|entity| writes.add(entity, &of(entity)));
+                    .for_each(|entity| writes.add(entity, &entity_values(entity)));
                 client.store(&writes).await?;
             }
         }
@@ -94,8 +94,8 @@ pub(super) struct RedisClient {
     /// Unsent commands.
     commands: Vec<u8>,
     /// Received bytes and the read position.
-    answers: Vec<u8>,
-    read: usize,
+    responses: Vec<u8>,
+    position: usize,
     /// The encoded field names for `HMGET`.
     fields: Vec<u8>,
 }
@@ -109,8 +109,8 @@ impl RedisClient {
         Ok(Self {
             stream,
             commands: Vec::new(),
-            answers: Vec::new(),
-            read: 0,
+            responses: Vec::new(),
+            position: 0,
             fields,
         })
     }
@@ -125,15 +125,15 @@ impl RedisClient {
             self.commands.extend_from_slice(&self.fields);
         }
         self.send().await?;
-        let mut numbers = Vec::with_capacity(entities.len() * COLUMNS);
+        let mut values = Vec::with_capacity(entities.len() * COLUMNS);
         for _ in entities {
             let fields = self.header(b'*').await?;
             ensure!(fields == COLUMNS, "Redis returned {fields} fields");
             for _ in 0..fields {
-                numbers.push(std::str::from_utf8(self.value().await?)?.parse()?);
+                values.push(std::str::from_utf8(self.value().await?)?.parse()?);
             }
         }
-        Ok(numbers)
+        Ok(values)
     }
 
     /// Reads features from one packed value per entity.
@@ -143,13 +143,13 @@ impl RedisClient {
         command.extend(keys.iter().map(String::as_bytes));
         self.command(&command);
         self.send().await?;
-        let mut numbers = Vec::with_capacity(entities.len() * COLUMNS);
+        let mut values = Vec::with_capacity(entities.len() * COLUMNS);
         for _ in 0..self.header(b'*').await? {
-            let (each, rest) = self.value().await?.as_chunks();
+            let (chunks, rest) = self.value().await?.as_chunks();
             ensure!(rest.is_empty(), "Redis returned a truncated value");
-            numbers.extend(each.iter().map(|bytes| f64::from_le_bytes(*bytes)));
+            values.extend(chunks.iter().map(|bytes| f64::from_le_bytes(*bytes)));
         }
-        Ok(numbers)
+        Ok(values)
     }
 
     /// Stores entities and waits for all acknowledgements.
@@ -165,16 +165,16 @@ impl RedisClient {
         Ok(())
     }
 
-    fn command(&mut self, words: &[&[u8]]) {
+    fn command(&mut self, args: &[&[u8]]) {
         self.commands
-            .extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
-        words.iter().for_each(|word| bulk(&mut self.commands, word));
+            .extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
+        args.iter().for_each(|arg| bulk(&mut self.commands, arg));
     }
 
     /// Sends the commands.
     async fn send(&mut self) -> Result<()> {
-        self.answers.drain(..self.read);
-        self.read = 0;
+        self.responses.drain(..self.position);
+        self.position = 0;
         self.stream.write_all(&self.commands).await?;
         self.commands.clear();
         Ok(())
@@ -193,12 +193,12 @@ impl RedisClient {
 
     async fn value(&mut self) -> Result<&[u8]> {
         let length = self.header(b'$').await?;
-        let begin = self.read;
-        while self.answers.len() < begin + length + 2 {
+        let begin = self.position;
+        while self.responses.len() < begin + length + 2 {
             self.receive().await?;
         }
-        self.read = begin + length + 2;
-        Ok(&self.answers[begin..begin + length])
+        self.position = begin + length + 2;
+        Ok(&self.responses[begin..begin + length])
     }
 
     /// Parses the integer in a RESP line of this type.
@@ -211,21 +211,21 @@ impl RedisClient {
     }
 
     async fn line(&mut self) -> Result<&[u8]> {
-        let begin = self.read;
+        let begin = self.position;
         let mut searched = begin;
         loop {
-            if let Some(length) = self.answers[searched..].iter().position(|byte| *byte == b'\n') {
-                self.read = searched + length + 1;
-                return Ok(self.answers[begin..self.read].trim_ascii_end());
+            if let Some(length) = self.responses[searched..].iter().position(|byte| *byte == b'\n') {
+                self.position = searched + length + 1;
+                return Ok(self.responses[begin..self.position].trim_ascii_end());
             }
-            searched = self.answers.len();
+            searched = self.responses.len();
             self.receive().await?;
         }
     }
 
     async fn receive(&mut self) -> Result<()> {
-        self.answers.reserve(READ_BYTES);
-        let received = timeout(ANSWERS_WITHIN, self.stream.read_buf(&mut self.answers)).await;
+        self.responses.reserve(READ_BYTES);
+        let received = timeout(RESPONSE_TIMEOUT, self.stream.read_buf(&mut self.responses)).await;
         let received = received.context("timed out waiting for Redis")??;
         ensure!(received > 0, "Redis closed the connection");
         Ok(())
@@ -244,59 +244,59 @@ pub(super) struct Writes {
 impl Writes {
     /// An empty batch.
     pub(super) fn new(layout: Layout) -> Self {
-        let word = |column| {
-            let mut word = Vec::new();
-            bulk(&mut word, name(column).as_bytes());
-            word
+        let arg = |column| {
+            let mut arg = Vec::new();
+            bulk(&mut arg, name(column).as_bytes());
+            arg
         };
         Self {
             layout,
             commands: Vec::new(),
             count: 0,
-            names: std::array::from_fn(word),
+            names: std::array::from_fn(arg),
         }
     }
 
     /// Adds the command for an entity.
-    pub(super) fn add(&mut self, entity: u64, numbers: &[f64; COLUMNS]) {
+    pub(super) fn add(&mut self, entity: u64, values: &[f64; COLUMNS]) {
         match self.layout {
-            Layout::Hash => self.add_hash(entity, numbers),
-            Layout::Packed => self.add_packed(entity, numbers),
+            Layout::Hash => self.add_hash(entity, values),
+            Layout::Packed => self.add_packed(entity, values),
         }
         self.count += 1;
     }
 
-    fn add_packed(&mut self, entity: u64, numbers: &[f64; COLUMNS]) {
-        let to = &mut self.commands;
-        to.extend_from_slice(b"*3\r\n");
-        bulk(to, b"SET");
-        bulk(to, format!("packed:{entity}").as_bytes());
-        bulk(to, numbers.map(f64::to_le_bytes).as_flattened());
+    fn add_packed(&mut self, entity: u64, values: &[f64; COLUMNS]) {
+        let buffer = &mut self.commands;
+        buffer.extend_from_slice(b"*3\r\n");
+        bulk(buffer, b"SET");
+        bulk(buffer, format!("packed:{entity}").as_bytes());
+        bulk(buffer, values.map(f64::to_le_bytes).as_flattened());
     }
 
-    fn add_hash(&mut self, entity: u64, numbers: &[f64; COLUMNS]) {
-        let (to, mut text) = (&mut self.commands, Vec::new());
-        append(to, format_args!("*{}\r\n", 2 + 2 * COLUMNS));
-        bulk(to, b"HSET");
-        bulk(to, format!("entity:{entity}").as_bytes());
-        for (name, number) in self.names.iter().zip(numbers) {
+    fn add_hash(&mut self, entity: u64, values: &[f64; COLUMNS]) {
+        let (buffer, mut text) = (&mut self.commands, Vec::new());
+        append(buffer, format_args!("*{}\r\n", 2 + 2 * COLUMNS));
+        bulk(buffer, b"HSET");
+        bulk(buffer, format!("entity:{entity}").as_bytes());
+        for (name, number) in self.names.iter().zip(values) {
             text.clear();
             append(&mut text, format_args!("{number}"));
-            to.extend_from_slice(name);
-            bulk(to, &text);
+            buffer.extend_from_slice(name);
+            bulk(buffer, &text);
         }
     }
 }
 
-fn append(to: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
-    std::io::Write::write_fmt(to, text).expect("writing to a Vec cannot fail");
+fn append(buffer: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+    std::io::Write::write_fmt(buffer, text).expect("writing to a Vec cannot fail");
 }
 
 /// Appends a RESP bulk string.
-fn bulk(to: &mut Vec<u8>, word: &[u8]) {
-    append(to, format_args!("${}\r\n", word.len()));
-    to.extend_from_slice(word);
-    to.extend_from_slice(b"\r\n");
+fn bulk(buffer: &mut Vec<u8>, arg: &[u8]) {
+    append(buffer, format_args!("${}\r\n", arg.len()));
+    buffer.extend_from_slice(arg);
+    buffer.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]
@@ -306,14 +306,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn numbers_are_read_however_the_answer_is_cut() {
+    async fn fragmented_responses_are_parsed() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             stream.set_nodelay(true).unwrap();
-            let answer = format!("*{COLUMNS}\r\n{}", "$4\r\n-1.5\r\n".repeat(COLUMNS));
-            for part in answer.as_bytes().chunks(7) {
+            let response = format!("*{COLUMNS}\r\n{}", "$4\r\n-1.5\r\n".repeat(COLUMNS));
+            for part in response.as_bytes().chunks(7) {
                 stream.write_all(part).await.unwrap();
                 stream.flush().await.unwrap();
             }
@@ -322,8 +322,8 @@ mod tests {
         });
         let mut redis = RedisClient::connect(&address).await.unwrap();
         assert_eq!(redis.fields(&[7]).await.unwrap(), [-1.5; COLUMNS]);
-        let refused = redis.packed(&[7]).await.unwrap_err().to_string();
-        assert!(refused.contains("-ERR unknown"), "{refused}");
+        let error = redis.packed(&[7]).await.unwrap_err().to_string();
+        assert!(error.contains("-ERR unknown"), "{error}");
         server.await.unwrap();
     }
 }

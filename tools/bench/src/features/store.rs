@@ -5,28 +5,28 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use covey_client::{TableBuilder, Transport};
-use covey_demo::{Prepared, Vectors, command};
+use covey_demo::{FlightsFixture, Vectors, command};
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::value::Kind;
 
-use super::numbers::{COLUMNS, ENTITIES, name, of};
+use super::values::{COLUMNS, ENTITIES, name, entity_values};
 
 /// The name of the view and of its service.
-const NUMBERS: &str = "numbers";
+const READ_VIEW: &str = "numbers";
 /// The name of a view with the same columns and a window over one of them.
-pub(super) const WRITTEN: &str = "written";
+pub(super) const WRITE_VIEW: &str = "written";
 /// Rows per push.
-const PUSHED_AT_ONCE: u64 = 2_000;
+const PUSH_ROWS: u64 = 2_000;
 /// The event time of all rows: the beginning of 2024, in microseconds.
-const MEASURED_AT: i64 = 1_704_067_200_000_000;
+const EVENT_TIME: i64 = 1_704_067_200_000_000;
 /// The number of distinct flights, which exceeds a node's prediction cache.
 const FLIGHTS: usize = 100_000;
 
 /// The cluster.
 pub(super) struct Store {
-    nodes: Prepared,
+    nodes: FlightsFixture,
     /// Prediction inputs and their as-of timestamps.
     flights: Arc<(v1::Table, Vec<i64>)>,
 }
@@ -34,15 +34,15 @@ pub(super) struct Store {
 impl Store {
     /// Starts the nodes and stores all entities' features.
     pub(super) async fn start(root: &Path) -> Result<Self> {
-        let nodes = Prepared::three_nodes(root).await?;
-        let flights = Arc::new(nodes.questions(0, FLIGHTS, Vectors::Distinct));
+        let nodes = FlightsFixture::three_nodes(root).await?;
+        let flights = Arc::new(nodes.request_rows(0, FLIGHTS, Vectors::Distinct));
         let store = Self { nodes, flights };
         let definitions = root.join("numbers.yaml");
         std::fs::write(&definitions, definition())?;
         command::apply(&store.endpoint()?, &definitions).await?;
-        for first in (0..ENTITIES).step_by(usize::try_from(PUSHED_AT_ONCE)?) {
-            let entities = first..(first + PUSHED_AT_ONCE).min(ENTITIES);
-            store.push(NUMBERS, table(entities), first).await?;
+        for first in (0..ENTITIES).step_by(usize::try_from(PUSH_ROWS)?) {
+            let entities = first..(first + PUSH_ROWS).min(ENTITIES);
+            store.push(READ_VIEW, table(entities), first).await?;
         }
         Ok(store)
     }
@@ -103,14 +103,14 @@ impl Store {
 
 /// Builds the rows for these entities.
 fn table(entities: std::ops::Range<u64>) -> v1::Table {
-    let rows: Vec<[f64; COLUMNS]> = entities.clone().map(of).collect();
+    let rows: Vec<[f64; COLUMNS]> = entities.clone().map(entity_values).collect();
     let ids = entities.map(|entity| i64::try_from(entity).ok());
     let mut table = TableBuilder::default().integers("id", ids);
     for column in 0..COLUMNS {
         table = table.numbers(&name(column), rows.iter().map(|row| Some(row[column])));
     }
     table
-        .times("event_time", rows.iter().map(|_| MEASURED_AT))
+        .times("event_time", rows.iter().map(|_| EVENT_TIME))
         .build()
 }
 
@@ -120,10 +120,10 @@ fn definition() -> String {
         .collect();
     format!(
         "kind: Entity\nname: measured\njoin_keys: [{{name: id, type: int64}}]\n---\n\
-         kind: FeatureView\nname: {NUMBERS}\nentity: measured\ncolumns:\n{columns}---\n\
-         kind: FeatureView\nname: {WRITTEN}\nentity: measured\ncolumns:\n{columns}\
+         kind: FeatureView\nname: {READ_VIEW}\nentity: measured\ncolumns:\n{columns}---\n\
+         kind: FeatureView\nname: {WRITE_VIEW}\nentity: measured\ncolumns:\n{columns}\
          aggregates:\n  - {{column: f0, function: mean, window: 1h}}\n---\n\
-         kind: FeatureService\nname: {NUMBERS}\nviews: [{{view: {NUMBERS}}}]\n"
+         kind: FeatureService\nname: {READ_VIEW}\nviews: [{{view: {READ_VIEW}}}]\n"
     )
 }
 
@@ -132,10 +132,10 @@ pub(super) struct Reader(FeaturesClient<Transport>);
 
 impl Reader {
     /// Reads the entities' features in row-major order.
-    pub(super) async fn ask(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
+    pub(super) async fn read_features(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
         let ids = entities.iter().map(|entity| i64::try_from(*entity).ok());
         let request = v1::GetOnlineFeaturesRequest {
-            service: NUMBERS.to_owned(),
+            service: READ_VIEW.to_owned(),
             entities: Some(TableBuilder::default().integers("id", ids).build()),
             packed: true,
             ..v1::GetOnlineFeaturesRequest::default()
@@ -147,10 +147,10 @@ impl Reader {
                 anyhow::bail!("{} is not a float64 list", feature.name);
             };
             ensure!(feature.statuses.is_empty(), "{} has missing values", feature.name);
-            let places = numbers.iter_mut().skip(column).step_by(COLUMNS);
-            places
+            let slots = numbers.iter_mut().skip(column).step_by(COLUMNS);
+            slots
                 .zip(list.values)
-                .for_each(|(place, number)| *place = number);
+                .for_each(|(slot, number)| *slot = number);
         }
         Ok(numbers)
     }
@@ -165,7 +165,7 @@ pub(super) struct Predictor {
 
 impl Predictor {
     /// Requests predictions for `count` flights.
-    pub(super) async fn ask(&mut self, request: u64, count: usize) -> Result<()> {
+    pub(super) async fn predict(&mut self, request: u64, count: usize) -> Result<()> {
         let (flights, times) = &*self.flights;
         let first = usize::try_from(request)? * count % (times.len() - count + 1);
         let column = |column: &v1::TableColumn| v1::TableColumn {

@@ -36,7 +36,7 @@ pub(super) fn measure() -> Result<(String, f64)> {
     let find = |name: &str| {
         features
             .iter()
-            .find(|(known, _)| *known == name)
+            .find(|(feature, _)| *feature == name)
             .map(|(_, values)| values.as_slice())
     };
     let type_of = |name: &str| -> Option<DataType> { find(name)?[0].data_type() };
@@ -48,12 +48,12 @@ pub(super) fn measure() -> Result<(String, f64)> {
         let inputs: Option<Vec<&[Value]>> = formula.inputs.iter().map(|name| find(name)).collect();
         formulas.push((inputs.context("an input is missing")?, formula));
     }
-    let began = Instant::now();
+    let started = Instant::now();
     for (row, second) in (0..ROWS).zip(0..) {
         for (inputs, formula) in &formulas {
             black_box(formula.compute(inputs, row, Timestamp::from_micros(second * 1_000_000)));
         }
     }
-    let micros = began.elapsed().as_secs_f64() * 1e6 / ROWS as f64;
+    let micros = started.elapsed().as_secs_f64() * 1e6 / ROWS as f64;
     Ok(("ten_transformations_us".to_owned(), micros))
 }

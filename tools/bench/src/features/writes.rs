@@ -8,13 +8,13 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use covey_demo::command;
-use covey_files::{Others, TableFile, Types, Wanted};
+use covey_files::{UndeclaredColumns, TableFile, ColumnTypes, ColumnSelection};
 use covey_state::Value;
 use tokio::sync::{Mutex, mpsc};
 
-use super::numbers::{COLUMNS, name, of};
+use super::values::{COLUMNS, name, entity_values};
 use super::redis::{Layout, Redis, RedisClient, Sync, Writes};
-use super::store::{Store, WRITTEN};
+use super::store::{Store, WRITE_VIEW};
 
 /// Rows in the file, one per entity.
 const ROWS: u32 = 100_000;
@@ -22,51 +22,51 @@ const ROWS: u32 = 100_000;
 const BATCH_ROWS: usize = 3_000;
 const CONNECTIONS: usize = 4;
 /// The event time of all rows: the beginning of 2024, in microseconds.
-const WRITTEN_AT: i64 = 1_704_067_200_000_000;
+const EVENT_TIME: i64 = 1_704_067_200_000_000;
 
 /// Returns the ratios of Covey's throughput to Redis's, then the rows per second of each.
 pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f64)>> {
     let file = root.join("written.parquet");
     std::fs::write(&file, covey_files::encode::parquet(&[rows()?])?)?;
-    let begun = Instant::now();
-    command::run_with(&store.endpoint()?, &["feature", "push", WRITTEN, "--file"], &file).await?;
-    let ours = per_second(begun);
-    let mut figures = vec![("covey_written_per_second".to_owned(), ours)];
+    let started = Instant::now();
+    command::run_with(&store.endpoint()?, &["feature", "push", WRITE_VIEW, "--file"], &file).await?;
+    let covey_rate = per_second(started);
+    let mut results = vec![("covey_written_per_second".to_owned(), covey_rate)];
     for (system, layout) in [("redis", Layout::Hash), ("redis_packed", Layout::Packed)] {
         let Some(redis) = Redis::start(&root.join(system), Sync::Always).await? else {
             break;
         };
-        let theirs = synced(&redis, &file, layout).await;
+        let redis_rate = measure_redis(&redis, &file, layout).await;
         redis.stop().await?;
-        let theirs = theirs?;
-        figures.insert(0, (format!("{system}_write_ratio"), ours / theirs));
-        figures.push((format!("{system}_written_per_second"), theirs));
+        let redis_rate = redis_rate?;
+        results.insert(0, (format!("{system}_write_ratio"), covey_rate / redis_rate));
+        results.push((format!("{system}_written_per_second"), redis_rate));
     }
-    Ok(figures)
+    Ok(results)
 }
 
 /// Builds the ID, feature and event time columns.
 fn rows() -> Result<RecordBatch> {
-    let numbers: Vec<[f64; COLUMNS]> = (0..u64::from(ROWS)).map(of).collect();
+    let numbers: Vec<[f64; COLUMNS]> = (0..u64::from(ROWS)).map(entity_values).collect();
     let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(0..i64::from(ROWS)));
     let mut columns = vec![("id".to_owned(), ids)];
     for column in 0..COLUMNS {
         let values = Float64Array::from_iter_values(numbers.iter().map(|row| row[column]));
         columns.push((name(column), Arc::new(values)));
     }
-    let times = TimestampMicrosecondArray::from_value(WRITTEN_AT, numbers.len());
+    let times = TimestampMicrosecondArray::from_value(EVENT_TIME, numbers.len());
     columns.push(("event_time".to_owned(), Arc::new(times.with_timezone("UTC"))));
     Ok(RecordBatch::try_from_iter(columns)?)
 }
 
-async fn synced(redis: &Redis, file: &Path, layout: Layout) -> Result<f64> {
+async fn measure_redis(redis: &Redis, file: &Path, layout: Layout) -> Result<f64> {
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
         clients.push(redis.connect().await?);
     }
-    let (begun, file) = (Instant::now(), file.to_owned());
+    let (started, file) = (Instant::now(), file.to_owned());
     let (sender, batches) = mpsc::channel(CONNECTIONS);
-    let reading = tokio::task::spawn_blocking(move || read(&file, layout, &sender));
+    let reader = tokio::task::spawn_blocking(move || read(&file, layout, &sender));
     let batches = Mutex::new(batches);
     let next = async || batches.lock().await.recv().await;
     let write = async |client: &mut RedisClient| {
@@ -76,18 +76,18 @@ async fn synced(redis: &Redis, file: &Path, layout: Layout) -> Result<f64> {
         anyhow::Ok(())
     };
     futures::future::try_join_all(clients.iter_mut().map(write)).await?;
-    reading.await??;
-    Ok(per_second(begun))
+    reader.await??;
+    Ok(per_second(started))
 }
 
 /// Converts the file's rows to Redis commands.
 fn read(file: &Path, layout: Layout, batches: &mpsc::Sender<Writes>) -> Result<()> {
-    let everything = Wanted {
-        types: Types::default(),
+    let all_columns = ColumnSelection {
+        types: ColumnTypes::default(),
         renames: Vec::new(),
-        others: Others::Keep,
+        undeclared: UndeclaredColumns::Keep,
     };
-    let mut file = TableFile::open(file, everything, BATCH_ROWS)?;
+    let mut file = TableFile::open(file, all_columns, BATCH_ROWS)?;
     let mut entities = 0..;
     while let Some(batch) = file.next_batch()? {
         let mut writes = Writes::new(layout);
@@ -106,6 +106,6 @@ fn read(file: &Path, layout: Layout, batches: &mpsc::Sender<Writes>) -> Result<(
     Ok(())
 }
 
-fn per_second(begun: Instant) -> f64 {
-    f64::from(ROWS) / begun.elapsed().as_secs_f64()
+fn per_second(started: Instant) -> f64 {
+    f64::from(ROWS) / started.elapsed().as_secs_f64()
 }

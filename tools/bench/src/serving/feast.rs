@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use tokio::process::Command;
 
 use super::http::Http;
-use super::peers::{Peer, programs};
+use super::baselines::{BaselineServer, find_bin_dir};
 use super::target::ONLINE_FEATURES;
 
 /// Creates the repository and fills the online store.
@@ -23,39 +23,39 @@ const WARM_UP_ROUNDS: usize = 5;
 
 /// A running feature server and its online store.
 pub(crate) struct FeastServer {
-    server: Peer,
-    redis: Peer,
+    server: BaselineServer,
+    redis: BaselineServer,
 }
 
 impl FeastServer {
     /// Stores `rows` (CSV, key first) and warms the server up with `request`. Returns `None` if Feast or Redis is not installed.
     pub(crate) async fn start(root: &Path, rows: &str, request: &str) -> Result<Option<Self>> {
-        let Some(programs) = programs("feast") else {
+        let Some(bin_dir) = find_bin_dir("feast") else {
             return Ok(None);
         };
-        let Some(redis) = Peer::redis(&root.join("feast-redis"), &[]).await? else {
+        let Some(redis) = BaselineServer::redis(&root.join("feast-redis"), &[]).await? else {
             return Ok(None);
         };
         let directory = root.join("feast");
         std::fs::create_dir_all(&directory)?;
         std::fs::write(directory.join("rows.csv"), rows)?;
-        let mut fill = Command::new(programs.join("python"));
+        let mut fill = Command::new(bin_dir.join("python"));
         fill.args(["-c", FEAST_STORE, &redis.address]);
-        let filled = fill.current_dir(&directory).stdin(Stdio::null()).output().await?;
-        let errors = String::from_utf8_lossy(&filled.stderr);
+        let output = fill.current_dir(&directory).stdin(Stdio::null()).output().await?;
+        let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(
-            filled.status.success(),
+            output.status.success(),
             "cannot fill Feast's online store: {errors}"
         );
 
         let port = free_port()?;
-        let mut serve = Command::new(programs.join("feast"));
+        let mut serve = Command::new(bin_dir.join("feast"));
         serve.args(SERVE.split(' ')).args(["--port", &port.to_string()]);
         // Feast and gunicorn write to the home directory.
         serve.current_dir(&directory).env("HOME", &directory);
-        let mut server = Peer::spawn(serve, &directory, port)?;
+        let mut server = BaselineServer::spawn(serve, &directory, port)?;
         let address = server.address.clone();
-        server.comes_up(async || send(&address, request).await).await?;
+        server.wait_until_ready(async || send(&address, request).await).await?;
         for _ in 0..WARM_UP_ROUNDS {
             try_join_all((0..WARM_UP_CONNECTIONS).map(|_| send(&address, request))).await?;
         }

@@ -5,7 +5,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::target::ANSWERS_WITHIN;
+use super::target::RESPONSE_TIMEOUT;
 
 /// A connection.
 pub(crate) struct Http {
@@ -26,8 +26,8 @@ impl Http {
 
     /// Posts a JSON object and returns the response body. Fails unless the status is 200.
     pub(crate) async fn post(&mut self, path: &str, body: &str) -> Result<Vec<u8>> {
-        let answered = timeout(ANSWERS_WITHIN, self.exchange(path, body)).await;
-        answered.with_context(|| format!("{path} timed out"))?
+        let result = timeout(RESPONSE_TIMEOUT, self.exchange(path, body)).await;
+        result.with_context(|| format!("{path} timed out"))?
     }
 
     async fn exchange(&mut self, path: &str, body: &str) -> Result<Vec<u8>> {
@@ -53,9 +53,9 @@ impl Http {
         let mut body =
             vec![0; length.with_context(|| format!("{path} returned {status:?} without Content-Length"))?];
         self.stream.read_exact(&mut body).await?;
-        let is_good = status.split(' ').nth(1) == Some("200");
+        let is_success = status.split(' ').nth(1) == Some("200");
         ensure!(
-            is_good,
+            is_success,
             "{path} returned {}: {}",
             status.trim(),
             String::from_utf8_lossy(&body)
@@ -71,22 +71,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_follow_each_other_and_a_refusal_is_an_error_with_its_words() {
+    async fn connection_is_reused_and_errors_include_status_and_body() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let answers = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}\
+        let responses = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}\
                        HTTP/1.1 404 Not Found\r\ncontent-length: 7\r\n\r\nunknown";
         let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            stream.write_all(answers.as_bytes()).await.unwrap();
+            stream.write_all(responses.as_bytes()).await.unwrap();
             stream
         });
         let mut http = Http::connect(&address).await.unwrap();
         assert_eq!(http.post("/features", "{}").await.unwrap(), b"{}");
-        let refused = http.post("/features", "{}").await.unwrap_err().to_string();
+        let error = http.post("/features", "{}").await.unwrap_err().to_string();
         assert!(
-            refused.contains("404") && refused.contains("unknown"),
-            "{refused}"
+            error.contains("404") && error.contains("unknown"),
+            "{error}"
         );
         server.await.unwrap();
     }

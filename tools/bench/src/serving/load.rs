@@ -16,7 +16,7 @@ const WARM_UP: Duration = Duration::from_millis(300);
 const MEASURED: Duration = Duration::from_millis(1_500);
 
 /// Assigns a row number to each request.
-pub(super) type Numbers = Arc<AtomicU64>;
+pub(super) type RowCounter = Arc<AtomicU64>;
 
 /// Measurements of one target and client count over all rounds.
 #[derive(Debug, Default)]
@@ -29,15 +29,15 @@ pub(super) struct Cell {
 
 impl Cell {
     /// Measures one more round.
-    pub(super) async fn measure(&mut self, target: &Target, clients: usize, numbers: &Numbers) -> Result<()> {
+    pub(super) async fn measure(&mut self, target: &Target, clients: usize, counter: &RowCounter) -> Result<()> {
         let mut sessions = Vec::new();
         for _ in 0..clients {
             sessions.push(target.connect().await?);
         }
-        let (sessions, _) = run(sessions, numbers, WARM_UP).await?;
+        let (sessions, _) = run(sessions, counter, WARM_UP).await?;
         let before = cpu_seconds(target)?;
         let started = Instant::now();
-        let (_, latencies) = run(sessions, numbers, MEASURED).await?;
+        let (_, latencies) = run(sessions, counter, MEASURED).await?;
         self.seconds += started.elapsed().as_secs_f64();
         self.cpu_seconds += cpu_seconds(target)? - before;
         self.latencies.extend(latencies);
@@ -51,8 +51,8 @@ impl Cell {
     }
 
     /// The latency in milliseconds at this quantile (0 to 1).
-    pub(super) fn latency(&self, share: f64) -> f64 {
-        percentile(&self.latencies, share)
+    pub(super) fn latency(&self, quantile: f64) -> f64 {
+        percentile(&self.latencies, quantile)
     }
 
     /// Requests per second.
@@ -66,7 +66,7 @@ impl Cell {
     }
 
     fn requests(&self) -> f64 {
-        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
+        #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
         let requests = self.latencies.len() as f64;
         requests
     }
@@ -81,27 +81,27 @@ fn cpu_seconds(target: &Target) -> Result<f64> {
 }
 
 /// Runs the clients for `time`. Returns the clients and all request latencies.
-async fn run(sessions: Vec<Session>, numbers: &Numbers, time: Duration) -> Result<(Vec<Session>, Vec<f64>)> {
-    let until = Instant::now() + time;
+async fn run(sessions: Vec<Session>, counter: &RowCounter, time: Duration) -> Result<(Vec<Session>, Vec<f64>)> {
+    let deadline = Instant::now() + time;
     let clients = sessions.into_iter().map(|mut session| {
-        let numbers = numbers.clone();
+        let counter = counter.clone();
         tokio::spawn(async move {
             let mut latencies = Vec::new();
-            while Instant::now() < until {
-                let number = numbers.fetch_add(1, Ordering::Relaxed);
+            while Instant::now() < deadline {
+                let number = counter.fetch_add(1, Ordering::Relaxed);
                 let sent = Instant::now();
-                let answer = session.ask(number).await?;
+                let prediction = session.query(number).await?;
                 latencies.push(sent.elapsed().as_secs_f64() * 1e3);
-                ensure!(answer.is_finite(), "non-finite prediction {answer} for row {number}");
+                ensure!(prediction.is_finite(), "non-finite prediction {prediction} for row {number}");
             }
             Ok::<_, anyhow::Error>((session, latencies))
         })
     });
     let (mut sessions, mut latencies) = (Vec::new(), Vec::new());
-    for ended in try_join_all(clients.collect::<Vec<_>>()).await? {
-        let (session, of_session) = ended?;
+    for result in try_join_all(clients.collect::<Vec<_>>()).await? {
+        let (session, session_latencies) = result?;
         sessions.push(session);
-        latencies.extend(of_session);
+        latencies.extend(session_latencies);
     }
     Ok((sessions, latencies))
 }

@@ -20,7 +20,7 @@ pub(super) struct Node {
 impl Node {
     /// Starts the node, stores the features and a training set, and deploys the model at this path.
     pub(super) async fn start(root: &Path, model: &Path) -> Result<Self> {
-        let cluster = DemoCluster::alone(root, 1).await?;
+        let cluster = DemoCluster::single_node(root, 1).await?;
         let endpoint = cluster
             .endpoints()
             .into_iter()
@@ -51,7 +51,7 @@ impl Node {
         let examples = root.join("examples.csv");
         std::fs::write(&examples, rows::examples())?;
         let build = "dataset build examples --service scores --label late --timestamp at --spine-file";
-        command::run_with(&endpoint, &words(build), &examples).await?;
+        command::run_with(&endpoint, &split_args(build), &examples).await?;
         let scores = root.join("scores.parquet");
         let node = Self {
             cluster,
@@ -87,7 +87,7 @@ impl Node {
     /// Trains boosted trees.
     pub(super) async fn train(&self) -> Result<()> {
         let train = "train --dataset examples --algorithm gradient_boosting --model trained --wait";
-        command::run(&self.endpoint, &words(train)).await
+        command::run(&self.endpoint, &split_args(train)).await
     }
 
     /// Scores the whole training set.
@@ -111,7 +111,7 @@ impl Node {
     }
 }
 
-fn words(line: &str) -> Vec<&str> {
+fn split_args(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 

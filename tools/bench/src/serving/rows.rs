@@ -15,17 +15,17 @@ const PLACES: u64 = 1_000;
 /// The rows of the training set.
 const EXAMPLES: u64 = 200_000;
 /// The event time of their features: the beginning of 2024, in microseconds.
-const MEASURED_AT: i64 = 1_704_067_200_000_000;
+const EVENT_TIME: i64 = 1_704_067_200_000_000;
 
 /// The inputs of a row.
 pub(super) fn inputs(number: u64) -> [f64; INPUTS] {
-    let mut random = SmallRng::seed_from_u64(number);
-    std::array::from_fn(|_| random.gen_range(0.0..100.0))
+    let mut rng = SmallRng::seed_from_u64(number);
+    std::array::from_fn(|_| rng.gen_range(0.0..100.0))
 }
 
 /// A request's entity key and request-time input. The input is unique, so that no prediction comes from a cache.
-pub(super) fn question(number: u64) -> (String, f64) {
-    #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
+pub(super) fn request_row(number: u64) -> (String, f64) {
+    #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
     let distance = 100.0 + number as f64 * 1e-3;
     (name(number % PLACES), distance)
 }
@@ -48,7 +48,7 @@ pub(super) fn table() -> v1::Table {
         table = table.numbers(&feature(position), rows.iter().map(|row| Some(row[position])));
     }
     table
-        .times("event_time", rows.iter().map(|_| MEASURED_AT))
+        .times("event_time", rows.iter().map(|_| EVENT_TIME))
         .build()
 }
 
@@ -67,9 +67,9 @@ pub(super) fn csv() -> String {
 pub(super) fn examples() -> String {
     let mut text = "place,distance,at,late\n".to_owned();
     for number in 0..EXAMPLES {
-        let ((place, distance), of_place, chance) =
-            (question(number), inputs(number % PLACES), inputs(number));
-        let is_late = chance[FEATURES] < (of_place[0] + of_place[1]) / 4.0;
+        let ((place, distance), features, noise) =
+            (request_row(number), inputs(number % PLACES), inputs(number));
+        let is_late = noise[FEATURES] < (features[0] + features[1]) / 4.0;
         let _ = writeln!(
             text,
             "{place},{distance},2024-06-01T00:00:00Z,{}",
@@ -84,11 +84,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_is_another_row_and_both_stores_get_the_same() {
-        assert!(inputs(1) != inputs(2) && question(0) != question(PLACES));
+    fn rows_are_distinct_and_identical_in_both_stores() {
+        assert!(inputs(1) != inputs(2) && request_row(0) != request_row(PLACES));
         let csv = csv();
         let line: Vec<&str> = csv.lines().nth(8).unwrap().split(',').collect();
-        let (place, _) = question(7);
+        let (place, _) = request_row(7);
         assert_eq!(line[0], place);
         let column = &table().columns[FEATURES];
         let stored = covey_client::number(&column.values[7]);

@@ -21,7 +21,7 @@ pub(super) const BY_KEY: &str = "by_key";
 pub(crate) const ONLINE_FEATURES: &str = "/get-online-features";
 
 /// The response timeout for all servers.
-pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One or two servers, and the call to send.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ impl Target {
     /// Opens the connections of a client.
     pub(super) async fn connect(&self) -> Result<Session> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.inference))?;
-        let endpoint = endpoint.tcp_nodelay(true).timeout(ANSWERS_WITHIN);
+        let endpoint = endpoint.tcp_nodelay(true).timeout(RESPONSE_TIMEOUT);
         let channel = endpoint.connect().await.context("connecting")?;
         let feast = match &self.call {
             Call::Chain(address) => Some(Http::connect(address).await?),
@@ -73,7 +73,7 @@ impl Target {
 
 impl Session {
     /// Returns the prediction for row `number`, or 1 for an empty call.
-    pub(super) async fn ask(&mut self, number: u64) -> Result<f64> {
+    pub(super) async fn query(&mut self, number: u64) -> Result<f64> {
         let request = match &self.call {
             Call::Empty => {
                 let reply = self.inference.server_live(ServerLiveRequest {}).await?;
@@ -82,7 +82,7 @@ impl Session {
             Call::Inputs => by_inputs(rows::inputs(number).to_vec()),
             Call::Key => by_key(number),
             Call::Chain(_) => {
-                let (place, distance) = rows::question(number);
+                let (place, distance) = rows::request_row(number);
                 let feast = self.feast.as_mut().context("not connected to Feast")?;
                 let mut inputs = features(feast, &place).await?;
                 inputs.push(distance);
@@ -95,17 +95,17 @@ impl Session {
 }
 
 fn by_inputs(inputs: Vec<f64>) -> ModelInferRequest {
-    request(BY_INPUTS, vec![numbers("input", inputs)])
+    request(BY_INPUTS, vec![float_tensor("input", inputs)])
 }
 
 fn by_key(number: u64) -> ModelInferRequest {
-    let (place, distance) = rows::question(number);
+    let (place, distance) = rows::request_row(number);
     let place = InferTensorContents {
         bytes_contents: vec![place.into()],
         ..InferTensorContents::default()
     };
     let place = tensor(("place", "BYTES"), 1, place);
-    request(BY_KEY, vec![place, numbers("distance", vec![distance])])
+    request(BY_KEY, vec![place, float_tensor("distance", vec![distance])])
 }
 
 /// MLServer reads typed contents faster than raw ones, so all servers get these.
@@ -117,7 +117,7 @@ fn request(model: &str, inputs: Vec<InferInputTensor>) -> ModelInferRequest {
     }
 }
 
-fn numbers(name: &str, row: Vec<f64>) -> InferInputTensor {
+fn float_tensor(name: &str, row: Vec<f64>) -> InferInputTensor {
     let columns = row.len();
     let contents = InferTensorContents {
         fp64_contents: row,
@@ -149,7 +149,7 @@ fn prediction(reply: &ModelInferResponse) -> Result<f64> {
 
 /// The Feast response fields that the benchmark reads.
 #[derive(Deserialize)]
-struct Online {
+struct OnlineResponse {
     metadata: Metadata,
     results: Vec<Column>,
 }
@@ -165,16 +165,16 @@ struct Column {
 }
 
 /// The request to Feast's server for the features of a place.
-pub(super) fn features_of(place: &str) -> String {
+pub(super) fn feast_request(place: &str) -> String {
     format!(r#"{{"feature_service":"numbers","entities":{{"place":["{place}"]}}}}"#)
 }
 
 /// The stored features of a place, in the order of the model's inputs.
 async fn features(feast: &mut Http, place: &str) -> Result<Vec<f64>> {
-    let online = feast.post(ONLINE_FEATURES, &features_of(place)).await?;
-    let online: Online = serde_json::from_slice(&online)?;
+    let response = feast.post(ONLINE_FEATURES, &feast_request(place)).await?;
+    let response: OnlineResponse = serde_json::from_slice(&response)?;
     let mut inputs = vec![f64::NAN; rows::FEATURES];
-    for (name, column) in online.metadata.feature_names.iter().zip(&online.results) {
+    for (name, column) in response.metadata.feature_names.iter().zip(&response.results) {
         let position = name
             .strip_prefix('m')
             .and_then(|position| position.parse::<usize>().ok());

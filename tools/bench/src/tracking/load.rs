@@ -35,15 +35,15 @@ impl Cell {
         for _ in 0..clients {
             sessions.push(Session::open(&system.address, call, experiment).await?);
         }
-        let numbers = Arc::new(AtomicU64::new(0));
+        let counter = Arc::new(AtomicU64::new(0));
         let from = Instant::now() + WARM_UP;
         let clients = sessions.into_iter().map(|mut session| {
-            let numbers = Arc::clone(&numbers);
+            let counter = Arc::clone(&counter);
             tokio::spawn(async move {
                 let mut latencies = Vec::new();
                 while from.elapsed() < MEASURED {
                     let sent = Instant::now();
-                    session.ask(numbers.fetch_add(1, Ordering::Relaxed)).await?;
+                    session.send(counter.fetch_add(1, Ordering::Relaxed)).await?;
                     if sent >= from {
                         latencies.push(sent.elapsed().as_secs_f64() * 1e3);
                     }
@@ -71,7 +71,7 @@ impl Cell {
 
     /// Calls per second.
     pub(super) fn per_second(&self) -> f64 {
-        #[allow(clippy::cast_precision_loss, reason = "the count is exact in an f64")]
+        #[check_size(clippy::cast_precision_loss, reason = "the count is exact in an f64")]
         let calls = self.latencies.len() as f64;
         calls / self.seconds
     }

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use crate::serving::peers::Peer;
+use crate::serving::baselines::BaselineServer;
 
 /// Where Debian installs the binaries of each release.
 const RELEASES: &str = "/usr/lib/postgresql";
@@ -20,33 +20,33 @@ const USER: &str = "postgres";
 
 /// The server.
 pub(super) struct Postgres {
-    server: Peer,
-    _folder: TempDir,
+    server: BaselineServer,
+    _directory: TempDir,
 }
 
 impl Postgres {
     /// Starts a server with an empty database. Prints a notice and returns `None` if PostgreSQL is not installed.
     pub(super) async fn start() -> Result<Option<Self>> {
-        let Some(programs) = programs() else {
+        let Some(bin_dir) = find_bin_dir() else {
             println!("PostgreSQL is not installed, so MLflow's server is measured with SQLite only");
             return Ok(None);
         };
         // Not under the benchmark directory, which only its owner can access.
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let owner = owner().await?;
         if let Some((user, group)) = owner {
-            chown(folder.path(), Some(user), Some(group))?;
+            chown(directory.path(), Some(user), Some(group))?;
         }
-        let program = |name: &str| {
-            let mut command = Command::new(programs.join(name));
+        let pg_command = |name: &str| {
+            let mut command = Command::new(bin_dir.join(name));
             if let Some((user, group)) = owner {
                 command.uid(user).gid(group);
             }
-            command.current_dir(folder.path());
+            command.current_dir(directory.path());
             command
         };
-        let data = folder.path().join("data");
-        let made = program("initdb")
+        let data = directory.path().join("data");
+        let output = pg_command("initdb")
             .args([
                 "--username",
                 "mlflow",
@@ -59,26 +59,26 @@ impl Postgres {
             .arg(&data)
             .output()
             .await?;
-        let said = String::from_utf8_lossy(&made.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(
-            made.status.success(),
-            "initdb failed: {said}"
+            output.status.success(),
+            "initdb failed: {stderr}"
         );
         let port = free_port()?;
-        let mut command = program("postgres");
+        let mut command = pg_command("postgres");
         command
             .args(["-h", "127.0.0.1", "-p", &port.to_string(), "-k"])
-            .arg(folder.path())
+            .arg(directory.path())
             .arg("-D")
             .arg(&data);
-        let mut server = Peer::spawn(command, folder.path(), port)?;
+        let mut server = BaselineServer::spawn(command, directory.path(), port)?;
         let address = server.address.clone();
         server
-            .comes_up(async || Ok(TcpStream::connect(&address).await.map(drop)?))
+            .wait_until_ready(async || Ok(TcpStream::connect(&address).await.map(drop)?))
             .await?;
         Ok(Some(Self {
             server,
-            _folder: folder,
+            _directory: directory,
         }))
     }
 
@@ -94,14 +94,14 @@ impl Postgres {
 }
 
 /// The `bin` directory of the newest release.
-fn programs() -> Option<PathBuf> {
+fn find_bin_dir() -> Option<PathBuf> {
     let releases = std::fs::read_dir(RELEASES).ok()?.filter_map(Result::ok);
     let number = |path: &Path| path.file_name()?.to_str()?.parse::<u32>().ok();
     let newest = releases
         .map(|release| release.path())
         .max_by_key(|path| number(path))?;
-    let programs = newest.join("bin");
-    programs.join("postgres").exists().then_some(programs)
+    let bin_dir = newest.join("bin");
+    bin_dir.join("postgres").exists().then_some(bin_dir)
 }
 
 /// The server's UID and GID, if they differ from this process's.

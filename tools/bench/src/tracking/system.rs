@@ -10,15 +10,15 @@ use covey_demo::{DemoCluster, free_port};
 use futures::future::try_join_all;
 use tokio::process::Command;
 
-use super::calls::{Call, Session, experiment};
+use super::calls::{Call, Session, create_experiment};
 use super::postgres::Postgres;
 use crate::serving::http::Http;
-use crate::serving::peers::Peer;
+use crate::serving::baselines::BaselineServer;
 
 /// Inserts runs into an MLflow database.
-const FILL: &str = include_str!("fill_mlflow.py");
+const FILL_SCRIPT: &str = include_str!("fill_mlflow.py");
 /// Concurrent clients that populate Covey.
-const FILLING: u64 = 64;
+const FILL_CLIENTS: u64 = 64;
 /// Data groups, matching the default of `covey start --init`.
 const GROUPS: u64 = 8;
 
@@ -37,7 +37,7 @@ pub(super) struct System {
 enum Server {
     Covey(DemoCluster),
     Mlflow {
-        server: Peer,
+        server: BaselineServer,
         python: std::path::PathBuf,
         database: String,
         postgres: Option<Box<Postgres>>,
@@ -47,49 +47,49 @@ enum Server {
 impl System {
     /// A Covey node.
     pub(super) async fn covey(root: &Path) -> Result<Self> {
-        let cluster = DemoCluster::alone(root, GROUPS).await?;
+        let cluster = DemoCluster::single_node(root, GROUPS).await?;
         let endpoint = cluster.endpoints().into_iter().next();
         let endpoint = endpoint.context("no nodes")?;
         let address = endpoint.trim_start_matches("http://").to_owned();
         Self::new("covey", address, Server::Covey(cluster)).await
     }
 
-    /// Starts an MLflow server from `programs`, backed by PostgreSQL if given and SQLite otherwise.
-    pub(super) async fn mlflow(programs: &Path, root: &Path, postgres: Option<Postgres>) -> Result<Self> {
+    /// Starts an MLflow server from `bin_dir`, backed by PostgreSQL if given and SQLite otherwise.
+    pub(super) async fn mlflow(bin_dir: &Path, root: &Path, postgres: Option<Postgres>) -> Result<Self> {
         let name = match &postgres {
             Some(_) => "mlflow_postgresql",
             None => "mlflow_sqlite",
         };
-        let folder = root.join(name);
-        std::fs::create_dir_all(&folder)?;
+        let directory = root.join(name);
+        std::fs::create_dir_all(&directory)?;
         let database = match &postgres {
             Some(postgres) => postgres.database(),
-            None => format!("sqlite:///{}", folder.join("runs.db").display()),
+            None => format!("sqlite:///{}", directory.join("runs.db").display()),
         };
         let port = free_port()?;
-        let mut command = Command::new(programs.join("mlflow"));
+        let mut command = Command::new(bin_dir.join("mlflow"));
         command
             .args(["server", "--host", "127.0.0.1", "--port", &port.to_string()])
             .args(["--backend-store-uri", &database, "--artifacts-destination"])
-            .arg(folder.join("artifacts"))
-            .current_dir(&folder)
-            .env("HOME", &folder)
+            .arg(directory.join("artifacts"))
+            .current_dir(&directory)
+            .env("HOME", &directory)
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
             // Idle job workers would only take CPU time from the server.
             .env("MLFLOW_SERVER_ENABLE_JOB_EXECUTION", "false");
-        let mut server = Peer::spawn(command, &folder, port)?;
+        let mut server = BaselineServer::spawn(command, &directory, port)?;
         let address = server.address.clone();
         server
-            .comes_up(async || {
+            .wait_until_ready(async || {
                 let mut http = Http::connect(&address).await?;
                 let request = r#"{"max_results": 1}"#;
-                let listed = http.post("/api/2.0/mlflow/experiments/search", request).await;
-                listed.map(drop)
+                let response = http.post("/api/2.0/mlflow/experiments/search", request).await;
+                response.map(drop)
             })
             .await?;
         let server = Server::Mlflow {
             server,
-            python: programs.join("python"),
+            python: bin_dir.join("python"),
             database,
             postgres: postgres.map(Box::new),
         };
@@ -99,8 +99,8 @@ impl System {
     async fn new(name: &'static str, address: String, server: Server) -> Result<Self> {
         Ok(Self {
             name,
-            writes: experiment(&address, "writes").await?,
-            sweep: experiment(&address, "sweep").await?,
+            writes: create_experiment(&address, "writes").await?,
+            sweep: create_experiment(&address, "sweep").await?,
             address,
             server,
         })
@@ -113,14 +113,14 @@ impl System {
         match &self.server {
             Server::Covey(_) => self.add(first, end).await,
             Server::Mlflow { python, database, .. } => {
-                let made = Command::new(python)
-                    .args(["-c", FILL, database, &self.sweep])
+                let output = Command::new(python)
+                    .args(["-c", FILL_SCRIPT, database, &self.sweep])
                     .args([first.to_string(), end.to_string()])
                     .stdin(Stdio::null())
                     .output()
                     .await?;
-                let said = String::from_utf8_lossy(&made.stderr);
-                ensure!(made.status.success(), "cannot populate {}: {said}", self.name);
+                let stderr = String::from_utf8_lossy(&output.stderr);
+                ensure!(output.status.success(), "cannot populate {}: {stderr}", self.name);
                 Ok(())
             }
         }
@@ -128,7 +128,7 @@ impl System {
 
     async fn add(&self, first: u64, end: u64) -> Result<()> {
         let next = Arc::new(AtomicU64::new(first));
-        let clients = (0..FILLING).map(|_| {
+        let clients = (0..FILL_CLIENTS).map(|_| {
             let (next, address, sweep) = (Arc::clone(&next), self.address.clone(), self.sweep.clone());
             tokio::spawn(async move {
                 let mut session = Session::open(&address, Call::Create, &sweep).await?;
@@ -141,8 +141,8 @@ impl System {
                 }
             })
         });
-        for ended in try_join_all(clients.collect::<Vec<_>>()).await? {
-            ended?;
+        for result in try_join_all(clients.collect::<Vec<_>>()).await? {
+            result?;
         }
         Ok(())
     }

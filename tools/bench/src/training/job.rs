@@ -13,11 +13,11 @@ use covey_demo::{DemoCluster, command};
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame, metrics};
 
-use super::ours::name;
+use super::native::name;
 use super::rows::{INPUTS, Rows};
 use super::trainer::{Cost, Request, Trainers};
-use super::{BOOSTING, LIGHTGBM, OURS, made};
-use crate::process::{forget_peak, use_of};
+use super::{BOOSTING, LIGHTGBM, COVEY, synthetic};
+use crate::process::{reset_peak, read_usage};
 
 /// With fewer rows, the test set may have no positive label.
 const ROWS_MIN: usize = 1_000;
@@ -44,19 +44,19 @@ pub(crate) async fn measure(rows: usize) -> Result<Vec<(String, f64)>> {
     );
     let directory = tempfile::tempdir()?;
     let root = directory.path();
-    let [training, test] = made::RARE.rows(rows);
+    let [training, test] = synthetic::RARE.rows(rows);
     write_spine(&training, &root.join(SPINE))?;
     let inputs = (0..INPUTS).map(|column| Column::float(name(column), test.0[column].clone()));
     let inputs = Frame::new(inputs.collect())?;
     let trainers = Trainers::find(root);
-    let labels = trainers.give([training, test])?;
+    let labels = trainers.write_dataset([training, test])?;
 
-    let cluster = DemoCluster::alone(root, 1).await?;
+    let cluster = DemoCluster::single_node(root, 1).await?;
     let job = run_job(&cluster, root).await;
     cluster.stop().await?;
     let job = job?;
     let mut runs = vec![("job", job.cost, job.model.predict(&inputs)?.values)];
-    for (run, trainer) in [("learner", OURS), (LIGHTGBM, LIGHTGBM)] {
+    for (run, trainer) in [("learner", COVEY), (LIGHTGBM, LIGHTGBM)] {
         if trainers.has(trainer) {
             let (cost, predictions) = trainers.train(&Request {
                 trainer: trainer.to_owned(),
@@ -68,23 +68,23 @@ pub(crate) async fn measure(rows: usize) -> Result<Vec<(String, f64)>> {
         }
     }
 
-    let mut figures = Vec::new();
+    let mut results = Vec::new();
     if let Some(((LIGHTGBM, peer, _), ours)) = runs.split_last() {
         for (run, cost, _) in ours {
-            figures.push((format!("{run}_cpu_ratio"), cost.cpu_seconds / peer.cpu_seconds));
-            figures.push((format!("{run}_wall_ratio"), cost.wall_seconds / peer.wall_seconds));
+            results.push((format!("{run}_cpu_ratio"), cost.cpu_seconds / peer.cpu_seconds));
+            results.push((format!("{run}_wall_ratio"), cost.wall_seconds / peer.wall_seconds));
         }
     }
     for (run, cost, predictions) in &runs {
-        figures.extend([
+        results.extend([
             (format!("{run}_cpu_s"), cost.cpu_seconds),
             (format!("{run}_wall_s"), cost.wall_seconds),
             (format!("{run}_memory_mib"), cost.memory_mib),
             (format!("{run}_auc"), metrics::auc(&labels, predictions)?),
         ]);
     }
-    figures.push(("dataset_build_wall_s".to_owned(), job.build_seconds));
-    Ok(figures)
+    results.push(("dataset_build_wall_s".to_owned(), job.build_seconds));
+    Ok(results)
 }
 
 fn write_spine(rows: &Rows, path: &Path) -> Result<()> {
@@ -101,7 +101,7 @@ fn write_spine(rows: &Rows, path: &Path) -> Result<()> {
 async fn run_job(cluster: &DemoCluster, root: &Path) -> Result<Job> {
     let node = cluster.endpoints().pop().zip(cluster.process_ids().pop());
     let (endpoint, process) = node.context("no nodes")?;
-    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    let split_args = |line: &'static str| line.split(' ').collect::<Vec<_>>();
     let features: String = (0..INPUTS)
         .map(|column| format!("  - {{name: {}, type: float64}}\n", name(column)))
         .collect();
@@ -112,17 +112,17 @@ async fn run_job(cluster: &DemoCluster, root: &Path) -> Result<Job> {
     )?;
     command::apply(&endpoint, &definitions).await?;
 
-    let (idle, started) = (use_of(process)?, Instant::now());
-    command::run_with(&endpoint, &words(BUILD), &root.join(SPINE)).await?;
+    let (idle, started) = (read_usage(process)?, Instant::now());
+    command::run_with(&endpoint, &split_args(BUILD), &root.join(SPINE)).await?;
     let build_seconds = started.elapsed().as_secs_f64();
 
-    forget_peak(process)?;
-    let (before, started) = (use_of(process)?, Instant::now());
-    command::run(&endpoint, &words(TRAIN)).await?;
-    let (wall, after) = (started.elapsed(), use_of(process)?);
+    reset_peak(process)?;
+    let (before, started) = (read_usage(process)?, Instant::now());
+    command::run(&endpoint, &split_args(TRAIN)).await?;
+    let (wall, after) = (started.elapsed(), read_usage(process)?);
 
     let exported = root.join("model.txt");
-    command::run_with(&endpoint, &words("model export bench --to"), &exported).await?;
+    command::run_with(&endpoint, &split_args("model export bench --to"), &exported).await?;
     Ok(Job {
         build_seconds,
         cost: Cost {

@@ -14,19 +14,19 @@ pub(super) struct Rows(pub(super) Vec<Vec<f64>>);
 
 impl Rows {
     /// Splits the rows into training and test sets.
-    pub(super) fn divided(self, is_learnt: impl Fn(usize) -> bool) -> [Rows; 2] {
+    pub(super) fn split(self, is_train: impl Fn(usize) -> bool) -> [Rows; 2] {
         [true, false].map(|wanted| {
-            let kept = |column: &Vec<f64>| {
+            let select = |column: &Vec<f64>| {
                 let rows = column.iter().enumerate();
-                let rows = rows.filter(|(row, _)| is_learnt(*row) == wanted);
+                let rows = rows.filter(|(row, _)| is_train(*row) == wanted);
                 rows.map(|(_, value)| *value).collect()
             };
-            Rows(self.0.iter().map(kept).collect())
+            Rows(self.0.iter().map(select).collect())
         })
     }
 
     /// Keeps at most the first `rows` rows.
-    pub(super) fn first(mut self, rows: usize) -> Rows {
+    pub(super) fn head(mut self, rows: usize) -> Rows {
         self.0.iter_mut().for_each(|column| column.truncate(rows));
         self
     }
@@ -59,7 +59,7 @@ pub(super) fn read(path: &Path) -> Result<(usize, impl FnMut() -> Result<f64>)> 
 }
 
 /// Reads all values in a file.
-pub(super) fn numbers(path: &Path) -> Result<Vec<f64>> {
+pub(super) fn read_values(path: &Path) -> Result<Vec<f64>> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let numbers = bytes.as_chunks().0.iter();
     Ok(numbers.map(|bytes| f64::from_le_bytes(*bytes)).collect())
@@ -70,16 +70,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_read_as_they_were_written() {
+    fn rows_round_trip() {
         let column = |column| vec![column as f64, 0.5, -1.0];
-        let [learnt, measured] = Rows((0..=INPUTS).map(column).collect()).divided(|row| row != 1);
-        assert_eq!(measured.into_labels().unwrap(), [0.5]);
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("rows");
-        learnt.write(&path).unwrap();
+        let [train, test] = Rows((0..=INPUTS).map(column).collect()).split(|row| row != 1);
+        assert_eq!(test.into_labels().unwrap(), [0.5]);
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("rows");
+        train.write(&path).unwrap();
         let (rows, mut next) = read(&path).unwrap();
         let found: Vec<f64> = std::iter::from_fn(|| next().ok()).collect();
-        assert_eq!((rows, found), (2, learnt.0.concat()));
-        assert_eq!(numbers(&path).unwrap()[..3], [0.0, -1.0, 1.0]);
+        assert_eq!((rows, found), (2, train.0.concat()));
+        assert_eq!(read_values(&path).unwrap()[..3], [0.0, -1.0, 1.0]);
     }
 }

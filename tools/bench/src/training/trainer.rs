@@ -11,15 +11,15 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::rows::{Rows, numbers};
-use super::{OURS, PROCESS};
+use super::rows::{Rows, read_values};
+use super::{COVEY, PROCESS};
 
 /// Trains with the other libraries.
-const PROGRAM: &str = include_str!("peers.py");
+const SCRIPT: &str = include_str!("peers.py");
 /// File names in the working directory.
-pub(super) const LEARNT: &str = "learnt";
-pub(super) const MEASURED: &str = "measured";
-pub(super) const ANSWERS: &str = "answers";
+pub(super) const TRAIN_FILE: &str = "learnt";
+pub(super) const TEST_FILE: &str = "measured";
+pub(super) const PREDICTIONS_FILE: &str = "answers";
 
 /// A request to a trainer subprocess.
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,14 +44,14 @@ pub(super) struct Cost {
 
 /// The available trainers and their working directory.
 pub(super) struct Trainers<'a> {
-    folder: &'a Path,
+    directory: &'a Path,
     /// Missing if the other libraries are not installed.
     python: Option<PathBuf>,
 }
 
 impl<'a> Trainers<'a> {
     /// Looks for the other libraries and prints a notice if they are missing.
-    pub(super) fn find(folder: &'a Path) -> Self {
+    pub(super) fn find(directory: &'a Path) -> Self {
         let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
         let cache = cache.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")));
         let python = cache.unwrap_or_default().join("covey/peers/trees/bin/python");
@@ -61,26 +61,26 @@ impl<'a> Trainers<'a> {
                 "no libraries to compare with; install them with `deploy/prerequisites.sh --bench`"
             );
         }
-        Self { folder, python }
+        Self { directory, python }
     }
 
     pub(super) fn has(&self, trainer: &str) -> bool {
-        trainer == OURS || self.python.is_some()
+        trainer == COVEY || self.python.is_some()
     }
 
     /// Writes the training and test sets for subsequent runs. Returns the test labels.
-    pub(super) fn give(&self, [learnt, measured]: [Rows; 2]) -> Result<Vec<f64>> {
-        learnt.write(&self.folder.join(LEARNT))?;
-        measured.write(&self.folder.join(MEASURED))?;
-        measured.into_labels()
+    pub(super) fn write_dataset(&self, [train, test]: [Rows; 2]) -> Result<Vec<f64>> {
+        train.write(&self.directory.join(TRAIN_FILE))?;
+        test.write(&self.directory.join(TEST_FILE))?;
+        test.into_labels()
     }
 
     /// Runs a trainer. Returns the cost and the test set predictions.
     pub(super) fn train(&self, request: &Request) -> Result<(Cost, Vec<f64>)> {
         let mut command = match &self.python {
-            Some(python) if request.trainer != OURS => {
+            Some(python) if request.trainer != COVEY => {
                 let mut command = Command::new(python);
-                command.args(["-c", PROGRAM]);
+                command.args(["-c", SCRIPT]);
                 command
             }
             _ => {
@@ -89,7 +89,7 @@ impl<'a> Trainers<'a> {
                 command
             }
         };
-        command.current_dir(self.folder);
+        command.current_dir(self.directory);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().context("cannot start the trainer")?;
         if let Some(mut input) = process.stdin.take() {
@@ -99,7 +99,7 @@ impl<'a> Trainers<'a> {
         ensure!(output.status.success(), "{request:?} failed: {}", output.status);
         let cost = serde_json::from_slice(&output.stdout)
             .with_context(|| format!("invalid cost output for {request:?}"))?;
-        Ok((cost, numbers(&self.folder.join(ANSWERS))?))
+        Ok((cost, read_values(&self.directory.join(PREDICTIONS_FILE))?))
     }
 }
 

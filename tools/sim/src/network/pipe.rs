@@ -10,7 +10,7 @@ use http_body::{Body, Frame};
 use tonic::Status;
 
 use super::{Network, Stream};
-use crate::moment::Moment;
+use crate::sim_time::Moment;
 
 /// A frame of a stream.
 #[derive(Debug, Clone)]
@@ -25,10 +25,10 @@ pub(super) enum Item {
 
 /// One direction of a stream. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Pipe(Arc<Mutex<Arrived>>);
+pub(super) struct Pipe(Arc<Mutex<PipeState>>);
 
 #[derive(Debug, Default)]
-struct Arrived {
+struct PipeState {
     items: VecDeque<Item>,
     broken: bool,
     ended: bool,
@@ -42,29 +42,29 @@ struct Arrived {
 impl Pipe {
     /// Adds an item that has arrived.
     pub(super) fn push(&self, item: Item) {
-        let mut arrived = self.lock();
-        arrived.items.push_back(item);
-        wake(arrived);
+        let mut state = self.lock();
+        state.items.push_back(item);
+        wake(state);
     }
 
     /// Breaks the pipe; its reader gets an error immediately.
     pub(super) fn fail(&self) {
-        let mut arrived = self.lock();
-        arrived.broken = true;
-        wake(arrived);
+        let mut state = self.lock();
+        state.broken = true;
+        wake(state);
     }
 
     /// Whether the pipe is broken or its reader was dropped, so that sending is pointless.
     pub(super) fn is_dead(&self) -> bool {
-        let arrived = self.lock();
-        arrived.broken || arrived.abandoned
+        let state = self.lock();
+        state.broken || state.abandoned
     }
 
     /// A delay of at least `delay_ms` milliseconds that preserves ordering.
     pub(super) fn in_order(&self, now: Moment, delay_ms: u64) -> u64 {
-        let mut arrived = self.lock();
-        let at = now.plus_ms(delay_ms).max(arrived.last);
-        arrived.last = at;
+        let mut state = self.lock();
+        let at = now.plus_ms(delay_ms).max(state.last);
+        state.last = at;
         at.ms_since(now)
     }
 
@@ -76,14 +76,14 @@ impl Pipe {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Arrived> {
+    fn lock(&self) -> MutexGuard<'_, PipeState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn wake(mut arrived: MutexGuard<'_, Arrived>) {
-    let reader = arrived.reader.take();
-    drop(arrived);
+fn wake(mut state: MutexGuard<'_, PipeState>) {
+    let reader = state.reader.take();
+    drop(state);
     if let Some(reader) = reader {
         reader.wake();
     }
@@ -103,23 +103,23 @@ impl Body for Reader {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let mut arrived = self.pipe.lock();
-        if arrived.ended {
+        let mut state = self.pipe.lock();
+        if state.ended {
             return Poll::Ready(None);
         }
-        if arrived.broken {
-            arrived.ended = true;
+        if state.broken {
+            state.ended = true;
             return Poll::Ready(Some(Err(Status::unavailable("the connection broke"))));
         }
-        match arrived.items.pop_front() {
+        match state.items.pop_front() {
             Some(Item::Message(bytes)) => Poll::Ready(Some(Ok(Frame::data(bytes)))),
             Some(Item::Trailers(trailers)) => Poll::Ready(Some(Ok(Frame::trailers(trailers)))),
             Some(Item::End) => {
-                arrived.ended = true;
+                state.ended = true;
                 Poll::Ready(None)
             }
             None => {
-                arrived.reader = Some(context.waker().clone());
+                state.reader = Some(context.waker().clone());
                 Poll::Pending
             }
         }

@@ -9,7 +9,7 @@ use prost::Message as _;
 use tonic::body::Body;
 
 use super::pipe::Item;
-use super::{Direction, Network, Parcel, Stream};
+use super::{Direction, Network, Delivery, Stream};
 
 /// Length of the gRPC message prefix: a compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
@@ -17,8 +17,8 @@ const PREFIX_BYTES: usize = 5;
 /// Sends everything in the body, until it ends or its reader is gone.
 pub(super) async fn run(network: &Network, stream: &Arc<Stream>, direction: Direction, mut body: Body) {
     let pipe = match direction {
-        Direction::There => &stream.request,
-        Direction::Back => &stream.reply,
+        Direction::Request => &stream.request,
+        Direction::Reply => &stream.reply,
     };
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else { break };
@@ -59,40 +59,40 @@ impl Network {
             state.trace.frame((stream.from, stream.to), direction, &frame);
         }
         let pipe = match direction {
-            Direction::There => stream.request.clone(),
-            Direction::Back => stream.reply.clone(),
+            Direction::Request => stream.request.clone(),
+            Direction::Reply => stream.reply.clone(),
         };
         let item = Item::Message(message);
         if !stream.lossy {
-            if !state.post(stream, direction, Parcel::Item(pipe, item)) {
+            if !state.post(stream, direction, Delivery::Item(pipe, item)) {
                 state.lost += 1;
             }
             return;
         }
-        let weather = state.weather;
-        if !state.passes(stream, direction) || state.chance.happens(weather.loss) {
+        let conditions = state.conditions;
+        if !state.is_reachable(stream, direction) || state.rng.gen_bool(conditions.loss) {
             state.lost += 1;
             return;
         }
-        let (min, max) = weather.delay_ms;
-        if state.chance.happens(weather.repetition) {
-            let delay_ms = state.chance.within(min, 4 * max);
-            state.schedule(delay_ms, Parcel::Item(pipe.clone(), item.clone()));
+        let (min, max) = conditions.delay_ms;
+        if state.rng.gen_bool(conditions.repetition) {
+            let delay_ms = state.rng.gen_range(min, 4 * max);
+            state.schedule(delay_ms, Delivery::Item(pipe.clone(), item.clone()));
         }
-        let delay_ms = if state.chance.happens(weather.disorder) {
-            state.chance.within(min, 4 * max)
+        let delay_ms = if state.rng.gen_bool(conditions.disorder) {
+            state.rng.gen_range(min, 4 * max)
         } else {
             state.delay(stream, direction)
         };
-        state.schedule(delay_ms, Parcel::Item(pipe, item));
+        state.schedule(delay_ms, Delivery::Item(pipe, item));
     }
 
     /// Sends the trailers or the end of the stream.
     fn end(&self, stream: &Arc<Stream>, direction: Direction, item: Item) {
         let pipe = match direction {
-            Direction::There => stream.request.clone(),
-            Direction::Back => stream.reply.clone(),
+            Direction::Request => stream.request.clone(),
+            Direction::Reply => stream.reply.clone(),
         };
-        self.lock().post(stream, direction, Parcel::Item(pipe, item));
+        self.lock().post(stream, direction, Delivery::Item(pipe, item));
     }
 }

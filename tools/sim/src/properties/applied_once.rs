@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{Property, Scene, appends};
+use super::{Property, StepView, appends};
 use crate::event::Event;
 
 /// Compares the requests with the versions that they created.
 #[derive(Default)]
 pub(super) struct AppliedOnce {
     /// The version that each request created.
-    made: BTreeMap<String, (String, u64)>,
+    versions: BTreeMap<String, (String, u64)>,
     /// The request that created each version.
-    makers: BTreeMap<(String, u64), String>,
+    creators: BTreeMap<(String, u64), String>,
 }
 
 impl Property for AppliedOnce {
@@ -19,37 +19,37 @@ impl Property for AppliedOnce {
         "applied once"
     }
 
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String> {
-        for event in scene.events {
+    fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
+        for event in step.events {
             if let Event::Applied(applied) = event
-                && let Some(made) = &applied.made
+                && let Some(version) = &applied.made
             {
-                self.note(&applied.request, made.clone())?;
+                self.record(&applied.request, version.clone())?;
             }
         }
-        for appended in appends(scene) {
-            self.note(&appended.request, (appended.model.clone(), appended.number))?;
+        for appended in appends(step) {
+            self.record(&appended.request, (appended.model.clone(), appended.number))?;
         }
         Ok(())
     }
 }
 
 impl AppliedOnce {
-    fn note(&mut self, request: &str, made: (String, u64)) -> Result<(), String> {
+    fn record(&mut self, request: &str, version: (String, u64)) -> Result<(), String> {
         let first = self
-            .made
+            .versions
             .entry(request.to_owned())
-            .or_insert_with(|| made.clone());
-        if *first != made {
-            return Err(format!("request {request} created {first:?} and {made:?}"));
+            .or_insert_with(|| version.clone());
+        if *first != version {
+            return Err(format!("request {request} created {first:?} and {version:?}"));
         }
-        let maker = self
-            .makers
-            .entry(made.clone())
+        let creator = self
+            .creators
+            .entry(version.clone())
             .or_insert_with(|| request.to_owned());
-        if maker != request {
+        if creator != request {
             return Err(format!(
-                "version {made:?} was created by request {maker} and by request {request}"
+                "version {version:?} was created by request {creator} and by request {request}"
             ));
         }
         Ok(())

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 
-use super::{Floors, Property, Scene, appends, reads};
-use crate::moment::Moment;
+use super::{HighWaterMarks, Property, StepView, appends, reads};
+use crate::sim_time::Moment;
 
 /// Compares the reads with the appends that were acknowledged before.
 #[derive(Default)]
 pub(super) struct BoundedReads {
-    floors: Floors,
+    floors: HighWaterMarks,
 }
 
 /// Tolerance for the length of a step and for the clocks, which count in milliseconds.
@@ -22,11 +22,11 @@ impl Property for BoundedReads {
         "bounded reads"
     }
 
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String> {
-        for append in appends(scene) {
-            self.floors.note(&append.model, append.answered, append.number);
+    fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
+        for append in appends(step) {
+            self.floors.record(&append.model, append.answered, append.number);
         }
-        for read in reads(scene) {
+        for read in reads(step) {
             if let Consistency::Bounded(bound) = read.consistency
                 && read.staleness > bound
             {
@@ -37,13 +37,13 @@ impl Property for BoundedReads {
             }
             let age_ms = u64::try_from(read.staleness.as_millis()).unwrap_or(u64::MAX / 8);
             // Leader and follower each measure their part of the age with their own clock.
-            let skew_ms = (age_ms as f64 * 3.0 * scene.skew).ceil() as u64;
+            let skew_ms = (age_ms as f64 * 3.0 * step.skew).ceil() as u64;
             let age_ms = age_ms + skew_ms + SLACK_MS;
-            let edge = Moment::from_ms(read.answered.ms_since(Moment::from_ms(age_ms)));
-            let floor = self.floors.before(&read.model, edge);
+            let cutoff = Moment::from_ms(read.answered.ms_since(Moment::from_ms(age_ms)));
+            let floor = self.floors.before(&read.model, cutoff);
             if read.staleness > Duration::ZERO && read.count < floor {
                 return Err(format!(
-                    "{read:?} although version {floor} was acknowledged before {edge}"
+                    "{read:?} although version {floor} was acknowledged before {cutoff}"
                 ));
             }
         }

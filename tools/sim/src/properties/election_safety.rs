@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use covey_cluster::Role;
 use covey_state::NodeId;
 
-use super::{Property, Scene};
+use super::{Property, StepView};
 
 /// Checks that only one incarnation of a node leads in a term.
 #[derive(Default)]
@@ -22,13 +22,13 @@ impl Property for ElectionSafety {
         "election safety"
     }
 
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String> {
-        for node in scene.nodes.iter().filter(|node| node.status.role == Role::Leader) {
-            let (term, start) = (node.status.term, node.incarnation);
-            let first = *self.leaders.entry((term, node.node)).or_insert(start);
-            if first != start {
+    fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
+        for node in step.nodes.iter().filter(|node| node.status.role == Role::Leader) {
+            let (term, incarnation) = (node.status.term, node.incarnation);
+            let first = *self.leaders.entry((term, node.node)).or_insert(incarnation);
+            if first != incarnation {
                 return Err(format!(
-                    "{} leads term {term} in incarnation {start}, but was elected in incarnation {first}",
+                    "{} leads term {term} in incarnation {incarnation}, but was elected in incarnation {first}",
                     node.node
                 ));
             }

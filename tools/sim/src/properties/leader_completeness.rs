@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_cluster::Role;
 use covey_state::NodeId;
 
-use super::{Print, Property, Scene, prints};
+use super::{Fingerprint, Property, StepView, fingerprints};
 
 /// Compares the log of each new leader with the committed entries.
 #[derive(Default)]
 pub(super) struct LeaderCompleteness {
-    committed: BTreeMap<u64, Print>,
-    followed: BTreeMap<(NodeId, u64), u64>,
+    committed: BTreeMap<u64, Fingerprint>,
+    checked_through: BTreeMap<(NodeId, u64), u64>,
     /// Leaders that were checked.
     checked: BTreeSet<(u64, NodeId)>,
 }
@@ -21,36 +21,36 @@ impl Property for LeaderCompleteness {
         "leader completeness"
     }
 
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String> {
-        for node in scene.nodes.iter().filter(|node| node.status.role == Role::Leader) {
+    fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
+        for node in step.nodes.iter().filter(|node| node.status.role == Role::Leader) {
             let term = node.status.term;
             if !self.checked.insert((term, node.node)) {
                 continue;
             }
             let bounds = node.log.bounds().map_err(|error| error.to_string())?;
             let end = bounds.last.as_ref().map_or(0, |last| last.index);
-            let held: BTreeMap<u64, Print> = prints(node, bounds.first_index, end)?.into_iter().collect();
+            let stored: BTreeMap<u64, Fingerprint> = fingerprints(node, bounds.first_index, end)?.into_iter().collect();
             let purged = |index: u64| index < bounds.first_index;
-            let missing = self.committed.iter().find(|(index, print)| {
-                print.election < (term, node.node) && !purged(**index) && held.get(index) != Some(print)
+            let missing = self.committed.iter().find(|(index, fingerprint)| {
+                fingerprint.election < (term, node.node) && !purged(**index) && stored.get(index) != Some(fingerprint)
             });
-            if let Some((index, print)) = missing {
-                let held = held.get(index);
+            if let Some((index, fingerprint)) = missing {
+                let stored = stored.get(index);
                 return Err(format!(
-                    "{} leads in term {term}; entry {index} was committed as {print:?} and is {held:?} there",
+                    "{} leads in term {term}; entry {index} was committed as {fingerprint:?} and is {stored:?} there",
                     node.node
                 ));
             }
         }
-        for node in scene.nodes {
+        for node in step.nodes {
             let Some(end) = node.status.committed_index else {
                 continue;
             };
-            let followed = self.followed.entry((node.node, node.incarnation)).or_default();
-            if end > *followed {
-                let found = prints(node, *followed + 1, end)?;
-                *followed = found.last().map_or(*followed, |(index, _)| *index);
-                self.committed.extend(found);
+            let checked_through = self.checked_through.entry((node.node, node.incarnation)).or_default();
+            if end > *checked_through {
+                let newly_committed = fingerprints(node, *checked_through + 1, end)?;
+                *checked_through = newly_committed.last().map_or(*checked_through, |(index, _)| *index);
+                self.committed.extend(newly_committed);
             }
         }
         Ok(())

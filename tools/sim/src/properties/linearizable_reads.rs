@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use covey_cluster::Consistency;
 
-use super::{Floors, Property, Scene, appends, reads};
+use super::{HighWaterMarks, Property, StepView, appends, reads};
 
 /// Compares reads and appends with what was known when they began.
 #[derive(Default)]
 pub(super) struct LinearizableReads {
-    floors: Floors,
+    floors: HighWaterMarks,
     /// Requests that were acknowledged before.
-    known: BTreeSet<String>,
+    acknowledged: BTreeSet<String>,
 }
 
 impl Property for LinearizableReads {
@@ -20,24 +20,24 @@ impl Property for LinearizableReads {
         "linearizable reads"
     }
 
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String> {
-        for append in appends(scene) {
+    fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
+        for append in appends(step) {
             let floor = self.floors.before(&append.model, append.invoked);
-            if self.known.insert(append.request.clone()) && append.number <= floor {
+            if self.acknowledged.insert(append.request.clone()) && append.number <= floor {
                 return Err(format!(
                     "{append:?} although version {floor} was acknowledged before"
                 ));
             }
-            self.floors.note(&append.model, append.answered, append.number);
+            self.floors.record(&append.model, append.answered, append.number);
         }
-        for read in reads(scene).filter(|read| read.consistency == Consistency::Linearizable) {
+        for read in reads(step).filter(|read| read.consistency == Consistency::Linearizable) {
             let floor = self.floors.before(&read.model, read.invoked);
             if read.count < floor {
                 return Err(format!(
                     "{read:?} although version {floor} was acknowledged before"
                 ));
             }
-            self.floors.note(&read.model, read.answered, read.count);
+            self.floors.record(&read.model, read.answered, read.count);
         }
         Ok(())
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use covey_state::NodeId;
 
-use super::{Election, Print, Property, Scene, prints};
+use super::{Election, Fingerprint, Property, StepView, fingerprints};
 
 /// An entry, the one directly before it if it is known, and the node in whose log it was first seen.
-type Met = (Print, Option<Print>, NodeId);
+type SeenEntry = (Fingerprint, Option<Fingerprint>, NodeId);
 
 /// Compares the logs of all nodes.
 ///
@@ -16,9 +16,9 @@ type Met = (Print, Option<Print>, NodeId);
 #[derive(Default)]
 pub(super) struct LogMatching {
     /// The entry at an index from an election, and the one before it.
-    entries: BTreeMap<(u64, Election), Met>,
+    entries: BTreeMap<(u64, Election), SeenEntry>,
     /// The last entry of each log that was checked.
-    seen: BTreeMap<(NodeId, u64), (u64, Option<Print>)>,
+    seen: BTreeMap<(NodeId, u64), (u64, Option<Fingerprint>)>,
 }
 
 impl Property for LogMatching {
@@ -26,8 +26,8 @@ impl Property for LogMatching {
         "log matching"
     }
 
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String> {
-        for node in scene.nodes {
+    fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
+        for node in step.nodes {
             let bounds = node.log.bounds().map_err(|error| error.to_string())?;
             let Some(last) = bounds.last else { continue };
             let (end, newest) = self
@@ -35,21 +35,21 @@ impl Property for LogMatching {
                 .get(&(node.node, node.incarnation))
                 .copied()
                 .unwrap_or((0, None));
-            let tip = prints(node, last.index, last.index)?
+            let tip = fingerprints(node, last.index, last.index)?
                 .pop()
-                .map(|(_, print)| print);
+                .map(|(_, fingerprint)| fingerprint);
             if (end, newest) == (last.index, tip) {
                 continue;
             }
             // A log that was truncated is checked again from its last committed entry on.
-            let kept = node.status.committed_index.unwrap_or(0).min(end.min(last.index));
-            let mut before: Option<(u64, Print)> = None;
-            for (index, print) in prints(node, kept.max(bounds.first_index), last.index)? {
+            let stable = node.status.committed_index.unwrap_or(0).min(end.min(last.index));
+            let mut before: Option<(u64, Fingerprint)> = None;
+            for (index, fingerprint) in fingerprints(node, stable.max(bounds.first_index), last.index)? {
                 let previous = before
                     .filter(|(earlier, _)| earlier + 1 == index)
-                    .map(|(_, print)| print);
-                self.meet(node.node, index, print, previous)?;
-                before = Some((index, print));
+                    .map(|(_, fingerprint)| fingerprint);
+                self.check_entry(node.node, index, fingerprint, previous)?;
+                before = Some((index, fingerprint));
             }
             self.seen.insert((node.node, node.incarnation), (last.index, tip));
         }
@@ -58,27 +58,27 @@ impl Property for LogMatching {
 }
 
 impl LogMatching {
-    fn meet(
+    fn check_entry(
         &mut self,
         node: NodeId,
         index: u64,
-        print: Print,
-        previous: Option<Print>,
+        fingerprint: Fingerprint,
+        previous: Option<Fingerprint>,
     ) -> Result<(), String> {
         let known = self
             .entries
-            .entry((index, print.election))
-            .or_insert((print, previous, node));
-        if known.0 != print {
+            .entry((index, fingerprint.election))
+            .or_insert((fingerprint, previous, node));
+        if known.0 != fingerprint {
             return Err(format!(
-                "entry {index} of {:?} is {:?} on {} and {print:?} on {node}",
-                print.election, known.0, known.2
+                "entry {index} of {:?} is {:?} on {} and {fingerprint:?} on {node}",
+                fingerprint.election, known.0, known.2
             ));
         }
         match (known.1, previous) {
             (Some(one), Some(other)) if one != other => Err(format!(
                 "the predecessor of entry {index} of {:?} is {one:?} on {} and {other:?} on {node}",
-                print.election, known.2
+                fingerprint.election, known.2
             )),
             (None, Some(_)) => {
                 known.1 = previous;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_cluster::Consistency;
 
-use super::{Property, Scene, reads};
+use super::{Property, StepView, reads};
 
 /// Compares the reads of each client with its earlier ones.
 #[derive(Default)]
@@ -18,8 +18,8 @@ impl Property for MonotonicReads {
         "monotonic reads"
     }
 
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String> {
-        for read in reads(scene) {
+    fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
+        for read in reads(step) {
             let seen = self.seen.entry((read.client, read.model.clone())).or_default();
             if let Consistency::AtLeast(index) = read.consistency {
                 if read.index < index {

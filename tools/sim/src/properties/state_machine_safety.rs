@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Property, Scene};
+use super::{Property, StepView};
 use crate::event::{Applied, Event};
 
 /// Compares each applied entry with the first one at its index.
@@ -16,8 +16,8 @@ impl Property for StateMachineSafety {
         "state machine safety"
     }
 
-    fn check(&mut self, scene: &Scene<'_>) -> Result<(), String> {
-        for event in scene.events {
+    fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
+        for event in step.events {
             let Event::Applied(applied) = event else { continue };
             let first = self
                 .applied

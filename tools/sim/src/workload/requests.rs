@@ -13,9 +13,9 @@ use covey_state::window::{DAY, HOUR, SECOND};
 use covey_state::{ClusterVersion, Command, DataType, Digest, Request, RequestId, Timestamp, Value};
 
 use super::MODELS;
-use crate::chance::Chance;
+use crate::rng::SimRng;
 use crate::ledger::{EVENTS_END, KEYS, SCHEMA_VERSION, VIEW, WINDOWS, window_aggregates};
-use crate::moment::Moment;
+use crate::sim_time::Moment;
 
 /// The deployment whose drift is counted.
 const DEPLOYMENT: &str = "larch-live";
@@ -29,29 +29,29 @@ const DRIFT_WINDOWS: u64 = 4;
 const DRIFT_VERSIONS: u64 = 2;
 
 /// The probability that a client simulates a node restart, losing its unflushed counters.
-const NEW_LIFE: f64 = 0.1;
+const RESTART_PROBABILITY: f64 = 0.1;
 
 /// Generates distinct requests.
-pub(super) struct Requests {
-    chance: Chance,
-    made: u64,
+pub(super) struct RequestGenerator {
+    rng: SimRng,
+    last_id: u64,
     rows: u64,
     /// For each client, the incarnation under which it counts drift, and the number of its last flush.
     marks: Vec<(u64, u64)>,
     /// The clients' clock offset from simulation time, in microseconds.
-    ahead: i64,
+    clock_offset: i64,
     /// The cluster version that the clients use.
     version: ClusterVersion,
 }
 
-impl Requests {
+impl RequestGenerator {
     pub(super) fn new(seed: u64, clients: usize) -> Self {
         Self {
-            chance: Chance::new(seed, "requests"),
-            made: 0,
+            rng: SimRng::new(seed, "requests"),
+            last_id: 0,
             rows: 0,
             marks: vec![(1, 0); clients],
-            ahead: 0,
+            clock_offset: 0,
             version: match seed.is_multiple_of(2) {
                 true => ClusterVersion::V1,
                 false => ClusterVersion::CURRENT,
@@ -61,7 +61,7 @@ impl Requests {
 
     /// Advances the time by a day, after which every node has been upgraded.
     pub(super) fn next_day(&mut self) {
-        self.ahead += DAY + HOUR;
+        self.clock_offset += DAY + HOUR;
         self.version = ClusterVersion::CURRENT;
     }
 
@@ -74,7 +74,7 @@ impl Requests {
                 digest: Digest::of(b""),
                 chunks: Vec::new(),
             }],
-            algorithm: format!("a{}", self.made + 1),
+            algorithm: format!("a{}", self.last_id + 1),
             signature: Vec::new(),
             service: None,
             lineage: Lineage::default(),
@@ -86,7 +86,7 @@ impl Requests {
 
     /// Pushes rows of the view, anywhere in event time.
     pub(super) fn push(&mut self, now: Moment) -> Request {
-        let count = self.chance.within(1, ROWS_MAX);
+        let count = self.rng.gen_range(1, ROWS_MAX);
         let command = Command::PushRows {
             view: VIEW,
             schema_version: SCHEMA_VERSION,
@@ -102,9 +102,9 @@ impl Requests {
     fn row(&mut self) -> IncomingRow {
         self.rows += 1;
         let number = self.rows.cast_signed();
-        let second = self.chance.within(0, EVENTS_END.cast_unsigned() / 1_000_000 - 1);
+        let second = self.rng.gen_range(0, EVENTS_END.cast_unsigned() / 1_000_000 - 1);
         let at = Timestamp::from_micros(second.cast_signed() * SECOND + number);
-        let key = self.chance.pick(&KEYS).copied().unwrap_or(KEYS[0]);
+        let key = self.rng.pick(&KEYS).copied().unwrap_or(KEYS[0]);
         IncomingRow {
             key: vec![Value::String(key.to_owned())],
             event_time: at,
@@ -116,12 +116,12 @@ impl Requests {
     /// Flushes the drift counters of a client.
     pub(super) fn flush(&mut self, now: Moment, client: usize) -> Request {
         let mark = &mut self.marks[client];
-        if self.chance.happens(NEW_LIFE) {
+        if self.rng.gen_bool(RESTART_PROBABILITY) {
             *mark = (mark.0 + 1, 0);
         }
         mark.1 += 1;
         let (incarnation, sequence) = *mark;
-        let count = self.chance.within(1, DELTAS_MAX);
+        let count = self.rng.gen_range(1, DELTAS_MAX);
         let command = Command::FlushDrift {
             deployment: DEPLOYMENT.to_owned(),
             source: FlushSource {
@@ -139,10 +139,10 @@ impl Requests {
     fn delta(&mut self) -> (VersionId, Timestamp, WindowCounts) {
         let version = VersionId {
             model: MODELS[0].to_owned(),
-            number: self.chance.within(1, DRIFT_VERSIONS),
+            number: self.rng.gen_range(1, DRIFT_VERSIONS),
         };
-        let hour = self.chance.within(0, DRIFT_WINDOWS - 1).cast_signed();
-        let mut number = || self.chance.within(0, 3);
+        let hour = self.rng.gen_range(0, DRIFT_WINDOWS - 1).cast_signed();
+        let mut number = || self.rng.gen_range(0, 3);
         let numbers = FeatureCounts {
             bins: vec![number(), number(), number()],
             missing: number(),
@@ -161,17 +161,17 @@ impl Requests {
     }
 
     /// Assigns a new request ID, as a node does when it resends a flush. The state must deduplicate it by sequence number alone.
-    pub(super) fn rename(&mut self, request: &mut Request) {
-        self.made += 1;
-        request.id = RequestId::Unique(u128::from(self.made), 0);
+    pub(super) fn reassign_id(&mut self, request: &mut Request) {
+        self.last_id += 1;
+        request.id = RequestId::Unique(u128::from(self.last_id), 0);
     }
 
     fn request(&mut self, now: Moment, command: Command) -> Request {
-        self.made += 1;
+        self.last_id += 1;
         Request {
-            id: RequestId::Unique(u128::from(self.made), 0),
+            id: RequestId::Unique(u128::from(self.last_id), 0),
             at: Timestamp::from_micros(i64::try_from(now.micros()).unwrap_or(i64::MAX))
-                .plus_micros(self.ahead),
+                .plus_micros(self.clock_offset),
             by: "sim".to_owned(),
             version: self.version,
             origin: None,
@@ -181,7 +181,7 @@ impl Requests {
 }
 
 /// The requests that create the view and the models.
-pub(super) fn founding() -> Vec<Bytes> {
+pub(super) fn setup_requests() -> Vec<Bytes> {
     let models = MODELS.iter().map(|model| Command::CreateModel {
         name: (*model).to_owned(),
         description: String::new(),

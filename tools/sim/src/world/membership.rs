@@ -1,7 +1,7 @@
 //! Group membership. The placement planner runs here instead of on the control group's leader. Each node learns its decisions
 //! with a delay, and runs the production passes of [`covey_cluster::Membership`] on the placement that it knows.
 
-mod station;
+mod peer_calls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -14,10 +14,10 @@ use covey_state::{NodeId, Timestamp};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
-use self::station::{Decisions, Station};
-use super::World;
+use self::peer_calls::{Decisions, SimPeerCalls};
+use super::Simulation;
 use crate::event::Event;
-use crate::moment::Moment;
+use crate::sim_time::Moment;
 use crate::network::Network;
 use crate::node::{GROUP, Node};
 use crate::trace::Trace;
@@ -27,11 +27,11 @@ use crate::workload::Workload;
 const SILENT_AFTER_MS: u64 = 400;
 const DEAD_AFTER_MS: u64 = 1_500;
 /// The probability that a node learns of the newest decision at a check.
-const HEARS: f64 = 0.5;
+const PROPAGATION_PROBABILITY: f64 = 0.5;
 /// How often a node repeats each pass, on its own clock.
-const PASS_EVERY: Duration = Duration::from_millis(100);
+const PASS_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of the setup requests.
-const FOUNDING_LIMIT: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The planner's inputs and decisions.
 pub(super) struct Membership {
@@ -40,11 +40,11 @@ pub(super) struct Membership {
     /// Nodes that must give up their replicas.
     pub(super) leaving: BTreeSet<NodeId>,
     /// When each node was last seen running.
-    heard: BTreeMap<NodeId, Moment>,
+    last_seen: BTreeMap<NodeId, Moment>,
     /// The last incarnation of each node whose passes were started.
-    staffed: BTreeMap<NodeId, u64>,
+    started_incarnations: BTreeMap<NodeId, u64>,
     /// Whether the setup requests were sent.
-    opened: bool,
+    setup_sent: bool,
 }
 
 impl Membership {
@@ -60,47 +60,47 @@ impl Membership {
             replication,
             decisions: Decisions::new(placement),
             leaving: BTreeSet::new(),
-            heard: BTreeMap::new(),
-            staffed: BTreeMap::new(),
-            opened: false,
+            last_seen: BTreeMap::new(),
+            started_incarnations: BTreeMap::new(),
+            setup_sent: false,
         }
     }
 
     /// The planned placement of the group.
-    pub(super) fn decided(&self) -> Placement {
-        self.decisions.lock().decided.clone()
+    pub(super) fn placement(&self) -> Placement {
+        self.decisions.lock().placement.clone()
     }
 
     /// Whether no replica is waiting to be rebuilt.
-    pub(super) fn is_sound(&self) -> bool {
-        self.decisions.lock().damaged.is_none()
+    pub(super) fn is_healthy(&self) -> bool {
+        self.decisions.lock().corrupt.is_none()
     }
 
     /// Plans the placement again. Returns the voters if it has changed.
-    fn decide(&mut self, now: Moment, nodes: &[Node]) -> Option<BTreeSet<NodeId>> {
+    fn replan(&mut self, now: Moment, nodes: &[Node]) -> Option<BTreeSet<NodeId>> {
         for node in nodes {
-            let heard = self.heard.entry(node.id).or_insert(now);
+            let last_seen = self.last_seen.entry(node.id).or_insert(now);
             if node.is_up() {
-                *heard = now;
+                *last_seen = now;
             }
         }
-        let unheard = |limit: u64| -> BTreeSet<NodeId> {
-            let longer = |(_, heard): &(&NodeId, &Moment)| now.ms_since(**heard) >= limit;
-            self.heard.iter().filter(longer).map(|(node, _)| *node).collect()
+        let down_for = |limit: u64| -> BTreeSet<NodeId> {
+            let expired = |(_, last_seen): &(&NodeId, &Moment)| now.ms_since(**last_seen) >= limit;
+            self.last_seen.iter().filter(expired).map(|(node, _)| *node).collect()
         };
         let problem = Problem {
             nodes: nodes.iter().map(|node| self.describe(node)).collect(),
-            silent: unheard(SILENT_AFTER_MS),
-            dead: unheard(DEAD_AFTER_MS),
+            unresponsive: down_for(SILENT_AFTER_MS),
+            dead: down_for(DEAD_AFTER_MS),
             groups: BTreeMap::from([(GROUP, Demand::default())]),
             replication_factor: self.replication,
         };
         let mut decisions = self.decisions.lock();
-        let before = BTreeMap::from([(GROUP, decisions.decided.clone())]);
+        let before = BTreeMap::from([(GROUP, decisions.placement.clone())]);
         let placed = place(&problem, &before).remove(&GROUP)?;
-        let changed = placed != decisions.decided;
-        decisions.decided = placed.clone();
-        (changed && placed.is_made()).then_some(placed.voters)
+        let changed = placed != decisions.placement;
+        decisions.placement = placed.clone();
+        (changed && placed.is_created()).then_some(placed.voters)
     }
 
     fn describe(&self, node: &Node) -> topology::Node {
@@ -128,44 +128,44 @@ impl Membership {
     }
 
     /// Starts the passes on every node that has started since the last check. A node's known placement survives restarts.
-    fn staff(&mut self, nodes: &[Node], network: &Network, trace: &Trace) {
+    fn start_passes(&mut self, nodes: &[Node], network: &Network, trace: &Trace) {
         for node in nodes {
             let Some((host, runtime)) = node.host() else {
                 continue;
             };
-            if self.staffed.insert(node.id, node.incarnation()) == Some(node.incarnation()) {
+            if self.started_incarnations.insert(node.id, node.incarnation()) == Some(node.incarnation()) {
                 continue;
             }
-            let station = Station::new(
+            let peer_calls = SimPeerCalls::new(
                 node.peer(),
                 self.decisions.clone(),
                 network.clone(),
                 trace.clone(),
             );
-            let members = covey_cluster::Membership::new(host.clone(), station);
+            let members = covey_cluster::Membership::new(host.clone(), peer_calls);
             self.decisions.lock().members.insert(node.id, members.clone());
-            repeat(runtime, members.clone(), async |members| members.change_led());
-            repeat(runtime, members.clone(), async |members| members.found().await);
+            repeat(runtime, members.clone(), async |members| members.reconcile());
+            repeat(runtime, members.clone(), async |members| members.bootstrap_groups().await);
             repeat(runtime, members.clone(), async |members| members.release().await);
             repeat(runtime, members, async |members| members.repair().await);
         }
     }
 
     /// Sends the setup requests from the group's creator.
-    fn open(&mut self, nodes: &[Node]) {
-        let Some(maker) = self.decided().maker.filter(|_| !self.opened) else {
+    fn send_setup(&mut self, nodes: &[Node]) {
+        let Some(creator) = self.placement().maker.filter(|_| !self.setup_sent) else {
             return;
         };
-        let maker = nodes.iter().find(|node| node.id == maker);
-        let Some((host, runtime)) = maker.and_then(Node::host) else {
+        let creator = nodes.iter().find(|node| node.id == creator);
+        let Some((host, runtime)) = creator.and_then(Node::host) else {
             return;
         };
-        self.opened = true;
+        self.setup_sent = true;
         let host = host.clone();
         runtime.spawn(async move {
-            for request in Workload::founding() {
+            for request in Workload::setup_requests() {
                 drop(
-                    host.propose(GROUP, request, Instant::now() + FOUNDING_LIMIT)
+                    host.propose(GROUP, request, Instant::now() + SETUP_TIMEOUT)
                         .await,
                 );
             }
@@ -176,8 +176,8 @@ impl Membership {
 /// Repeats a pass for as long as the node runs.
 fn repeat<P>(
     runtime: &Runtime,
-    members: covey_cluster::Membership<Station>,
-    pass: impl Fn(covey_cluster::Membership<Station>) -> P + Send + 'static,
+    members: covey_cluster::Membership<SimPeerCalls>,
+    pass: impl Fn(covey_cluster::Membership<SimPeerCalls>) -> P + Send + 'static,
 ) where
     P: Future<Output = ()> + Send,
 {
@@ -185,45 +185,45 @@ fn repeat<P>(
         loop {
             pass(members.clone()).await;
             // sleep: this is simulated time, which passes quickly.
-            sleep(PASS_EVERY).await;
+            sleep(PASS_INTERVAL).await;
         }
     });
 }
 
-impl World {
+impl Simulation {
     /// Replans the placement and advances everything that depends on it.
-    pub(super) fn keep_members(&mut self) {
-        if let Some(voters) = self.membership.decide(self.now, &self.nodes) {
+    pub(super) fn reconcile_members(&mut self) {
+        if let Some(voters) = self.membership.replan(self.now, &self.nodes) {
             self.trace.event(Event::Placed { voters });
         }
-        self.membership.staff(&self.nodes, &self.network, &self.trace);
-        self.membership.open(&self.nodes);
-        self.find_damage();
+        self.membership.start_passes(&self.nodes, &self.network, &self.trace);
+        self.membership.send_setup(&self.nodes);
+        self.report_corruption();
         let mut decisions = self.membership.decisions.lock();
-        let decided = decisions.decided.clone();
+        let placement = decisions.placement.clone();
         for node in &self.nodes {
-            if self.chance.happens(HEARS) {
-                decisions.heard.insert(node.id, decided.clone());
+            if self.rng.gen_bool(PROPAGATION_PROBABILITY) {
+                decisions.node_views.insert(node.id, placement.clone());
             }
         }
     }
 
     /// Corrupts a node's replica. Only one is corrupt at a time, because the others must form a quorum.
-    pub(super) fn damage(&self, node: NodeId) {
-        self.membership.decisions.lock().damaged.get_or_insert(node);
+    pub(super) fn corrupt_replica(&self, node: NodeId) {
+        self.membership.decisions.lock().corrupt.get_or_insert(node);
     }
 
     /// Reports the corruption to the affected node, and again after each restart until the replica is erased.
-    fn find_damage(&self) {
-        let damaged = self.membership.decisions.lock().damaged;
-        let node = self.nodes.iter().find(|node| Some(node.id) == damaged);
+    fn report_corruption(&self) {
+        let corrupt = self.membership.decisions.lock().corrupt;
+        let node = self.nodes.iter().find(|node| Some(node.id) == corrupt);
         let Some((node, (host, _))) = node.and_then(|node| Some((node, node.host()?))) else {
             return;
         };
         if node.status().is_some() {
-            host.found_damaged(GROUP, "a block does not match its checksum");
+            host.mark_corrupt(GROUP, "a block does not match its checksum");
         } else {
-            self.membership.decisions.lock().damaged = None;
+            self.membership.decisions.lock().corrupt = None;
         }
     }
 }

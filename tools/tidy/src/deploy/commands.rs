@@ -124,12 +124,12 @@ pub(super) fn check(calls: &[Call]) -> Vec<Violation> {
         let help = helps
             .entry(&call.subcommand)
             .or_insert_with(|| help_of(&call.subcommand));
-        violations.extend(refusals(call, help.as_deref()));
+        violations.extend(check_call(call, help.as_deref()));
     }
     violations
 }
 
-fn refusals(call: &Call, help: Option<&str>) -> Vec<Violation> {
+fn check_call(call: &Call, help: Option<&str>) -> Vec<Violation> {
     let Some(help) = help else {
         let advice = format!("`{BINARY} {}` is not a CLI command", call.subcommand);
         return vec![violation(&call.path, call.line, advice)];
@@ -170,9 +170,9 @@ mod tests {
     }
 
     #[test]
-    fn options_that_the_help_does_not_name_are_reported() {
-        assert_eq!(refusals(&call(&["start", "--data-dir=/a"]), Some(HELP)), []);
-        let found = refusals(&call(&["start", "--data", "/a"]), Some(HELP));
+    fn options_missing_from_the_help_are_reported() {
+        assert_eq!(check_call(&call(&["start", "--data-dir=/a"]), Some(HELP)), []);
+        let found = check_call(&call(&["start", "--data", "/a"]), Some(HELP));
         assert_eq!(
             found[0].to_string(),
             "a.service:3: deploy: `covey start --help` does not list --data"
@@ -180,22 +180,22 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_held_to_the_same_help() {
+    fn variables_are_checked_against_the_help() {
         let file = SourceFile::sample(
             "covey.env",
             "# Words = words.\nCOVEY_DATA_DIR=/a\nCOVEY_DATA=/a\n#COVEY_DATE=/a\n",
         );
         let found: Vec<usize> = in_environment(&file)
             .iter()
-            .flat_map(|call| refusals(call, Some(HELP)))
+            .flat_map(|call| check_call(call, Some(HELP)))
             .map(|v| v.line)
             .collect();
         assert_eq!(found, [3, 4]);
     }
 
     #[test]
-    fn a_command_that_is_not_there_is_reported() {
-        assert_eq!(refusals(&call(&["sevre"]), None).len(), 1);
+    fn an_unknown_command_is_reported() {
+        assert_eq!(check_call(&call(&["sevre"]), None).len(), 1);
     }
 
     #[test]

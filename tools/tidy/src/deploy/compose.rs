@@ -87,7 +87,7 @@ fn check_document(document: &Map<String, Value>) -> Vec<Problem> {
             "at least three services are needed to survive a node failure".to_owned(),
         ));
     }
-    problems.extend(check_beginnings(document));
+    problems.extend(check_bootstrap(document));
     let names: BTreeSet<&str> = services(document).map(|(name, _)| name.as_str()).collect();
     let volumes = keys_of(document.get("volumes"));
     let mut host_ports = BTreeSet::new();
@@ -104,13 +104,13 @@ fn check_document(document: &Map<String, Value>) -> Vec<Problem> {
 }
 
 /// Exactly one service must create the cluster, and all others must join it.
-fn check_beginnings(document: &Map<String, Value>) -> Vec<Problem> {
+fn check_bootstrap(document: &Map<String, Value>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let mut founders = 0;
+    let mut initializers = 0;
     for (name, service) in services(document) {
         let command = strings(service.get("command"));
         let has = |option: &str| command.contains(&option);
-        founders += usize::from(has("--init"));
+        initializers += usize::from(has("--init"));
         if has("--init") == has("--join") {
             problems.push((
                 format!("{name}:"),
@@ -118,10 +118,10 @@ fn check_beginnings(document: &Map<String, Value>) -> Vec<Problem> {
             ));
         }
     }
-    if founders != 1 {
+    if initializers != 1 {
         problems.push((
             "services:".to_owned(),
-            format!("{founders} services start with --init; exactly one must create the cluster"),
+            format!("{initializers} services start with --init; exactly one must create the cluster"),
         ));
     }
     problems
@@ -142,8 +142,8 @@ fn unknown_keys(map: &Map<String, Value>, owner: &str, known: impl Fn(&str) -> b
 fn check_service(name: &str, service: &Map<String, Value>) -> Vec<Problem> {
     let owner = format!("service {name}");
     let mut problems = unknown_keys(service, &owner, |key| SERVICE_KEYS.contains(&key));
-    let mut require = |holds: bool, anchor: &str, advice: &str| {
-        if !holds {
+    let mut require = |condition: bool, anchor: &str, advice: &str| {
+        if !condition {
             problems.push((anchor.to_owned(), format!("{owner}: {advice}")));
         }
     };
@@ -177,8 +177,8 @@ fn check_service(name: &str, service: &Map<String, Value>) -> Vec<Problem> {
             key,
             &format!("healthcheck: `{key}` is not a known key"),
         );
-        let is_sound = !HEALTH_DURATIONS.contains(&key.as_str()) || is_duration(value);
-        require(is_sound, key, &format!("healthcheck: {key} is not a duration"));
+        let is_valid = !HEALTH_DURATIONS.contains(&key.as_str()) || is_duration(value);
+        require(is_valid, key, &format!("healthcheck: {key} is not a duration"));
     }
     if let Some(build) = service.get("build").and_then(Value::as_object) {
         problems.extend(unknown_keys(build, &owner, |key| BUILD_KEYS.contains(&key)));
@@ -187,13 +187,13 @@ fn check_service(name: &str, service: &Map<String, Value>) -> Vec<Problem> {
 }
 
 /// Ports must have the form `[address:]host:container`, and each host port may be used only once.
-fn check_ports(name: &str, service: &Map<String, Value>, taken: &mut BTreeSet<u16>) -> Vec<Problem> {
+fn check_ports(name: &str, service: &Map<String, Value>, used: &mut BTreeSet<u16>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for port in strings(service.get("ports")) {
         let mut parts = port.rsplit(':').map(|part| part.parse::<u16>().ok());
         let (container, host) = (parts.next().flatten(), parts.next().flatten());
         let advice = match (container, host) {
-            (Some(_), Some(host)) if taken.insert(host) => continue,
+            (Some(_), Some(host)) if used.insert(host) => continue,
             (Some(_), Some(host)) => format!("service {name}: host port {host} is used twice"),
             _ => format!("service {name}: `{port}` is not [address:]host:container"),
         };
@@ -209,9 +209,9 @@ fn check_names(
     (services, volumes): (&BTreeSet<&str>, &BTreeSet<&str>),
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let awaited = service.get("depends_on");
-    let awaited = strings(awaited).into_iter().chain(keys_of(awaited));
-    for other in awaited.filter(|other| !services.contains(other)) {
+    let dependencies = service.get("depends_on");
+    let dependencies = strings(dependencies).into_iter().chain(keys_of(dependencies));
+    for other in dependencies.filter(|other| !services.contains(other)) {
         problems.push((
             other.to_owned(),
             format!("service {name} depends on {other}, which is not a service"),
@@ -352,7 +352,7 @@ volumes:
     }
 
     #[test]
-    fn exactly_one_node_makes_the_cluster() {
+    fn exactly_one_node_initializes_the_cluster() {
         let none = problems(&GOOD.replace("--init, x", "--insecure"));
         assert_eq!(none.len(), 2, "{none:?}");
         assert!(none[0].contains("service a: needs --init or --join"), "{none:?}");

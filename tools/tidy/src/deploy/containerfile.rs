@@ -175,7 +175,7 @@ fn unpinned_base(arguments: &str, stages: &[&str]) -> Option<String> {
 
 /// The image must use the Rust version of Cargo.toml.
 fn check_rust_version(instructions: &[Instruction], manifest: Option<&SourceFile>) -> Option<Problem> {
-    let wanted = manifest?
+    let expected = manifest?
         .text
         .lines()
         .find_map(|line| line.strip_prefix("rust-version = "))?
@@ -184,13 +184,13 @@ fn check_rust_version(instructions: &[Instruction], manifest: Option<&SourceFile
         .iter()
         .find(|each| each.name == "FROM" && each.arguments.contains("/rust:"))?;
     let tag = from.arguments.split("/rust:").nth(1)?;
-    let is_wanted = tag
-        .strip_prefix(wanted)
+    let is_expected = tag
+        .strip_prefix(expected)
         .is_some_and(|rest| rest.starts_with(['-', '.', ' ']) || rest.is_empty());
-    (!is_wanted).then(|| {
+    (!is_expected).then(|| {
         (
             from.line,
-            format!("Cargo.toml sets rust-version {wanted}; use rust:{wanted}"),
+            format!("Cargo.toml sets rust-version {expected}; use rust:{expected}"),
         )
     })
 }
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn the_image_builds_with_the_rust_of_the_manifest() {
+    fn the_image_uses_the_manifests_rust_version() {
         assert!(problem("rust:1.95-x", "rust:1.9-x").contains("use rust:1.95"));
     }
 }

@@ -9,7 +9,7 @@ use crate::tree::{SourceFile, Tree};
 use crate::violation::Violation;
 
 /// Suffixes that Prometheus appends to histogram names.
-const OF_HISTOGRAMS: [&str; 3] = ["_bucket", "_sum", "_count"];
+const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// All violations in the file, which is YAML or JSON.
 pub(super) fn check(file: &SourceFile, tree: &Tree) -> Vec<Violation> {
@@ -50,21 +50,21 @@ fn rules(document: &Value) -> impl Iterator<Item = &Value> {
 
 /// Returns the Covey metric names in `text`, without histogram suffixes.
 fn metrics(text: &str) -> BTreeSet<&str> {
-    let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-    let words = text.split(|letter| !is_of_name(letter));
+    let is_name_character = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let words = text.split(|character| !is_name_character(character));
     words
         .filter(|word| word.starts_with("covey_"))
         .map(|name| {
-            OF_HISTOGRAMS
+            HISTOGRAM_SUFFIXES
                 .iter()
-                .find_map(|end| name.strip_suffix(end))
+                .find_map(|suffix| name.strip_suffix(suffix))
                 .unwrap_or(name)
         })
         .collect()
 }
 
 #[test]
-fn the_metrics_of_an_expression_are_found_without_what_belongs_to_histograms() {
+fn metric_names_are_extracted_without_histogram_suffixes() {
     let expression = "sum(rate(covey_a_seconds_bucket[5m])) / covey_b_total{job=\"covey\"}";
     assert_eq!(
         metrics(expression),

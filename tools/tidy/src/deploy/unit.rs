@@ -158,7 +158,7 @@ pub(super) fn parse(file: &SourceFile) -> (Vec<Setting<'_>>, Vec<Violation>) {
 
 /// The messages of `systemd-analyze verify`, if it is installed. The unit's binary is replaced by `true`, because it is not
 /// installed.
-pub(super) fn ask_systemd(file: &SourceFile) -> Vec<Violation> {
+pub(super) fn run_systemd_analyze(file: &SourceFile) -> Vec<Violation> {
     let directory = tempfile::tempdir().expect("a temporary directory can be created");
     let copy = directory.path().join("covey.service");
     fs::write(&copy, file.text.replace("/usr/bin/covey", "/bin/true")).expect("the copy can be written");
@@ -172,9 +172,9 @@ pub(super) fn ask_systemd(file: &SourceFile) -> Vec<Violation> {
     if output.status.success() {
         return Vec::new();
     }
-    let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    let said = words.lines().filter(|line| line.contains("covey.service"));
-    said.map(|line| violation(&file.path, 1, format!("systemd-analyze: {line}")))
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    let messages = stderr.lines().filter(|line| line.contains("covey.service"));
+    messages.map(|line| violation(&file.path, 1, format!("systemd-analyze: {line}")))
         .collect()
 }
 

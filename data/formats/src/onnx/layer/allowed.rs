@@ -9,7 +9,7 @@ use tract_onnx::pb::{AttributeProto, NodeProto};
 use crate::onnx::layer_table::attributes_of;
 use crate::onnx::message::Node;
 use crate::onnx::operator::unsupported;
-use crate::onnx::tensor::{Done, RANK_MAX, wrong};
+use crate::onnx::tensor::{OperatorResult, RANK_MAX, wrong};
 
 /// Maximum kernel size, stride, padding, group count and hidden size.
 const SIZE_MAX: i64 = 1 << 12;
@@ -29,7 +29,7 @@ fn activations(operator: &str) -> &'static [&'static str] {
 }
 
 /// Builds the node for `tract`, with inputs and outputs named by position.
-pub(super) fn message(node: &Node<'_>) -> Done<NodeProto> {
+pub(super) fn message(node: &Node<'_>) -> OperatorResult<NodeProto> {
     let outputs_max = match node.operator {
         "LSTM" => 3,
         "GRU" | "RNN" => 2,
@@ -50,9 +50,9 @@ pub(super) fn message(node: &Node<'_>) -> Done<NodeProto> {
     }
     check_padding(node)?;
     let named = |kind: &str, names: &[&str]| {
-        let name = |(place, name): (usize, &&str)| match name.is_empty() {
+        let name = |(index, name): (usize, &&str)| match name.is_empty() {
             true => String::new(),
-            false => format!("{kind} {place}"),
+            false => format!("{kind} {index}"),
         };
         names.iter().enumerate().map(name).collect()
     };
@@ -63,19 +63,19 @@ pub(super) fn message(node: &Node<'_>) -> Done<NodeProto> {
         output: named("output", &node.outputs),
         attribute: attributes
             .map(|name| attribute(node, name))
-            .collect::<Done<_>>()?,
+            .collect::<OperatorResult<_>>()?,
         ..NodeProto::default()
     })
 }
 
 /// Rejects pooling with automatic padding in cases where `tract` and ONNX Runtime disagree.
-fn check_padding(node: &Node<'_>) -> Done<()> {
+fn check_padding(node: &Node<'_>) -> OperatorResult<()> {
     let padding = node.text("auto_pad")?.unwrap_or("NOTSET");
     if padding == "NOTSET" || node.operator == "Conv" {
         return Ok(());
     }
     let mut steps = node.ints("strides")?.into_iter().zip(node.ints("kernel_shape")?);
-    let beside = if node.int("ceil_mode")? == Some(1) {
+    let conflict = if node.int("ceil_mode")? == Some(1) {
         "ceil_mode"
     } else if node.ints("dilations")?.iter().any(|dilation| *dilation > 1) {
         "dilations"
@@ -84,56 +84,56 @@ fn check_padding(node: &Node<'_>) -> Done<()> {
     } else {
         return Ok(());
     };
-    unsupported(format!("{} with auto_pad and {beside}", node.operator))
+    unsupported(format!("{} with auto_pad and {conflict}", node.operator))
 }
 
-fn attribute(node: &Node<'_>, name: &str) -> Done<AttributeProto> {
-    let mut made = AttributeProto {
+fn attribute(node: &Node<'_>, name: &str) -> OperatorResult<AttributeProto> {
+    let mut proto = AttributeProto {
         name: name.to_owned(),
         ..AttributeProto::default()
     };
-    let refuse = |value: String| unsupported(format!("{} with the {name} {value}", node.operator));
+    let reject = |value: String| unsupported(format!("{} with the {name} {value}", node.operator));
     match name {
         "kernel_shape" | "strides" | "pads" | "dilations" | "output_padding" => {
-            made.set_type(AttributeType::Ints);
-            made.ints = node.ints(name)?;
-            let least = i64::from(!matches!(name, "pads" | "output_padding"));
-            let fits = |size: &i64| (least..=SIZE_MAX).contains(size);
-            if made.ints.len() > 2 * RANK_MAX || !made.ints.iter().all(fits) {
+            proto.set_type(AttributeType::Ints);
+            proto.ints = node.ints(name)?;
+            let min = i64::from(!matches!(name, "pads" | "output_padding"));
+            let fits = |size: &i64| (min..=SIZE_MAX).contains(size);
+            if proto.ints.len() > 2 * RANK_MAX || !proto.ints.iter().all(fits) {
                 return wrong(format!(
-                    "its {name} must be a short list of sizes from {least} to {SIZE_MAX}"
+                    "its {name} must be a short list of sizes from {min} to {SIZE_MAX}"
                 ));
             }
         }
         "epsilon" => {
-            made.set_type(AttributeType::Float);
-            made.f = node.float(name)?.unwrap_or_default();
+            proto.set_type(AttributeType::Float);
+            proto.f = node.float(name)?.unwrap_or_default();
         }
         "activations" => {
-            made.set_type(AttributeType::Strings);
-            let (found, usual) = (node.texts(name)?, activations(node.operator));
+            proto.set_type(AttributeType::Strings);
+            let (found, defaults) = (node.strings(name)?, activations(node.operator));
             if let Some((other, _)) = found
                 .iter()
-                .zip(usual.iter().cycle())
-                .find(|(found, usual)| found != usual)
+                .zip(defaults.iter().cycle())
+                .find(|(found, defaults)| found != defaults)
             {
                 return unsupported(format!("{} with the activation {other}", node.operator));
             }
         }
         "direction" | "auto_pad" | "mode" | "approximate" | "equation" => {
-            made.set_type(AttributeType::String);
+            proto.set_type(AttributeType::String);
             let text = node.text(name)?.unwrap_or_default();
             if text.len() > TEXT_MAX {
                 return wrong(format!("its {name} has more than {TEXT_MAX} bytes"));
             }
             if name == "direction" && !matches!(text, "forward" | "bidirectional") {
-                return refuse(format!("{text:?}"));
+                return reject(format!("{text:?}"));
             }
-            made.s = text.into();
+            proto.s = text.into();
         }
         _ => {
-            made.set_type(AttributeType::Int);
-            made.i = node.int(name)?.unwrap_or_default();
+            proto.set_type(AttributeType::Int);
+            proto.i = node.int(name)?.unwrap_or_default();
             let allowed = match name {
                 "input_forget" | "storage_order" => 0..=0,
                 "stash_type" => 1..=1,
@@ -141,10 +141,10 @@ fn attribute(node: &Node<'_>, name: &str) -> Done<AttributeProto> {
                 "axis" => -(RANK_MAX as i64)..=RANK_MAX as i64,
                 _ => 0..=1,
             };
-            if !allowed.contains(&made.i) {
-                return refuse(made.i.to_string());
+            if !allowed.contains(&proto.i) {
+                return reject(proto.i.to_string());
             }
         }
     }
-    Ok(made)
+    Ok(proto)
 }

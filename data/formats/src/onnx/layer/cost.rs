@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use tract_onnx::pb::{AttributeProto, NodeProto};
 
 use crate::onnx::operator::{Inputs, unsupported};
-use crate::onnx::tensor::{Done, Meter, Tensor};
+use crate::onnx::tensor::{OperatorResult, Meter, Tensor};
 
 /// Cost of preparing a layer, in elementary operations. Limits a graph to 256 layers.
-pub(super) const PREPARING: usize = 1 << 19;
+pub(super) const PREPARE_WORK: usize = 1 << 19;
 /// Overhead per step of a recurrent layer, excluding its products.
-const RECURRING: usize = 1 << 15;
+const RECURRENT_STEP_WORK: usize = 1 << 15;
 
 /// Charges the meter for the outputs, the work and temporary buffers.
-pub(super) fn count(
+pub(super) fn charge(
     node: &NodeProto,
     inputs: &Inputs<'_>,
     outputs: &[Vec<usize>],
     meter: &Meter,
-) -> Done<()> {
-    let mut made = 0;
+) -> OperatorResult<()> {
+    let mut output_elements = 0;
     for shape in outputs {
-        made += meter.fill(shape)?;
+        output_elements += meter.reserve(shape)?;
     }
     let data = inputs.get(0)?;
     match node.op_type.as_str() {
@@ -30,14 +30,14 @@ pub(super) fn count(
             let weights = inputs.get(1)?;
             let channels = size(weights, 0);
             let elements = if node.op_type == "Conv" {
-                made
+                output_elements
             } else {
                 data.values.len()
             };
             let steps = elements.saturating_mul(weights.values.len() / channels);
             let groups = attribute(node, "group").map_or(1, |groups| groups.i as usize);
             // Every window is laid out as a row of a matrix.
-            meter.fill(&[steps / channels, groups])?;
+            meter.reserve(&[steps / channels, groups])?;
             meter.work(steps)
         }
         "MaxPool" | "AveragePool" => {
@@ -45,15 +45,15 @@ pub(super) fn count(
                 .into_iter()
                 .flat_map(|window| &window.ints);
             let window = product(window.map(|size| *size as usize));
-            meter.fill(&[window])?;
-            meter.work(made.saturating_mul(window))
+            meter.reserve(&[window])?;
+            meter.work(output_elements.saturating_mul(window))
         }
         "LSTM" | "GRU" | "RNN" => {
             let (length, batch) = (size(data, 0), size(data, 1));
             let weights = inputs.get(1)?.values.len() + inputs.get(2)?.values.len();
             // The gates of all steps are computed from the inputs at once.
-            meter.fill(&[length, batch, size(inputs.get(1)?, 1)])?;
-            meter.work(length.saturating_mul(batch.saturating_mul(weights).saturating_add(RECURRING)))
+            meter.reserve(&[length, batch, size(inputs.get(1)?, 1)])?;
+            meter.work(length.saturating_mul(batch.saturating_mul(weights).saturating_add(RECURRENT_STEP_WORK)))
         }
         "Einsum" => meter.work(summands(node, inputs)?),
         _ => Ok(()),
@@ -61,7 +61,7 @@ pub(super) fn count(
 }
 
 /// The products that `Einsum` adds up: one for each choice of its indices.
-fn summands(node: &NodeProto, inputs: &Inputs<'_>) -> Done<usize> {
+fn summands(node: &NodeProto, inputs: &Inputs<'_>) -> OperatorResult<usize> {
     let equation = attribute(node, "equation").map(|equation| String::from_utf8_lossy(&equation.s));
     let equation = equation.unwrap_or_default().replace(' ', "");
     let terms: Vec<&str> = equation

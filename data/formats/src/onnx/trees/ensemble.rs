@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use covey_ml::forest::Precision;
 
-use super::draft::{Draft, Part, Test};
+use super::builder::{ForestBuilder, RawNode, Comparison};
 use crate::onnx::message::Node;
-use crate::onnx::tensor::{Done, Fault, Values, wrong};
+use crate::onnx::tensor::{OperatorResult, OperatorError, Values, wrong};
 use crate::onnx::wire::Malformed;
 
 /// Maximum outputs of an ensemble.
@@ -14,7 +14,7 @@ const OUTPUTS_MAX: usize = 1 << 16;
 
 /// The names of the leaf weight attributes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Names {
+pub(super) struct WeightAttributes {
     pub(super) trees: &'static str,
     pub(super) nodes: &'static str,
     pub(super) outputs: &'static str,
@@ -31,14 +31,14 @@ struct Weight {
     value: f64,
 }
 
-impl From<Malformed> for Fault {
-    fn from(Malformed(reason): Malformed) -> Fault {
-        Fault::Graph(reason.to_owned())
+impl From<Malformed> for OperatorError {
+    fn from(Malformed(reason): Malformed) -> OperatorError {
+        OperatorError::Graph(reason.to_owned())
     }
 }
 
 /// Reads the tensor attribute `double` if present, or else the `float` list `single`.
-pub(super) fn numbers(node: &Node<'_>, single: &str, double: &str) -> Done<(Vec<f64>, bool)> {
+pub(super) fn numbers(node: &Node<'_>, single: &str, double: &str) -> OperatorResult<(Vec<f64>, bool)> {
     match node.tensor(double)?.map(|tensor| tensor.values) {
         Some(Values::Double(list)) => Ok((list, true)),
         Some(Values::Float(list)) => Ok((list.into_iter().map(f64::from).collect(), false)),
@@ -48,24 +48,24 @@ pub(super) fn numbers(node: &Node<'_>, single: &str, double: &str) -> Done<(Vec<
 }
 
 /// Reads all trees; `double` is the input precision. Also returns whether any weight is negative and which outputs have weights.
-pub(super) fn read(node: &Node<'_>, outputs: usize, names: Names, double: bool) -> Done<(Draft, Weights)> {
+pub(super) fn read(node: &Node<'_>, outputs: usize, names: WeightAttributes, double: bool) -> OperatorResult<(ForestBuilder, Weights)> {
     if outputs > OUTPUTS_MAX {
         return wrong(format!("{outputs} outputs, more than {OUTPUTS_MAX}"));
     }
     let weights = weights(node, outputs, names)?;
-    let (values, own_double) = numbers(node, "nodes_values", "nodes_values_as_tensor")?;
+    let (values, has_double_values) = numbers(node, "nodes_values", "nodes_values_as_tensor")?;
     let columns = node
-        .each_int("nodes_featureids")
-        .try_fold(0, |most, column| Ok::<_, Malformed>(column?.max(most)))?;
+        .iter_ints("nodes_featureids")
+        .try_fold(0, |max, column| Ok::<_, Malformed>(column?.max(max)))?;
     let Ok(columns) = u32::try_from(columns).map(|column| column as usize + 1) else {
         return wrong(format!("a node reads column {columns}"));
     };
-    let precision = if double || own_double {
+    let precision = if double || has_double_values {
         Precision::Double
     } else {
         Precision::Single
     };
-    let mut draft = Draft::new(precision, columns, outputs);
+    let mut builder = ForestBuilder::new(precision, columns, outputs);
     let mut rest = &weights.list[..];
     let mut rows = rows(node, &values)?.peekable();
     let mut known = std::collections::HashSet::new();
@@ -78,16 +78,16 @@ pub(super) fn read(node: &Node<'_>, outputs: usize, names: Names, double: bool) 
         while let Some(row) = rows.next_if(|row| row.as_ref().map_or(true, |(next, _)| *next == tree)) {
             nodes.push(row?.1);
         }
-        let own = take_tree(&mut rest, tree);
-        add(&mut draft, &nodes, own).map_err(|fault| match fault {
-            Fault::Graph(reason) => Fault::Graph(format!("tree {tree}: {reason}")),
+        let tree_weights = take_tree(&mut rest, tree);
+        add(&mut builder, &nodes, tree_weights).map_err(|error| match error {
+            OperatorError::Graph(reason) => OperatorError::Graph(format!("tree {tree}: {reason}")),
             other => other,
         })?;
     }
-    if let Some(Err(fault)) = rows.next() {
-        return Err(fault);
+    if let Some(Err(error)) = rows.next() {
+        return Err(error);
     }
-    Ok((draft.finish()?, weights))
+    Ok((builder.finish()?, weights))
 }
 
 /// All weights of an ensemble.
@@ -101,7 +101,7 @@ pub(super) struct Weights {
     pub(super) leaves: usize,
 }
 
-fn weights(node: &Node<'_>, outputs: usize, names: Names) -> Done<Weights> {
+fn weights(node: &Node<'_>, outputs: usize, names: WeightAttributes) -> OperatorResult<Weights> {
     let (values, _) = numbers(node, names.weights, names.double_weights)?;
     let mut weights = Weights {
         list: Vec::with_capacity(values.len()),
@@ -109,7 +109,7 @@ fn weights(node: &Node<'_>, outputs: usize, names: Names) -> Done<Weights> {
         counts: vec![0; outputs],
         leaves: 0,
     };
-    let mut lists = [names.trees, names.nodes, names.outputs].map(|name| node.each_int(name));
+    let mut lists = [names.trees, names.nodes, names.outputs].map(|name| node.iter_ints(name));
     for value in values {
         let mut next = || {
             lists
@@ -161,7 +161,7 @@ struct Row {
     id: i64,
     column: i64,
     /// `None` for a leaf.
-    test: Option<Test>,
+    test: Option<Comparison>,
     value: f64,
     missing_passes: bool,
     passed: i64,
@@ -169,7 +169,7 @@ struct Row {
 }
 
 /// Iterates over the nodes in order, each with its tree ID.
-fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> Done<impl Iterator<Item = Done<(i64, Row)>>> {
+fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> OperatorResult<impl Iterator<Item = OperatorResult<(i64, Row)>>> {
     let names = [
         "nodes_treeids",
         "nodes_nodeids",
@@ -177,7 +177,7 @@ fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> Done<impl Iterator<Item = Don
         "nodes_truenodeids",
         "nodes_falsenodeids",
     ];
-    let mut lists = names.map(|name| node.each_int(name));
+    let mut lists = names.map(|name| node.iter_ints(name));
     let count = lists[0].clone().count();
     if lists.iter().any(|list| list.clone().count() != count) || values.len() != count {
         return wrong("the lists of the nodes differ in length");
@@ -185,12 +185,12 @@ fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> Done<impl Iterator<Item = Don
     if count == 0 {
         return wrong("it has no nodes");
     }
-    let mut missing = node.each_int("nodes_missing_value_tracks_true");
-    let mut modes = node.each_text("nodes_modes");
+    let mut missing = node.iter_ints("nodes_missing_value_tracks_true");
+    let mut modes = node.iter_strings("nodes_modes");
     let mut values = values.iter();
     Ok(std::iter::from_fn(move || {
         let value = *values.next()?;
-        let mut row = || -> Done<(i64, Row)> {
+        let mut row = || -> OperatorResult<(i64, Row)> {
             let [tree, id, column, passed, failed] = lists
                 .each_mut()
                 .map(|list| list.next().unwrap_or(Err(Malformed("a list is too short"))));
@@ -204,7 +204,7 @@ fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> Done<impl Iterator<Item = Don
                 test: if mode == "LEAF" {
                     None
                 } else {
-                    Some(Test::named(mode)?)
+                    Some(Comparison::from_mode(mode)?)
                 },
                 value,
                 missing_passes: missing.unwrap_or(0) != 0,
@@ -218,26 +218,26 @@ fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> Done<impl Iterator<Item = Don
 }
 
 /// Adds a tree whose first node is the root.
-fn add(draft: &mut Draft, rows: &[Row], weights: &[Weight]) -> Done<()> {
-    let straight = rows.iter().enumerate().all(|(place, row)| row.id == place as i64);
-    let places: HashMap<i64, u32> = match straight {
+fn add(builder: &mut ForestBuilder, rows: &[Row], weights: &[Weight]) -> OperatorResult<()> {
+    let is_sequential = rows.iter().enumerate().all(|(index, row)| row.id == index as i64);
+    let indices: HashMap<i64, u32> = match is_sequential {
         true => HashMap::new(),
         false => rows
             .iter()
             .enumerate()
-            .map(|(place, row)| (row.id, place as u32))
+            .map(|(index, row)| (row.id, index as u32))
             .collect(),
     };
-    if !straight && places.len() != rows.len() {
+    if !is_sequential && indices.len() != rows.len() {
         return wrong("two nodes have the same ID");
     }
-    let place = |id: i64| match straight {
+    let index = |id: i64| match is_sequential {
         true => u32::try_from(id)
             .ok()
-            .filter(|place| (*place as usize) < rows.len()),
-        false => places.get(&id).copied(),
+            .filter(|index| (*index as usize) < rows.len()),
+        false => indices.get(&id).copied(),
     };
-    let child = |id: i64| place(id).map_or_else(|| wrong(format!("it has no node {id}")), Ok);
+    let child = |id: i64| index(id).map_or_else(|| wrong(format!("it has no node {id}")), Ok);
     let parts = rows.iter().map(|row| {
         let Some(test) = row.test else {
             let first = weights.partition_point(|weight| weight.node < row.id);
@@ -245,7 +245,7 @@ fn add(draft: &mut Draft, rows: &[Row], weights: &[Weight]) -> Done<()> {
             if count == 0 {
                 return wrong(format!("leaf {} has no weight", row.id));
             }
-            return Ok(Part::Leaf {
+            return Ok(RawNode::Leaf {
                 first: first as u32,
                 count: count as u32,
             });
@@ -253,7 +253,7 @@ fn add(draft: &mut Draft, rows: &[Row], weights: &[Weight]) -> Done<()> {
         let Ok(column) = u32::try_from(row.column) else {
             return wrong(format!("node {} reads column {}", row.id, row.column));
         };
-        Ok(Part::Branch {
+        Ok(RawNode::Branch {
             column,
             test,
             value: row.value,
@@ -262,10 +262,10 @@ fn add(draft: &mut Draft, rows: &[Row], weights: &[Weight]) -> Done<()> {
             failed: child(row.failed)?,
         })
     });
-    let parts: Done<Vec<Part>> = parts.collect();
+    let parts: OperatorResult<Vec<RawNode>> = parts.collect();
     let weights: Vec<(u32, f64)> = weights
         .iter()
         .map(|weight| (weight.output, weight.value))
         .collect();
-    draft.add(&parts?, 0, &weights)
+    builder.add(&parts?, 0, &weights)
 }

@@ -5,13 +5,13 @@ use std::collections::HashMap;
 
 use covey_ml::forest::Precision;
 
-use super::draft::{Draft, Part, Test};
+use super::builder::{ForestBuilder, RawNode, Comparison};
 use crate::onnx::message::Node;
 use crate::onnx::operator::unsupported;
-use crate::onnx::tensor::{Done, Values, wrong};
+use crate::onnx::tensor::{OperatorResult, Values, wrong};
 
 /// If a set has a member this large, ONNX Runtime stores it differently and truncates values before lookup.
-const WHOLE: f64 = 31.0;
+const TRUNCATION_THRESHOLD: f64 = 31.0;
 
 /// The operator's attribute lists.
 struct Table {
@@ -29,7 +29,7 @@ struct Table {
 }
 
 /// Reads all trees.
-pub(super) fn read(node: &Node<'_>, outputs: usize) -> Done<Draft> {
+pub(super) fn read(node: &Node<'_>, outputs: usize) -> OperatorResult<ForestBuilder> {
     let (splits, double) = numbers(node, "nodes_splits")?;
     let table = Table::read(node, outputs, splits)?;
     let columns = table.columns.iter().copied().max().unwrap_or(0);
@@ -41,26 +41,26 @@ pub(super) fn read(node: &Node<'_>, outputs: usize) -> Done<Draft> {
     } else {
         Precision::Single
     };
-    let mut draft = Draft::new(precision, columns, outputs);
+    let mut builder = ForestBuilder::new(precision, columns, outputs);
     let roots = node.ints("tree_roots")?;
     if roots.is_empty() {
         return wrong("it has no trees");
     }
     // Nodes shared between trees could expand a small file enormously.
-    let mut room = 4 * (table.modes.len() + table.members.iter().map(Vec::len).sum::<usize>());
+    let mut budget = 4 * (table.modes.len() + table.members.iter().map(Vec::len).sum::<usize>());
     for root in roots {
         let parts = table.tree(root)?;
-        room = match room.checked_sub(parts.len()) {
-            Some(room) => room,
+        budget = match budget.checked_sub(parts.len()) {
+            Some(budget) => budget,
             None => return wrong(format!("tree {root} shares nodes with other trees")),
         };
-        draft.add(&parts, 0, &table.leaves)?;
+        builder.add(&parts, 0, &table.leaves)?;
     }
-    draft.finish()
+    builder.finish()
 }
 
 /// The numbers of a tensor, and whether they are `double`.
-fn numbers(node: &Node<'_>, name: &str) -> Done<(Vec<f64>, bool)> {
+fn numbers(node: &Node<'_>, name: &str) -> OperatorResult<(Vec<f64>, bool)> {
     match node.tensor(name)?.map(|tensor| tensor.values) {
         Some(Values::Double(list)) => Ok((list, true)),
         Some(Values::Float(list)) => Ok((list.into_iter().map(f64::from).collect(), false)),
@@ -69,7 +69,7 @@ fn numbers(node: &Node<'_>, name: &str) -> Done<(Vec<f64>, bool)> {
 }
 
 impl Table {
-    fn read(node: &Node<'_>, outputs: usize, splits: Vec<f64>) -> Done<Table> {
+    fn read(node: &Node<'_>, outputs: usize, splits: Vec<f64>) -> OperatorResult<Table> {
         let Some(Values::Int(modes)) = node.tensor("nodes_modes")?.map(|tensor| tensor.values) else {
             return wrong("its modes are missing or not integers");
         };
@@ -90,8 +90,8 @@ impl Table {
         if node.has("membership_values") {
             let (values, _) = numbers(node, "membership_values")?;
             let mut groups = values.split(|value| value.is_nan());
-            for place in (0..modes.len()).filter(|place| modes[*place] == 6) {
-                members[place] = groups.next().unwrap_or_default().to_vec();
+            for index in (0..modes.len()).filter(|index| modes[*index] == 6) {
+                members[index] = groups.next().unwrap_or_default().to_vec();
             }
         }
         let mut missing_pass = node.ints("nodes_missing_value_tracks_true")?;
@@ -123,32 +123,32 @@ impl Table {
     }
 
     /// The nodes of a tree, root first.
-    fn tree(&self, root: i64) -> Done<Vec<Part>> {
-        let mut parts = vec![Part::Leaf { first: 0, count: 0 }];
-        let mut places = HashMap::from([((root, false), 0)]);
-        let mut open = vec![(root, false)];
-        while let Some(place) = open.pop() {
-            let position = places[&place] as usize;
+    fn tree(&self, root: i64) -> OperatorResult<Vec<RawNode>> {
+        let mut parts = vec![RawNode::Leaf { first: 0, count: 0 }];
+        let mut indices = HashMap::from([((root, false), 0)]);
+        let mut pending = vec![(root, false)];
+        while let Some(key) = pending.pop() {
+            let position = indices[&key] as usize;
             let mut child = |id: i64, leaf: i64| {
-                *places.entry((id, leaf != 0)).or_insert_with(|| {
-                    open.push((id, leaf != 0));
-                    parts.push(Part::Leaf { first: 0, count: 0 });
+                *indices.entry((id, leaf != 0)).or_insert_with(|| {
+                    pending.push((id, leaf != 0));
+                    parts.push(RawNode::Leaf { first: 0, count: 0 });
                     parts.len() as u32 - 1
                 })
             };
-            let known = usize::try_from(place.0).ok();
-            if place.1 {
+            let known = usize::try_from(key.0).ok();
+            if key.1 {
                 let Some(leaf) = known.filter(|leaf| *leaf < self.leaves.len()) else {
-                    return wrong(format!("it has no leaf {}", place.0));
+                    return wrong(format!("it has no leaf {}", key.0));
                 };
-                parts[position] = Part::Leaf {
+                parts[position] = RawNode::Leaf {
                     first: leaf as u32,
                     count: 1,
                 };
                 continue;
             }
             let Some(node) = known.filter(|node| *node < self.modes.len()) else {
-                return wrong(format!("it has no node {}", place.0));
+                return wrong(format!("it has no node {}", key.0));
             };
             let passed = child(self.passed[node], self.passed_leaves[node]);
             let failed = child(self.failed[node], self.failed_leaves[node]);
@@ -163,18 +163,18 @@ impl Table {
         node: usize,
         (passed, failed): (u32, u32),
         position: usize,
-        parts: &mut Vec<Part>,
-    ) -> Done<()> {
+        parts: &mut Vec<RawNode>,
+    ) -> OperatorResult<()> {
         let (test, values) = match self.modes[node] {
-            0 => (Test::AtMost, &self.splits[node..=node]),
-            1 => (Test::Below, &self.splits[node..=node]),
-            2 => (Test::AtLeast, &self.splits[node..=node]),
-            3 => (Test::Above, &self.splits[node..=node]),
-            4 => (Test::Equal, &self.splits[node..=node]),
+            0 => (Comparison::AtMost, &self.splits[node..=node]),
+            1 => (Comparison::Below, &self.splits[node..=node]),
+            2 => (Comparison::AtLeast, &self.splits[node..=node]),
+            3 => (Comparison::Above, &self.splits[node..=node]),
+            4 => (Comparison::Equal, &self.splits[node..=node]),
             6 => {
                 let members = &self.members[node][..];
                 (
-                    Test::Member(members.iter().any(|member| *member >= WHOLE)),
+                    Comparison::Member(members.iter().any(|member| *member >= TRUNCATION_THRESHOLD)),
                     members,
                 )
             }
@@ -187,7 +187,7 @@ impl Table {
         for (index, value) in values.iter().enumerate() {
             let last = index + 1 == values.len();
             let next = if last { failed } else { parts.len() as u32 };
-            parts[position] = Part::Branch {
+            parts[position] = RawNode::Branch {
                 column,
                 test,
                 value: *value,
@@ -197,7 +197,7 @@ impl Table {
             };
             if !last {
                 position = parts.len();
-                parts.push(Part::Leaf { first: 0, count: 0 });
+                parts.push(RawNode::Leaf { first: 0, count: 0 });
             }
         }
         if values.is_empty() {

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
-use covey_http::body::{of_json, reply};
+use covey_http::body::{json_response, reply};
 use covey_http::front::Guard;
 use covey_proto::convert::inference::{json, repository};
 use covey_proto::inference::{
@@ -15,8 +15,8 @@ use covey_proto::inference::{
 use covey_runtime::caller::Caller;
 use serde_json::{Value as Json, json};
 
-use super::settings::object;
-use super::{Model, Refused};
+use super::settings::read_object;
+use super::{Model, InferenceHttpError};
 use crate::InferenceApi;
 
 /// The names of all models.
@@ -31,9 +31,9 @@ pub(super) async fn metadata(
     Extension(caller): Extension<Caller>,
     Path(path): Path<Model>,
     extensions: Extensions,
-) -> Result<Response, Refused> {
-    let sight = Guard::sight(&extensions);
-    let model = api.model(&caller, (&path.model, &path.version), &sight).await?;
+) -> Result<Response, InferenceHttpError> {
+    let pii_policy = Guard::pii_policy(&extensions);
+    let model = api.model(&caller, (&path.model, &path.version), &pii_policy).await?;
     Ok(reply(&json::metadata(&(&model).into())))
 }
 
@@ -42,9 +42,9 @@ pub(super) async fn config(
     Extension(caller): Extension<Caller>,
     Path(path): Path<Model>,
     extensions: Extensions,
-) -> Result<Response, Refused> {
-    let sight = Guard::sight(&extensions);
-    let model = api.model(&caller, (&path.model, &path.version), &sight).await?;
+) -> Result<Response, InferenceHttpError> {
+    let pii_policy = Guard::pii_policy(&extensions);
+    let model = api.model(&caller, (&path.model, &path.version), &pii_policy).await?;
     Ok(reply(&json::config(&(&model).into())))
 }
 
@@ -53,14 +53,14 @@ pub(super) async fn ready(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<Model>,
-) -> Result<Response, Refused> {
+) -> Result<Response, InferenceHttpError> {
     let ready = api.is_ready(&caller, (&path.model, &path.version)).await?;
     let code = if ready {
         StatusCode::OK
     } else {
         StatusCode::BAD_REQUEST
     };
-    Ok(of_json(code, &json!({"name": path.model, "ready": ready})))
+    Ok(json_response(code, &json!({"name": path.model, "ready": ready})))
 }
 
 /// Model readiness in KServe V1, which returns 503 while a model is not ready.
@@ -68,26 +68,26 @@ pub(super) async fn is_ready(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Result<Response, Refused> {
-    api.known(&name)?;
+) -> Result<Response, InferenceHttpError> {
+    api.check_exists(&name)?;
     let ready = api.is_ready(&caller, (&name, "")).await?;
     let code = if ready {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    Ok(of_json(code, &json!({"name": name, "ready": ready})))
+    Ok(json_response(code, &json!({"name": name, "ready": ready})))
 }
 
 pub(super) async fn statistics(
     State(api): State<InferenceApi>,
     Path(path): Path<Model>,
-) -> Result<Response, Refused> {
+) -> Result<Response, InferenceHttpError> {
     let model_stats = api.statistics((&path.model, &path.version)).await?;
     Ok(reply(&json::statistics(&ModelStatisticsResponse { model_stats })))
 }
 
-pub(super) async fn all_statistics(State(api): State<InferenceApi>) -> Result<Response, Refused> {
+pub(super) async fn all_statistics(State(api): State<InferenceApi>) -> Result<Response, InferenceHttpError> {
     let model_stats = api.statistics(("", "")).await?;
     Ok(reply(&json::statistics(&ModelStatisticsResponse { model_stats })))
 }
@@ -97,9 +97,9 @@ pub(super) async fn index(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    let asked = object(&api, &caller, &headers, body).await?;
-    let ready = asked.get("ready").and_then(Json::as_bool).unwrap_or(false);
+) -> Result<Response, InferenceHttpError> {
+    let fields = read_object(&api, &caller, &headers, body).await?;
+    let ready = fields.get("ready").and_then(Json::as_bool).unwrap_or(false);
     Ok(reply(&json::index(&api.index(&caller, ready).await?)))
 }
 
@@ -109,9 +109,9 @@ pub(super) async fn load(
     Path(path): Path<Model>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    let asked = object(&api, &caller, &headers, body).await?;
-    let parameters = asked.get("parameters").and_then(Json::as_object);
+) -> Result<Response, InferenceHttpError> {
+    let fields = read_object(&api, &caller, &headers, body).await?;
+    let parameters = fields.get("parameters").and_then(Json::as_object);
     let names = parameters.into_iter().flat_map(|parameters| parameters.keys());
     let request = RepositoryModelLoadRequest {
         model_name: path.model,
@@ -132,8 +132,8 @@ pub(super) async fn unload(
     Path(path): Path<Model>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    object(&api, &caller, &headers, body).await?;
+) -> Result<Response, InferenceHttpError> {
+    read_object(&api, &caller, &headers, body).await?;
     let request = RepositoryModelUnloadRequest {
         model_name: path.model,
         ..RepositoryModelUnloadRequest::default()

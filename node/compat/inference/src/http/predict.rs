@@ -6,8 +6,8 @@ use axum::extract::{Path, State};
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
-use covey_auth::Sight;
-use covey_http::body::{compressed, receive, reply, text, with_length};
+use covey_auth::PiiPolicy;
+use covey_http::body::{compress, receive, reply, text, with_length};
 use covey_http::front::Guard;
 use covey_proto::convert::inference::json;
 use covey_proto::convert::inference::request::InferRequest;
@@ -15,7 +15,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use tonic::Status;
 
-use super::{Model, Refused};
+use super::{Model, InferenceHttpError};
 use crate::InferenceApi;
 use crate::infer::ELEMENT_BYTES;
 
@@ -33,40 +33,40 @@ pub(super) async fn infer(
     Path(path): Path<Model>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
+) -> Result<Response, InferenceHttpError> {
     let body = receive(&api.context, &caller, &headers, body).await?;
-    let request = request(&api, &caller, path, &headers, body).await?;
-    let answer = api.infer(&caller, request).await?;
-    let shapes = answer.outputs.iter().map(|output| &output.shape);
+    let request = parse_request(&api, &caller, path, &headers, body).await?;
+    let response = api.infer(&caller, request).await?;
+    let shapes = response.outputs.iter().map(|output| &output.shape);
     let elements = shapes.map(|shape| shape.iter().product::<usize>()).sum();
     let write = move || {
-        let written = json::infer_answer(&answer);
-        written.map(|(body, json_length)| predictions(&headers, body, json_length))
+        let encoded = json::infer_response(&response);
+        encoded.map(|(body, json_length)| predictions(&headers, body, json_length))
     };
-    let written = api.convert(elements, write).await;
-    Ok(written.map_err(|error| Failure::internal("writing the response", error))?)
+    let encoded = api.convert(elements, write).await;
+    Ok(encoded.map_err(|error| Failure::internal("writing the response", error))?)
 }
 
-async fn request(
+async fn parse_request(
     api: &InferenceApi,
     caller: &Caller,
     Model { model, version }: Model,
     headers: &HeaderMap,
     body: Bytes,
-) -> Result<InferRequest, Refused> {
+) -> Result<InferRequest, InferenceHttpError> {
     let header = Some(text(headers, &JSON_LENGTH)).filter(|header| !header.is_empty());
     if header == Some("0") {
         // A caller that may predict sees all of the metadata.
-        let model = api.model(caller, (&model, &version), &Sight::full()).await?;
+        let model = api.model(caller, (&model, &version), &PiiPolicy::unrestricted()).await?;
         return Ok(json::raw_request(&model, &version, body)?);
     }
-    let (elements, header) = (elements(&body, header), header.map(str::to_owned));
+    let (elements, header) = (estimate_elements(&body, header), header.map(str::to_owned));
     let read = move || json::infer_request((&model, &version), &body, header.as_deref());
     Ok(api.read(caller, elements, read).await?)
 }
 
 /// Estimates the memory of a body's tensors, in elements.
-fn elements(body: &[u8], header: Option<&str>) -> usize {
+fn estimate_elements(body: &[u8], header: Option<&str>) -> usize {
     let length = header
         .and_then(|header| header.parse().ok())
         .unwrap_or(body.len());
@@ -79,13 +79,13 @@ fn elements(body: &[u8], header: Option<&str>) -> usize {
     let raw = if raw.is_empty() {
         0
     } else {
-        raw.len() / smallest(json)
+        raw.len() / min_element_bytes(json)
     };
     commas + 1 + GROUP_ELEMENTS * groups + json.len() / TEXT_BYTES + raw
 }
 
 /// The smallest element size that the tensors in this JSON can have.
-fn smallest(json: &[u8]) -> usize {
+fn min_element_bytes(json: &[u8]) -> usize {
     let has = |name: &str| json.windows(name.len()).any(|found| found == name.as_bytes());
     // With escapes, the name of a datatype can be written in other ways.
     if ["BOOL", "INT8", "\\"].into_iter().any(has) {
@@ -104,22 +104,22 @@ pub(super) async fn call(
     Path(call): Path<String>,
     (headers, extensions): (HeaderMap, Extensions),
     body: Body,
-) -> Result<Response, Refused> {
-    let (model, verb) = call.rsplit_once(':').unwrap_or((&call, ""));
-    if !["predict", "explain"].contains(&verb) {
-        let reason = format!("`{verb}` is not a model method; use `predict` or `explain`");
-        return Err(Refused(Status::not_found(reason)));
+) -> Result<Response, InferenceHttpError> {
+    let (model, method) = call.rsplit_once(':').unwrap_or((&call, ""));
+    if !["predict", "explain"].contains(&method) {
+        let reason = format!("`{method}` is not a model method; use `predict` or `explain`");
+        return Err(InferenceHttpError(Status::not_found(reason)));
     }
     let body = receive(&api.context, &caller, &headers, body).await?;
-    let (elements, model) = (elements(&body, None), model.to_owned());
+    let (elements, model) = (estimate_elements(&body, None), model.to_owned());
     let read = move || json::predict_request(&model, &body);
     let request = api.read(&caller, elements, read).await?;
-    match verb {
+    match method {
         "explain" => Ok(reply(
-            &api.explain((&caller, &Guard::sight(&extensions)), request)
+            &api.explain((&caller, &Guard::pii_policy(&extensions)), request)
                 .await?,
         )),
-        _ => Ok(reply(&json::predict_answer(&api.infer(&caller, request).await?))),
+        _ => Ok(reply(&json::predict_response(&api.infer(&caller, request).await?))),
     }
 }
 
@@ -130,7 +130,7 @@ fn predictions(request_headers: &HeaderMap, body: Vec<u8>, json_length: Option<u
         None => "application/json",
         Some(_) => "application/octet-stream",
     };
-    let (encoding, body) = compressed(text(request_headers, &ACCEPT_ENCODING), body);
+    let (encoding, body) = compress(text(request_headers, &ACCEPT_ENCODING), body);
     let mut response = with_length(content_type, body);
     let headers = response.headers_mut();
     if let Some(encoding) = encoding {
@@ -150,8 +150,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nearly_empty_rows_and_small_elements_are_paid_for_as_well() {
-        let paid = |body: &[u8], header: Option<&str>| elements(body, header) * VALUE_BYTES as usize;
+    fn estimate_covers_tiny_rows_and_small_elements() {
+        let estimate = |body: &[u8], header: Option<&str>| estimate_elements(body, header) * VALUE_BYTES as usize;
         let rows = 1_000;
         // The initial capacity of four values, plus a name.
         let row = 4 * size_of::<(String, Value)>() + 16;
@@ -159,15 +159,15 @@ mod tests {
             r#"{{"instances": [{}{{"a":1}}]}}"#,
             r#"{"a":1},"#.repeat(rows - 1)
         );
-        assert!(paid(json.as_bytes(), None) >= rows * row);
+        assert!(estimate(json.as_bytes(), None) >= rows * row);
         let text = format!(r#"{{"instances": ["{}"]}}"#, "x".repeat(100_000));
-        assert!(paid(text.as_bytes(), None) >= 2 * 100_000);
+        assert!(estimate(text.as_bytes(), None) >= 2 * 100_000);
         for datatype in ["UINT8", r"\u0049NT8"] {
             let json = format!(r#"{{"inputs": [{{"datatype": "{datatype}"}}]}}"#);
             let body = [json.as_bytes(), &[0; 10_000]].concat();
             let length = json.len().to_string();
             assert!(
-                paid(&body, Some(&length)) >= 10_000 * 2 * size_of::<Value>(),
+                estimate(&body, Some(&length)) >= 10_000 * 2 * size_of::<Value>(),
                 "{datatype}"
             );
         }

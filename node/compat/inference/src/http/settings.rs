@@ -6,13 +6,13 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use covey_http::body::{of_json, receive, reply};
+use covey_http::body::{json_response, receive, reply};
 use covey_proto::inference::log_settings_response::setting_value::ParameterChoice;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use serde_json::{Map, Value as Json, json};
 
-use super::{Model, Refused};
+use super::{Model, InferenceHttpError};
 use crate::{InferenceApi, settings};
 
 /// The maximum size of a settings body. Parsing can expand it a hundredfold.
@@ -24,13 +24,13 @@ pub(super) fn routes() -> Router<InferenceApi> {
         .route("/v2/trace/setting", get(trace).post(set_trace))
         .route(
             "/v2/models/{model}/trace/setting",
-            get(trace_of).post(set_trace_of),
+            get(model_trace).post(set_model_trace),
         )
         .route("/v2/logging", get(log).post(set_log));
     for memory in ["systemsharedmemory", "cudasharedmemory"] {
         router = router
             .route(&format!("/v2/{memory}/status"), get(no_regions))
-            .route(&format!("/v2/{memory}/unregister"), post(nothing))
+            .route(&format!("/v2/{memory}/unregister"), post(unregister))
             .route(&format!("/v2/{memory}/region/{{region}}/status"), get(no_region))
             .route(
                 &format!("/v2/{memory}/region/{{region}}/register"),
@@ -38,7 +38,7 @@ pub(super) fn routes() -> Router<InferenceApi> {
             )
             .route(
                 &format!("/v2/{memory}/region/{{region}}/unregister"),
-                post(nothing),
+                post(unregister),
             );
     }
     router
@@ -61,7 +61,7 @@ pub(super) async fn ready(State(api): State<InferenceApi>) -> Response {
     } else {
         StatusCode::BAD_REQUEST
     };
-    of_json(code, &json!({"live": ready, "ready": ready}))
+    json_response(code, &json!({"live": ready, "ready": ready}))
 }
 
 async fn trace() -> Response {
@@ -85,25 +85,25 @@ async fn set_trace(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    let wanted = object(&api, &caller, &headers, body).await?;
-    settings::unchanged(wanted.keys())?;
+) -> Result<Response, InferenceHttpError> {
+    let changes = read_object(&api, &caller, &headers, body).await?;
+    settings::reject_changes(changes.keys())?;
     Ok(trace().await)
 }
 
-async fn trace_of(State(api): State<InferenceApi>, Path(path): Path<Model>) -> Result<Response, Refused> {
-    api.known(&path.model)?;
+async fn model_trace(State(api): State<InferenceApi>, Path(path): Path<Model>) -> Result<Response, InferenceHttpError> {
+    api.check_exists(&path.model)?;
     Ok(trace().await)
 }
 
-async fn set_trace_of(
+async fn set_model_trace(
     api: State<InferenceApi>,
     Path(path): Path<Model>,
     caller: Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    api.known(&path.model)?;
+) -> Result<Response, InferenceHttpError> {
+    api.check_exists(&path.model)?;
     set_trace(api, caller, headers, body).await
 }
 
@@ -125,9 +125,9 @@ async fn set_log(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    let wanted = object(&api, &caller, &headers, body).await?;
-    settings::unchanged(wanted.keys())?;
+) -> Result<Response, InferenceHttpError> {
+    let changes = read_object(&api, &caller, &headers, body).await?;
+    settings::reject_changes(changes.keys())?;
     Ok(log().await)
 }
 
@@ -135,7 +135,7 @@ async fn no_regions() -> Response {
     reply(&json!([]))
 }
 
-async fn no_region(Path(region): Path<String>) -> Result<Response, Refused> {
+async fn no_region(Path(region): Path<String>) -> Result<Response, InferenceHttpError> {
     settings::no_region(&region)?;
     Ok(no_regions().await)
 }
@@ -145,22 +145,22 @@ async fn register(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refused> {
-    object(&api, &caller, &headers, body).await?;
-    Err(Refused(settings::no_shared_memory()))
+) -> Result<Response, InferenceHttpError> {
+    read_object(&api, &caller, &headers, body).await?;
+    Err(InferenceHttpError(settings::no_shared_memory()))
 }
 
-async fn nothing() -> StatusCode {
+async fn unregister() -> StatusCode {
     StatusCode::OK
 }
 
 /// Parses a body as a JSON object. An empty body gives an empty object.
-pub(super) async fn object(
+pub(super) async fn read_object(
     api: &InferenceApi,
     caller: &Caller,
     headers: &HeaderMap,
     body: Body,
-) -> Result<Map<String, Json>, Refused> {
+) -> Result<Map<String, Json>, InferenceHttpError> {
     let body = receive(&api.context, caller, headers, body).await?;
     if body.is_empty() {
         return Ok(Map::new());

@@ -4,7 +4,7 @@ use arrow_array::Array;
 use arrow_array::cast::AsArray;
 use arrow_cast::cast;
 use arrow_schema::{DataType as ArrowType, Schema};
-use covey_files::{self, Others, Types, Wanted, cells, own_type};
+use covey_files::{self, UndeclaredColumns, ColumnTypes, ColumnSelection, cells, infer_type};
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{self, Lease};
 use covey_runtime::rows::{TableRows, quoted};
@@ -22,11 +22,11 @@ const FILE_ROWS_MAX: usize = 20_000_000;
 /// The maximum string length. Views reject longer strings, so these cannot match anything.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 /// A batch ends when its strings have this many bytes; the check happens after each `ROUND_ROWS` rows.
-const TEXTS_BYTES: u64 = 4 << 20;
+const BATCH_STRING_BYTES: u64 = 4 << 20;
 const ROUND_ROWS: usize = 128;
 
 /// The name of a needed column, and its type if one is declared.
-pub(super) type WantedColumn = (String, Option<DataType>);
+pub(super) type RequiredColumn = (String, Option<DataType>);
 
 /// A column that is read.
 struct Column {
@@ -50,10 +50,10 @@ pub(super) struct Columns {
 
 impl Columns {
     /// Opens the columns with these names.
-    pub(super) fn open<T: ChunkReader + 'static>(file: T, wanted: &[WantedColumn]) -> Result<Self, Failure> {
-        let head = covey_files::head(&file).map_err(|error| unreadable(&error))?;
+    pub(super) fn open<T: ChunkReader + 'static>(file: T, required: &[RequiredColumn]) -> Result<Self, Failure> {
+        let head = covey_files::read_parquet_metadata(&file).map_err(|error| unreadable(&error))?;
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
-        let (columns, positions) = find(builder.schema(), wanted)?;
+        let (columns, positions) = find(builder.schema(), required)?;
         let metadata = builder.metadata();
         let rows = usize::try_from(metadata.file_metadata().num_rows()).unwrap_or(0);
         if rows > FILE_ROWS_MAX {
@@ -86,11 +86,11 @@ impl Columns {
         }
     }
 
-    /// The next rows: at most `rows`, and fewer if their strings exceed [`TEXTS_BYTES`]. The strings are charged to `memory`.
+    /// The next rows: at most `rows`, and fewer if their strings exceed [`BATCH_STRING_BYTES`]. The strings are charged to `memory`.
     pub(super) fn next(&mut self, rows: usize, memory: &Lease) -> Result<TableRows, Failure> {
         let mut values: Vec<Vec<Value>> = vec![Vec::new(); self.columns.len()];
         let (mut missing, before) = (rows, memory.bytes());
-        while missing > 0 && memory.bytes() - before < memory::TEXT_COPIES * TEXTS_BYTES {
+        while missing > 0 && memory.bytes() - before < memory::STRING_COPIES * BATCH_STRING_BYTES {
             let batch = self.batches.next(missing.min(ROUND_ROWS));
             let Some(batch) = batch.map_err(|error| unreadable(&error))? else {
                 break;
@@ -111,28 +111,28 @@ fn unreadable(error: &dyn std::error::Error) -> Failure {
 }
 
 /// The needed columns, and their positions in the file.
-fn find(schema: &Schema, wanted: &[WantedColumn]) -> Result<(Vec<Column>, Vec<usize>), Failure> {
+fn find(schema: &Schema, required: &[RequiredColumn]) -> Result<(Vec<Column>, Vec<usize>), Failure> {
     let found: Vec<String> = schema.fields().iter().map(|field| field.name().clone()).collect();
-    let declared = |(name, data_type): &WantedColumn| Some((name.clone(), (*data_type)?));
-    let free = wanted.iter().filter(|(_, data_type)| data_type.is_none());
-    let looked_for = Wanted {
-        types: wanted.iter().filter_map(declared).collect::<Types>(),
-        renames: free.map(|(name, _)| (name.clone(), name.clone())).collect(),
-        others: Others::LeaveOut,
+    let declared = |(name, data_type): &RequiredColumn| Some((name.clone(), (*data_type)?));
+    let untyped = required.iter().filter(|(_, data_type)| data_type.is_none());
+    let selection = ColumnSelection {
+        types: required.iter().filter_map(declared).collect::<ColumnTypes>(),
+        renames: untyped.map(|(name, _)| (name.clone(), name.clone())).collect(),
+        undeclared: UndeclaredColumns::Ignore,
     };
-    let names = looked_for.names(&found);
-    let names = names.map_err(|fault| Failure::invalid("spine.file", fault.to_string()))?;
-    let mut positions = Vec::with_capacity(wanted.len());
-    for (name, _) in wanted {
-        let position = names.iter().position(|here| here.as_ref() == Some(name));
+    let names = selection.names(&found);
+    let names = names.map_err(|error| Failure::invalid("spine.file", error.to_string()))?;
+    let mut positions = Vec::with_capacity(required.len());
+    for (name, _) in required {
+        let position = names.iter().position(|candidate| candidate.as_ref() == Some(name));
         positions.push(position.ok_or_else(|| {
             let reason = format!("it has no column `{name}`; given: {}", quoted(&found));
             Failure::invalid("spine.file", reason)
         })?);
     }
-    let column = |((name, declared), position): (&WantedColumn, &usize)| {
+    let column = |((name, declared), position): (&RequiredColumn, &usize)| {
         let arrow = schema.field(*position).data_type();
-        let own = own_type(arrow).ok_or_else(|| {
+        let own = infer_type(arrow).ok_or_else(|| {
             let reason = format!("column `{name}` is {arrow}, which is not supported");
             Failure::invalid("spine.file", reason)
         })?;
@@ -142,7 +142,7 @@ fn find(schema: &Schema, wanted: &[WantedColumn]) -> Result<(Vec<Column>, Vec<us
             position: positions.iter().filter(|other| *other < position).count(),
         })
     };
-    let columns: Result<Vec<Column>, Failure> = wanted.iter().zip(&positions).map(column).collect();
+    let columns: Result<Vec<Column>, Failure> = required.iter().zip(&positions).map(column).collect();
     Ok((columns?, positions))
 }
 
@@ -157,17 +157,17 @@ impl Column {
     ) -> Result<(), Failure> {
         let name = &self.name;
         let unreadable = |error| Failure::invalid("spine.file", format!("column `{name}`: {error}"));
-        if own_type(array.data_type()) == Some(DataType::String) {
-            let texts = cast(array, &ArrowType::Utf8View).map_err(unreadable)?;
-            self.pay(&texts, memory)?;
+        if infer_type(array.data_type()) == Some(DataType::String) {
+            let strings = cast(array, &ArrowType::Utf8View).map_err(unreadable)?;
+            self.reserve_strings(&strings, memory)?;
         }
         for (row, cell) in cells(array, Some(self.data_type))
             .map_err(unreadable)?
             .into_iter()
             .enumerate()
         {
-            values.push(cell.map_err(|unread| {
-                let reason = format!("row {}, column `{name}`: {}", first + row + 1, unread.reason);
+            values.push(cell.map_err(|invalid| {
+                let reason = format!("row {}, column `{name}`: {}", first + row + 1, invalid.reason);
                 Failure::invalid("spine.file", reason)
             })?);
         }
@@ -175,9 +175,9 @@ impl Column {
     }
 
     /// Reserves memory for strings, which are about to be copied.
-    fn pay(&self, texts: &dyn Array, memory: &Lease) -> Result<(), Failure> {
-        let texts = texts.as_string_view();
-        if let Some(long) = texts.iter().flatten().find(|text| text.len() > TEXT_BYTES_MAX) {
+    fn reserve_strings(&self, strings: &dyn Array, memory: &Lease) -> Result<(), Failure> {
+        let strings = strings.as_string_view();
+        if let Some(long) = strings.iter().flatten().find(|text| text.len() > TEXT_BYTES_MAX) {
             let reason = format!(
                 "column `{}` holds a string of {} bytes, more than {TEXT_BYTES_MAX}",
                 self.name,
@@ -185,8 +185,8 @@ impl Column {
             );
             return Err(Failure::invalid("spine.file", reason));
         }
-        let weight: usize = texts.iter().flatten().map(str::len).sum();
-        memory.grow(READING, memory::TEXT_COPIES * weight as u64)
+        let bytes: usize = strings.iter().flatten().map(str::len).sum();
+        memory.grow(READING, memory::STRING_COPIES * bytes as u64)
     }
 }
 
@@ -201,7 +201,7 @@ mod tests {
     };
     use bytes::Bytes;
     use covey_files::encode;
-    use covey_runtime::memory::{Budget, Holder};
+    use covey_runtime::memory::{Budget, LeaseOwner};
     use covey_state::Timestamp;
 
     use super::*;
@@ -219,21 +219,21 @@ mod tests {
     /// A file with the same long string in every row. Dictionary encoding keeps it small.
     fn repeated(bytes: usize, rows: usize) -> Bytes {
         let keys = Int32Array::from(vec![0; rows]);
-        let texts = StringArray::from(vec!["k".repeat(bytes)]);
-        let names = DictionaryArray::<Int32Type>::new(keys, Arc::new(texts));
+        let strings = StringArray::from(vec!["k".repeat(bytes)]);
+        let names = DictionaryArray::<Int32Type>::new(keys, Arc::new(strings));
         let batch = RecordBatch::try_from_iter([("name", Arc::new(names) as ArrayRef)]);
         encode::parquet(&[batch.unwrap()]).unwrap()
     }
 
     fn memory(bytes: u64) -> Lease {
         Budget::new("requests", bytes, bytes)
-            .take(Holder::unnamed("test"), READING, 0)
+            .reserve(LeaseOwner::unique("test"), READING, 0)
             .unwrap()
     }
 
-    fn open(file: Bytes, wanted: &[&str]) -> Result<Columns, Failure> {
-        let wanted: Vec<WantedColumn> = wanted.iter().map(|&name| (name.to_owned(), None)).collect();
-        Columns::open(file, &wanted)
+    fn open(file: Bytes, required: &[&str]) -> Result<Columns, Failure> {
+        let required: Vec<RequiredColumn> = required.iter().map(|&name| (name.to_owned(), None)).collect();
+        Columns::open(file, &required)
     }
 
     #[test]
@@ -258,42 +258,42 @@ mod tests {
     }
 
     #[test]
-    fn a_short_file_that_repeats_a_long_text_is_paid_for_as_it_unfolds() {
+    fn repeated_strings_are_charged_as_they_are_decoded() {
         let file = repeated(1_000, 100_000);
         assert!(file.len() < 10_000, "{} bytes", file.len());
         let mut columns = open(file, &["name"]).unwrap();
         assert!(columns.pages < 100_000, "{} bytes", columns.pages);
-        let (memory, mut rows) = (memory(4 * TEXTS_BYTES), 0);
+        let (memory, mut rows) = (memory(4 * BATCH_STRING_BYTES), 0);
         while rows < 100_000 {
-            let some = columns.next(100_000, &memory).unwrap().len();
+            let count = columns.next(100_000, &memory).unwrap().len();
             assert!(
-                (4_000..5_000).contains(&some) || rows + some == 100_000,
-                "{some} rows"
+                (4_000..5_000).contains(&count) || rows + count == 100_000,
+                "{count} rows"
             );
-            assert!(memory.bytes() >= 1_000 * some as u64);
+            assert!(memory.bytes() >= 1_000 * count as u64);
             memory.shrink_to(0);
-            rows += some;
+            rows += count;
         }
         let mut columns = open(repeated(60_000, 1_000), &["name"]).unwrap();
-        let refused = columns.next(1_000, &memory).unwrap_err().to_string();
+        let message = columns.next(1_000, &memory).unwrap_err().to_string();
         assert!(
-            refused.contains("smaller row groups and shorter strings"),
-            "{refused}"
+            message.contains("smaller row groups and shorter strings"),
+            "{message}"
         );
     }
 
     #[test]
-    fn a_text_that_no_view_would_take_is_refused_by_its_size() {
+    fn oversized_string_is_rejected() {
         let mut columns = open(repeated(TEXT_BYTES_MAX + 1, 2), &["name"]).unwrap();
-        let refused = columns.next(2, &memory(1 << 30)).unwrap_err().to_string();
+        let message = columns.next(2, &memory(1 << 30)).unwrap_err().to_string();
         assert!(
-            refused.contains("`name` holds a string of 65537 bytes"),
-            "{refused}"
+            message.contains("`name` holds a string of 65537 bytes"),
+            "{message}"
         );
     }
 
     #[test]
-    fn a_column_that_the_file_does_not_have_is_named_with_those_it_has() {
+    fn missing_column_error_lists_the_available_columns() {
         assert_eq!(
             open(file(), &["late"]).err().unwrap().to_string(),
             "spine.file is invalid: it has no column `late`; given: `id`, `name`, `day`, `x`"
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_parquet_file_are_refused() {
+    fn non_parquet_input_is_rejected() {
         let error = open(Bytes::from_static(b"id,name"), &[])
             .err()
             .unwrap()
@@ -313,18 +313,18 @@ mod tests {
     }
 
     #[test]
-    fn values_become_what_is_declared_and_one_that_cannot_is_named_with_its_row() {
-        let wanted = |data_type| [("X".to_owned(), Some(data_type))];
-        let mut columns = Columns::open(file(), &wanted(DataType::Float64)).unwrap();
+    fn values_are_cast_to_the_declared_type_and_errors_name_the_row() {
+        let required = |data_type| [("X".to_owned(), Some(data_type))];
+        let mut columns = Columns::open(file(), &required(DataType::Float64)).unwrap();
         assert_eq!(
             columns.next(2, &memory(1_000)).unwrap().column("X").unwrap()[0],
             Value::Float64(0.5)
         );
-        let mut columns = Columns::open(file(), &wanted(DataType::Int64)).unwrap();
-        let refused = columns.next(2, &memory(1_000)).unwrap_err().to_string();
+        let mut columns = Columns::open(file(), &required(DataType::Int64)).unwrap();
+        let message = columns.next(2, &memory(1_000)).unwrap_err().to_string();
         assert!(
-            refused.contains("row 1, column `X`: `0.5` is no whole number"),
-            "{refused}"
+            message.contains("row 1, column `X`: `0.5` is no whole number"),
+            "{message}"
         );
     }
 }

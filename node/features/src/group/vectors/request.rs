@@ -6,7 +6,7 @@ use std::sync::Arc;
 use covey_runtime::service_plan::FeatureSource;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::read::Moment;
+use covey_state::read::ReadTime;
 use covey_state::{Fault, Key, Record, StateReader};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -20,23 +20,23 @@ pub struct ViewRead {
     /// The distinct entities.
     pub entities: Vec<EntityKey>,
     /// For each row, the index of its entity and its as-of timestamp.
-    pub rows: Vec<(usize, Moment)>,
+    pub rows: Vec<(usize, ReadTime)>,
 }
 
 impl ViewRead {
     /// Builds a request from rows that each carry their entity key.
-    pub fn of_rows(
+    pub fn from_rows(
         view: Arc<InstalledView>,
         sources: Arc<[FeatureSource]>,
-        rows: Vec<(EntityKey, Moment)>,
+        rows: Vec<(EntityKey, ReadTime)>,
     ) -> Self {
-        let (mut entities, mut places) = (Vec::new(), BTreeMap::new());
+        let (mut entities, mut indexes) = (Vec::new(), BTreeMap::new());
         let numbered = rows.into_iter().map(|(entity, moment)| {
-            let place = places.entry(entity).or_insert_with_key(|entity| {
+            let index = indexes.entry(entity).or_insert_with_key(|entity| {
                 entities.push(entity.clone());
                 entities.len() - 1
             });
-            (*place, moment)
+            (*index, moment)
         });
         let rows = numbered.collect();
         Self {
@@ -57,17 +57,17 @@ impl ViewRead {
         let rows = &self.rows;
         let mut next = vec![0; self.entities.len()];
         rows.iter().for_each(|(entity, _)| next[*entity] += 1);
-        let mut before = 0;
+        let mut offset = 0;
         for count in &mut next {
-            before += std::mem::replace(count, before);
+            offset += std::mem::replace(count, offset);
         }
         let mut order = vec![0; rows.len()];
-        for (place, (entity, _)) in rows.iter().enumerate() {
-            order[next[*entity]] = place;
+        for (index, (entity, _)) in rows.iter().enumerate() {
+            order[next[*entity]] = index;
             next[*entity] += 1;
         }
-        for places in order.chunk_by_mut(|one, other| rows[*one].0 == rows[*other].0) {
-            places.sort_by_key(|place| rows[*place].1);
+        for indexes in order.chunk_by_mut(|one, other| rows[*one].0 == rows[*other].0) {
+            indexes.sort_by_key(|index| rows[*index].1);
         }
         order
     }
@@ -97,19 +97,19 @@ impl ViewRead {
 
 /// On the wire every row carries its entity key, a format that all releases can decode.
 impl Serialize for ViewRead {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let rows = self.rows.iter();
         let rows: Vec<_> = rows
             .map(|(entity, moment)| (&self.entities[*entity], moment))
             .collect();
-        (&self.view, &self.sources, rows).serialize(to)
+        (&self.view, &self.sources, rows).serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for ViewRead {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (view, sources, rows) = Deserialize::deserialize(from)?;
-        Ok(Self::of_rows(view, sources, rows))
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (view, sources, rows) = Deserialize::deserialize(deserializer)?;
+        Ok(Self::from_rows(view, sources, rows))
     }
 }
 
@@ -122,23 +122,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_times_are_as_far_apart_as_the_first_and_the_last_of_all_entities() {
-        let row = |(name, at): (&str, i64)| (EntityKey::text(name), Moment::AsOf(Timestamp::from_micros(at)));
+    fn time_span_covers_all_entities() {
+        let row = |(name, at): (&str, i64)| (EntityKey::text(name), ReadTime::AsOf(Timestamp::from_micros(at)));
         let rows = [("JFK", 5), ("LGA", 9), ("BOS", 2)].map(row).into();
-        let read = ViewRead::of_rows(Arc::new(sample::weather()), [].into(), rows);
+        let read = ViewRead::from_rows(Arc::new(sample::weather()), [].into(), rows);
         assert!(read.is_within(7) && !read.is_within(6));
     }
 
     #[test]
-    fn it_travels_in_the_bytes_of_release_0_1() {
+    fn wire_format_matches_release_0_1() {
         #[derive(Serialize)]
-        struct Released {
+        struct LegacyViewRead {
             view: InstalledView,
             sources: Vec<FeatureSource>,
-            rows: Vec<(EntityKey, Moment)>,
+            rows: Vec<(EntityKey, ReadTime)>,
         }
-        let row = |(name, at): (&str, i64)| (EntityKey::text(name), Moment::AsOf(Timestamp::from_micros(at)));
-        let released = Released {
+        let row = |(name, at): (&str, i64)| (EntityKey::text(name), ReadTime::AsOf(Timestamp::from_micros(at)));
+        let released = LegacyViewRead {
             view: sample::weather(),
             sources: vec![FeatureSource::Column(1)],
             rows: [("JFK", 1), ("LGA", 2), ("JFK", 3)].map(row).into(),

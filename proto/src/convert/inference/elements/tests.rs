@@ -15,7 +15,7 @@ fn input() -> Input {
 fn every_type_is_read_from_its_bytes() {
     let read = |datatype, bytes: &[u8]| {
         let size = datatype_size(datatype, bytes);
-        raw(&input(), datatype, bytes, size).unwrap()
+        decode_raw(&input(), datatype, bytes, size).unwrap()
     };
     let cases: [(Datatype, Vec<u8>, Vec<Value>); 11] = [
         (
@@ -74,35 +74,35 @@ fn datatype_size(datatype: Datatype, bytes: &[u8]) -> usize {
 }
 
 #[test]
-fn elements_that_covey_does_not_have_are_named_with_their_position() {
-    let refused = |datatype, bytes: &[u8]| {
+fn unsupported_elements_are_reported_with_their_position() {
+    let error = |datatype, bytes: &[u8]| {
         let count = datatype_size(datatype, bytes);
-        raw(&input(), datatype, bytes, count).unwrap_err().to_string()
+        decode_raw(&input(), datatype, bytes, count).unwrap_err().to_string()
     };
     let infinite = [0f64.to_le_bytes(), f64::INFINITY.to_le_bytes()].concat();
     assert_eq!(
-        refused(Datatype::Fp64, &infinite),
+        error(Datatype::Fp64, &infinite),
         "element 1 of input 'x' for model 'm' is infinite; a missing value is NaN"
     );
     assert_eq!(
-        refused(Datatype::Uint64, &[255; 8]),
+        error(Datatype::Uint64, &[255; 8]),
         "element 0 of input 'x' for model 'm' is 18446744073709551615, more than 9223372036854775807"
     );
-    assert!(refused(Datatype::Bytes, b"\x01\0\0\0\xff").ends_with("is not valid UTF-8"));
+    assert!(error(Datatype::Bytes, b"\x01\0\0\0\xff").ends_with("is not valid UTF-8"));
 }
 
 #[test]
-fn a_text_that_is_cut_off_is_refused() {
-    let refused = |bytes: &[u8]| {
-        raw(&input(), Datatype::Bytes, bytes, 1 << 40)
+fn truncated_string_is_rejected() {
+    let error = |bytes: &[u8]| {
+        decode_raw(&input(), Datatype::Bytes, bytes, 1 << 40)
             .unwrap_err()
             .to_string()
     };
     assert_eq!(
-        refused(b"\x09\0\0\0JFK"),
+        error(b"\x09\0\0\0JFK"),
         "incomplete string data for inference input 'x' for model 'm', expecting 9 bytes but only 3 bytes available"
     );
-    assert!(refused(b"\x09\0").contains("expecting 4 bytes but only 2 bytes"));
+    assert!(error(b"\x09\0").contains("expecting 4 bytes but only 2 bytes"));
 }
 
 #[test]
@@ -112,39 +112,39 @@ fn typed_contents_are_in_the_field_of_their_type() {
         ..InferTensorContents::default()
     };
     assert_eq!(
-        typed(&input(), Datatype::Fp32, floats.clone()).unwrap(),
+        decode_typed(&input(), Datatype::Fp32, floats.clone()).unwrap(),
         [Value::Float64(0.5), Value::Null]
     );
     assert_eq!(
-        typed(&input(), Datatype::Int64, floats).unwrap_err().to_string(),
+        decode_typed(&input(), Datatype::Int64, floats).unwrap_err().to_string(),
         "unexpected explicit tensor data for input tensor 'x' for model 'm' of type 'FP32', expected datatype 'INT64'"
     );
-    let texts = InferTensorContents {
+    let strings = InferTensorContents {
         bytes_contents: vec![Bytes::from_static("é".as_bytes())],
         ..InferTensorContents::default()
     };
     assert_eq!(
-        typed(&input(), Datatype::Bytes, texts).unwrap(),
+        decode_typed(&input(), Datatype::Bytes, strings).unwrap(),
         [Value::String("é".to_owned())]
     );
 }
 
 #[test]
 fn a_number_is_the_same_from_json_and_from_its_bytes() {
-    let of_json = listed(
+    let from_json = decode_json(
         &input(),
         Datatype::Fp32,
         vec![Value::Float64(0.1), Value::Int64(2), Value::Null],
     );
-    let of_bytes = [0.1f32, 2.0, f32::NAN].map(f32::to_le_bytes).concat();
+    let encoded = [0.1f32, 2.0, f32::NAN].map(f32::to_le_bytes).concat();
     assert_eq!(
-        of_json.unwrap(),
-        raw(&input(), Datatype::Fp32, &of_bytes, 3).unwrap()
+        from_json.unwrap(),
+        decode_raw(&input(), Datatype::Fp32, &encoded, 3).unwrap()
     );
-    let refused = listed(&input(), Datatype::Int32, vec![Value::Float64(0.5)]).unwrap_err();
+    let error = decode_json(&input(), Datatype::Int32, vec![Value::Float64(0.5)]).unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        error.to_string(),
         "element 0 of input 'x' for model 'm' is 0.5, which is not a valid INT32"
     );
-    assert!(listed(&input(), Datatype::Fp16, Vec::new()).is_err());
+    assert!(decode_json(&input(), Datatype::Fp16, Vec::new()).is_err());
 }

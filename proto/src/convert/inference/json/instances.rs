@@ -4,9 +4,9 @@ use covey_state::Value;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::given::{Given, parameters_of};
+use super::params::{JsonParameters, to_grpc_parameters};
 use super::scalars::{Instance, read};
-use crate::convert::inference::answer::InferAnswer;
+use crate::convert::inference::response::InferResponse;
 use crate::convert::inference::error::InferError;
 use crate::convert::inference::outputs::OutputData;
 use crate::convert::inference::parameters::Options;
@@ -18,7 +18,7 @@ struct Body {
     #[serde(alias = "inputs")]
     instances: Vec<Instance>,
     #[serde(default)]
-    parameters: Option<Given>,
+    parameters: Option<JsonParameters>,
 }
 
 /// Parses a V1 request body for `model`.
@@ -28,7 +28,7 @@ pub fn predict_request(model: &str, body: &[u8]) -> Result<InferRequest, InferEr
         model: model.to_owned(),
         version: None,
         id: String::new(),
-        options: Options::of(&parameters_of(body.parameters))?,
+        options: Options::from_parameters(&to_grpc_parameters(body.parameters))?,
         columns: columns(body.instances)?,
         outputs: Vec::new(),
         binary: false,
@@ -36,17 +36,17 @@ pub fn predict_request(model: &str, body: &[u8]) -> Result<InferRequest, InferEr
 }
 
 /// Builds the response: one number per row, or one object if the model has several outputs.
-pub fn predict_answer(answer: &InferAnswer) -> Json {
-    let rows = answer.outputs.first().map_or(0, |output| output.shape[0]);
+pub fn predict_response(response: &InferResponse) -> Json {
+    let rows = response.outputs.first().map_or(0, |output| output.shape[0]);
     let cell = |data: &OutputData, row: usize, rows: usize| match data {
         OutputData::Numbers(numbers) if numbers.len() == rows => json!(numbers[row]),
         OutputData::Numbers(numbers) => {
             let width = numbers.len() / rows;
             json!(numbers[row * width..(row + 1) * width])
         }
-        OutputData::Texts(texts) => json!(texts[row]),
+        OutputData::Strings(strings) => json!(strings[row]),
     };
-    let prediction = |row: usize| match answer.outputs.as_slice() {
+    let prediction = |row: usize| match response.outputs.as_slice() {
         [only] => cell(&only.data, row, rows),
         outputs => {
             let fields = outputs.iter();
@@ -61,25 +61,25 @@ pub fn predict_answer(answer: &InferAnswer) -> Json {
 fn columns(instances: Vec<Instance>) -> Result<Columns, InferError> {
     let names: Vec<String> = match instances.first() {
         None => return Err(InferError::Json("`instances` is empty".to_owned())),
-        Some(Instance::Listed(values)) => (0..values.len()).map(|place| format!("input[{place}]")).collect(),
+        Some(Instance::Positional(values)) => (0..values.len()).map(|position| format!("input[{position}]")).collect(),
         Some(Instance::Named(fields)) => fields.iter().map(|(name, _)| name.clone()).collect(),
     };
     if names.is_empty() || names.len() > TENSORS_MAX {
         let reason = format!("a row has {} values, expected 1 to {TENSORS_MAX}", names.len());
         return Err(InferError::Json(reason));
     }
-    let in_order = matches!(instances.first(), Some(Instance::Listed(_)));
+    let in_order = matches!(instances.first(), Some(Instance::Positional(_)));
     let mut values: Vec<Vec<Value>> = names
         .iter()
         .map(|_| Vec::with_capacity(instances.len()))
         .collect();
     for (row, instance) in instances.into_iter().enumerate() {
         let cells = match instance {
-            Instance::Listed(cells) if in_order && cells.len() == names.len() => cells,
+            Instance::Positional(cells) if in_order && cells.len() == names.len() => cells,
             Instance::Named(fields) if !in_order && fields.len() == names.len() => {
-                ordered(&names, fields).ok_or_else(|| uneven(row))?
+                ordered(&names, fields).ok_or_else(|| row_mismatch(row))?
             }
-            Instance::Listed(_) | Instance::Named(_) => return Err(uneven(row)),
+            Instance::Positional(_) | Instance::Named(_) => return Err(row_mismatch(row)),
         };
         for (column, value) in values.iter_mut().zip(cells) {
             column.push(finite(value, row)?);
@@ -94,19 +94,19 @@ fn columns(instances: Vec<Instance>) -> Result<Columns, InferError> {
 
 /// The values in the order of the names; `None` if one is missing.
 fn ordered(names: &[String], mut fields: Vec<(String, Value)>) -> Option<Vec<Value>> {
-    let in_place = |(name, (given, _)): (&String, &(String, Value))| name == given;
+    let in_place = |(name, (actual, _)): (&String, &(String, Value))| name == actual;
     if !names.iter().zip(&fields).all(in_place) {
-        let place = |name: &str| names.iter().position(|known| known == name);
-        if fields.iter().any(|(name, _)| place(name).is_none()) {
+        let position = |name: &str| names.iter().position(|known| known == name);
+        if fields.iter().any(|(name, _)| position(name).is_none()) {
             return None;
         }
-        fields.sort_by_key(|(name, _)| place(name));
+        fields.sort_by_key(|(name, _)| position(name));
         fields.dedup_by(|one, other| one.0 == other.0);
     }
     (fields.len() == names.len()).then(|| fields.into_iter().map(|(_, value)| value).collect())
 }
 
-fn uneven(row: usize) -> InferError {
+fn row_mismatch(row: usize) -> InferError {
     InferError::Json(format!("row {row} has different fields than the first row"))
 }
 
@@ -125,7 +125,7 @@ mod tests {
     use crate::convert::inference::outputs::Output;
 
     #[test]
-    fn rows_are_lists_in_the_order_of_the_inputs_or_objects_with_their_names() {
+    fn rows_are_positional_lists_or_named_objects() {
         let listed = predict_request("m", br#"{"instances": [[1, "JFK"], [2, null]]}"#).unwrap();
         let jfk = Value::String("JFK".to_owned());
         let columns = [
@@ -143,43 +143,43 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_differs_from_the_first_one_is_named() {
+    fn mismatched_row_is_reported() {
         for rows in [
             "[[1, 2], [1]]",
             r#"[{"a": 1}, {"b": 1}]"#,
             r#"[{"a": 1}, [1]]"#,
             r#"[{"a": 1, "b": 2}, {"a": 1, "a": 2}]"#,
         ] {
-            let refused = predict_request("m", format!("{{\"instances\": {rows}}}").as_bytes());
-            let refused = refused.unwrap_err().to_string();
-            assert!(refused.contains("row 1 has different fields"), "{rows}: {refused}");
+            let error = predict_request("m", format!("{{\"instances\": {rows}}}").as_bytes());
+            let error = error.unwrap_err().to_string();
+            assert!(error.contains("row 1 has different fields"), "{rows}: {error}");
         }
         assert!(predict_request("m", br#"{"instances": []}"#).is_err());
         assert!(predict_request("m", br#"{"instances": [[]]}"#).is_err());
     }
 
     #[test]
-    fn an_answer_has_a_number_or_an_object_for_each_row() {
+    fn response_has_a_number_or_object_per_row() {
         let output = |name, shape: &[usize], data| Output {
             name,
             shape: shape.to_vec(),
             data,
             binary: None,
         };
-        let mut answer = InferAnswer {
+        let mut response = InferResponse {
             model: "m".to_owned(),
             version: 1,
             id: String::new(),
             outputs: vec![output("prediction", &[2], OutputData::Numbers(vec![0.5, 1.0]))],
             binary: false,
         };
-        assert_eq!(predict_answer(&answer), json!({"predictions": [0.5, 1.0]}));
+        assert_eq!(predict_response(&response), json!({"predictions": [0.5, 1.0]}));
         let all = OutputData::Numbers(vec![0.1, 0.9, 0.8, 0.2]);
-        answer.outputs.push(output("values", &[2, 2], all));
+        response.outputs.push(output("values", &[2, 2], all));
         let rows = json!([
             {"prediction": 0.5, "values": [0.1, 0.9]},
             {"prediction": 1.0, "values": [0.8, 0.2]}
         ]);
-        assert_eq!(predict_answer(&answer), json!({"predictions": rows}));
+        assert_eq!(predict_response(&response), json!({"predictions": rows}));
     }
 }

@@ -82,11 +82,11 @@ pub fn config(message: &ModelConfig) -> Json {
 
 /// A node's inference statistics.
 pub fn statistics(message: &ModelStatisticsResponse) -> Json {
-    let models = message.model_stats.iter().map(of_model);
+    let models = message.model_stats.iter().map(model_statistics);
     json!({ "model_stats": models.collect::<Vec<Json>>() })
 }
 
-fn of_model(model: &ModelStatistics) -> Json {
+fn model_statistics(model: &ModelStatistics) -> Json {
     let duration = |duration: &Option<StatisticDuration>| {
         let StatisticDuration { count, ns } = duration.unwrap_or_default();
         json!({"count": count, "ns": ns})
@@ -144,15 +144,15 @@ mod tests {
     use crate::convert::inference::model::ServedModel;
 
     #[test]
-    fn a_model_is_described_with_the_field_names_of_its_messages() {
+    fn model_json_uses_protobuf_field_names() {
         let model = ServedModel {
             name: "delays".to_owned(),
             versions: vec![3],
             algorithm: "lightgbm".to_owned(),
             model: "delay".to_owned(),
             inputs: vec![("wind".to_owned(), Datatype::Fp64)],
-            own_inputs: vec!["wind".to_owned()],
-            answers: vec!["a".to_owned(), "b".to_owned()],
+            raw_inputs: vec!["wind".to_owned()],
+            output_names: vec!["a".to_owned(), "b".to_owned()],
             classes: true,
             replicas: 2,
             rows_max: 10_000,

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::given::{Given, parameters_of};
+use super::params::{JsonParameters, to_grpc_parameters};
 use super::scalars::{Elements, read};
 use crate::convert::inference::error::{InferError, Input};
 use crate::convert::inference::model::ServedModel;
 use crate::convert::inference::parameters;
-use crate::convert::inference::request::{InferRequest, TENSORS_MAX, refuse_shared_memory};
+use crate::convert::inference::request::{InferRequest, TENSORS_MAX, reject_shared_memory};
 use crate::convert::inference::tensor::{Data, Tensor};
 use crate::inference::ModelInferRequest;
 use crate::inference::model_infer_request::InferRequestedOutputTensor;
@@ -19,7 +19,7 @@ struct Body {
     #[serde(default)]
     id: Option<String>,
     #[serde(default)]
-    parameters: Option<Given>,
+    parameters: Option<JsonParameters>,
     inputs: Vec<InputTensor>,
     #[serde(default)]
     outputs: Option<Vec<OutputTensor>>,
@@ -31,7 +31,7 @@ struct InputTensor {
     datatype: String,
     shape: Vec<i64>,
     #[serde(default)]
-    parameters: Option<Given>,
+    parameters: Option<JsonParameters>,
     #[serde(default)]
     data: Option<Elements>,
 }
@@ -40,7 +40,7 @@ struct InputTensor {
 struct OutputTensor {
     name: String,
     #[serde(default)]
-    parameters: Option<Given>,
+    parameters: Option<JsonParameters>,
 }
 
 /// Parses a request body. `header` is the `Inference-Header-Content-Length` value: the length of the JSON object when binary data
@@ -76,17 +76,17 @@ pub fn infer_request(
         .map(|input| tensor(model, input, &mut rest))
         .collect::<Result<_, _>>()?;
     if !rest.is_empty() {
-        return Err(InferError::MoreData(model.to_owned()));
+        return Err(InferError::ExtraData(model.to_owned()));
     }
     let output = |output: OutputTensor| InferRequestedOutputTensor {
         name: output.name,
-        parameters: parameters_of(output.parameters),
+        parameters: to_grpc_parameters(output.parameters),
     };
     let head = ModelInferRequest {
         model_name: model.to_owned(),
         model_version: version.to_owned(),
         id: object.id.unwrap_or_default(),
-        parameters: parameters_of(object.parameters),
+        parameters: to_grpc_parameters(object.parameters),
         outputs: object
             .outputs
             .unwrap_or_default()
@@ -131,18 +131,18 @@ pub fn raw_request(model: &ServedModel, version: &str, body: Bytes) -> Result<In
 
 /// Builds a tensor, taking its data from the front of `rest` unless it is inline in the JSON.
 fn tensor(model: &str, input: InputTensor, rest: &mut Bytes) -> Result<Tensor, InferError> {
-    let given = parameters_of(input.parameters);
-    refuse_shared_memory(&given)?;
-    let place = || Input {
+    let params = to_grpc_parameters(input.parameters);
+    reject_shared_memory(&params)?;
+    let location = || Input {
         name: input.name.clone(),
         model: model.to_owned(),
     };
-    let data = match (parameters::number(&given, "binary_data_size")?, input.data) {
+    let data = match (parameters::number(&params, "binary_data_size")?, input.data) {
         (Some(size), _) => {
             let size = usize::try_from(size).unwrap_or(usize::MAX);
             if size > rest.len() {
                 return Err(InferError::Size {
-                    input: place(),
+                    input: location(),
                     unit: "byte size",
                     expected: size,
                     actual: rest.len(),
@@ -150,8 +150,8 @@ fn tensor(model: &str, input: InputTensor, rest: &mut Bytes) -> Result<Tensor, I
             }
             Data::Raw(rest.split_to(size))
         }
-        (None, Some(Elements(values))) => Data::Listed(values),
-        (None, None) => return Err(InferError::NoData(place())),
+        (None, Some(Elements(values))) => Data::Json(values),
+        (None, None) => return Err(InferError::NoData(location())),
     };
     Ok(Tensor {
         name: input.name,

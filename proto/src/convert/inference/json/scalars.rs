@@ -24,17 +24,17 @@ fn without_nan(json: &[u8]) -> Cow<'_, [u8]> {
         return Cow::Borrowed(json);
     }
     let mut clean = Vec::with_capacity(json.len() + json.len() / NAN.len());
-    let (mut in_text, mut rest) = (false, json);
+    let (mut in_string, mut rest) = (false, json);
     while let Some((byte, following)) = rest.split_first() {
         match byte {
-            b'\\' if in_text => {
+            b'\\' if in_string => {
                 let (pair, following) = rest.split_at(rest.len().min(2));
                 clean.extend_from_slice(pair);
                 rest = following;
                 continue;
             }
-            b'"' => in_text = !in_text,
-            b'N' if !in_text && rest.starts_with(NAN) => {
+            b'"' => in_string = !in_string,
+            b'N' if !in_string && rest.starts_with(NAN) => {
                 clean.extend_from_slice(b"null");
                 rest = &rest[NAN.len()..];
                 continue;
@@ -55,45 +55,45 @@ pub(super) struct Elements(pub(super) Vec<Value>);
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Instance {
     /// Values in the order of the inputs.
-    Listed(Vec<Value>),
+    Positional(Vec<Value>),
     /// Values keyed by input name.
     Named(Vec<(String, Value)>),
 }
 
 /// A parsed JSON value.
 enum Item {
-    One(Value),
+    Scalar(Value),
     List(Vec<Value>),
     Object(Vec<(String, Value)>),
 }
 
 /// Deserializes a value, tracking the nesting depth.
 #[derive(Clone, Copy)]
-struct Reader {
+struct ItemVisitor {
     depth: usize,
 }
 
 impl<'de> Deserialize<'de> for Elements {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match (Reader { depth: 0 }).deserialize(deserializer)? {
+        match (ItemVisitor { depth: 0 }).deserialize(deserializer)? {
             Item::List(values) => Ok(Self(values)),
-            Item::One(Value::Null) => Ok(Self::default()),
-            Item::One(_) | Item::Object(_) => Err(D::Error::custom("the data of a tensor must be a list")),
+            Item::Scalar(Value::Null) => Ok(Self::default()),
+            Item::Scalar(_) | Item::Object(_) => Err(D::Error::custom("the data of a tensor must be a list")),
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Instance {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(match (Reader { depth: 0 }).deserialize(deserializer)? {
-            Item::One(value) => Self::Listed(vec![value]),
-            Item::List(values) => Self::Listed(values),
+        Ok(match (ItemVisitor { depth: 0 }).deserialize(deserializer)? {
+            Item::Scalar(value) => Self::Positional(vec![value]),
+            Item::List(values) => Self::Positional(values),
             Item::Object(fields) => Self::Named(fields),
         })
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Reader {
+impl<'de> DeserializeSeed<'de> for ItemVisitor {
     type Value = Item;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Item, D::Error> {
@@ -101,7 +101,7 @@ impl<'de> DeserializeSeed<'de> for Reader {
     }
 }
 
-impl<'de> Visitor<'de> for Reader {
+impl<'de> Visitor<'de> for ItemVisitor {
     type Value = Item;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -109,29 +109,29 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_unit<E>(self) -> Result<Item, E> {
-        Ok(Item::One(Value::Null))
+        Ok(Item::Scalar(Value::Null))
     }
 
     fn visit_bool<E>(self, flag: bool) -> Result<Item, E> {
-        Ok(Item::One(Value::Bool(flag)))
+        Ok(Item::Scalar(Value::Bool(flag)))
     }
 
     fn visit_i64<E>(self, number: i64) -> Result<Item, E> {
-        Ok(Item::One(Value::Int64(number)))
+        Ok(Item::Scalar(Value::Int64(number)))
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Item, E> {
         let number = i64::try_from(number);
         let number = number.map_err(|_| E::custom(format!("an integer exceeds {}", i64::MAX)))?;
-        Ok(Item::One(Value::Int64(number)))
+        Ok(Item::Scalar(Value::Int64(number)))
     }
 
     fn visit_f64<E>(self, number: f64) -> Result<Item, E> {
-        Ok(Item::One(Value::Float64(number)))
+        Ok(Item::Scalar(Value::Float64(number)))
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Item, E> {
-        Ok(Item::One(Value::String(text.to_owned())))
+        Ok(Item::Scalar(Value::String(text.to_owned())))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Item, A::Error> {
@@ -146,7 +146,7 @@ impl<'de> Visitor<'de> for Reader {
         let mut values = Vec::new();
         while let Some(item) = items.next_element_seed(inner)? {
             match item {
-                Item::One(value) => values.push(value),
+                Item::Scalar(value) => values.push(value),
                 Item::List(mut list) => values.append(&mut list),
                 Item::Object(_) => return Err(A::Error::custom("a tensor element cannot be an object")),
             }
@@ -160,7 +160,7 @@ impl<'de> Visitor<'de> for Reader {
             let value = match fields.next_value_seed(Self {
                 depth: self.depth + 1,
             })? {
-                Item::One(value) => value,
+                Item::Scalar(value) => value,
                 // Some clients send each value as a single-element list.
                 Item::List(mut list) if list.len() == 1 => list.remove(0),
                 Item::List(_) | Item::Object(_) => {
@@ -191,14 +191,14 @@ mod tests {
         }
         let nested = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
         assert!(read(&nested(NESTING_MAX)).is_ok());
-        let refused = read(&nested(NESTING_MAX + 1)).unwrap_err().to_string();
-        assert!(refused.contains("nested more than 8 times"), "{refused}");
+        let error = read(&nested(NESTING_MAX + 1)).unwrap_err().to_string();
+        assert!(error.contains("nested more than 8 times"), "{error}");
         assert!(read("[18446744073709551615]").is_err());
         assert!(read("[{}]").is_err());
     }
 
     #[test]
-    fn only_the_word_for_a_missing_number_is_replaced() {
+    fn only_bare_nan_is_replaced() {
         let clean = |json: &str| String::from_utf8(without_nan(json.as_bytes()).into_owned()).unwrap();
         assert_eq!(
             clean(r#"[NaN, "NaN \"NaN", NaN]"#),

@@ -26,50 +26,50 @@ fn request(tensors: &[(&str, i64)]) -> ModelInferRequest {
     }
 }
 
-fn refused(request: ModelInferRequest) -> String {
+fn error_message(request: ModelInferRequest) -> String {
     InferRequest::try_from(request).unwrap_err().to_string()
 }
 
 #[test]
-fn inputs_must_fit_together() {
+fn inputs_must_be_consistent() {
     assert_eq!(
-        refused(request(&[("a", 2), ("b", 3)])),
+        error_message(request(&[("a", 2), ("b", 3)])),
         "input 'b' batch size does not match other inputs for 'm'"
     );
     assert_eq!(
-        refused(request(&[("a", 2), ("a", 2)])),
+        error_message(request(&[("a", 2), ("a", 2)])),
         "input 'a' already exists in request"
     );
     assert_eq!(
-        refused(request(&[])),
+        error_message(request(&[])),
         "the request for model 'm' has 0 input tensors, expected 1 to 10000"
     );
     let mut wide = request(&[("a", 2), ("b", 2)]);
     wide.inputs[1].shape = vec![1, 2];
     assert_eq!(
-        refused(wide),
+        error_message(wide),
         "unexpected shape for input 'b' for model 'm'. Expected [-1,1], got [1,2]"
     );
 }
 
 #[test]
 fn each_input_must_have_its_data() {
-    let mut without = request(&[("a", 2), ("b", 2)]);
-    without.raw_input_contents.pop();
+    let mut incomplete = request(&[("a", 2), ("b", 2)]);
+    incomplete.raw_input_contents.pop();
     assert_eq!(
-        refused(without.clone()),
+        error_message(incomplete.clone()),
         "unable to find data for input tensor 'b' for model 'm' in request."
     );
-    without.inputs.truncate(1);
-    without.raw_input_contents.push(Bytes::new());
-    assert_eq!(refused(without), "unexpected additional input data for model 'm'");
+    incomplete.inputs.truncate(1);
+    incomplete.raw_input_contents.push(Bytes::new());
+    assert_eq!(error_message(incomplete), "unexpected additional input data for model 'm'");
     let mut both = request(&[("a", 2)]);
     both.inputs[0].contents = Some(InferTensorContents::default());
-    assert!(refused(both).starts_with("contents field must not be specified"));
+    assert!(error_message(both).starts_with("contents field must not be specified"));
 }
 
 #[test]
-fn there_is_no_shared_memory() {
+fn shared_memory_is_not_supported() {
     let region = InferParameter {
         parameter_choice: Some(ParameterChoice::StringParam("gpu".to_owned())),
     };
@@ -82,7 +82,7 @@ fn there_is_no_shared_memory() {
 }
 
 #[test]
-fn versions_are_numbers_from_one() {
+fn versions_are_positive_integers() {
     assert_eq!(version(""), Ok(None));
     assert_eq!(version("12"), Ok(Some(12)));
     for text in ["0", "-1", "latest", "1.0"] {
@@ -91,7 +91,7 @@ fn versions_are_numbers_from_one() {
 }
 
 #[test]
-fn an_output_is_requested_once() {
+fn duplicate_output_is_rejected() {
     let output = InferRequestedOutputTensor {
         name: "prediction".to_owned(),
         ..InferRequestedOutputTensor::default()
@@ -100,7 +100,7 @@ fn an_output_is_requested_once() {
         outputs: vec![output; 2],
         ..request(&[("a", 1)])
     };
-    assert_eq!(refused(twice), "output 'prediction' already exists in request");
+    assert_eq!(error_message(twice), "output 'prediction' already exists in request");
 }
 
 #[test]

@@ -9,7 +9,7 @@ fn request(body: &str, header: Option<&str>) -> Result<InferRequest, InferError>
     infer_request(("m", ""), &Bytes::copy_from_slice(body.as_bytes()), header)
 }
 
-fn refused(body: &str, header: Option<&str>) -> String {
+fn error_message(body: &str, header: Option<&str>) -> String {
     request(body, header).unwrap_err().to_string()
 }
 
@@ -24,41 +24,41 @@ fn data_may_be_nested_and_unknown_fields_are_ignored() {
 }
 
 #[test]
-fn a_body_that_is_shorter_or_longer_than_it_says_is_refused() {
+fn body_length_mismatch_is_rejected() {
     let body = r#"{"inputs": [{"name": "x", "shape": [1], "datatype": "INT8", "parameters": {"binary_data_size": 1}}]}"#;
     let header = body.len().to_string();
     assert_eq!(
-        refused(body, Some(&header)),
+        error_message(body, Some(&header)),
         "input byte size mismatch for input 'x' for model 'm'. Expected 1, got 0"
     );
     assert!(request(&format!("{body}\x07"), Some(&header)).is_ok());
     assert_eq!(
-        refused(&format!("{body}\x07\x07"), Some(&header)),
+        error_message(&format!("{body}\x07\x07"), Some(&header)),
         "unexpected additional input data for model 'm'"
     );
     assert_eq!(
-        refused("{}", Some("3")),
+        error_message("{}", Some("3")),
         "inference header size should be in range (0, 2), got: 3"
     );
-    assert!(refused("{", None).starts_with("failed to parse the request JSON buffer: EOF"));
-    assert!(refused("{}", None).contains("missing field `inputs`"));
+    assert!(error_message("{", None).starts_with("failed to parse the request JSON buffer: EOF"));
+    assert!(error_message("{}", None).contains("missing field `inputs`"));
 }
 
 #[test]
-fn a_tensor_without_data_and_numbers_that_json_does_not_have_are_refused() {
+fn missing_data_and_unsupported_json_datatypes_are_rejected() {
     let body = |datatype: &str, data: &str| {
         format!(r#"{{"inputs": [{{"name": "x", "shape": [1], "datatype": "{datatype}"{data}}}]}}"#)
     };
     assert_eq!(
-        refused(&body("INT8", ""), None),
+        error_message(&body("INT8", ""), None),
         "unable to find data for input tensor 'x' for model 'm' in request."
     );
     assert_eq!(
-        refused(&body("FP16", r#", "data": [1]"#), None),
+        error_message(&body("FP16", r#", "data": [1]"#), None),
         "receiving FP16 data via JSON is not supported. Please use the binary data format for input x"
     );
     assert_eq!(
-        refused(&body("INT5", r#", "data": [1]"#), None),
+        error_message(&body("INT5", r#", "data": [1]"#), None),
         "invalid datatype 'INT5' for input 'x' for model 'm'"
     );
 }

@@ -1,0 +1,242 @@
+//! Compares definitions with the state of the cluster, to show what applying them would change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_cli_core::error::CliError;
+use covey_client::Client;
+use covey_proto::v1;
+
+use crate::definition::{Kind, Object};
+use crate::commands::model::{Import, ModelRegistration};
+use crate::commands::predict::BatchPrediction;
+use crate::commands::{alert, dataset, deploy, feature, namespace};
+
+/// What applying an object would do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    /// The object does not exist yet.
+    Create,
+    /// The object exists with a different definition.
+    Update,
+    /// The object exists as defined.
+    Keep,
+    /// The cluster was not queried.
+    Unknown,
+}
+
+impl Change {
+    /// The change as one word.
+    pub(super) const fn text(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Update => "update",
+            Self::Keep => "unchanged",
+            Self::Unknown => "not compared",
+        }
+    }
+
+    fn for_model(import: &Import, state: ModelRegistration) -> Self {
+        let is_aliased = import.alias.is_none() || state.alias_version == state.version;
+        match state {
+            ModelRegistration {
+                is_registered: false, ..
+            } => Self::Create,
+            ModelRegistration { version: Some(_), .. } if is_aliased => Self::Keep,
+            _ => Self::Update,
+        }
+    }
+
+    fn between(desired: &Object, existing: Option<&Object>) -> Self {
+        match (desired.kind(), existing) {
+            (_, None) => Self::Create,
+            (_, Some(existing)) if existing == desired => Self::Keep,
+            (_, Some(Object::Namespace(existing))) if is_same_namespace(desired, existing) => Self::Keep,
+            (_, Some(Object::Training(_, existing))) if is_same_job(desired, existing) => Self::Keep,
+            (_, Some(Object::Pipeline(existing))) if is_same_pipeline(desired, existing) => Self::Keep,
+            (_, Some(_)) => Self::Update,
+        }
+    }
+}
+
+/// Whether a namespace exists as defined. A definition without a number of groups matches any number.
+fn is_same_namespace(desired: &Object, existing: &v1::PutNamespaceRequest) -> bool {
+    let Object::Namespace(desired) = desired else {
+        return false;
+    };
+    let groups = if desired.groups == 0 {
+        existing.groups
+    } else {
+        desired.groups
+    };
+    v1::PutNamespaceRequest {
+        groups,
+        ..desired.clone()
+    } == *existing
+}
+
+/// Whether a job was submitted as defined. A definition without a dataset version matches any version.
+fn is_same_job(desired: &Object, existing: &v1::JobSpec) -> bool {
+    let Object::Training(_, desired) = desired else {
+        return false;
+    };
+    let newest = v1::JobSpec {
+        dataset_version: 0,
+        ..existing.clone()
+    };
+    *desired == newest
+}
+
+/// Whether a pipeline is declared as defined. A program without a role matches any role.
+fn is_same_pipeline(desired: &Object, existing: &v1::Pipeline) -> bool {
+    let mut existing = existing.clone();
+    existing.run.iter_mut().for_each(|program| program.role.clear());
+    *desired == Object::Pipeline(existing)
+}
+
+/// The change for each object, in the order of the objects.
+pub(super) async fn changes(client: &Client, objects: &[Object]) -> Result<Vec<Change>, CliError> {
+    let kinds = objects.iter().map(Object::kind).collect();
+    let existing = list_objects(client, &kinds).await?;
+    let mut by_name: BTreeMap<(Kind, &str), Vec<&Object>> = BTreeMap::new();
+    for known in &existing {
+        by_name.entry((known.kind(), known.name())).or_default().push(known);
+    }
+    // A dataset is listed once for each version; one version with the wanted specification is enough.
+    let known = |object: &Object| {
+        let versions = by_name.get(&(object.kind(), object.name()))?;
+        let same = versions.iter().find(|known| **known == object);
+        same.or(versions.last()).copied()
+    };
+    let mut changes = Vec::with_capacity(objects.len());
+    for object in objects {
+        changes.push(match object {
+            Object::Model(import) => Change::for_model(import, import.registration(client).await?),
+            Object::BatchPrediction(batch) => batch_change(client, batch).await?,
+            Object::Training(id, v1::JobSpec { run: Some(run), .. }) => program_change(client, id, run).await?,
+            object => Change::between(object, known(object)),
+        });
+    }
+    Ok(changes)
+}
+
+/// The change for a batch prediction. A finished one whose result file is missing is only downloaded again.
+async fn batch_change(client: &Client, batch: &BatchPrediction) -> Result<Change, CliError> {
+    let id = batch.id.clone().unwrap_or_default();
+    let job = match client.training().get_job(v1::GetJobRequest { id }).await {
+        Ok(job) => job.into_inner(),
+        Err(status) if status.code() == tonic::Code::NotFound => return Ok(Change::Create),
+        Err(status) => return Err(status.into()),
+    };
+    Ok(match batch.is_same(client, &job).await? {
+        true => Change::Keep,
+        false => Change::Update,
+    })
+}
+
+/// The change for a job with a program. A definition without a role matches any role.
+async fn program_change(client: &Client, id: &str, desired: &v1::Program) -> Result<Change, CliError> {
+    let id = id.to_owned();
+    let mut existing = match client.training().get_job(v1::GetJobRequest { id }).await {
+        Ok(job) => job
+            .into_inner()
+            .spec
+            .and_then(|spec| spec.run)
+            .unwrap_or_default(),
+        Err(status) if status.code() == tonic::Code::NotFound => return Ok(Change::Create),
+        Err(status) => return Err(status.into()),
+    };
+    if desired.role.is_empty() {
+        existing.role.clear();
+    }
+    Ok(if existing == *desired {
+        Change::Keep
+    } else {
+        Change::Update
+    })
+}
+
+/// The definitions of these kinds that the cluster holds.
+pub(super) async fn list_objects(client: &Client, kinds: &BTreeSet<Kind>) -> Result<Vec<Object>, CliError> {
+    let includes = |kind: Kind| kinds.contains(&kind);
+    let mut existing = Vec::new();
+    if includes(Kind::Namespace) {
+        existing.extend(namespaces(client).await?);
+    }
+    if includes(Kind::Entity) || includes(Kind::FeatureView) || includes(Kind::FeatureService) {
+        let catalog = feature::catalog(client).await?;
+        existing.extend(catalog.entities.into_iter().map(Object::Entity));
+        let views = catalog.views.into_iter().filter_map(|view| view.definition);
+        existing.extend(views.map(Object::FeatureView));
+        existing.extend(catalog.services.into_iter().map(Object::FeatureService));
+    }
+    if includes(Kind::Dataset) {
+        let manifests = dataset::versions(client, "").await?;
+        existing.extend(
+            manifests
+                .into_iter()
+                .filter_map(|manifest| manifest.spec)
+                .map(Object::Dataset),
+        );
+    }
+    if includes(Kind::Training) {
+        let request = v1::ListJobsRequest {};
+        let jobs = client.training().list_jobs(request).await?.into_inner().jobs;
+        existing.extend(
+            jobs.into_iter()
+                .map(|job| Object::Training(job.id, job.spec.unwrap_or_default())),
+        );
+    }
+    if includes(Kind::Pipeline) {
+        let request = v1::ListPipelinesRequest {};
+        let reply = client.monitoring().list_pipelines(request).await?.into_inner();
+        existing.extend(reply.pipelines.into_iter().map(Object::Pipeline));
+    }
+    if includes(Kind::Deployment) {
+        let deployments = deploy::deployments(client, "").await?;
+        existing.extend(
+            deployments
+                .into_iter()
+                .filter_map(|each| each.spec)
+                .map(Object::Deployment),
+        );
+    }
+    if includes(Kind::Monitor) {
+        let request = v1::ListMonitorsRequest {};
+        let reply = client.monitoring().list_monitors(request).await?.into_inner();
+        existing.extend(reply.monitors.into_iter().map(Object::Monitor));
+    }
+    if includes(Kind::Source) {
+        let sources = crate::commands::source::list(client).await?.into_iter();
+        existing.extend(sources.filter_map(|entry| entry.source).map(Object::Source));
+    }
+    if includes(Kind::AlertRule) {
+        let rules = alert::list(client).await?.into_iter();
+        existing.extend(rules.filter_map(|entry| entry.rule).map(Object::AlertRule));
+    }
+    if includes(Kind::Role) || includes(Kind::RoleBinding) {
+        existing.extend(roles_and_bindings(client).await?);
+    }
+    Ok(existing)
+}
+
+async fn namespaces(client: &Client) -> Result<impl Iterator<Item = Object>, CliError> {
+    let known = namespace::list(client).await?.into_iter();
+    Ok(known.map(|known| {
+        Object::Namespace(v1::PutNamespaceRequest {
+            name: known.name,
+            home: known.home,
+            survive: known.survive,
+            groups: known.groups,
+        })
+    }))
+}
+
+/// All roles and bindings.
+async fn roles_and_bindings(client: &Client) -> Result<Vec<Object>, CliError> {
+    let roles = client.access().list_roles(v1::ListRolesRequest {}).await?;
+    let request = v1::ListRoleBindingsRequest {};
+    let bindings = client.access().list_role_bindings(request).await?;
+    let roles = roles.into_inner().roles.into_iter().map(Object::Role);
+    let bindings = bindings.into_inner().bindings.into_iter();
+    Ok(roles.chain(bindings.map(Object::RoleBinding)).collect())
+}

@@ -1,0 +1,223 @@
+//! `covey audit`: lists, exports and verifies the audit log.
+
+use std::fs::File;
+use std::io::{BufWriter, Write, stdout};
+use std::path::PathBuf;
+
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, timestamp_json};
+use covey_client::Client;
+use covey_client::with_long_timeout;
+use covey_proto::v1;
+use covey_state::{TimeSpan, Timestamp};
+use serde_json::{Value as Json, json};
+
+use crate::access::Access;
+use crate::cell::parse_timestamp;
+
+/// Which records.
+#[derive(Debug, clap::Args)]
+pub struct AuditFilter {
+    /// Only include records newer than this duration, such as 7d
+    #[arg(long, value_name = "LENGTH", conflicts_with = "from")]
+    since: Option<TimeSpan>,
+    /// Only include records at or after this time
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
+    from: Option<Timestamp>,
+    /// Only include records before this time
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
+    until: Option<Timestamp>,
+    /// Filter by user or token name. For this command, --user is equivalent
+    #[arg(long = "by", value_name = "NAME")]
+    by: Option<String>,
+    /// Filter by resource, such as `model/fraud`, or by kind, such as `model`
+    #[arg(long, value_name = "KIND/NAME")]
+    object: Option<String>,
+}
+
+/// Subcommands of `covey audit`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Audit {
+    /// List audit records, including denied requests
+    #[command(after_help = "Examples:\n  \
+        covey audit list --since 7d\n  \
+        covey audit list --since 7d --by alice --object model/fraud\n\n\
+        Pushes, labels and denied requests are aggregated for ten minutes before they are recorded.")]
+    List(AuditFilter),
+    /// Export audit records as JSON Lines
+    #[command(after_help = "Examples:\n  \
+        covey audit export --since 30d --file audit.jsonl\n  \
+        covey audit export | jq 'select(.outcome == \"denied\")'")]
+    Export {
+        #[command(flatten)]
+        which: AuditFilter,
+        /// Output file [default: standard output]
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// Verify the audit log's hash chain. Reports the first invalid record and exits with code 1 if verification fails
+    #[command(after_help = "Examples:\n  covey audit verify\n\n\
+        Store the latest hashes (seals) outside the cluster. An attacker with write access to every node's\n\
+        files could rewrite the chain, but it would no longer match the hashes you saved.")]
+    Verify,
+    /// Set the retention period of the audit log
+    #[command(after_help = "Examples:\n  covey audit keep 730d")]
+    Keep {
+        /// Retention period, such as 730d
+        length: TimeSpan,
+    },
+}
+
+impl Audit {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        match self {
+            Self::List(which) => {
+                let titles = [
+                    "at",
+                    "by",
+                    "proved by",
+                    "from",
+                    "action",
+                    "object",
+                    "outcome",
+                    "times",
+                ];
+                let mut listing = Listing::new(&titles);
+                let mut records = Vec::new();
+                for_each_record((&client, access), which, |record| {
+                    records.push(record);
+                    Ok(())
+                })
+                .await?;
+                // Records arrive ordered by group.
+                records.sort_by_key(|record| record.at_micros);
+                for record in records {
+                    listing.row([
+                        timestamp_json(record.at_micros),
+                        record.by.into(),
+                        record.method.into(),
+                        record.source.into(),
+                        record.action.into(),
+                        record.object.into(),
+                        record.outcome.into(),
+                        record.times.into(),
+                    ]);
+                }
+                listing.print(access.output);
+                Ok(())
+            }
+            Self::Export { which, file } => export((&client, access), which, file).await,
+            Self::Verify => verify(&client, access).await,
+            Self::Keep { length } => {
+                let current = client
+                    .access()
+                    .get_access_settings(v1::GetAccessSettingsRequest {})
+                    .await?;
+                let settings = v1::AccessSettings {
+                    audit_kept_micros: length.micros(),
+                    ..current.into_inner()
+                };
+                client.access().set_access_settings(settings).await?;
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Writes the records to a file, which is complete when this returns, or to standard output.
+async fn export(client: (&Client, &Access), which: AuditFilter, file: Option<PathBuf>) -> Result<(), CliError> {
+    let Some(path) = file else {
+        let write_error = |error| CliError::rejected(format!("standard output: {error}"), "retry the command");
+        return for_each_record(client, which, |record| {
+            write(&mut stdout().lock(), record).map_err(write_error)
+        })
+        .await;
+    };
+    let write_error = |error: std::io::Error| CliError::file(&path, &error);
+    let mut file = BufWriter::new(File::create(&path).map_err(write_error)?);
+    for_each_record(client, which, |record| write(&mut file, record).map_err(write_error)).await?;
+    let file = file.into_inner().map_err(|error| write_error(error.into_error()))?;
+    file.sync_all().map_err(write_error)
+}
+
+/// Calls `on_record` with each record, in the order in which the groups send them.
+async fn for_each_record(
+    (client, access): (&Client, &Access),
+    which: AuditFilter,
+    mut on_record: impl FnMut(v1::AuditRecord) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let since = which.since.map(|since| now().plus_micros(-since.micros()));
+    let request = v1::ListAuditRequest {
+        from_micros: since.or(which.from).map(Timestamp::micros),
+        until_micros: which.until.map(Timestamp::micros),
+        by: which.by.or_else(|| access.explicit_user()).unwrap_or_default(),
+        object: which.object.unwrap_or_default(),
+    };
+    let mut pages = client
+        .audit()
+        .list_audit(with_long_timeout(request))
+        .await?
+        .into_inner();
+    while let Some(page) = pages.message().await? {
+        page.records.into_iter().try_for_each(&mut on_record)?;
+    }
+    Ok(())
+}
+
+fn write(to: &mut impl Write, record: v1::AuditRecord) -> std::io::Result<()> {
+    serde_json::to_writer(&mut *to, &record_json(record))?;
+    to.write_all(b"\n")
+}
+
+/// Converts a record to JSON. Digests and numbers are omitted while the request is still being aggregated.
+fn record_json(record: v1::AuditRecord) -> Json {
+    let text = |text: String| if text.is_empty() { Json::Null } else { text.into() };
+    json!({
+        "at": timestamp_json(record.at_micros),
+        "by": record.by,
+        "method": record.method,
+        "source": text(record.source),
+        "action": record.action,
+        "object": record.object,
+        "outcome": record.outcome,
+        "times": record.times,
+        "request_id": record.request_id,
+        "before_sha256": text(record.before_sha256),
+        "after_sha256": text(record.after_sha256),
+        "group": record.group,
+        "number": record.number,
+        "seal_sha256": text(record.seal_sha256),
+    })
+}
+
+async fn verify(client: &Client, access: &Access) -> Result<(), CliError> {
+    let reply = client
+        .audit()
+        .verify_audit(with_long_timeout(v1::VerifyAuditRequest {}))
+        .await?;
+    let mut listing = Listing::new(&["group", "first", "last", "seal", "broken"]);
+    let mut broken = None;
+    for trail in reply.into_inner().trails {
+        let at = (trail.broken > 0).then(|| format!("record {}: {}", trail.broken, trail.reason));
+        if let (None, Some(at)) = (&broken, &at) {
+            broken = Some(format!("group {}, {at}", trail.group));
+        }
+        listing.row([
+            trail.group.into(),
+            trail.first.into(),
+            trail.last.into(),
+            trail.seal_sha256.into(),
+            at.into(),
+        ]);
+    }
+    listing.print(access.output);
+    let Some(broken) = broken else {
+        return Ok(());
+    };
+    Err(CliError::rejected(
+        format!("the audit log was modified: {broken}"),
+        "compare the replicas with `covey verify`, and the seals with your external copies",
+    ))
+}

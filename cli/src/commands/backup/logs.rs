@@ -1,0 +1,124 @@
+//! Adds Raft logs to a backup: entries after the group copies, which bring all groups to one point in time, and entries since the
+//! previous backup.
+//!
+//! Invariant: a backup records a cut or a predecessor only if it has that log range for every group.
+
+use covey_backup::{Backup, BackupChunk};
+use covey_cli_core::error::CliError;
+use covey_client::Client;
+use covey_proto::v1;
+use prost::Message as _;
+use tonic::Code;
+
+use super::BackupWriter;
+
+/// How far a log is read.
+#[derive(Clone, Copy)]
+enum LogBound {
+    /// Up to and including this index.
+    Index(u64),
+    /// Through all entries acknowledged before this time, in microseconds.
+    Time(i64),
+}
+
+impl BackupWriter<'_> {
+    /// Stores the logs after the group copies and returns the timestamp of the cut, or `None` if a log is unavailable.
+    pub(super) async fn cut(&mut self, client: &Client) -> Result<Option<i64>, CliError> {
+        // Fetch only the cluster's time and groups, without entries.
+        let now = match client
+            .cluster()
+            .read_log(v1::ReadLogRequest {
+                group: 0,
+                first: u64::MAX,
+            })
+            .await
+        {
+            Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+            reply => reply?.into_inner(),
+        };
+        if !now.groups.iter().all(|group| self.groups.contains_key(group)) {
+            return Ok(None);
+        }
+        let mut groups = self.groups.clone();
+        for (group, copy) in &mut groups {
+            let end = LogBound::Time(now.complete_until_micros);
+            let Some(pages) = self.copy_log(client, (*group, copy.index + 1), end).await? else {
+                return Ok(None);
+            };
+            copy.log_after = pages;
+        }
+        self.groups = groups;
+        Ok(Some(now.complete_until_micros))
+    }
+
+    /// Stores the logs between an earlier backup's group copies and these. Returns false if a log was truncated.
+    pub(super) async fn continue_from(
+        &mut self,
+        client: &Client,
+        earlier: &Backup,
+    ) -> Result<bool, CliError> {
+        let mut groups = self.groups.clone();
+        for (group, copy) in &mut groups {
+            let first = earlier
+                .manifest
+                .groups
+                .get(group)
+                .map_or(0, |previous| previous.index + 1);
+            let Some(pages) = self.copy_log(client, (*group, first), LogBound::Index(copy.index)).await? else {
+                return Ok(false);
+            };
+            copy.log_before = pages;
+        }
+        self.groups = groups;
+        Ok(true)
+    }
+
+    /// Stores a group's log pages starting at `first`. Returns `None` if those entries were truncated.
+    async fn copy_log(
+        &mut self,
+        client: &Client,
+        (group, mut first): (u64, u64),
+        end: LogBound,
+    ) -> Result<Option<Vec<BackupChunk>>, CliError> {
+        let mut pages = Vec::new();
+        loop {
+            let page = match client
+                .cluster()
+                .read_log(v1::ReadLogRequest { group, first })
+                .await
+            {
+                Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+                Err(status) => {
+                    return Err(CliError::from(status).during(&format!("reading the log of g{group}")));
+                }
+                Ok(page) => page.into_inner(),
+            };
+            if page.cut {
+                return Ok(None);
+            }
+            first += page.entries.len() as u64;
+            let is_last = match end {
+                LogBound::Index(index) => first > index,
+                LogBound::Time(micros) => page.complete_until_micros > micros,
+            };
+            for file in page.files {
+                self.artifacts.add(file, None);
+            }
+            if !page.entries.is_empty() {
+                let entries = page.entries;
+                let (chunk, new) = self.blobs.put(
+                    &v1::LogPage {
+                        entries,
+                        ..v1::LogPage::default()
+                    }
+                    .encode_to_vec(),
+                )?;
+                *self.added.entry(group).or_default() += new;
+                pages.push(chunk);
+            }
+            if is_last || !page.more {
+                return Ok(Some(pages));
+            }
+        }
+    }
+}

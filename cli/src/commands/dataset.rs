@@ -1,0 +1,391 @@
+//! `covey dataset`: point-in-time training sets.
+
+mod examples;
+
+use std::path::PathBuf;
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, timestamp_json, print_notice, warn};
+use covey_cli_core::progress;
+use covey_client::Client;
+use covey_client::with_long_timeout;
+use covey_proto::v1;
+use covey_proto::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
+use covey_state::Timestamp;
+use serde_json::{Map, Value as Json};
+
+use super::artifact;
+use crate::access::Access;
+use crate::cell;
+use examples::Examples;
+
+/// Subcommands of `covey dataset`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Dataset {
+    /// Build a new dataset version with a point-in-time join
+    #[command(after_help = "Examples:\n  \
+        covey dataset build flight_delay --service flight_delay --label late \\\n      \
+        --spine-view flight_outcomes --timestamp scheduled_departure --from 2013-01-01 --until 2013-04-01\n  \
+        covey dataset build flight_delay --service flight_delay --label late \\\n      \
+        --spine-file examples.parquet --timestamp at\n  \
+        covey dataset build flight_served --service flight_delay --label late --spine-deployment flight-delay\n\n\
+        The spine supplies the training examples. Each row is joined with the feature values known at its\n\
+        timestamp. With --spine-deployment, rows keep the features that were served and use the labels\n\
+        submitted with `covey label push`.")]
+    Build(Build),
+    /// List dataset versions
+    #[command(after_help = "Examples:\n  covey dataset list\n  covey dataset list flight_delay")]
+    List {
+        /// Only list versions of this dataset
+        name: Option<String>,
+    },
+    /// Show a dataset version, including its sources and their log positions
+    #[command(
+        after_help = "Examples:\n  covey dataset show flight_delay\n  covey dataset show flight_delay@3"
+    )]
+    Show {
+        /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
+        dataset: VersionedName,
+    },
+    /// Download a dataset version as a Parquet file
+    #[command(after_help = "Examples:\n  covey dataset download flight_delay@3 --to flight_delay.parquet")]
+    Download {
+        /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
+        dataset: VersionedName,
+        /// Output file [default: NAME-VERSION.parquet]
+        #[arg(long, value_name = "FILE")]
+        to: Option<PathBuf>,
+    },
+    /// Rebuild a dataset version from its manifest and check that it is byte-identical
+    #[command(after_help = "Examples:\n  covey dataset verify flight_delay@3")]
+    Verify {
+        /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
+        dataset: VersionedName,
+    },
+}
+
+/// A versioned object: `NAME` or `NAME@VERSION`; version 0 means the newest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VersionedName {
+    pub(crate) name: String,
+    pub(crate) version: u64,
+}
+
+impl std::str::FromStr for VersionedName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, version) = match text.split_once('@') {
+            None => (text, 0),
+            Some((name, digits)) => {
+                let number = digits.parse().ok().filter(|number| *number > 0);
+                (
+                    name,
+                    number.ok_or_else(|| format!("`{digits}` in `{text}` is not a version"))?,
+                )
+            }
+        };
+        if name.is_empty() {
+            Err(format!("`{text}` has no name"))
+        } else {
+            Ok(Self {
+                name: name.to_owned(),
+                version,
+            })
+        }
+    }
+}
+
+/// Options of `covey dataset build`.
+#[derive(Debug, clap::Args)]
+pub struct Build {
+    /// Name of the dataset
+    name: String,
+    /// Feature service that defines the features to join
+    #[arg(long)]
+    service: String,
+    /// Read training examples from this feature view. Requires --from and --until
+    #[arg(
+        long,
+        value_name = "VIEW",
+        required_unless_present_any = ["spine_file", "spine_deployment"],
+        requires_all = ["from", "until"]
+    )]
+    spine_view: Option<String>,
+    /// Read training examples from this file, in any format that `covey feature push` supports. Requires --timestamp
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "spine_view",
+        requires = "timestamp"
+    )]
+    spine_file: Option<PathBuf>,
+    /// Use this deployment's logged predictions as training examples, with the feature values that were served
+    #[arg(long, value_name = "DEPLOYMENT", conflicts_with_all = ["spine_view", "spine_file", "timestamp"])]
+    spine_deployment: Option<String>,
+    /// Timestamp column for the point-in-time join [default: the event time, with --spine-view]
+    #[arg(long, value_name = "COLUMN")]
+    timestamp: Option<String>,
+    /// Only include examples at or after this time
+    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp, conflicts_with = "spine_file")]
+    from: Option<Timestamp>,
+    /// Only include examples before this time
+    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp, conflicts_with = "spine_file")]
+    until: Option<Timestamp>,
+    /// Label column. With --spine-deployment, the name to give the label column
+    #[arg(long, value_name = "COLUMN")]
+    label: Option<String>,
+}
+
+impl Dataset {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        match self {
+            Self::Build(options) => {
+                let spec = options.spec(&client).await?;
+                card(&build(&client, spec).await?).print(access.output);
+            }
+            Self::List { name } => {
+                let name = name.unwrap_or_default();
+                listing(&versions(&client, &name).await?).print(access.output);
+            }
+            Self::Show { dataset } => card(&find(&client, &dataset).await?).print(access.output),
+            Self::Download { dataset, to } => {
+                let manifest = find(&client, &dataset).await?;
+                if manifest.erased_at_micros.is_some() {
+                    let message = format!(
+                        "`{}@{}` is erased, because it held an entity that was erased",
+                        dataset.name, manifest.version
+                    );
+                    return Err(CliError::rejected(
+                        message,
+                        "build a new version with `covey dataset build`",
+                    ));
+                }
+                artifact::check_pii_access("the training set", &manifest.personal)?;
+                let to =
+                    to.unwrap_or_else(|| format!("{}-{}.parquet", dataset.name, manifest.version).into());
+                let file = manifest.artifact.unwrap_or_default();
+                artifact::download(&client, &file, &to).await?;
+                print_notice(&format!("{} bytes in {}", file.bytes, to.display()));
+            }
+            Self::Verify { dataset } => return verify(&client, dataset, access.output).await,
+        }
+        Ok(())
+    }
+}
+
+impl Build {
+    async fn spec(self, client: &Client) -> Result<v1::DatasetSpec, CliError> {
+        let timestamp = self.timestamp.unwrap_or_default();
+        let kind = match (self.spine_view, self.spine_file) {
+            _ if self.spine_deployment.is_some() => Kind::Served(ServedSpine {
+                deployment: self.spine_deployment.unwrap_or_default(),
+                from_micros: self.from.map(Timestamp::micros),
+                until_micros: self.until.map(Timestamp::micros),
+            }),
+            (Some(view), _) => Kind::View(ViewSpine {
+                view,
+                timestamp,
+                from_micros: self.from.map_or(i64::MIN, Timestamp::micros),
+                until_micros: self.until.map_or(i64::MAX, Timestamp::micros),
+            }),
+            (None, Some(file)) => {
+                let examples = Examples {
+                    service: &self.service,
+                    timestamp: &timestamp,
+                    label: self.label.as_deref(),
+                };
+                let artifact = Some(examples.upload(client, &file).await?);
+                Kind::File(FileSpine { artifact, timestamp })
+            }
+            (None, None) => {
+                return Err(CliError::usage(
+                    "no spine is given",
+                    "add --spine-view, --spine-file or --spine-deployment",
+                ));
+            }
+        };
+        let spine = Some(v1::Spine { kind: Some(kind) });
+        Ok(v1::DatasetSpec {
+            name: self.name,
+            service: self.service,
+            spine,
+            label: self.label.unwrap_or_default(),
+        })
+    }
+}
+
+/// Builds a version and shows its progress.
+pub(crate) async fn build(client: &Client, spec: v1::DatasetSpec) -> Result<v1::DatasetManifest, CliError> {
+    let bar = progress::bar(0, &format!("building dataset {}", spec.name));
+    let request = v1::BuildDatasetRequest { spec: Some(spec) };
+    let mut messages = client.features().build_dataset(request).await?.into_inner();
+    let mut manifest = None;
+    while let Some(message) = messages.message().await? {
+        bar.set_length(message.rows_total);
+        bar.set_position(message.rows_done);
+        for warning in &message.warnings {
+            bar.suspend(|| warn(warning));
+        }
+        manifest = message.manifest.or(manifest);
+    }
+    bar.finish_and_clear();
+    manifest.ok_or_else(|| CliError::unavailable("the build ended without a manifest", "build it again"))
+}
+
+/// The versions of the dataset with this name; of all datasets if the name is empty.
+pub(crate) async fn versions(client: &Client, name: &str) -> Result<Vec<v1::DatasetManifest>, CliError> {
+    let request = v1::ListDatasetsRequest {
+        name: name.to_owned(),
+    };
+    Ok(client
+        .features()
+        .list_datasets(request)
+        .await?
+        .into_inner()
+        .datasets)
+}
+
+/// The manifest of a version.
+pub(crate) async fn find(client: &Client, target: &VersionedName) -> Result<v1::DatasetManifest, CliError> {
+    let versions = versions(client, &target.name).await?.into_iter();
+    let matching = versions
+        .filter(|manifest| {
+            manifest
+                .spec
+                .as_ref()
+                .is_some_and(|spec| spec.name == target.name)
+        })
+        .filter(|manifest| target.version == 0 || manifest.version == target.version);
+    matching.max_by_key(|manifest| manifest.version).ok_or_else(|| {
+        let message = match target.version {
+            0 => format!("dataset `{}` does not exist", target.name),
+            version => format!("dataset `{}` has no version {version}", target.name),
+        };
+        CliError::rejected(message, "see `covey dataset list`")
+    })
+}
+
+async fn verify(client: &Client, dataset: VersionedName, output: Output) -> Result<(), CliError> {
+    let spinner = progress::spinner("rebuilding the dataset");
+    let request = v1::VerifyDatasetRequest {
+        name: dataset.name,
+        version: dataset.version,
+    };
+    let reply = client
+        .features()
+        .verify_dataset(with_long_timeout(request))
+        .await?
+        .into_inner();
+    spinner.finish_and_clear();
+    Card::default()
+        .with("identical", reply.identical)
+        .with("recorded sha256", reply.recorded_sha256)
+        .with("rebuilt sha256", reply.rebuilt_sha256)
+        .print(output);
+    if reply.identical {
+        return Ok(());
+    }
+    Err(CliError::rejected(
+        "the bytes differ",
+        "the history that it read may have expired; inspect the recorded version with `covey dataset download`",
+    ))
+}
+
+fn listing(manifests: &[v1::DatasetManifest]) -> Listing {
+    let mut headers = vec![
+        "dataset", "version", "rows", "columns", "service", "label", "built", "sha256",
+    ];
+    // Most clusters have never erased one.
+    let some_erased = manifests
+        .iter()
+        .any(|manifest| manifest.erased_at_micros.is_some());
+    headers.extend(some_erased.then_some("erased"));
+    let mut listing = Listing::new(&headers);
+    for manifest in manifests {
+        let spec = manifest.spec.clone().unwrap_or_default();
+        let fields: [Json; 8] = [
+            spec.name.into(),
+            manifest.version.into(),
+            manifest.rows.into(),
+            manifest.columns.len().into(),
+            spec.service.into(),
+            spec.label.into(),
+            timestamp_json(manifest.created_at_micros),
+            manifest.content_sha256.get(..12).unwrap_or_default().into(),
+        ];
+        let erased = some_erased.then(|| timestamp_json(manifest.erased_at_micros.unwrap_or_default()));
+        listing.row(fields.into_iter().chain(erased));
+    }
+    listing
+}
+
+fn card(manifest: &v1::DatasetManifest) -> Card {
+    let spec = manifest.spec.clone().unwrap_or_default();
+    let spine = match spec.spine.and_then(|spine| spine.kind) {
+        Some(Kind::View(view)) => {
+            let (from, until) = (timestamp_json(view.from_micros), timestamp_json(view.until_micros));
+            let text = |at: &Json| at.as_str().unwrap_or("-").to_owned();
+            format!("view {}, {} to {}", view.view, text(&from), text(&until))
+        }
+        Some(Kind::Served(served)) => format!("deployment {}, as it was served", served.deployment),
+        Some(Kind::File(file)) => format!(
+            "file {}",
+            file.artifact.map(|artifact| artifact.name).unwrap_or_default()
+        ),
+        None => String::new(),
+    };
+    let positions: Map<String, Json> = manifest
+        .log_indexes
+        .iter()
+        .map(|position| (format!("g{}", position.group), position.index.into()))
+        .collect();
+    let versions: Map<String, Json> = manifest
+        .view_versions
+        .iter()
+        .map(|(view, version)| (view.clone(), (*version).into()))
+        .collect();
+    Card::default()
+        .with("dataset", spec.name)
+        .with("version", manifest.version)
+        .with("service", spec.service)
+        .with("spine", spine)
+        .with("label", spec.label)
+        .with("rows", manifest.rows)
+        .with("partitions", manifest.partitions.len())
+        .with("columns", manifest.columns.clone())
+        .with("masked columns", manifest.masked.clone())
+        .with("log positions", positions)
+        .with("schema versions", versions)
+        .with("bytes", manifest.artifact.as_ref().map_or(0, |file| file.bytes))
+        .with("sha256", manifest.content_sha256.clone())
+        .with("built", timestamp_json(manifest.created_at_micros))
+        .with("erased", timestamp_json(manifest.erased_at_micros.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_may_carry_a_version() {
+        assert_eq!(
+            "d@3".parse(),
+            Ok(VersionedName {
+                name: "d".to_owned(),
+                version: 3
+            })
+        );
+        assert_eq!(
+            "d".parse(),
+            Ok(VersionedName {
+                name: "d".to_owned(),
+                version: 0
+            })
+        );
+        for invalid in ["d@", "d@x", "d@0", "@3", ""] {
+            assert!(invalid.parse::<VersionedName>().is_err(), "{invalid}");
+        }
+    }
+}

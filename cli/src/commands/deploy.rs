@@ -1,0 +1,337 @@
+//! `covey deploy`: serves a model, and shows the deployments.
+
+mod ensemble;
+mod rollout;
+mod scaling;
+
+use std::path::PathBuf;
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, print_notice, print_line};
+use covey_cli_core::waiting::{PollOutcome, wait_for};
+use covey_client::Client;
+use covey_proto::v1;
+use covey_proto::v1::deployment_spec::Target;
+use covey_proto::v1::get_version_request::Which;
+use covey_state::TimeSpan;
+use covey_state::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
+use covey_state::window::format_time_span;
+use serde_json::Value as Json;
+
+use super::apply::Apply;
+use super::model::version_of;
+use crate::access::Access;
+use ensemble::EnsembleOptions;
+
+/// Options of `covey deploy`.
+#[derive(Debug, clap::Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    after_help = "Examples:\n  \
+        covey deploy flight-delay --model flight_delay --alias champion --replicas 3\n  \
+        covey deploy pinned --model flight_delay --version 2\n  \
+        covey deploy careful --model flight_delay --alias champion --fallback flight_delay/1\n  \
+        covey deploy elastic --model flight_delay --alias champion --scale 0..20:queue_ms=5\n  \
+        covey deploy stepwise --model flight_delay --alias champion --rollout 0:10m,0.05:30m,0.5:1h\n  \
+        covey deploy local --model flight_delay --alias champion --switch origin --case JFK=jfk_delay@champion\n  \
+        covey deploy mean --model flight_delay --alias champion --average boosted_delay@champion:2\n  \
+        covey deploy chained --model flight_delay --alias champion --step traffic=traffic_model@champion\n  \
+        covey deploy list"
+)]
+pub struct Deploy {
+    #[command(subcommand)]
+    verb: Option<DeployCommand>,
+    /// Name of the deployment, used in prediction requests
+    #[arg(required = true)]
+    name: Option<String>,
+    /// Model to serve
+    #[arg(long, required = true)]
+    model: Option<String>,
+    /// Serve the version that this alias points to, and follow changes to it. Required unless --version is given
+    #[arg(long, required_unless_present = "version")]
+    alias: Option<String>,
+    /// Pin the deployment to this model version
+    #[arg(long, value_name = "VERSION", conflicts_with = "alias")]
+    version: Option<u64>,
+    /// Number of replicas, spread across nodes
+    #[arg(long, default_value_t = 1)]
+    replicas: u32,
+    /// Autoscale between MIN and MAX replicas to meet a per-replica target: queue_ms, latency_ms, in_flight or cpu
+    #[arg(long, value_name = "MIN..MAX:TARGET=NUMBER", conflicts_with = "replicas")]
+    scale: Option<String>,
+    /// Maximum number of queued requests per replica
+    #[arg(long, default_value_t = 1024, value_name = "REQUESTS")]
+    queue_limit: u32,
+    /// Log predictions that have an ID, including the request, feature values, result and label
+    #[arg(long)]
+    log_predictions: bool,
+    /// Retention period for logged predictions [default: 400d]
+    #[arg(long, value_name = "LENGTH", requires = "log_predictions")]
+    log_retention: Option<TimeSpan>,
+    /// How long to wait for all replicas to be ready. Use 0s to return immediately
+    #[arg(long, default_value = "60s", value_name = "LENGTH")]
+    wait: TimeSpan,
+    /// Roll out new versions in steps, each with a fraction of entities and a minimum duration. A fraction of 0 is shadow mode:
+    /// the new version's predictions are compared but never returned. A step without a duration waits for `covey rollout promote`
+    #[arg(long, value_name = "SHARE[:LENGTH],…")]
+    rollout: Option<String>,
+    #[command(flatten)]
+    ensemble: EnsembleOptions,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum DeployCommand {
+    /// Create or update resources from YAML files. Equivalent to `covey apply -f`
+    #[command(after_help = "Examples:\n  covey deploy apply -f examples/flights/serving.yaml")]
+    Apply {
+        /// YAML file, or directory of YAML files
+        #[arg(short, long, value_name = "FILE_OR_DIR")]
+        file: PathBuf,
+    },
+    /// List deployments
+    #[command(after_help = "Examples:\n  covey deploy list")]
+    List,
+    /// Show a deployment and its replicas
+    #[command(after_help = "Examples:\n  covey deploy show flight-delay")]
+    Show {
+        /// Name of the deployment
+        name: String,
+    },
+    /// Remove a deployment and stop serving it
+    #[command(after_help = "Examples:\n  covey deploy remove flight-delay")]
+    Remove {
+        /// Name of the deployment
+        name: String,
+    },
+}
+
+impl Deploy {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        match self.verb {
+            Some(DeployCommand::Apply { file }) => return Apply::for_path(file).run(access).await,
+            Some(DeployCommand::List) => {
+                let client = access.connect().await?;
+                listing(&deployments(&client, "").await?).print(access.output);
+            }
+            Some(DeployCommand::Show { name }) => {
+                let client = access.connect().await?;
+                show(&find(&client, &name).await?, access.output);
+            }
+            Some(DeployCommand::Remove { name }) => {
+                let client = access.connect().await?;
+                let request = v1::RemoveDeploymentRequest { name: name.clone() };
+                client.serving().remove_deployment(request).await?;
+                print_notice(&format!("deployment `{name}` is removed"));
+            }
+            None => return self.declare(access).await,
+        }
+        Ok(())
+    }
+
+    async fn declare(self, access: &Access) -> Result<(), CliError> {
+        let target = self
+            .alias
+            .map(Target::Alias)
+            .or(self.version.map(Target::Version));
+        let spec = v1::DeploymentSpec {
+            name: self.name.unwrap_or_default(),
+            model: self.model.unwrap_or_default(),
+            target,
+            replicas: self.replicas,
+            queue_limit: self.queue_limit,
+            log_predictions: self.log_predictions,
+            log_retention_micros: self.log_retention.map(TimeSpan::micros),
+            ensemble: self.ensemble.into_wire()?,
+            rollout: self.rollout.as_deref().map(rollout::steps).transpose()?,
+            scaling: self.scale.as_deref().map(scaling::parse).transpose()?,
+        };
+        let client = access.connect().await?;
+        let request = v1::ApplyDeploymentRequest {
+            spec: Some(spec.clone()),
+        };
+        let declared = client.serving().apply_deployment(request).await?.into_inner();
+        if self.wait.micros() == 0 {
+            show(&declared, access.output);
+            return Ok(());
+        }
+        let ready = wait_ready(&client, (&spec, declared.revision), self.wait);
+        show(&ready.await?, access.output);
+        Ok(())
+    }
+}
+
+/// Waits until the desired number of replicas serve the deployment's target version, and returns the deployment.
+async fn wait_ready(
+    client: &Client,
+    (spec, revision): (&v1::DeploymentSpec, u64),
+    wait: TimeSpan,
+) -> Result<v1::Deployment, CliError> {
+    wait_for(
+        &format!("deployment {}", spec.name),
+        wait.duration(),
+        async || {
+            let target = match target_version(client, spec).await {
+                Err(error) if !error.is_unavailable() => {
+                    return Ok(PollOutcome::Pending(error.message().to_owned()));
+                }
+                target => target?,
+            };
+            let current = find(client, &spec.name).await?;
+            let serves = |replica: &&v1::Replica| {
+                let is_current = replica.state == "ready" && replica.revision >= revision;
+                // During a rollout, the previous version keeps serving.
+                let is_target = spec.rollout.is_some() || replica.version == target;
+                is_current && replica.model == spec.model && is_target
+            };
+            let ready = current.replicas.iter().filter(serves).count();
+            let desired = usize::try_from(desired_replicas(&current)).unwrap_or(usize::MAX);
+            if ready >= desired {
+                return Ok(PollOutcome::Reached(current));
+            }
+            let failed = current.replicas.iter().find(|replica| !replica.error.is_empty());
+            let detail = failed
+                .map(|replica| format!(", {}: {}", replica.node, replica.error))
+                .unwrap_or_default();
+            Ok(PollOutcome::Pending(format!(
+                "{ready} of {desired} replicas serve version {target}{detail}"
+            )))
+        },
+    )
+    .await
+}
+
+/// The version that a deployment should serve: an alias is resolved at each call.
+async fn target_version(client: &Client, spec: &v1::DeploymentSpec) -> Result<u64, CliError> {
+    match &spec.target {
+        Some(Target::Version(version)) => Ok(*version),
+        Some(Target::Alias(alias)) => {
+            let found = version_of(client, &spec.model, Which::Alias(alias.clone())).await?;
+            Ok(found.number)
+        }
+        None => Ok(0),
+    }
+}
+
+/// The deployment with this name; all deployments if the name is empty.
+pub(crate) async fn deployments(client: &Client, name: &str) -> Result<Vec<v1::Deployment>, CliError> {
+    let request = v1::ListDeploymentsRequest {
+        name: name.to_owned(),
+    };
+    Ok(client
+        .serving()
+        .list_deployments(request)
+        .await?
+        .into_inner()
+        .deployments)
+}
+
+/// The deployment with this name.
+pub(crate) async fn find(client: &Client, name: &str) -> Result<v1::Deployment, CliError> {
+    let found = deployments(client, name).await?.into_iter();
+    let mut matching = found.filter(|each| each.spec.as_ref().is_some_and(|spec| spec.name == name));
+    matching.next().ok_or_else(|| {
+        CliError::rejected(
+            format!("deployment `{name}` does not exist"),
+            "see `covey deploy list`",
+        )
+    })
+}
+
+/// A deployment's current desired replica count.
+pub(super) fn desired_replicas(deployment: &v1::Deployment) -> u32 {
+    let fixed = deployment.spec.as_ref().map_or(0, |spec| spec.replicas);
+    deployment.scaled.as_ref().map_or(fixed, |scaled| scaled.replicas)
+}
+
+fn target_text(spec: &v1::DeploymentSpec) -> String {
+    match &spec.target {
+        Some(Target::Alias(alias)) => format!("alias {alias}"),
+        Some(Target::Version(version)) => format!("version {version}"),
+        None => String::new(),
+    }
+}
+
+fn listing(deployments: &[v1::Deployment]) -> Listing {
+    let mut listing = Listing::new(&[
+        "deployment",
+        "model",
+        "serves",
+        "ready",
+        "replicas",
+        "versions",
+        "predictions",
+        "revision",
+    ]);
+    for deployment in deployments {
+        let spec = deployment.spec.clone().unwrap_or_default();
+        let ready: Vec<&v1::Replica> = deployment
+            .replicas
+            .iter()
+            .filter(|replica| replica.state == "ready")
+            .collect();
+        let mut versions: Vec<u64> = ready.iter().map(|replica| replica.version).collect();
+        versions.sort_unstable();
+        versions.dedup();
+        listing.row([
+            spec.name.clone().into(),
+            spec.model.clone().into(),
+            target_text(&spec).into(),
+            ready.len().into(),
+            desired_replicas(deployment).into(),
+            versions.into(),
+            deployment
+                .replicas
+                .iter()
+                .map(|replica| replica.predictions)
+                .sum::<u64>()
+                .into(),
+            deployment.revision.into(),
+        ]);
+    }
+    listing
+}
+
+/// How long logged predictions are kept; null if the deployment does not log them.
+fn log_retention(spec: &v1::DeploymentSpec) -> Json {
+    let retention = spec.log_retention_micros.unwrap_or(PREDICTION_LOG_RETENTION_MICROS);
+    match spec.log_predictions {
+        true => format_time_span(retention).into(),
+        false => Json::Null,
+    }
+}
+
+fn show(deployment: &v1::Deployment, output: Output) {
+    let spec = deployment.spec.clone().unwrap_or_default();
+    let mut replicas = Listing::new(&["node", "state", "version", "predictions", "restarts", "error"]);
+    for replica in &deployment.replicas {
+        replicas.row([
+            replica.node.clone().into(),
+            replica.state.clone().into(),
+            covey_cli_core::output::version(replica.version),
+            replica.predictions.into(),
+            replica.restarts.into(),
+            replica.error.clone().into(),
+        ]);
+    }
+    let card = Card::default()
+        .with("deployment", spec.name.clone())
+        .with("model", spec.model.clone())
+        .with("serves", target_text(&spec))
+        .with("replicas wanted", desired_replicas(deployment))
+        .with("queue limit", spec.queue_limit)
+        .with("log predictions", spec.log_predictions)
+        .with("log retention", log_retention(&spec))
+        .with("revision", deployment.revision);
+    let card = ensemble::add_to_card(card, spec.ensemble.as_ref());
+    let card = rollout::add_to_card(card, spec.rollout.as_ref());
+    let card = scaling::add_to_card(card, spec.scaling.as_ref(), deployment.scaled.as_ref());
+    match output {
+        Output::Table => {
+            card.print(output);
+            print_line("");
+            replicas.print(output);
+        }
+        Output::Json => card.with("replicas", replicas.json()).print(output),
+    }
+}

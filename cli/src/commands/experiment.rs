@@ -1,0 +1,48 @@
+//! `covey experiment`: named sets of runs.
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, timestamp_json};
+use covey_proto::v1;
+
+use crate::access::Access;
+
+/// Subcommands of `covey experiment`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Experiment {
+    /// List experiments
+    #[command(after_help = "Examples:\n  covey experiment list\n  covey experiment list --deleted")]
+    List {
+        /// Include deleted experiments, which can be restored for 30 days
+        #[arg(long)]
+        deleted: bool,
+    },
+}
+
+impl Experiment {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let Self::List { deleted } = self;
+        let client = access.connect().await?;
+        let request = v1::ListExperimentsRequest { deleted };
+        let reply = client.tracking().list_experiments(request).await?.into_inner();
+        listing(reply.experiments).print(access.output);
+        Ok(())
+    }
+}
+
+fn listing(experiments: Vec<v1::Experiment>) -> Listing {
+    let mut listing = Listing::new(&["id", "experiment", "tags", "created", "deleted"]);
+    for experiment in experiments {
+        let tags = experiment
+            .tags
+            .into_iter()
+            .map(|(name, text)| (name, text.into()));
+        listing.row([
+            experiment.id.into(),
+            experiment.name.into(),
+            serde_json::Value::Object(tags.collect()),
+            timestamp_json(experiment.created_at_micros),
+            timestamp_json(experiment.deleted_at_micros.unwrap_or(0)),
+        ]);
+    }
+    listing
+}

@@ -1,0 +1,270 @@
+//! `covey feature`: shows the catalog, writes rows, reads feature vectors.
+
+mod erase;
+mod get;
+mod nearest;
+mod push;
+mod rows;
+mod search;
+mod show;
+mod usage;
+
+pub(crate) use push::Push;
+pub(crate) use rows::{AsOf, Rows};
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, timestamp_json};
+use covey_client::Client;
+use covey_files::ColumnTypes;
+use covey_proto::convert::data_type;
+use covey_proto::v1;
+use covey_state::Value;
+use serde_json::Value as Json;
+
+use crate::access::Access;
+use crate::cell;
+
+/// Subcommands of `covey feature`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Feature {
+    /// List feature views
+    #[command(after_help = "Examples:\n  covey feature list\n  covey feature list --output json")]
+    List,
+    /// Show a feature view's columns, conditions and aggregates
+    #[command(after_help = "Examples:\n  covey feature show weather")]
+    Show {
+        /// Name of the feature view
+        view: String,
+    },
+    /// Ingest rows from files into a feature view
+    #[command(after_help = "Examples:\n  \
+        covey feature push weather --file weather.parquet --rename time_hour=event_time\n  \
+        covey feature push weather --file today.csv --producer station-7\n  \
+        covey feature push planes --file planes.parquet --event-time 2012-01-01\n  \
+        covey feature push sales --file sales.csv.gz --check-first\n  \
+        covey feature push sales --file exports/sales\n\n\
+        The file must contain the join keys, the view's columns and `event_time`. Directories are read\n\
+        recursively, several files at a time.\n\n\
+        Previously ingested rows are skipped, so you can push the entire file or directory again after a\n\
+        failure, or after correcting or adding rows. Invalid rows are rejected with a line number and\n\
+        reason, and the remaining rows are ingested.")]
+    Push(Push),
+    /// Read a feature service's values for one or more entities
+    #[command(after_help = "Examples:\n  \
+        covey feature get flight_delay --entity origin=JFK --entity carrier=UA --entity tailnum=N14228 ...\n  \
+        covey feature get flight_delay --file flights.csv --as-of 2013-07-01T12:00:00Z")]
+    Get(get::Get),
+    /// Find the nearest neighbors of a vector or entity
+    #[command(after_help = "Examples:\n  \
+        covey feature nearest items --entity item_id=42\n  \
+        covey feature nearest items --vector 0.25,-1,0.5 --by euclidean --count 20\n\n\
+        The search is exact: it scans all current rows in the view.")]
+    Nearest(nearest::Nearest),
+    /// Search entities, views, features and services by name, description, owner and tags
+    #[command(
+        after_help = "Examples:\n  covey feature search payment\n  covey feature search risk-team gold --output json"
+    )]
+    Search {
+        /// Search terms. All must match, ignoring case
+        #[arg(required = true)]
+        words: Vec<String>,
+    },
+    /// Show which services, models and deployments use each feature
+    #[command(
+        after_help = "Examples:\n  covey feature usage\n  covey feature usage weather\n  covey feature usage --unused\n\n\
+        Covers each model's latest version and any versions with an alias. Clients that read a feature\n\
+        service directly are not tracked."
+    )]
+    Usage {
+        /// Only show features in this view
+        view: Option<String>,
+        /// Only show features that no model uses
+        #[arg(long)]
+        unused: bool,
+    },
+    /// Show data freshness and missing values for a feature view
+    #[command(after_help = "Examples:\n  covey feature freshness weather")]
+    Freshness {
+        /// Name of the feature view
+        view: String,
+    },
+    /// List rejected rows and the reason for each
+    #[command(after_help = "Examples:\n  covey feature dead-letters weather --limit 20")]
+    DeadLetters {
+        /// Name of the feature view
+        view: String,
+        /// Maximum number of rows to list
+        #[arg(long, default_value_t = 100)]
+        limit: u32,
+    },
+    /// Permanently erase the stored data of one or more entities
+    #[command(after_help = "Examples:\n  \
+        covey feature erase --entity card_id=4711\n  \
+        covey feature erase --entity card_id=4711 --replace-backups /backups/fraud\n  \
+        covey feature erase --file leavers.csv --output json\n\n\
+        Deletes the entities' rows, history, window aggregates, dead letters and logged predictions, and\n\
+        any training sets that contain them. This cannot be undone. The output lists the data that was\n\
+        erased and the locations that were not searched. Data ingested later is stored as usual.")]
+    Erase(erase::Erase),
+    /// Manage feature services
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+            covey feature service list\n  \
+            covey feature service show flight_delay"
+    )]
+    Service(Service),
+}
+
+/// Subcommands of `covey feature service`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Service {
+    /// List feature services
+    #[command(after_help = "Examples:\n  covey feature service list")]
+    List,
+    /// Show a feature service's features, in vector order
+    #[command(after_help = "Examples:\n  covey feature service show flight_delay")]
+    Show {
+        /// Name of the feature service
+        service: String,
+    },
+    /// Remove a feature service
+    #[command(after_help = "Examples:\n  covey feature service remove flight_delay_plain")]
+    Remove {
+        /// Name of the feature service
+        service: String,
+    },
+}
+
+impl Feature {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        match self {
+            Self::List => show::views(&catalog(&client).await?).print(access.output),
+            Self::Show { view } => show::view(&catalog(&client).await?, &view, access.output)?,
+            Self::Push(push) => return push.run(&client, access.output).await,
+            Self::Get(get) => return get.run(&client, access.output).await,
+            Self::Erase(erase) => return erase.run(&client, access.output).await,
+            Self::Nearest(nearest) => return nearest.run(&client, access.output).await,
+            Self::Search { words } => search::find(&catalog(&client).await?, &words).print(access.output),
+            Self::Usage { view, unused } => {
+                let definitions = catalog(&client).await?;
+                let listing = usage::list(&client, &definitions, view.as_deref(), unused).await?;
+                listing.print(access.output);
+            }
+            Self::Freshness { view } => {
+                let request = v1::ProfileViewRequest { view };
+                let profile = client.features().profile_view(request).await?.into_inner();
+                show::freshness(&profile, access.output);
+            }
+            Self::DeadLetters { view, limit } => {
+                let request = v1::ListDeadLettersRequest { view, limit };
+                let reply = client.features().list_dead_letters(request).await?.into_inner();
+                dead_letters(reply.letters)?.print(access.output);
+            }
+            Self::Service(Service::List) => show::services(&catalog(&client).await?).print(access.output),
+            Self::Service(Service::Show { service }) => {
+                show::service(&catalog(&client).await?, &service)?.print(access.output);
+            }
+            Self::Service(Service::Remove { service }) => {
+                let request = v1::RemoveServiceRequest { name: service };
+                client.features().remove_service(request).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Fetches the cluster's catalog.
+pub(crate) async fn catalog(client: &Client) -> Result<v1::Catalog, CliError> {
+    Ok(client
+        .features()
+        .get_catalog(v1::GetCatalogRequest {})
+        .await?
+        .into_inner())
+}
+
+fn dead_letters(letters: Vec<v1::DeadLetter>) -> Result<Listing, CliError> {
+    let mut listing = Listing::new(&["at", "event time", "reason", "row"]);
+    for letter in letters {
+        let columns = cell::columns_of(letter.row.unwrap_or_default())?;
+        let first = |values: Vec<Value>| values.first().map_or(Json::Null, covey_files::to_json);
+        let row: serde_json::Map<String, Json> = columns
+            .into_iter()
+            .map(|(name, values)| (name, first(values)))
+            .collect();
+        listing.row([
+            timestamp_json(letter.at_micros),
+            timestamp_json(letter.event_time_micros),
+            letter.reason.into(),
+            Json::Object(row),
+        ]);
+    }
+    Ok(listing)
+}
+
+/// Finds a view in the catalog.
+pub(crate) fn find_view<'a>(
+    catalog: &'a v1::Catalog,
+    name: &str,
+) -> Result<(&'a v1::InstalledView, &'a v1::FeatureView), CliError> {
+    let defined = |installed: &'a v1::InstalledView| Some((installed, installed.definition.as_ref()?));
+    let found = catalog
+        .views
+        .iter()
+        .filter_map(defined)
+        .find(|(_, view)| view.name == name);
+    found.ok_or_else(|| {
+        CliError::rejected(
+            format!("view `{name}` does not exist"),
+            "see `covey feature list`",
+        )
+    })
+}
+
+/// The types of all join keys of the catalog, by name.
+pub(crate) fn join_key_types(catalog: &v1::Catalog) -> ColumnTypes {
+    let keys = catalog.entities.iter().flat_map(|entity| &entity.join_keys);
+    keys.filter_map(|key| Some((key.name.clone(), data_type(key.data_type, "data_type").ok()?)))
+        .collect()
+}
+
+/// The types of the columns of a request to a service, by name: join keys and request features.
+pub(crate) fn request_types(catalog: &v1::Catalog, service: &str) -> ColumnTypes {
+    let mut types = join_key_types(catalog);
+    let service = catalog.services.iter().filter(|known| known.name == service);
+    for (join_key, alias) in service
+        .clone()
+        .flat_map(|service| &service.views)
+        .flat_map(|view| &view.keys)
+    {
+        if let Some(known) = types.get(join_key).copied() {
+            types.insert(alias.clone(), known);
+        }
+    }
+    for feature in service.flat_map(|service| &service.request) {
+        if let Ok(known) = data_type(feature.data_type, "data_type") {
+            types.insert(feature.name.clone(), known);
+        }
+    }
+    types
+}
+
+/// The join keys by which a service looks up its features, as its callers name them.
+pub(crate) fn key_names(catalog: &v1::Catalog, service: &str) -> Vec<String> {
+    let service = catalog.services.iter().filter(|known| known.name == service);
+    let mut names = Vec::new();
+    for selection in service.flat_map(|service| &service.views) {
+        let Ok((_, view)) = find_view(catalog, &selection.view) else {
+            continue;
+        };
+        let known = catalog.entities.iter().filter(|known| known.name == view.entity);
+        for key in known.flat_map(|entity| &entity.join_keys) {
+            let name = selection.keys.get(&key.name).unwrap_or(&key.name);
+            if !names.contains(name) {
+                names.push(name.clone());
+            }
+        }
+    }
+    names
+}

@@ -1,0 +1,100 @@
+//! `covey feature erase`: erases entities, and reports what was erased, what was not searched, and which nodes have not finished.
+
+use std::path::PathBuf;
+
+use covey_backup::encryption::KeyFile;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, print_notice, print_json};
+use covey_client::Client;
+use covey_client::with_long_timeout;
+use covey_proto::convert::table;
+use covey_proto::v1;
+use serde_json::json;
+
+use super::{Rows, catalog, join_key_types};
+use crate::cell;
+use crate::commands::backup::Replacement;
+
+/// Options of `covey feature erase`.
+#[derive(Debug, clap::Args)]
+pub struct Erase {
+    /// Entity to erase, identified by all of its join keys
+    #[arg(long, value_name = "NAME=VALUE", num_args = 1.., value_parser = cell::parse_pair, required_unless_present = "file")]
+    entity: Vec<(String, String)>,
+    /// File listing up to 1,000 entities to erase, one per row, with the join keys as columns
+    #[arg(long, conflicts_with = "entity", value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// After erasing, create a new backup in this directory and delete this cluster's older backups there, which still contain
+    /// the entities
+    #[arg(long, value_name = "FOLDER")]
+    replace_backups: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyFile,
+}
+
+impl Erase {
+    pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
+        let backups = self
+            .replace_backups
+            .map(|directory| Replacement::new(directory, &self.key));
+        let backups = backups.transpose()?;
+        let rows = Rows {
+            row: self.entity,
+            file: self.file,
+            as_of: None,
+            consistency: None,
+        };
+        let batch = rows.read(join_key_types(&catalog(client).await?))?;
+        let entities = Some(table::to_wire(batch.names, batch.columns));
+        let request = with_long_timeout(v1::EraseEntitiesRequest { entities });
+        let reply = client.features().erase_entities(request).await?.into_inner();
+        print(&reply, output);
+        match backups {
+            Some(backups) => backups.run(client).await,
+            None => {
+                print_notice(
+                    "backups still contain the data: rerun with --replace-backups FOLDER to remove it from them",
+                );
+                Ok(())
+            }
+        }
+    }
+}
+
+fn print(reply: &v1::EraseEntitiesReply, output: Output) {
+    let mut erased = Listing::new(&["erased", "of", "count"]);
+    for item in &reply.erased {
+        erased.row([
+            item.kind.clone().into(),
+            item.name.clone().into(),
+            item.count.into(),
+        ]);
+    }
+    if output == Output::Json {
+        let node = |node: &v1::CleanedNode| json!({"node": node.node, "obstacle": node.obstacle});
+        let nodes: Vec<_> = reply.nodes.iter().map(node).collect();
+        return print_json(&json!({"erased": erased.json(), "left": reply.left, "nodes": nodes}));
+    }
+    erased.print(output);
+    for remaining in &reply.left {
+        print_notice(&format!("not erased: {remaining}"));
+    }
+    let (done, pending): (Vec<_>, Vec<_>) = reply.nodes.iter().partition(|node| node.obstacle.is_empty());
+    if !done.is_empty() {
+        let done: Vec<&str> = done.iter().map(|node| node.node.as_str()).collect();
+        let exception = match reply.left.is_empty() {
+            true => "",
+            false => "except for the items listed as not erased, ",
+        };
+        print_notice(&format!(
+            "{exception}the erased values are no longer in any file on {}; a join key can remain in a file list until the node restarts",
+            done.join(", ")
+        ));
+    }
+    for node in pending {
+        print_notice(&format!(
+            "files on {} may still contain the data; they are purged automatically ten minutes after the node is back: {}",
+            node.node, node.obstacle
+        ));
+    }
+}

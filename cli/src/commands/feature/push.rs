@@ -1,0 +1,274 @@
+//! `covey feature push`: writes the rows of a file, a directory or a table into a view, in batches. Each batch is applied exactly
+//! once.
+
+mod batch_size;
+mod files;
+mod load;
+mod reader;
+mod tally;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Output, print_notice};
+use covey_cli_core::progress;
+use covey_client::Client;
+use covey_files::{DuplicateCounter, CopyNumbers, FilteredBatch, ColumnSelection};
+use covey_proto::convert::table;
+use covey_proto::v1;
+use covey_state::Timestamp;
+use covey_state::catalog::{FeatureView, JoinKey};
+use futures::stream::{FuturesUnordered, StreamExt};
+use indicatif::ProgressBar;
+use tokio::time::{Duration, Instant, sleep};
+
+use crate::cell;
+use files::Files;
+use load::Load;
+use reader::{FileBatch, Reader};
+use tally::{InFlightBatch, Tally};
+
+/// Batches that may be in flight at the same time.
+const IN_FLIGHT_MAX: usize = 4;
+/// The delay before retrying a batch while the cluster is unavailable.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Options of `covey feature push`.
+#[derive(Debug, clap::Args)]
+pub struct Push {
+    /// Name of the feature view
+    view: String,
+    /// File (.parquet, .csv, .tsv, .json or .jsonl, optionally gzipped), directory to read recursively, or Delta Lake or Iceberg
+    /// table. Accepts a local path or s3://BUCKET/PATH, using the AWS environment variables
+    #[arg(long, value_name = "FILE_OR_FOLDER")]
+    file: PathBuf,
+    /// Map the file column FROM to the view column TO
+    #[arg(long, value_name = "FROM=TO", value_parser = cell::parse_pair)]
+    rename: Vec<(String, String)>,
+    /// Event time for all rows, if the file has no `event_time` column
+    #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp)]
+    event_time: Option<Timestamp>,
+    /// Name of the system that produced the rows. Pushing its rows again stores no duplicates; equal rows from a producer with
+    /// another name are separate events
+    #[arg(long, value_name = "NAME")]
+    producer: Option<String>,
+    /// Sequence number of the first batch, for a --producer that numbers batches across files. A batch that reuses a number is
+    /// ignored, even if its rows differ
+    #[arg(long, requires = "producer", value_name = "NUMBER")]
+    first_sequence: Option<u64>,
+    /// Ingest rows even if they were ingested before, counting them again
+    #[arg(long)]
+    count_again: bool,
+    /// Atomically replace all rows in the view, including their history. The view is unchanged if any row is rejected or the push
+    /// is interrupted
+    #[arg(long, conflicts_with_all = ["producer", "count_again"])]
+    replace: bool,
+    /// Validate the entire file first, and push nothing if any value cannot be parsed
+    #[arg(long)]
+    check_first: bool,
+    /// Rows per batch [default: 1000, or up to 10000 for a numeric view without --producer]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
+    batch_size: Option<u32>,
+}
+
+impl Push {
+    /// Builds a push for a file produced by another command.
+    pub(crate) fn for_file(
+        view: &str,
+        file: PathBuf,
+        rename: Vec<(String, String)>,
+        event_time: Option<Timestamp>,
+    ) -> Self {
+        Self {
+            view: view.to_owned(),
+            file,
+            rename,
+            event_time,
+            producer: None,
+            first_sequence: None,
+            count_again: false,
+            replace: false,
+            check_first: false,
+            batch_size: None,
+        }
+    }
+
+    /// Pushes the rows and reports the outcome on stderr. Fails if all rows were rejected.
+    pub(crate) async fn run_with_notices(self, client: &Client) -> Result<(), CliError> {
+        let (columns, keys) = self.view_schema(&super::catalog(client).await?)?;
+        let reader = self.reader(Files::find(&self.file).await?, columns, keys);
+        let tally = self
+            .send_all(client, (reader, progress::counter("rows")), 0)
+            .await?;
+        tally.print_notices(&self.view)
+    }
+
+    pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
+        let (columns, keys) = self.view_schema(&super::catalog(client).await?)?;
+        let files = Files::find(&self.file).await?;
+        if self.first_sequence.is_some() && files.len() > 1 {
+            let hint = "push the files one at a time, or use --producer without --first-sequence";
+            return Err(CliError::usage(
+                "--first-sequence numbers the batches of one file",
+                hint,
+            ));
+        }
+        if self.check_first {
+            let reader = self.reader(files.clone(), columns.clone(), keys.clone());
+            self.check(reader, output).await?;
+        }
+        let bar = match files.rows(&columns).await? {
+            Some(rows) => progress::bar(rows, "rows"),
+            None => progress::counter("rows"),
+        };
+        let reader = self.reader(files, columns, keys);
+        if !self.replace {
+            return self
+                .send_all(client, (reader, bar), 0)
+                .await?
+                .print(&self.view, output);
+        }
+        let load = Load::begin(client, &self.view).await?;
+        let sent = self.send_all(client, (reader, bar), load.id()).await;
+        load.end(sent, output).await
+    }
+
+    /// Sends all rows to the view, or to one of its loads.
+    async fn send_all(
+        &self,
+        client: &Client,
+        (reader, bar): (Reader, ProgressBar),
+        load: u32,
+    ) -> Result<Tally, CliError> {
+        let (mut tally, mut copies) = (Tally::default(), DuplicateCounter::default());
+        let (mut in_flight, mut notices) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut batches = reader.start();
+        while let Some(read) = batches.recv().await {
+            let FileBatch {
+                file,
+                filtered: FilteredBatch { batch, rejected },
+                sequence,
+                notices: new,
+            } = read?;
+            notices.extend(new);
+            bar.inc(rejected.len() as u64);
+            rejected
+                .into_iter()
+                .for_each(|(position, reason)| tally.reject(position, file.annotate(reason)));
+            let CopyNumbers { copies, repeats_earlier: follows } = match self.count_again || self.replace {
+                true => CopyNumbers::default(),
+                false => copies.number(&batch),
+            };
+            let in_flight_max = if follows { 1 } else { IN_FLIGHT_MAX };
+            while in_flight.len() >= in_flight_max
+                && let Some(sent) = in_flight.next().await
+            {
+                bar.inc(tally.record_response(sent)?);
+            }
+            let sent = InFlightBatch::new(&batch, Arc::clone(&file));
+            let rows = table::to_wire(batch.names, batch.columns);
+            let mut request = self.request(rows, file.producer.clone(), sequence);
+            (request.copies, request.load) = (copies, load);
+            if sent.rows() > 0 {
+                in_flight.push(send(client, request, sent));
+            }
+        }
+        while let Some(sent) = in_flight.next().await {
+            bar.inc(tally.record_response(sent)?);
+        }
+        bar.finish_and_clear();
+        notices.iter().for_each(|text| print_notice(text));
+        tally.print_warnings();
+        Ok(tally)
+    }
+
+    /// Builds the file reader.
+    fn reader(&self, files: Files, columns: ColumnSelection, keys: Vec<String>) -> Reader {
+        let rows_per_batch = match (self.batch_size, &self.producer) {
+            (Some(rows), _) => rows as usize,
+            (None, Some(_)) => batch_size::NUMBERED_ROWS,
+            (None, None) => batch_size::for_columns(&columns.types, &keys),
+        };
+        Reader {
+            files,
+            columns,
+            keys,
+            view: self.view.clone(),
+            event_time: self.event_time,
+            rows_per_batch,
+            producer: self.producer.clone(),
+            first_sequence: self.first_sequence,
+        }
+    }
+
+    /// Reads all rows without pushing any. Fails if a row cannot be read.
+    async fn check(&self, reader: Reader, output: Output) -> Result<(), CliError> {
+        let (mut tally, mut batches) = (Tally::default(), reader.start());
+        while let Some(read) = batches.recv().await {
+            let FileBatch { file, filtered: sifted, .. } = read?;
+            let FilteredBatch { batch, rejected } = sifted;
+            rejected
+                .into_iter()
+                .for_each(|(position, reason)| tally.reject(position, file.annotate(reason)));
+            for (row, position) in batch.locations.iter().enumerate() {
+                if let Some(reason) = batch.row_error(row) {
+                    tally.reject(*position, file.annotate(reason));
+                }
+            }
+        }
+        if tally.is_clean() {
+            Ok(())
+        } else {
+            tally.print(&self.view, output)
+        }
+    }
+
+    /// The columns that rows of the view can have, and the names of its join keys.
+    fn view_schema(&self, catalog: &v1::Catalog) -> Result<(ColumnSelection, Vec<String>), CliError> {
+        let (_, view) = super::find_view(catalog, &self.view)?;
+        let entities = catalog
+            .entities
+            .iter()
+            .filter(|entity| entity.name == view.entity);
+        let keys = entities.flat_map(|entity| entity.join_keys.clone());
+        let keys: Vec<JoinKey> = keys.filter_map(|key| key.try_into().ok()).collect();
+        let view = FeatureView::try_from(view.clone());
+        let view =
+            view.map_err(|error| CliError::rejected(error.to_string(), "use the release that the nodes run"))?;
+        let columns = ColumnSelection::for_view((&keys, &view), self.rename.clone());
+        Ok((columns, keys.into_iter().map(|key| key.name).collect()))
+    }
+
+    fn request(&self, rows: v1::Table, producer: Option<String>, sequence: u64) -> v1::PushRequest {
+        let sequence = if producer.is_some() { sequence } else { 0 };
+        v1::PushRequest {
+            view: self.view.clone(),
+            rows: Some(rows),
+            producer: producer.unwrap_or_default(),
+            sequence,
+            request_id: uuid::Uuid::new_v4().as_bytes().to_vec().into(),
+            ..v1::PushRequest::default()
+        }
+    }
+}
+
+/// A node's response paired with the batch's rows, or an error.
+type BatchResult = Result<(v1::PushReply, InFlightBatch), CliError>;
+
+/// Sends a batch until a node replies or the timeout passes. The request id makes retries idempotent.
+async fn send(client: &Client, push: v1::PushRequest, sent: InFlightBatch) -> BatchResult {
+    let deadline = Instant::now() + client.timeout();
+    loop {
+        let error = match client.features().push(push.clone()).await {
+            Ok(reply) => return Ok((reply.into_inner(), sent)),
+            Err(status) => CliError::from(status),
+        };
+        if !error.is_unavailable() || Instant::now() >= deadline {
+            return Err(error.during(&format!("rows starting at line {}", sent.first_line())));
+        }
+        // sleep: the cluster may be electing a leader; an immediate retry would only add load.
+        sleep(RETRY_DELAY).await;
+    }
+}

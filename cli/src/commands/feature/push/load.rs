@@ -1,0 +1,60 @@
+//! `covey feature push --replace`: stages the rows in a bulk load, which replaces the view's rows only if all are accepted.
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Output, print_notice};
+use covey_client::Client;
+use covey_proto::v1;
+
+use super::tally::Tally;
+
+/// An open load.
+pub(super) struct Load<'a> {
+    client: &'a Client,
+    view: &'a str,
+    id: u32,
+}
+
+impl<'a> Load<'a> {
+    pub(super) async fn begin(client: &'a Client, view: &'a str) -> Result<Self, CliError> {
+        let request = v1::BeginLoadRequest {
+            view: view.to_owned(),
+        };
+        let id = client.features().begin_load(request).await?.into_inner().load;
+        Ok(Self { client, view, id })
+    }
+
+    /// The load ID to send with each push.
+    pub(super) const fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// Commits the load if every row was accepted, and prints the outcome.
+    pub(super) async fn end(self, sent: Result<Tally, CliError>, output: Output) -> Result<(), CliError> {
+        let (view, is_complete) = (self.view, sent.as_ref().is_ok_and(Tally::all_accepted));
+        let request = v1::EndLoadRequest {
+            view: view.to_owned(),
+            load: self.id,
+            abandon: !is_complete,
+        };
+        let response = self.client.features().end_load(request).await;
+        let unchanged = format!("view `{view}` is unchanged");
+        let tally = sent.map_err(|error| error.during(&unchanged))?;
+        if !is_complete {
+            // If abandoning the load failed, it expires automatically.
+            tally.show(output);
+            return Err(match tally.is_clean() {
+                true => CliError::rejected(format!("there are no rows; {unchanged}"), "check --file"),
+                false => CliError::rejected(
+                    format!("rows were rejected; {unchanged}"),
+                    "fix the errors listed above",
+                ),
+            });
+        }
+        let version = response?.into_inner().schema_version;
+        tally.show(output);
+        print_notice(&format!(
+            "replaced all rows of view `{view}`, as version {version}"
+        ));
+        Ok(())
+    }
+}

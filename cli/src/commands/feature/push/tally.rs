@@ -1,0 +1,221 @@
+//! Counts the outcome of a file's rows during the push, and prints the result at the end.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, print_notice, print_line, warn};
+use covey_files::{Batch, RowLocation};
+use covey_proto::v1;
+
+use super::BatchResult;
+use super::reader::Source;
+use crate::consistency::format_positions;
+
+/// The maximum number of reasons listed. Rows rejected for other reasons are only counted.
+const REASONS_MAX: usize = 20;
+
+/// Row metadata retained until the node responds to a batch.
+pub(super) struct InFlightBatch {
+    file: Arc<Source>,
+    positions: Vec<RowLocation>,
+    /// Parse errors by row.
+    errors: BTreeMap<u64, String>,
+}
+
+impl InFlightBatch {
+    /// The positions and the errors of a batch's rows.
+    pub(super) fn new(batch: &Batch, file: Arc<Source>) -> Self {
+        let error = |row: usize| Some((row as u64, batch.row_error(row)?));
+        let mut rows: Vec<usize> = batch.bad_cells.iter().map(|cell| cell.row).collect();
+        rows.sort_unstable();
+        rows.dedup();
+        Self {
+            file,
+            positions: batch.locations.clone(),
+            errors: rows.into_iter().filter_map(error).collect(),
+        }
+    }
+
+    /// The number of rows.
+    pub(super) fn rows(&self) -> u64 {
+        self.positions.len() as u64
+    }
+
+    /// The position in the file of a row of the batch.
+    fn position(&self, row: u64) -> RowLocation {
+        let position = usize::try_from(row).ok().and_then(|row| self.positions.get(row));
+        position.copied().unwrap_or(RowLocation { row, line: 0 })
+    }
+
+    /// The line of the first row in the file.
+    pub(super) fn first_line(&self) -> u64 {
+        self.positions.first().map_or(0, |position| position.line)
+    }
+}
+
+/// The outcome of the rows so far.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    accepted: u64,
+    /// Rows that the node already had.
+    present: u64,
+    /// Whether the node deduplicated against its stored rows.
+    compared: bool,
+    rejected: u64,
+    /// The number of rejected rows stored as dead letters.
+    dead_letters: u64,
+    /// For each reason the number of rows, and the first of them.
+    reasons: BTreeMap<String, (u64, RowLocation)>,
+    /// For each warning the number of rows, and the line of the first one.
+    warnings: BTreeMap<String, (u64, u64)>,
+    /// For each group the highest log position of an accepted row.
+    positions: BTreeMap<u64, u64>,
+}
+
+impl Tally {
+    /// Whether no row was rejected.
+    pub(super) fn is_clean(&self) -> bool {
+        self.rejected == 0
+    }
+
+    /// Whether there were rows and all were accepted.
+    pub(super) const fn all_accepted(&self) -> bool {
+        self.rejected == 0 && self.accepted > 0
+    }
+
+    /// Counts a rejected row.
+    pub(super) fn reject(&mut self, position: RowLocation, reason: String) {
+        self.rejected += 1;
+        let (count, first) = self.reasons.entry(reason).or_insert((0, position));
+        *count += 1;
+        if position.row < first.row {
+            *first = position;
+        }
+    }
+
+    /// Records a response and returns its row count. An error is annotated with the number of rows stored so far.
+    pub(super) fn record_response(&mut self, result: BatchResult) -> Result<u64, CliError> {
+        match result {
+            Ok((reply, sent)) => Ok(self.add(reply, sent)),
+            Err(error) if self.compared => {
+                let stored = self.accepted + self.present;
+                let hint = "fix the error and push the whole file again; only missing rows are ingested";
+                Err(error.during(&format!("{stored} rows are stored")).with_hint(hint))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn add(&mut self, reply: v1::PushReply, mut sent: InFlightBatch) -> u64 {
+        self.accepted += reply.accepted;
+        self.present += reply.present;
+        self.compared = reply.compared;
+        for v1::LogPosition { group, index } in reply.positions {
+            let last = self.positions.entry(group).or_insert(index);
+            *last = index.max(*last);
+        }
+        for warning in reply.warnings {
+            let line = sent.position(warning.first_row).line;
+            let (count, first) = self
+                .warnings
+                .entry(sent.file.annotate(warning.message))
+                .or_insert((0, line));
+            *count += warning.rows;
+            *first = line.min(*first);
+        }
+        for rejected in reply.refused {
+            self.dead_letters += 1;
+            // Prefer the client's message, which is based on the original text instead of the parsed value.
+            let reason = sent.errors.remove(&rejected.row).unwrap_or(rejected.reason);
+            let reason = sent.file.annotate(reason);
+            self.reject(sent.position(rejected.row), reason);
+        }
+        sent.rows()
+    }
+
+    /// Prints the server's warnings about rows that it did not reject.
+    pub(super) fn print_warnings(&self) {
+        for (message, (count, line)) in self.warnings.iter().take(REASONS_MAX) {
+            warn(&format!("{message} (rows: {count}, the first in line {line})"));
+        }
+    }
+
+    /// Prints the counts and rejection reasons.
+    pub(super) fn show(&self, output: Output) {
+        let mut reasons = Listing::new(&["rows", "first row", "first line", "reason"]);
+        for (reason, (count, first)) in self.reasons.iter().take(REASONS_MAX) {
+            reasons.row([
+                (*count).into(),
+                first.row.into(),
+                first.line.into(),
+                reason.clone().into(),
+            ]);
+        }
+        let card = Card::default()
+            .with("accepted", self.accepted)
+            .with("present", self.present)
+            .with("refused", self.rejected)
+            .with("positions", format_positions(&self.positions));
+        match output {
+            Output::Json => card.with("reasons", reasons.json()).print(output),
+            Output::Table => {
+                card.print(output);
+                if reasons.len() > 0 {
+                    print_line("");
+                    reasons.print(output);
+                }
+            }
+        }
+    }
+
+    /// Reports the result on stderr, for use by another command. Fails if rows were rejected and none was accepted.
+    pub(super) fn print_notices(&self, view: &str) -> Result<(), CliError> {
+        let Self {
+            accepted,
+            present,
+            rejected,
+            ..
+        } = self;
+        print_notice(&format!(
+            "view `{view}`: {accepted} rows accepted, {present} present, {rejected} rejected"
+        ));
+        for (reason, (count, first)) in self.reasons.iter().take(REASONS_MAX) {
+            print_notice(&format!("{count} starting at row {}: {reason}", first.row));
+        }
+        self.check()
+    }
+
+    fn check(&self) -> Result<(), CliError> {
+        match self.accepted + self.present == 0 && self.rejected > 0 {
+            true => Err(CliError::rejected(
+                "no row was accepted",
+                "fix the errors listed above",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Prints the result. Fails if rows were rejected and none was accepted.
+    pub(super) fn print(&self, view: &str, output: Output) -> Result<(), CliError> {
+        self.show(output);
+        if self.dead_letters > 0 {
+            print_notice(&format!(
+                "see the rejected rows with `covey feature dead-letters {view}`"
+            ));
+        }
+        self.check()?;
+        if self.rejected > 0 {
+            print_notice(match self.compared {
+                true => {
+                    "next: correct the rejected rows and push the whole file again; only missing rows are ingested"
+                }
+                false => {
+                    "next: correct the rejected rows and push only those, in a separate file; \
+                     the others are stored, and pushing them again would count them twice in aggregates"
+                }
+            });
+        }
+        Ok(())
+    }
+}

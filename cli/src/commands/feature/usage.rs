@@ -1,0 +1,205 @@
+//! `covey feature usage`: lists each feature's consumers, and unused features.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Listing;
+use covey_client::Client;
+use covey_proto::convert::try_convert_all;
+use covey_proto::v1;
+use covey_state::catalog::{FeatureView, ViewSelection};
+use covey_state::transformation::Transformation;
+
+/// The consumers of a feature.
+#[derive(Debug, Default, PartialEq)]
+struct FeatureConsumers {
+    services: BTreeSet<String>,
+    models: BTreeSet<String>,
+    deployments: BTreeSet<String>,
+}
+
+/// The consumers of all features, by view and feature.
+type Usage = BTreeMap<(String, String), FeatureConsumers>;
+
+/// Fetches all models and deployments, and lists the features of one view or of all.
+pub(super) async fn list(
+    client: &Client,
+    catalog: &v1::Catalog,
+    view: Option<&str>,
+    is_unused_only: bool,
+) -> Result<Listing, CliError> {
+    if let Some(view) = view {
+        super::find_view(catalog, view)?;
+    }
+    let models = client.registry().list_models(v1::ListModelsRequest {}).await?;
+    let mut versions = Vec::new();
+    for model in models.into_inner().models {
+        let request = v1::ListVersionsRequest { model: model.name };
+        let reply = client.registry().list_versions(request).await?.into_inner();
+        // Older versions without an alias do not count as in use.
+        let in_use = |version: &v1::ModelVersion| {
+            version.number == model.newest_version
+                || model.aliases.values().any(|number| *number == version.number)
+        };
+        versions.extend(reply.versions.into_iter().filter(in_use));
+    }
+    let request = v1::ListDeploymentsRequest::default();
+    let deployments = client.serving().list_deployments(request).await?;
+    let deployments = deployments.into_inner().deployments;
+    let mut listing = Listing::new(&["view", "feature", "services", "models", "deployments"]);
+    for ((view_name, feature), consumers) in usage(catalog, &versions, &deployments) {
+        let matches_view = view.is_none_or(|view| view == view_name);
+        if matches_view && (!is_unused_only || consumers.models.is_empty()) {
+            let text = |names: BTreeSet<String>| names.into_iter().collect::<Vec<_>>().join(", ");
+            listing.row([
+                view_name.into(),
+                feature.into(),
+                text(consumers.services).into(),
+                text(consumers.models).into(),
+                text(consumers.deployments).into(),
+            ]);
+        }
+    }
+    Ok(listing)
+}
+
+fn usage(catalog: &v1::Catalog, versions: &[v1::ModelVersion], deployments: &[v1::Deployment]) -> Usage {
+    let mut usage = Usage::new();
+    let views = catalog.views.iter().filter_map(|view| view.definition.clone());
+    for view in views.filter_map(|view| FeatureView::try_from(view).ok()) {
+        let features = view.feature_names().into_iter();
+        usage.extend(features.map(|feature| ((view.name.clone(), feature), FeatureConsumers::default())));
+    }
+    for service in &catalog.services {
+        let transformations: Vec<Transformation> =
+            try_convert_all(service.transformations.clone(), "").unwrap_or_default();
+        for selection in service.views.iter().cloned().map(ViewSelection::from) {
+            let is_selected =
+                |feature: &String| selection.features.is_empty() || selection.features.contains(feature);
+            let features = usage.iter_mut();
+            let features =
+                features.filter(|((view, feature), _)| *view == selection.view && is_selected(feature));
+            for ((_, feature), consumers) in features {
+                consumers.services.insert(service.name.clone());
+                let inputs = derived_names(&transformations, selection.name_of(feature));
+                let is_consumer = |version: &&v1::ModelVersion| {
+                    inputs.iter().any(|input| reads(version, &service.name, input))
+                };
+                for version in versions.iter().filter(is_consumer) {
+                    consumers.models.insert(version.model.clone());
+                    let served = deployments
+                        .iter()
+                        .filter(|deployment| serves(deployment, version));
+                    let names = served.filter_map(|deployment| Some(deployment.spec.as_ref()?.name.clone()));
+                    consumers.deployments.extend(names);
+                }
+            }
+        }
+    }
+    usage
+}
+
+/// The name of a feature, and those of the transformations that are computed from it.
+fn derived_names(transformations: &[Transformation], feature: String) -> BTreeSet<String> {
+    let mut names = BTreeSet::from([feature]);
+    for Transformation { name, expression, .. } in transformations {
+        if expression
+            .features()
+            .into_iter()
+            .any(|input| names.contains(input))
+        {
+            names.insert(name.clone());
+        }
+    }
+    names
+}
+
+/// Whether a version reads an input from a service.
+fn reads(version: &v1::ModelVersion, service: &str, input: &str) -> bool {
+    let spec = version.spec.iter().filter(|spec| spec.service == service);
+    spec.flat_map(|spec| &spec.signature)
+        .any(|field| field.name == input)
+}
+
+/// Whether a replica of a deployment has loaded a version.
+fn serves(deployment: &v1::Deployment, version: &v1::ModelVersion) -> bool {
+    let mut replicas = deployment.replicas.iter();
+    replicas.any(|replica| replica.model == version.model && replica.version == version.number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_is_traced_through_services() {
+        let column = |name: &str| v1::Column {
+            name: name.to_owned(),
+            data_type: v1::DataType::Float64.into(),
+            ..v1::Column::default()
+        };
+        let view = v1::FeatureView {
+            name: "cards".to_owned(),
+            columns: vec![column("age"), column("limit")],
+            ..v1::FeatureView::default()
+        };
+        let service = v1::FeatureService {
+            name: "fraud".to_owned(),
+            views: vec![v1::ViewSelection {
+                view: "cards".to_owned(),
+                role: "payer".to_owned(),
+                ..v1::ViewSelection::default()
+            }],
+            ..v1::FeatureService::default()
+        };
+        let catalog = v1::Catalog {
+            views: vec![v1::InstalledView {
+                definition: Some(view),
+                ..v1::InstalledView::default()
+            }],
+            services: vec![service],
+            ..v1::Catalog::default()
+        };
+        let version = v1::ModelVersion {
+            model: "trees".to_owned(),
+            number: 2,
+            spec: Some(v1::VersionSpec {
+                service: "fraud".to_owned(),
+                signature: vec![v1::SignatureField {
+                    name: "payer__cards__age".to_owned(),
+                    ..v1::SignatureField::default()
+                }],
+                ..v1::VersionSpec::default()
+            }),
+            ..v1::ModelVersion::default()
+        };
+        let deployment = v1::Deployment {
+            spec: Some(v1::DeploymentSpec {
+                name: "shop".to_owned(),
+                ..v1::DeploymentSpec::default()
+            }),
+            replicas: vec![v1::Replica {
+                model: "trees".to_owned(),
+                version: 2,
+                ..v1::Replica::default()
+            }],
+            ..v1::Deployment::default()
+        };
+        let usage = usage(&catalog, &[version], &[deployment]);
+        let consumers = |feature: &str| &usage[&("cards".to_owned(), feature.to_owned())];
+        let names = |names: &[&str]| {
+            names
+                .iter()
+                .map(|name| (*name).to_owned())
+                .collect::<BTreeSet<_>>()
+        };
+        let age = FeatureConsumers {
+            services: names(&["fraud"]),
+            models: names(&["trees"]),
+            deployments: names(&["shop"]),
+        };
+        assert_eq!(consumers("age"), &age);
+        assert_eq!(consumers("limit").services, names(&["fraud"]));
+        assert!(consumers("limit").models.is_empty());
+    }
+}

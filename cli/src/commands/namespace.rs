@@ -1,0 +1,196 @@
+//! `covey namespace`: manages namespaces, which have separate groups and declare the failures that these must survive.
+
+use std::time::Duration;
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, print_notice};
+use covey_cli_core::waiting::{PollOutcome, wait_for};
+use covey_client::Client;
+use covey_proto::v1;
+use covey_state::TimeSpan;
+
+use crate::access::Access;
+
+/// The failure that a namespace must tolerate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Survive {
+    /// Tolerate a zone failure: at least three voters in the primary region, and a learner in every other region
+    Zone,
+    /// Tolerate a region failure: at least five voters, with two in the primary region and at most two in any region
+    Region,
+}
+
+/// Home and goal.
+#[derive(Debug, clap::Args)]
+pub struct Policy {
+    /// Primary region, which hosts the leaders of the namespace's Raft groups
+    #[arg(long, value_name = "REGION", requires = "survive")]
+    home: Option<String>,
+    /// Type of failure that the namespace must tolerate
+    #[arg(long, value_enum, requires = "home")]
+    survive: Option<Survive>,
+}
+
+/// Subcommands of `covey namespace`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Namespace {
+    /// List namespaces
+    #[command(after_help = "Examples:\n  covey namespace list\n  covey namespace list --output json")]
+    List,
+    /// Show a namespace and whether it meets its fault tolerance goal
+    #[command(after_help = "Examples:\n  covey namespace show default")]
+    Show {
+        /// Name of the namespace
+        name: String,
+    },
+    /// Create a namespace with dedicated Raft groups
+    #[command(after_help = "Examples:\n  \
+        covey namespace create payments --home eu --survive region --groups 8\n  \
+        covey namespace create scratch\n\n\
+        To store an entity's rows only in these groups, set `namespace: payments` in its YAML definition.")]
+    Create {
+        /// Name of the namespace
+        name: String,
+        #[command(flatten)]
+        policy: Policy,
+        /// Number of Raft groups to partition the rows across. Must be a power of two, and cannot be changed later
+        #[arg(long, default_value_t = 1, value_name = "NUMBER")]
+        groups: u64,
+        /// How long to wait for the groups to be created. Use 0s to return immediately
+        #[arg(long, default_value = "2m", value_name = "LENGTH")]
+        wait: TimeSpan,
+    },
+    /// Set a namespace's primary region and fault tolerance goal. Omit both options to clear them
+    #[command(after_help = "Examples:\n  \
+        covey namespace set default --home eu --survive zone\n  \
+        covey namespace set payments --home us --survive region")]
+    Set {
+        /// Name of the namespace
+        name: String,
+        #[command(flatten)]
+        policy: Policy,
+    },
+}
+
+impl Namespace {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        match self {
+            Self::List => {
+                let mut listing = Listing::new(&["namespace", "groups", "home", "survive", "made", "broken"]);
+                for namespace in list(&client).await? {
+                    listing.row([
+                        namespace.name.clone().into(),
+                        groups_text(&namespace).into(),
+                        namespace.home.clone().into(),
+                        survive_text(&namespace).into(),
+                        namespace.made.into(),
+                        namespace.broken.clone().into(),
+                    ]);
+                }
+                listing.print(access.output);
+            }
+            Self::Show { name } => card(&find(&client, &name).await?).print(access.output),
+            Self::Create {
+                name,
+                policy,
+                groups,
+                wait,
+            } => {
+                if list(&client).await?.iter().any(|existing| existing.name == name) {
+                    let message = format!("namespace `{name}` already exists");
+                    return Err(CliError::rejected(message, "change it with `covey namespace set`"));
+                }
+                put(&client, &name, policy, groups).await?;
+                if wait.micros() > 0 {
+                    wait_until_created(&client, &name, wait.duration()).await?;
+                }
+                card(&find(&client, &name).await?).print(access.output);
+            }
+            Self::Set { name, policy } => {
+                find(&client, &name).await?;
+                card(&put(&client, &name, policy, 0).await?).print(access.output);
+                print_notice("replicas move automatically; see `covey status`");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// All namespaces.
+pub(crate) async fn list(client: &Client) -> Result<Vec<v1::Namespace>, CliError> {
+    let request = v1::ListNamespacesRequest {};
+    Ok(client
+        .cluster()
+        .list_namespaces(request)
+        .await?
+        .into_inner()
+        .namespaces)
+}
+
+/// Waits until all groups of a namespace exist.
+pub(crate) async fn wait_until_created(client: &Client, name: &str, wait: Duration) -> Result<(), CliError> {
+    wait_for(
+        &format!("creating the groups of namespace {name}"),
+        wait,
+        async || {
+            let created = find(client, name).await?.made;
+            Ok(if created {
+                PollOutcome::Reached(())
+            } else {
+                PollOutcome::Pending("some are still pending".to_owned())
+            })
+        },
+    )
+    .await
+}
+
+async fn find(client: &Client, name: &str) -> Result<v1::Namespace, CliError> {
+    let existing = list(client).await?.into_iter().find(|existing| existing.name == name);
+    existing.ok_or_else(|| {
+        let message = format!("namespace `{name}` does not exist");
+        CliError::rejected(
+            message,
+            "see `covey namespace list`, or create it with `covey namespace create`",
+        )
+    })
+}
+
+async fn put(client: &Client, name: &str, policy: Policy, groups: u64) -> Result<v1::Namespace, CliError> {
+    let survive = match policy.survive {
+        None => v1::Survival::Unspecified,
+        Some(Survive::Zone) => v1::Survival::Zone,
+        Some(Survive::Region) => v1::Survival::Region,
+    };
+    let request = v1::PutNamespaceRequest {
+        name: name.to_owned(),
+        home: policy.home.unwrap_or_default(),
+        survive: survive.into(),
+        groups,
+    };
+    let reply = client.cluster().put_namespace(request).await?;
+    Ok(reply.into_inner().namespace.unwrap_or_default())
+}
+
+fn card(namespace: &v1::Namespace) -> Card {
+    Card::default()
+        .with("namespace", namespace.name.clone())
+        .with("groups", groups_text(namespace))
+        .with("home", namespace.home.clone())
+        .with("survive", survive_text(namespace))
+        .with("made", namespace.made)
+        .with("broken", namespace.broken.clone())
+}
+
+fn groups_text(namespace: &v1::Namespace) -> String {
+    let last = namespace.first_group + namespace.groups.max(1) - 1;
+    format!("{}-{last}", namespace.first_group)
+}
+
+fn survive_text(namespace: &v1::Namespace) -> &'static str {
+    match namespace.survive() {
+        v1::Survival::Unspecified => "",
+        v1::Survival::Zone => "zone",
+        v1::Survival::Region => "region",
+    }
+}

@@ -1,0 +1,220 @@
+//! `covey pipeline`: retraining, gated against the champion.
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, metric_json, timestamp_json, print_notice, version};
+use covey_cli_core::waiting::{PollOutcome, wait_for};
+use covey_client::Client;
+use covey_proto::v1;
+use covey_state::TimeSpan;
+use covey_state::Timestamp;
+use covey_state::window::format_time_span;
+
+use crate::access::Access;
+use crate::cell;
+
+/// Subcommands of `covey pipeline`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Pipeline {
+    /// List pipelines
+    #[command(after_help = "Examples:\n  covey pipeline list")]
+    List,
+    /// List pipeline runs
+    #[command(after_help = "Examples:\n  covey pipeline runs\n  covey pipeline runs flight_delay_retrain")]
+    Runs {
+        /// Only list runs of this pipeline
+        name: Option<String>,
+    },
+    /// Remove a pipeline, keeping its run history
+    #[command(after_help = "Examples:\n  covey pipeline remove flight_delay_retrain")]
+    Remove {
+        /// Name of the pipeline
+        name: String,
+    },
+    /// Start a pipeline run. Fails if a run is in progress or the cooldown has not elapsed
+    #[command(after_help = "Examples:\n  \
+        covey pipeline start flight_delay_retrain --reason 'new carrier'\n  \
+        covey pipeline start flight_delay_retrain --as-of 2013-07-01 --wait 10m")]
+    Start {
+        /// Name of the pipeline
+        name: String,
+        /// Event-time cutoff for the new training set [default: now]
+        #[arg(long, value_name = "TIME", value_parser = cell::parse_timestamp)]
+        as_of: Option<Timestamp>,
+        /// Reason to record with the run
+        #[arg(long, default_value = "started by hand")]
+        reason: String,
+        /// How long to wait for the run to finish
+        #[arg(long, value_name = "LENGTH")]
+        wait: Option<TimeSpan>,
+    },
+}
+
+impl Pipeline {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        match self {
+            Self::List => {
+                let request = v1::ListPipelinesRequest {};
+                let reply = client.monitoring().list_pipelines(request).await?.into_inner();
+                pipelines(&reply.pipelines, access.output).print(access.output);
+            }
+            Self::Runs { name } => {
+                let found = runs(&client, &name.unwrap_or_default()).await?;
+                run_listing(&found, access.output).print(access.output);
+            }
+            Self::Remove { name } => {
+                let request = v1::RemovePipelineRequest { name: name.clone() };
+                client.monitoring().remove_pipeline(request).await?;
+                print_notice(&format!("pipeline `{name}` is removed"));
+            }
+            Self::Start {
+                name,
+                as_of,
+                reason,
+                wait,
+            } => {
+                let as_of_micros = as_of.map_or(0, Timestamp::micros);
+                let request = v1::StartPipelineRequest {
+                    name,
+                    as_of_micros,
+                    reason,
+                };
+                let started = client.monitoring().start_pipeline(request).await?.into_inner();
+                let run = match wait {
+                    Some(wait) => wait_until_finished(&client, &started, wait).await?,
+                    None => started,
+                };
+                card(&run, access.output).print(access.output);
+                if run.stage == "failed" {
+                    let message = format!("run {} of `{}` failed: {}", run.number, run.pipeline, run.reason);
+                    return Err(CliError::rejected(
+                        message,
+                        "the champion is unchanged; fix the error and start again",
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn runs(client: &Client, pipeline: &str) -> Result<Vec<v1::PipelineRun>, CliError> {
+    let request = v1::ListPipelineRunsRequest {
+        pipeline: pipeline.to_owned(),
+    };
+    Ok(client
+        .monitoring()
+        .list_pipeline_runs(request)
+        .await?
+        .into_inner()
+        .runs)
+}
+
+async fn wait_until_finished(
+    client: &Client,
+    run: &v1::PipelineRun,
+    wait: TimeSpan,
+) -> Result<v1::PipelineRun, CliError> {
+    wait_for(
+        &format!("run {} of {}", run.number, run.pipeline),
+        wait.duration(),
+        async || {
+            let current = runs(client, &run.pipeline)
+                .await?
+                .into_iter()
+                .find(|each| each.number == run.number);
+            Ok(match current {
+                Some(current) if matches!(current.stage.as_str(), "promoted" | "kept" | "failed") => {
+                    PollOutcome::Reached(current)
+                }
+                Some(current) => PollOutcome::Pending(current.stage),
+                None => PollOutcome::Pending("not seen yet".to_owned()),
+            })
+        },
+    )
+    .await
+}
+
+fn pipelines(pipelines: &[v1::Pipeline], output: Output) -> Listing {
+    let mut listing = Listing::new(&[
+        "pipeline",
+        "model",
+        "alias",
+        "dataset",
+        "algorithm",
+        "gate",
+        "margin",
+        "holdout",
+        "cooldown",
+        "schedule",
+    ]);
+    for pipeline in pipelines {
+        let schedule = pipeline.schedule.as_ref();
+        let schedule = schedule.map(|schedule| format!("{} {}", schedule.cron, schedule.time_zone));
+        listing.row([
+            pipeline.name.clone().into(),
+            pipeline.model.clone().into(),
+            pipeline.alias.clone().into(),
+            pipeline.dataset.clone().into(),
+            pipeline.algorithm.clone().into(),
+            pipeline.gate_metric.clone().into(),
+            metric_json(pipeline.gate_margin, output),
+            format_time_span(pipeline.holdout_micros).into(),
+            format_time_span(pipeline.cooldown_micros).into(),
+            schedule.into(),
+        ]);
+    }
+    listing
+}
+
+fn run_listing(runs: &[v1::PipelineRun], output: Output) -> Listing {
+    let mut listing = Listing::new(&[
+        "pipeline",
+        "run",
+        "stage",
+        "trigger",
+        "as of",
+        "dataset",
+        "job",
+        "candidate",
+        "champion",
+        "candidate metric",
+        "champion metric",
+        "started",
+        "reason",
+    ]);
+    for run in runs {
+        listing.row([
+            run.pipeline.clone().into(),
+            run.number.into(),
+            run.stage.clone().into(),
+            run.trigger.clone().into(),
+            timestamp_json(run.as_of_micros),
+            version(run.dataset_version),
+            run.job.clone().into(),
+            version(run.candidate),
+            version(run.champion),
+            metric_json(run.candidate_metric, output),
+            metric_json(run.champion_metric, output),
+            timestamp_json(run.started_at_micros),
+            run.reason.clone().into(),
+        ]);
+    }
+    listing
+}
+
+fn card(run: &v1::PipelineRun, output: Output) -> Card {
+    Card::default()
+        .with("pipeline", run.pipeline.clone())
+        .with("run", run.number)
+        .with("stage", run.stage.clone())
+        .with("trigger", run.trigger.clone())
+        .with("as of", timestamp_json(run.as_of_micros))
+        .with("candidate", version(run.candidate))
+        .with("champion", version(run.champion))
+        .with("candidate metric", metric_json(run.candidate_metric, output))
+        .with("champion metric", metric_json(run.champion_metric, output))
+        .with("reason", run.reason.clone())
+        .with("started", timestamp_json(run.started_at_micros))
+        .with("updated", timestamp_json(run.updated_at_micros))
+}

@@ -1,0 +1,325 @@
+//! `covey predict`: sends entity keys and prints predictions. A row that fails gets a reason and does not affect the others. With
+//! `--to`, a batch job scores a file of any size.
+
+mod results;
+mod batch;
+mod explanation;
+mod importance;
+mod inputs;
+mod into_view;
+
+use std::path::PathBuf;
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Output, print_notice};
+use covey_proto::convert::table;
+use covey_proto::v1;
+use covey_proto::v1::predict_reply::AnsweredBy;
+use covey_state::{Timestamp, Value};
+
+use super::dataset::VersionedName;
+use super::feature::{AsOf, Rows};
+use super::job;
+use crate::access::Access;
+use crate::cell;
+use crate::consistency;
+use results::PredictionResults;
+pub(crate) use batch::{BatchPrediction, RowSource};
+use covey_client::Client;
+use covey_files::{Batch, TableFile, ColumnSelection};
+
+use importance::Importance;
+use inputs::Inputs;
+
+/// File rows per request.
+const ROWS_PER_REQUEST: usize = 1_000;
+/// Rows per request with explanations. A node limits the values per request, and each row has one per input and class.
+const ROWS_PER_EXPLAIN_REQUEST: usize = 100;
+/// The column with the model that scored each row.
+const ANSWERED_BY: &str = "answered_by";
+
+/// Options of `covey predict`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    covey predict flight-delay --row origin=JFK dest=LAX carrier=UA tailnum=N14228 hour=9 day_of_week=monday distance=2475\n  \
+    covey predict flight-delay --file flights.csv --as-of 2013-07-01T12:00:00Z --features --output json\n  \
+    covey predict flight-delay --file flights.csv --explain\n  \
+    covey predict flight-delay --file flights.csv --importance\n  \
+    covey predict flight-delay --file flights.jsonl --id-column flight_id\n  \
+    covey predict flight-delay --file year.parquet --as-of scheduled_departure --to scores.parquet\n  \
+    covey predict flight-delay --dataset flight_delay@3 --to scores.parquet\n  \
+    covey predict flight-delay --file tomorrow.parquet --to-view delay_scores\n\n\
+    Each row contains the join keys and request features of the model's feature service. If there is\n\
+    an `event_time` column and --as-of is not given, each row is scored as of its event time.\n\n\
+    With --explain, each prediction includes a base value and each input's contribution (exact SHAP\n\
+    values), largest first. These are in margin space: the raw model output before it is converted to\n\
+    a probability.\n\n\
+    With --to, a batch job scores a file of any size across the cluster, at a lower priority than\n\
+    online requests. The output keeps the input's columns and row order, and adds `prediction`,\n\
+    `model_version` and, for failed rows, `reason`. Rerun the command to resume after an interruption,\n\
+    or use `covey job cancel` to stop the job.\n\n\
+    With --to-view, results are written to a feature view that has a `prediction` column. Each row is\n\
+    stored with its own event time or the as-of time of its prediction.")]
+#[command(group = clap::ArgGroup::new("batch").multiple(true)
+    .conflicts_with_all(["row", "features", "explain", "importance", "id_column", "consistency"]))]
+pub struct Predict {
+    /// Name of the deployment
+    deployment: String,
+    #[command(flatten)]
+    rows: Rows,
+    /// Use the rows directly as model inputs, without reading from the feature store
+    #[arg(long)]
+    raw: bool,
+    /// Include the feature values used for each prediction
+    #[arg(long)]
+    features: bool,
+    /// Include each input's contribution to the prediction (SHAP values, in margin space)
+    #[arg(long)]
+    explain: bool,
+    /// Print each input's mean absolute contribution across all rows instead of the predictions
+    #[arg(long, conflicts_with_all = ["explain", "features"])]
+    importance: bool,
+    /// Column of prediction IDs, used to match labels later if the deployment logs predictions
+    #[arg(long, value_name = "COLUMN")]
+    id_column: Option<String>,
+    /// Run batch prediction on this dataset, given as NAME or NAME@VERSION. Requires --to or --to-view
+    #[arg(long, conflicts_with_all = ["row", "file"], requires = "batch")]
+    dataset: Option<VersionedName>,
+    /// Run batch prediction and write the results to this Parquet file
+    #[arg(long, value_name = "FILE", group = "batch")]
+    to: Option<PathBuf>,
+    /// Run batch prediction and write the results to this feature view
+    #[arg(long, value_name = "VIEW", group = "batch")]
+    to_view: Option<String>,
+    /// ID of the batch prediction job. Resubmitting the same job is idempotent [default: generated]
+    #[arg(long, requires = "batch")]
+    id: Option<String>,
+}
+
+impl Predict {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        if self.to.is_some() || self.to_view.is_some() {
+            let finished = self.batch()?.run(&client).await?;
+            job::card(&finished, access.output).print(access.output);
+            return Ok(());
+        }
+        let (ids, time) = (self.id_column.as_deref(), self.rows.time_column());
+        let inputs = Inputs::for_deployment(&client, &self.deployment, self.raw, ids, time).await?;
+        let mut results = PredictionResults::new(self.id_column.clone(), self.features);
+        results.importance = self.importance.then(Importance::default);
+        let Some(path) = &self.rows.file else {
+            let batch = self.rows.parse_inline(inputs.types.clone())?;
+            self.predict_batch((&client, access.output), &inputs, batch, &mut results)
+                .await?;
+            return results.print(access.output);
+        };
+        let rows = match self.explain || self.importance {
+            true => ROWS_PER_EXPLAIN_REQUEST,
+            false => ROWS_PER_REQUEST,
+        };
+        let mut file = TableFile::open(path, ColumnSelection::with_undeclared(inputs.types.clone()), rows)?;
+        while let Some(batch) = file.next_batch()? {
+            self.predict_batch((&client, access.output), &inputs, batch, &mut results)
+                .await?;
+        }
+        file.notes().iter().for_each(|text| print_notice(text));
+        results.print(access.output)
+    }
+
+    /// The options of a batch prediction.
+    fn batch(self) -> Result<BatchPrediction, CliError> {
+        let rows = match (self.dataset, self.rows.file) {
+            (Some(dataset), _) => RowSource::Dataset(dataset),
+            (None, Some(file)) => RowSource::File(file),
+            (None, None) => {
+                return Err(CliError::usage(
+                    "no rows are given",
+                    "pass --file FILE or --dataset NAME",
+                ));
+            }
+        };
+        Ok(BatchPrediction {
+            id: self.id,
+            deployment: self.deployment,
+            rows,
+            raw: self.raw,
+            as_of: self.rows.as_of,
+            to: self.to,
+            to_view: self.to_view,
+        })
+    }
+
+    /// Requests predictions for the valid rows of a batch, and notes the reason for each of the others.
+    async fn predict_batch(
+        &self,
+        (client, output): (&Client, Output),
+        inputs: &Inputs,
+        mut batch: Batch,
+        results: &mut PredictionResults,
+    ) -> Result<(), CliError> {
+        let has_fixed_time = matches!(self.rows.as_of, Some(AsOf::Fixed(_)));
+        inputs.finish(&mut batch, !has_fixed_time);
+        results.skip_keyless(&mut batch, &inputs.keys);
+        let is_valid: Vec<bool> = (0..batch.rows())
+            .map(|row| batch.row_error(row).is_none())
+            .collect();
+        let mut valid = batch.clone();
+        valid.retain(|row| is_valid[row]);
+        let reply = match valid.rows() {
+            0 => v1::PredictReply::default(),
+            _ => self.predict(client, inputs, valid).await?,
+        };
+        if !reply.node.is_empty() && results.is_first() {
+            let point = reply.read_point.clone().unwrap_or_default();
+            let staleness = consistency::staleness(&point);
+            print_notice(&format!(
+                "{}, served by {}, staleness {staleness}",
+                describe_models(&reply),
+                reply.node
+            ));
+        }
+        let mut columns = outputs(&reply);
+        columns.extend(model_column(&reply));
+        columns.extend(cell::columns_of(reply.features.unwrap_or_default())?);
+        let mut columns = results::cells_of(columns);
+        if let Some(explanations) = &reply.explanations {
+            match &mut results.importance {
+                Some(importance) => importance.add(explanations),
+                None => columns.push(explanation::column(explanations, output)),
+            }
+        }
+        results.add(&batch, (&reply.predictions, &reply.reasons), &columns);
+        Ok(())
+    }
+
+    async fn predict(
+        &self,
+        client: &Client,
+        inputs: &Inputs,
+        mut rows: Batch,
+    ) -> Result<v1::PredictReply, CliError> {
+        let ids = self.ids(inputs, &mut rows)?;
+        let times = match &inputs.time {
+            Some(time) if inputs.time_is_input => rows.column(time).map(<[Value]>::to_vec),
+            Some(time) => rows.take(time),
+            None => None,
+        };
+        let as_of_micros = match (&self.rows.as_of, times) {
+            (Some(AsOf::Fixed(at)), _) => vec![at.micros()],
+            (Some(AsOf::Column(name)), None) => {
+                return Err(CliError::rejected(
+                    format!("the rows have no column `{name}`"),
+                    "pass the rows' timestamp column or a timestamp to --as-of",
+                ));
+            }
+            (_, times) => timestamp_micros(&times.unwrap_or_default()),
+        };
+        inputs.keep_declared(&mut rows)?;
+        let request = v1::PredictRequest {
+            deployment: self.deployment.clone(),
+            rows: Some(table::to_wire(rows.names, rows.columns)),
+            raw: self.raw,
+            as_of_micros,
+            ids,
+            consistency: self.rows.consistency.clone(),
+            return_features: self.features,
+            explain: self.explain || self.importance,
+            row_by_row: true,
+            ..v1::PredictRequest::default()
+        };
+        Ok(client.serving().predict(request).await?.into_inner())
+    }
+
+    /// The ids of the rows. The column is removed from the rows unless the model has an input of the same name.
+    fn ids(&self, inputs: &Inputs, rows: &mut Batch) -> Result<Vec<String>, CliError> {
+        let Some(column) = &self.id_column else {
+            return Ok(Vec::new());
+        };
+        let found = match inputs.id_is_input {
+            true => rows.column(column).map(<[Value]>::to_vec),
+            false => rows.take(column),
+        };
+        let values = found.ok_or_else(|| {
+            CliError::rejected(
+                format!("the rows have no column `{column}`"),
+                "specify the ID column with --id-column",
+            )
+        })?;
+        Ok(values.iter().map(id_text).collect())
+    }
+}
+
+/// Describes the models that served the request.
+fn describe_models(reply: &v1::PredictReply) -> String {
+    let models: Vec<String> = reply.answered_by.iter().map(version_text).collect();
+    let models = match models.as_slice() {
+        [] if reply.model.is_empty() => "no model".to_owned(),
+        [] => format!("model {} version {}", reply.model, reply.version),
+        models => format!("models {}", models.join(", ")),
+    };
+    match reply.fallback {
+        true => format!("{models} as the fallback"),
+        false => models,
+    }
+}
+
+fn version_text(version: &AnsweredBy) -> String {
+    format!("{}/{}", version.model, version.version)
+}
+
+/// A column with the model of each row, if they differ.
+fn model_column(reply: &v1::PredictReply) -> Option<(String, Vec<Value>)> {
+    let model = |index: &u32| {
+        let version = reply.answered_by.get(*index as usize);
+        version.map_or(Value::Null, |version| Value::String(version_text(version)))
+    };
+    let models: Vec<Value> = reply.answered.iter().map(model).collect();
+    (!models.is_empty()).then(|| (ANSWERED_BY.to_owned(), models))
+}
+
+/// The column with the most probable class. `OTHER_LABEL` is used if a class has this name.
+const LABEL: &str = "label";
+const OTHER_LABEL: &str = "predicted_label";
+
+/// One column per output of a multi-output model. Class probabilities are preceded by the most probable class.
+fn outputs(reply: &v1::PredictReply) -> Vec<(String, Vec<Value>)> {
+    let width = reply.outputs.len();
+    let outputs = reply.outputs.iter().enumerate();
+    let label = |row: &[f64]| {
+        let greater = |best: usize, class: usize| if row[class] > row[best] { class } else { best };
+        match row.iter().any(|probability| probability.is_nan()) {
+            true => Value::Null,
+            false => Value::String(reply.outputs[(1..width).fold(0, greater)].clone()),
+        }
+    };
+    let labels = reply.classes.then(|| {
+        let is_taken = reply.outputs.iter().any(|name| name == LABEL);
+        let name = if is_taken { OTHER_LABEL } else { LABEL };
+        let labels = reply.values.chunks_exact(width.max(1)).map(label);
+        (name.to_owned(), labels.collect())
+    });
+    let column = |index| {
+        let values = reply.values.iter().skip(index).step_by(width);
+        values.map(|value| Value::Float64(*value)).collect()
+    };
+    let results = outputs.map(|(index, name)| (name.clone(), column(index)));
+    labels.into_iter().chain(results).collect()
+}
+
+fn timestamp_micros(column: &[Value]) -> Vec<i64> {
+    let micros = |value: &Value| match value {
+        Value::Timestamp(at) => Some(Timestamp::micros(*at)),
+        _ => None,
+    };
+    column.iter().filter_map(micros).collect()
+}
+
+/// An ID as a string, whatever its type in the file.
+pub(crate) fn id_text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        other => other.to_string(),
+    }
+}

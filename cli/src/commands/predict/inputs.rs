@@ -1,0 +1,260 @@
+//! The columns that a deployment's model expects: their names, types and roles.
+
+use covey_cli_core::error::CliError;
+use covey_client::Client;
+use covey_files::{Batch, ColumnTypes};
+use covey_proto::v1;
+use covey_proto::v1::deployment_spec::Target;
+use covey_proto::v1::ensemble::{self, Choice, Member};
+use covey_proto::v1::get_version_request::Which;
+use covey_proto::v1::value::Kind;
+use covey_state::registry::FeatureKind;
+use covey_state::{DataType, Value};
+
+use crate::commands::deploy;
+use crate::commands::feature::{catalog, key_names, request_types};
+use crate::commands::model::version_of;
+
+/// The default as-of timestamp column.
+const EVENT_TIME: &str = "event_time";
+
+/// The columns of a deployment's rows.
+pub(super) struct Inputs {
+    /// The types by name of join keys and request features, or of the model's own inputs; of the ids; and of the event time.
+    pub(super) types: ColumnTypes,
+    /// The join keys. A row in which all of them are empty is skipped.
+    pub(super) keys: Vec<String>,
+    /// The column with the time of a row, unless it is only an input of the model.
+    pub(super) time: Option<String>,
+    /// Whether that column is also an input of the model.
+    pub(super) time_is_input: bool,
+    /// The model's numeric inputs, if the rows hold the model's inputs themselves.
+    numeric: Vec<String>,
+    id_column: Option<String>,
+    /// Whether the column of ids is also an input of the model.
+    pub(super) id_is_input: bool,
+    /// Whether the model declares any inputs.
+    is_declared: bool,
+}
+
+impl Inputs {
+    /// The inputs that the version served by the deployment declares.
+    pub(super) async fn for_deployment(
+        client: &Client,
+        deployment: &str,
+        raw: bool,
+        id_column: Option<&str>,
+        time_column: Option<&str>,
+    ) -> Result<Self, CliError> {
+        let version = served_version(client, deployment).await?;
+        let mut inputs = Self {
+            types: ColumnTypes::new(),
+            keys: Vec::new(),
+            time: None,
+            time_is_input: false,
+            numeric: Vec::new(),
+            id_column: id_column.map(str::to_owned),
+            id_is_input: false,
+            is_declared: false,
+        };
+        if raw {
+            for field in version.signature {
+                let is_text = field.kind() == v1::FeatureKind::Categorical;
+                if !is_text {
+                    inputs.numeric.push(field.name.clone());
+                }
+                let data_type = if is_text {
+                    DataType::String
+                } else {
+                    DataType::Float64
+                };
+                inputs.types.insert(field.name, data_type);
+            }
+        } else {
+            let catalog = catalog(client).await?;
+            inputs.types = request_types(&catalog, &version.service);
+            inputs.keys = key_names(&catalog, &version.service);
+        }
+        inputs.is_declared = !inputs.types.is_empty();
+        if let Some(ids) = id_column {
+            inputs.id_is_input = inputs.types.contains_key(ids);
+            // IDs are strings, even if they look like numbers.
+            inputs.types.entry(ids.to_owned()).or_insert(DataType::String);
+        }
+        let time = time_column.unwrap_or(EVENT_TIME);
+        inputs.time_is_input = inputs.types.contains_key(time);
+        if time_column.is_some() || !inputs.time_is_input {
+            inputs.types.entry(time.to_owned()).or_insert(DataType::Timestamp);
+            inputs.time = Some(time.to_owned());
+        }
+        Ok(inputs)
+    }
+
+    /// Converts booleans and timestamps to numbers for numeric inputs, and marks rows with an empty event time as invalid if
+    /// `is_timed`.
+    pub(super) fn finish(&self, batch: &mut Batch, is_timed: bool) {
+        // The model sees true as 1 and a timestamp as a number, as in training.
+        let is_read_as_number = |data_type: &DataType| {
+            data_type.feature_kind() == Some(FeatureKind::Numeric) && !data_type.is_number()
+        };
+        for data_type in DataType::SCALARS.into_iter().filter(is_read_as_number) {
+            for name in &self.numeric {
+                batch.reparse(name, data_type);
+            }
+        }
+        if let Some(ids) = self.id_column.as_ref().filter(|_| !self.id_is_input) {
+            batch.reparse(ids, DataType::String);
+        }
+        let Some(time) = &self.time else {
+            return;
+        };
+        if !is_timed {
+            batch.clear_errors(time);
+            return;
+        }
+        for row in 0..batch.rows() {
+            if batch
+                .column(time)
+                .is_some_and(|column| column[row] == Value::Null)
+            {
+                let reason = "it is empty; provide a timestamp, or omit the column to use the current time";
+                batch.mark_invalid(row, time, reason);
+            }
+        }
+    }
+
+    /// Removes columns that the model does not declare. Fails if no columns remain.
+    pub(super) fn keep_declared(&self, rows: &mut Batch) -> Result<(), CliError> {
+        let is_undeclared = |name: &&String| self.is_declared && !self.types.contains_key(*name);
+        let others: Vec<String> = rows.names.iter().filter(is_undeclared).cloned().collect();
+        for name in &others {
+            rows.take(name);
+        }
+        if others.is_empty() || !rows.names.is_empty() {
+            return Ok(());
+        }
+        let time = self.time.as_ref().filter(|_| !self.time_is_input);
+        let ids = self.id_column.as_ref().filter(|_| !self.id_is_input);
+        let is_read = |name: &&String| Some(*name) != time && Some(*name) != ids;
+        let read: Vec<&str> = self.types.keys().filter(is_read).map(String::as_str).collect();
+        Err(CliError::rejected(
+            format!(
+                "the rows have only `{}`, which the model does not use",
+                others.join("`, `")
+            ),
+            format!("provide `{}`", read.join("`, `")),
+        ))
+    }
+}
+
+/// The version that a deployment serves: its target. If the target's alias no longer exists, the version that the replicas still
+/// serve.
+async fn served_version(client: &Client, deployment: &str) -> Result<v1::VersionSpec, CliError> {
+    let deployment = deploy::find(client, deployment).await?;
+    let spec = deployment.spec.unwrap_or_default();
+    let which = match &spec.target {
+        Some(Target::Alias(alias)) => Which::Alias(alias.clone()),
+        Some(Target::Version(version)) => Which::Number(*version),
+        None => return Ok(v1::VersionSpec::default()),
+    };
+    let mut replicas = deployment.replicas.iter();
+    let serving = replicas.find(|replica| replica.model == spec.model && replica.version > 0);
+    let version = match (version_of(client, &spec.model, which).await, serving) {
+        (Err(error), Some(serving)) if !error.is_unavailable() => {
+            version_of(client, &spec.model, Which::Number(serving.version)).await?
+        }
+        (version, _) => version?,
+    };
+    let version = version.spec.unwrap_or_default();
+    match spec.ensemble {
+        Some(ensemble) => with_ensemble_inputs(client, &ensemble, version).await,
+        None => Ok(version),
+    }
+}
+
+/// Extends the primary model's spec with the inputs of the other ensemble members.
+async fn with_ensemble_inputs(
+    client: &Client,
+    ensemble: &v1::Ensemble,
+    mut primary: v1::VersionSpec,
+) -> Result<v1::VersionSpec, CliError> {
+    if !ensemble.service.is_empty() {
+        primary.service.clone_from(&ensemble.service);
+    }
+    let mut members: Vec<&Option<Member>> = ensemble.steps.iter().map(|step| &step.member).collect();
+    let mut router = None;
+    match &ensemble.choice {
+        None => {}
+        Some(Choice::Average(average)) => members.extend(average.others.iter().map(|other| &other.member)),
+        Some(Choice::Switch(switch)) => {
+            members.extend(switch.cases.iter().map(|case| &case.member));
+            router = Some(switch);
+        }
+    }
+    for member in members.into_iter().flatten() {
+        let which = match member.target.clone() {
+            Some(ensemble::member::Target::Alias(alias)) => Which::Alias(alias),
+            Some(ensemble::member::Target::Version(version)) => Which::Number(version),
+            None => continue,
+        };
+        let version = version_of(client, &member.model, which).await?;
+        primary.signature.extend(version.spec.unwrap_or_default().signature);
+    }
+    if let Some(switch) =
+        router.filter(|switch| primary.signature.iter().all(|field| field.name != switch.feature))
+    {
+        let value = switch.cases.first().and_then(|case| case.value.clone());
+        let is_text = matches!(value.and_then(|value| value.kind), Some(Kind::StringValue(_)));
+        let kind = match is_text {
+            true => v1::FeatureKind::Categorical,
+            false => v1::FeatureKind::Numeric,
+        };
+        primary.signature.push(v1::SignatureField {
+            name: switch.feature.clone(),
+            kind: kind.into(),
+        });
+    }
+    let is_step_output = |name: &str| ensemble.steps.iter().any(|step| step.input == name);
+    primary.signature.retain(|field| !is_step_output(&field.name));
+    Ok(primary)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_without_any_model_input_are_rejected_with_the_expected_columns() {
+        let types = [
+            ("origin", DataType::String),
+            (EVENT_TIME, DataType::Timestamp),
+            ("id", DataType::String),
+        ];
+        let inputs = Inputs {
+            types: types.map(|(name, kind)| (name.to_owned(), kind)).into(),
+            keys: vec!["origin".to_owned()],
+            time: Some(EVENT_TIME.to_owned()),
+            time_is_input: false,
+            numeric: Vec::new(),
+            id_column: Some("id".to_owned()),
+            id_is_input: false,
+            is_declared: true,
+        };
+        let rows = |names: &[&str]| Batch {
+            names: names.iter().map(|&name| name.to_owned()).collect(),
+            columns: vec![Vec::new(); names.len()],
+            ..Batch::default()
+        };
+        let mut more = rows(&["origin", "weather"]);
+        inputs.keep_declared(&mut more).unwrap();
+        assert_eq!(more.names, ["origin"]);
+        let error = inputs
+            .keep_declared(&mut rows(&["orgin"]))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("`orgin`") && error.contains("provide `origin`"),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,172 @@
+//! `covey rollout`: monitors and controls the rollout of a new model version.
+
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, metric_json, timestamp_json, print_line, version};
+use covey_proto::v1;
+use covey_proto::v1::rollout_status::Evidence;
+use covey_proto::v1::steer_rollout_request::Order;
+
+use super::deploy::find;
+use crate::access::Access;
+
+/// Subcommands of `covey rollout`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Rollout {
+    /// Show the serving versions, the new version's metrics, and each rollout decision with its evidence
+    #[command(
+        after_help = "Examples:\n  covey rollout status fraud\n  covey rollout status fraud --output json"
+    )]
+    Status {
+        /// Name of the deployment
+        deployment: String,
+    },
+    /// Pause a rollout at its current step, regardless of its metrics
+    #[command(after_help = "Examples:\n  covey rollout pause fraud --reason 'until Monday'")]
+    Pause(RolloutDecisionArgs),
+    /// Resume a paused rollout
+    #[command(after_help = "Examples:\n  covey rollout resume fraud")]
+    Resume(RolloutDecisionArgs),
+    /// Advance to the next step. After the last step, the new version serves all traffic
+    #[command(after_help = "Examples:\n  covey rollout promote fraud\n  covey rollout promote fraud --full")]
+    Promote {
+        #[command(flatten)]
+        steer: RolloutDecisionArgs,
+        /// Skip all remaining steps
+        #[arg(long)]
+        full: bool,
+    },
+    /// Roll back to the previous version
+    #[command(after_help = "Examples:\n  covey rollout abort fraud --reason 'too many false alarms'")]
+    Abort(RolloutDecisionArgs),
+    /// Retry the rollout of a version that was rolled back
+    #[command(after_help = "Examples:\n  covey rollout retry fraud --reason 'the store was slow'")]
+    Retry(RolloutDecisionArgs),
+}
+
+/// A decision.
+#[derive(Debug, clap::Args)]
+pub struct RolloutDecisionArgs {
+    /// Name of the deployment
+    deployment: String,
+    /// Reason to record in the rollout history
+    #[arg(long, default_value = "decided by hand")]
+    reason: String,
+}
+
+impl Rollout {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let (action, steer) = match self {
+            Self::Status { deployment } => return status(access, &deployment).await,
+            Self::Pause(steer) => (Order::Pause, steer),
+            Self::Resume(steer) => (Order::Resume, steer),
+            Self::Promote { steer, full: false } => (Order::Promote, steer),
+            Self::Promote { steer, full: true } => (Order::PromoteFully, steer),
+            Self::Abort(steer) => (Order::Abort, steer),
+            Self::Retry(steer) => (Order::Retry, steer),
+        };
+        let client = access.connect().await?;
+        let request = v1::SteerRolloutRequest {
+            name: steer.deployment.clone(),
+            order: action.into(),
+            reason: steer.reason,
+        };
+        let status = client.serving().steer_rollout(request).await?.into_inner();
+        card(&steer.deployment, &status, access.output).print(access.output);
+        Ok(())
+    }
+}
+
+async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
+    let client = access.connect().await?;
+    let found = find(&client, deployment).await?;
+    let Some(status) = found.rollout else {
+        let hint = "declare `rollout` for it: see docs/guides/rollouts.md";
+        return Err(CliError::rejected(format!("`{deployment}` has no rollouts"), hint));
+    };
+    let (output, mut transitions) = (access.output, history());
+    for transition in &status.history {
+        let evidence = transition.evidence.clone().unwrap_or_default();
+        let identity = (
+            timestamp_json(transition.at_micros),
+            transition.number.into(),
+            version(transition.version),
+        );
+        let numbers = evidence_cells(&evidence, output);
+        let attribution = [transition.by.clone().into(), transition.reason.clone().into()];
+        let leading = [identity.0, identity.1, identity.2, stage(&transition.to, transition.step).into()];
+        transitions.row(leading.into_iter().chain(numbers).chain(attribution));
+    }
+    let card = card(deployment, &status, output);
+    match output {
+        Output::Table => {
+            card.print(output);
+            print_line("");
+            transitions.print(output);
+        }
+        Output::Json => card.with("history", transitions.json()).print(output),
+    }
+    Ok(())
+}
+
+fn history() -> Listing {
+    Listing::new(&[
+        "at",
+        "rollout",
+        "version",
+        "went to",
+        "asked",
+        "failed",
+        "difference",
+        "latency us",
+        "by",
+        "reason",
+    ])
+}
+
+fn evidence_cells(evidence: &Evidence, output: Output) -> [serde_json::Value; 4] {
+    [
+        evidence.asked.into(),
+        evidence.failed.into(),
+        metric_json(evidence.difference, output),
+        evidence.latency_micros.into(),
+    ]
+}
+
+fn stage(name: &str, step: u32) -> String {
+    match step {
+        0 => name.replace('_', " "),
+        step => format!("{name} {step}"),
+    }
+}
+
+fn card(deployment: &str, status: &v1::RolloutStatus, output: Output) -> Card {
+    let card = Card::default()
+        .with("deployment", deployment)
+        .with("answering version", version(status.stable));
+    if status.candidate == 0 {
+        return match status.refused {
+            0 => card,
+            rolled_back => card.with("rolled back version", rolled_back),
+        };
+    }
+    let evidence = status.evidence.clone().unwrap_or_default();
+    let [requests, failed, difference, latency] = evidence_cells(&evidence, output);
+    let card = card
+        .with("new version", status.candidate)
+        .with("stage", stage(&status.stage, status.step))
+        .with("steps", status.steps)
+        .with("share", status.share)
+        .with("since", timestamp_json(status.since_micros))
+        .with("waits for", status.waits_for.clone())
+        .with("asked", requests)
+        .with("failed", failed)
+        .with("difference", difference)
+        .with("latency us", latency);
+    match evidence.labels {
+        0 => card,
+        labels => card
+            .with("labels", labels)
+            .with("auc", metric_json(evidence.auc, output))
+            .with("auc before", metric_json(evidence.auc_before, output)),
+    }
+}

@@ -1,0 +1,143 @@
+//! `covey status`: a summary of the cluster's state.
+
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, print_notice, print_line};
+use covey_files::moment_text;
+use covey_proto::v1;
+use covey_state::ClusterVersion;
+use covey_state::window::DAY;
+use serde_json::Value as Json;
+
+use super::node::node_listing;
+use crate::access::Access;
+
+/// How long before a certificate expires to warn, in microseconds.
+const EXPIRY_WARNING: i64 = 30 * DAY;
+
+/// Options of `covey status`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  covey status\n  covey status --endpoint http://10.0.0.3:7400 --output json"
+)]
+pub struct Status {}
+
+impl Status {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        let status = client
+            .cluster()
+            .get_status(v1::GetStatusRequest {})
+            .await?
+            .into_inner();
+        let nodes = node_listing(&status.nodes);
+        let mut card = Card::default()
+            .with("cluster", status.name.clone())
+            .with("id", status.id.clone())
+            .with("groups", status.groups)
+            .with("replication factor", status.replication_factor)
+            .with("version", status.version)
+            .with("groups moving", status.groups_moving)
+            .with("groups without leader", status.groups_without_leader)
+            .with(
+                "artifact copies missing",
+                status.artifacts.map(|health| health.missing_copies),
+            )
+            .with("artifacts lost", status.artifacts.map(|health| health.lost_files));
+        match access.output {
+            Output::Table => {
+                card.print(access.output);
+                print_line("");
+                nodes.print(access.output);
+            }
+            Output::Json => {
+                card = card.with("nodes", nodes.json());
+                card.print(access.output);
+            }
+        }
+        advise(&status);
+        if status
+            .artifacts
+            .is_some_and(|health| health.missing_copies + health.lost_files > 0)
+        {
+            print_notice("some artifacts are lost or under-replicated: `covey verify` repairs or lists them");
+        }
+        Ok(())
+    }
+}
+
+/// Prints advice for each problem in the status.
+fn advise(status: &v1::ClusterStatus) {
+    for node in status
+        .nodes
+        .iter()
+        .filter(|node| !node.reachable && node.state() != v1::NodeState::Removed)
+    {
+        print_notice(&format!(
+            "node {} is unreachable: restart it, or `covey node decommission {}`",
+            node.id, node.id
+        ));
+    }
+    let soon = now().plus_micros(EXPIRY_WARNING).micros();
+    for node in status
+        .nodes
+        .iter()
+        .filter(|node| (1..soon).contains(&node.certificate_ends_at_micros))
+    {
+        print_notice(&format!(
+            "the certificate of node {} expires at {}: renew it with `covey cert create-node {} --host HOST`, and replace its files on the node",
+            node.id,
+            moment_text(node.certificate_ends_at_micros),
+            node.certificate
+        ));
+    }
+    for node in status.nodes.iter().filter(|node| node.clock_doubted) {
+        print_notice(&format!(
+            "node {} rejects writes: its clock differs from the others'; check its time synchronisation (NTP)",
+            node.id
+        ));
+    }
+    for node in status.nodes.iter().filter(|node| node.disk_full) {
+        print_notice(&format!(
+            "the disk of node {} is full: free up space on the volume of its data directory, or add a node with `covey node add`",
+            node.id
+        ));
+    }
+    let present = status
+        .nodes
+        .iter()
+        .filter(|node| node.state() != v1::NodeState::Removed);
+    let supported = present.map(|node| ClusterVersion::of_binary(&node.binary)).min();
+    if supported.is_some_and(|supported| supported.get() > status.version) {
+        print_notice(
+            "every node runs a newer release than the cluster began with: `covey upgrade finalize` completes the upgrade",
+        );
+    }
+    let active = status
+        .nodes
+        .iter()
+        .filter(|node| node.state() == v1::NodeState::Active)
+        .count();
+    if active < usize::try_from(status.replication_factor).unwrap_or(usize::MAX) {
+        let missing = format!(
+            "{active} of {} nodes for full replication",
+            status.replication_factor
+        );
+        print_notice(&format!("{missing}: see `covey node add`"));
+    }
+    if status.groups_without_leader > 0 {
+        print_notice("some groups have no leader: writes to them wait until a majority of their nodes is back");
+    }
+}
+
+/// Formats a node's state.
+pub(crate) fn state_text(state: i32) -> Json {
+    let text = match v1::NodeState::try_from(state) {
+        Ok(v1::NodeState::Active) => "active",
+        Ok(v1::NodeState::Draining) => "draining",
+        Ok(v1::NodeState::Decommissioning) => "decommissioning",
+        Ok(v1::NodeState::Removed) => "removed",
+        Ok(v1::NodeState::Unspecified) | Err(_) => "unknown",
+    };
+    text.into()
+}

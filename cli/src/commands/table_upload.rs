@@ -1,0 +1,148 @@
+//! Uploads a table for the nodes to read: a Parquet file as it is, any other file after conversion to Parquet.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, RecordBatch};
+use arrow_schema::{Field, Schema};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::print_notice;
+use covey_client::Client;
+use covey_files::encode::DatasetWriter;
+use covey_files::{Batch, TableFile, ColumnTypes, ColumnSelection, arrow_array, arrow_type};
+use covey_proto::v1;
+use covey_state::{DataType, Value};
+use tempfile::TempDir;
+
+use super::artifact;
+
+/// Rows read and written in one batch.
+const BATCH_ROWS: usize = 8_192;
+
+/// A table as a Parquet file. A converted file is deleted on drop.
+pub(crate) struct ParquetFile {
+    path: PathBuf,
+    _temp_dir: Option<TempDir>,
+}
+
+/// Uploads the selected columns of a file. A column without a declared type gets the narrowest one that holds all of its values.
+pub(crate) async fn upload(client: &Client, path: &Path, selection: ColumnSelection) -> Result<v1::Artifact, CliError> {
+    let table = ParquetFile::open_or_convert(path, selection)?;
+    artifact::upload(client, table.path()).await
+}
+
+impl ParquetFile {
+    /// Uses a Parquet file directly, or converts the selected columns of any other format.
+    pub(crate) fn open_or_convert(path: &Path, mut selection: ColumnSelection) -> Result<Self, CliError> {
+        let file = TableFile::open(path, selection.clone(), BATCH_ROWS)?;
+        if file.is_parquet() {
+            return Ok(Self {
+                path: path.to_owned(),
+                _temp_dir: None,
+            });
+        }
+        let columns = columns(file, &selection.types)?;
+        selection.types.extend(columns.clone());
+        Self::write_temporary(path, |to| {
+            write(TableFile::open(path, selection, BATCH_ROWS)?, &columns, to)
+        })
+    }
+
+    /// Rewrites large row groups, so that a node can read the file in small chunks.
+    pub(crate) fn with_small_row_groups(self) -> Result<Self, CliError> {
+        let read_error = |error: std::io::Error| CliError::file(&self.path, &error);
+        let mut is_copied = false;
+        let copied = Self::write_temporary(&self.path, |to| {
+            let from = File::open(&self.path).map_err(read_error)?;
+            let into = File::create(to).map_err(|error| CliError::file(to, &error))?;
+            is_copied = covey_files::regroup(from, into)?;
+            Ok(())
+        })?;
+        Ok(if is_copied { copied } else { self })
+    }
+
+    /// The file's path.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Writes a file named after `path` in a temporary directory.
+    fn write_temporary(path: &Path, write: impl FnOnce(&Path) -> Result<(), CliError>) -> Result<Self, CliError> {
+        let directory = tempfile::tempdir().map_err(|error| CliError::file(path, &error))?;
+        let name = path.file_name().unwrap_or_default();
+        let output = directory.path().join(name).with_extension("parquet");
+        write(&output)?;
+        Ok(Self {
+            path: output,
+            _temp_dir: Some(directory),
+        })
+    }
+}
+
+/// The types of the columns that occur in the file.
+fn columns(mut file: TableFile, selection: &ColumnTypes) -> Result<ColumnTypes, CliError> {
+    let mut columns = ColumnTypes::new();
+    while let Some(batch) = file.next_batch()? {
+        reject_invalid(&batch)?;
+        for (name, values) in batch.names.iter().zip(&batch.columns) {
+            let data_type = match selection.get(name) {
+                Some(data_type) => Some(*data_type),
+                None => values
+                    .iter()
+                    .filter_map(Value::data_type)
+                    .fold(columns.get(name).copied(), wider),
+            };
+            columns.extend(data_type.map(|data_type| (name.clone(), data_type)));
+        }
+    }
+    file.notes().iter().for_each(|text| print_notice(text));
+    Ok(columns)
+}
+
+/// The narrowest type that holds values of both types.
+fn wider(one: Option<DataType>, other: DataType) -> Option<DataType> {
+    Some(match (one, other) {
+        (None, other) => other,
+        (Some(one), other) if one == other => one,
+        (Some(DataType::Int64 | DataType::Float64), DataType::Int64 | DataType::Float64) => DataType::Float64,
+        _ => DataType::String,
+    })
+}
+
+/// Rejects the whole file if it has a bad value: leaving out some examples would build a different training set.
+fn reject_invalid(batch: &Batch) -> Result<(), CliError> {
+    let cell_error = (0..batch.rows()).find_map(|row| Some((batch.locations[row], batch.row_error(row)?)));
+    let row_error = batch.bad_rows.first().map(|row| (row.location, row.reason.clone()));
+    match cell_error.or(row_error) {
+        Some((position, reason)) => Err(CliError::rejected(
+            format!("{position}{reason}"),
+            "correct the value or remove the row, then retry",
+        )),
+        None => Ok(()),
+    }
+}
+
+fn write(mut file: TableFile, columns: &ColumnTypes, to: &Path) -> Result<(), CliError> {
+    let write_error = |error: &dyn std::error::Error| CliError::file(to, error);
+    let fields = columns
+        .iter()
+        .map(|(name, data_type)| Field::new(name, arrow_type(*data_type), true));
+    let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+    let mut writer = DatasetWriter::new(Arc::clone(&schema))?;
+    let mut output = File::create(to).map_err(|error| write_error(&error))?;
+    while let Some(mut batch) = file.next_batch()? {
+        let rows = batch.rows();
+        let column = |(name, data_type): (&String, &DataType)| {
+            let values = batch.take(name).unwrap_or_else(|| vec![Value::Null; rows]);
+            arrow_array(name, *data_type, &values)
+        };
+        let arrays: Vec<ArrayRef> = columns.iter().map(column).collect::<Result<_, _>>()?;
+        let batch = RecordBatch::try_new(Arc::clone(&schema), arrays).map_err(|error| write_error(&error))?;
+        let bytes = writer.write(&batch)?;
+        output.write_all(&bytes).map_err(|error| write_error(&error))?;
+    }
+    let bytes = writer.finish()?;
+    output.write_all(&bytes).map_err(|error| write_error(&error))
+}

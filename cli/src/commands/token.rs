@@ -1,0 +1,101 @@
+//! `covey token`: creates, lists and revokes API tokens.
+
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, timestamp_json, print_notice};
+use covey_proto::v1;
+use covey_state::TimeSpan;
+use covey_state::access::Secret;
+
+use crate::access::Access;
+
+/// Subcommands of `covey token`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Token {
+    /// Create an API token. The secret is shown only once
+    #[command(after_help = "Examples:\n  \
+        covey token create ci --role engineer --expires 90d\n  \
+        covey token create checkout --role service --expires 365d --output json\n  \
+        covey token create node-4 --role node --expires 1h --once      single-use join token\n\n\
+        The cluster stores only a hash of the token, so it cannot be retrieved later. Clients send it as\n\
+        `authorization: Bearer TOKEN`, or as the password in HTTP Basic authentication.")]
+    Create {
+        /// Name of the token, used to identify its requests
+        name: String,
+        /// Role to grant to the token. See `covey auth roles`
+        #[arg(long, value_name = "ROLE")]
+        role: String,
+        /// Time until the token expires
+        #[arg(long, default_value = "90d", value_name = "LENGTH")]
+        expires: TimeSpan,
+        /// Make the token valid for a single request, such as a node join
+        #[arg(long)]
+        once: bool,
+    },
+    /// List tokens, omitting their secrets
+    #[command(after_help = "Examples:\n  covey token list\n  covey token list --output json")]
+    List,
+    /// Revoke a token
+    #[command(after_help = "Examples:\n  covey token revoke ci")]
+    Revoke {
+        /// Name of the token
+        name: String,
+    },
+}
+
+impl Token {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        match self {
+            Self::Create {
+                name,
+                role,
+                expires,
+                once,
+            } => {
+                let secret = Secret::new(rand::random());
+                let request = v1::CreateTokenRequest {
+                    name,
+                    role,
+                    secret_sha256: secret.digest().to_string(),
+                    expires_at_micros: now().plus_micros(expires.micros()).micros(),
+                    once,
+                    ..v1::CreateTokenRequest::default()
+                };
+                let token = client.access().create_token(request).await?.into_inner();
+                card(&token).with("token", secret.reveal()).print(access.output);
+                print_notice("save the token now: it is not shown again");
+            }
+            Self::List => {
+                let reply = client.access().list_tokens(v1::ListTokensRequest {}).await?;
+                let titles = ["token", "role", "state", "expires", "last used", "created by"];
+                let mut listing = Listing::new(&titles);
+                for token in reply.into_inner().tokens {
+                    listing.row([
+                        token.name.into(),
+                        token.role.into(),
+                        token.state.into(),
+                        timestamp_json(token.expires_at_micros),
+                        timestamp_json(token.used_at_micros.unwrap_or(0)),
+                        token.created_by.into(),
+                    ]);
+                }
+                listing.print(access.output);
+            }
+            Self::Revoke { name } => {
+                let request = v1::RevokeTokenRequest { name };
+                let token = client.access().revoke_token(request).await?.into_inner();
+                card(&token).print(access.output);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn card(token: &v1::Token) -> Card {
+    Card::default()
+        .with("name", token.name.clone())
+        .with("role", token.role.clone())
+        .with("state", token.state.clone())
+        .with("expires", timestamp_json(token.expires_at_micros))
+}

@@ -1,0 +1,141 @@
+//! Makes a group's state durable and physically removes deleted records.
+//!
+//! A deleted record stays in the log until it is purged, and in state files until they are compacted. This module forces both.
+
+use std::time::Duration;
+
+use covey_state::GroupId;
+use covey_storage::Error as StorageError;
+use tokio::time::{Instant, timeout_at};
+
+use super::Host;
+use crate::blocking::blocking;
+use crate::error::Error;
+use crate::retention::PurgeMode;
+
+/// Poll interval while waiting for a log purge or for views to be dropped, which takes milliseconds.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Host {
+    /// Triggers a snapshot of this node's replica: it makes the state durable, so that the log may be purged up to there.
+    ///
+    /// # Errors
+    /// [`Error::NotHosted`] or [`Error::Stopped`] when no replica runs here.
+    pub async fn snapshot(&self, group: GroupId) -> Result<(), Error> {
+        let replica = self.inner.hosted(group)?;
+        let triggered = replica.raft.trigger().snapshot().await;
+        triggered.map_err(|fatal| Error::Stopped {
+            group,
+            reason: fatal.to_string(),
+        })
+    }
+
+    /// Purges the local log up to `through` and compacts the group's files to remove all data deleted by then. A member that
+    /// still needs those entries gets a snapshot. Takes as long as rewriting the group.
+    ///
+    /// # Errors
+    /// [`Error::NotHosted`] when there is no local replica, [`Error::Deadline`] when the purge times out or an older view stays
+    /// open too long.
+    pub async fn compact(
+        &self,
+        group: GroupId,
+        through: u64,
+        deadline: impl Into<Instant> + Send,
+    ) -> Result<(), Error> {
+        let (replica, deadline) = (self.inner.hosted(group)?, deadline.into());
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        while !replica.is_purged(through)? {
+            // A replica that has left the node meanwhile is never purged.
+            self.inner.hosted(group)?;
+            replica.purge(through, PurgeMode::Force);
+            if timeout_at(deadline, ticks.tick()).await.is_err() {
+                return Err(Error::Deadline {
+                    group,
+                    operation: "purging the log",
+                    last_error: format!("entries up to {through} are still in use"),
+                });
+            }
+        }
+        // A partially received snapshot also holds old data.
+        if let Ok(mut partial) = replica.snapshots.partial.try_lock() {
+            *partial = None;
+        }
+        self.wait_for_older_views(group, deadline).await?;
+        let (log, state) = (replica.log(), self.inner.stores.statedb.group(group));
+        run_rewrite(group, move || {
+            log.compact()?;
+            state.compact(through)
+        })
+        .await
+    }
+
+    /// Compacts away the data of groups that have left this node, to make it unreadable and reclaim disk space.
+    ///
+    /// # Errors
+    /// [`Error::Deadline`] when an older view stays open too long, others when the files cannot be written.
+    pub async fn compact_erased(&self, deadline: impl Into<Instant> + Send) -> Result<(), Error> {
+        let (deadline, statedb) = (deadline.into(), self.inner.stores.statedb.clone());
+        for group in run_rewrite(GroupId::CONTROL, move || statedb.erased_groups()).await? {
+            self.wait_for_older_views(group, deadline).await?;
+            let log = self.inner.stores.raftdb.group(group);
+            let statedb = self.inner.stores.statedb.clone();
+            run_rewrite(group, move || {
+                log.compact()?;
+                statedb.compact_erased(group)
+            })
+            .await?;
+            tracing::info!(%group, "removed all on-disk data of a group that has left this node");
+        }
+        Ok(())
+    }
+
+    /// Rewrites database files that are encrypted with an old data key. Stops early on shutdown.
+    ///
+    /// # Errors
+    /// When the files cannot be written.
+    pub async fn reencrypt(&self) -> Result<(), Error> {
+        let (raftdb, statedb) = (
+            self.inner.stores.raftdb.clone(),
+            self.inner.stores.statedb.clone(),
+        );
+        let closing = self.inner.closing();
+        run_rewrite(GroupId::CONTROL, move || {
+            let should_continue = || !*closing.borrow();
+            raftdb.reencrypt(&should_continue)?;
+            statedb.reencrypt(&should_continue)
+        })
+        .await
+    }
+
+    /// Waits until all older views are dropped, since they pin data on disk. Views retained only for reuse are dropped here; a
+    /// replica comparison that uses one must restart.
+    async fn wait_for_older_views(&self, group: GroupId, deadline: Instant) -> Result<(), Error> {
+        self.inner.pinned.clear();
+        self.inner.transport.retry_cache.clear();
+        let statedb = &self.inner.stores.statedb;
+        let sequence = statedb.sequence();
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        while statedb.has_view_before(sequence) {
+            if timeout_at(deadline, ticks.tick()).await.is_err() {
+                return Err(Error::Deadline {
+                    group,
+                    operation: "rewriting the files",
+                    last_error: "an older view of the state is still open".to_owned(),
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Runs a file rewrite on a blocking thread.
+async fn run_rewrite<T: Send + 'static>(
+    group: GroupId,
+    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, Error> {
+    let done = blocking(work).await.map_err(|panic| Error::Stopped {
+        group,
+        reason: panic.to_string(),
+    })?;
+    done.map_err(Error::storage("rewrite the files", group))
+}

@@ -1,0 +1,136 @@
+//! Selects the rows of a file to send to a node. Rows without an event time are rejected here, with a reason. The node validates
+//! everything else and stores rejected rows as dead letters.
+
+use covey_state::catalog::{FeatureView, JoinKey};
+use covey_state::event::DELETED;
+use covey_state::{DataType, Timestamp, Value};
+
+use crate::batch::{Batch, RowLocation};
+use crate::selection::{UndeclaredColumns, ColumnSelection};
+
+/// The event time column.
+pub const EVENT_TIME: &str = "event_time";
+/// The creation time column.
+pub(crate) const CREATED_TIME: &str = "created_time";
+
+impl ColumnSelection {
+    /// Selects exactly the columns that a view accepts.
+    pub fn for_view((keys, view): (&[JoinKey], &FeatureView), renames: Vec<(String, String)>) -> Self {
+        let keys = keys.iter().map(|key| (key.name.as_str(), key.data_type));
+        let columns = view
+            .columns
+            .iter()
+            .map(|column| (column.name.as_str(), column.data_type));
+        let times = [EVENT_TIME, CREATED_TIME].map(|name| (name, DataType::Timestamp));
+        let deleted = (!view.event_key.is_empty()).then_some((DELETED, DataType::Bool));
+        let all = keys.chain(columns).chain(times).chain(deleted);
+        Self {
+            types: all
+                .map(|(name, data_type)| (name.to_owned(), data_type))
+                .collect(),
+            renames,
+            undeclared: UndeclaredColumns::Ignore,
+        }
+    }
+}
+
+/// Filters the rows of a file, batch by batch.
+pub struct IngestFilter {
+    keys: Vec<String>,
+    /// The event time of all rows, for a file without the column.
+    event_time: Option<Timestamp>,
+    /// How many rows have neither a key nor an event time, and the line of the first of them.
+    skipped: (u64, u64),
+}
+
+/// The rows to send, and the rejected ones with their reasons.
+#[derive(Default)]
+pub struct FilteredBatch {
+    /// The rows to send.
+    pub batch: Batch,
+    /// The location of each rejected row, and the reason.
+    pub rejected: Vec<(RowLocation, String)>,
+}
+
+impl IngestFilter {
+    /// A filter for rows of a view with these join keys.
+    pub fn new(keys: Vec<String>, event_time: Option<Timestamp>) -> Self {
+        Self {
+            keys,
+            event_time,
+            skipped: (0, 0),
+        }
+    }
+
+    /// Splits a batch into accepted and rejected rows.
+    pub fn apply(&mut self, mut batch: Batch) -> FilteredBatch {
+        let rows = batch.rows();
+        let has_event_time = batch.column(EVENT_TIME).is_some();
+        if let (false, Some(at)) = (has_event_time, self.event_time) {
+            batch.names.push(EVENT_TIME.to_owned());
+            batch.columns.push(vec![Value::Timestamp(at); rows]);
+        }
+        let mut rejected: Vec<(RowLocation, String)> = batch
+            .bad_rows
+            .drain(..)
+            .map(|row| (row.location, row.reason))
+            .collect();
+        let mut keep = vec![true; rows];
+        for (row, keep) in keep.iter_mut().enumerate() {
+            let location = batch.locations[row];
+            if has_event_time && self.lacks_key_and_time(&batch, row) {
+                let (count, first) = self.skipped;
+                self.skipped = (count + 1, if count == 0 { location.line } else { first });
+                *keep = false;
+            } else if let Some(reason) = Self::rejection_reason(&batch, row) {
+                rejected.push((location, reason));
+                *keep = false;
+            }
+        }
+        batch.retain(|row| keep[row]);
+        fill_created_time(&mut batch);
+        FilteredBatch { batch, rejected }
+    }
+
+    /// A note about the skipped rows, if there are any.
+    pub fn skipped_note(&self) -> Option<String> {
+        let (count, first) = self.skipped;
+        (count > 0).then(|| {
+            format!("rows with neither a key nor a time skipped: {count}, the first in line {first}")
+        })
+    }
+
+    /// Whether the row has neither a key nor an event time, such as a line of totals below the table.
+    fn lacks_key_and_time(&self, batch: &Batch, row: usize) -> bool {
+        let is_missing = |name: &str| batch.column(name).is_none_or(|column| column[row].is_null());
+        is_missing(EVENT_TIME) && self.keys.iter().all(|key| is_missing(key))
+    }
+
+    /// Why the row cannot be sent; `None` if it can.
+    fn rejection_reason(batch: &Batch, row: usize) -> Option<String> {
+        for name in [EVENT_TIME, CREATED_TIME] {
+            match batch.column(name).map(|column| &column[row]) {
+                Some(Value::Null) if name == EVENT_TIME => {
+                    return Some(format!("column `{name}` is empty; provide the event time"));
+                }
+                None | Some(Value::Timestamp(_) | Value::Null) => {}
+                Some(_) => return batch.row_error(row),
+            }
+        }
+        None
+    }
+}
+
+/// Fills missing creation times with the event time.
+fn fill_created_time(batch: &mut Batch) {
+    let (Some(created), Some(event)) = (batch.take(CREATED_TIME), batch.column(EVENT_TIME)) else {
+        return;
+    };
+    let filled = created
+        .into_iter()
+        .zip(event)
+        .map(|(created, event)| if created.is_null() { event.clone() } else { created });
+    let filled = filled.collect();
+    batch.names.push(CREATED_TIME.to_owned());
+    batch.columns.push(filled);
+}

@@ -1,0 +1,181 @@
+//! Parses timestamps: RFC 3339 and the unambiguous formats of pandas, SQL, R, Spark and spreadsheets.
+//!
+//! Invariants: a timestamp without a zone is UTC; an ambiguous one is rejected, and the error says how to write it.
+
+mod calendar;
+mod numeric;
+mod zone;
+
+use covey_state::Timestamp;
+use jiff::civil::DateTime;
+use jiff::{SignedDuration, Span};
+
+/// The Unix epoch.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+
+/// Parses a timestamp. The error is worded to follow the quoted input in a sentence.
+pub fn parse(text: &str) -> Result<Timestamp, String> {
+    let text = text.trim();
+    if let Some(parsed) = numeric::parse(text) {
+        return parsed;
+    }
+    let (local, zone) = zone::split(text)?;
+    let local = calendar::parse(local)?;
+    let seconds = i64::from(zone.offset(local)?.seconds());
+    let since_epoch = local.duration_since(EPOCH) - SignedDuration::from_secs(seconds);
+    i64::try_from(since_epoch.as_micros())
+        .map(Timestamp::from_micros)
+        .map_err(|_| "is out of range".to_owned())
+}
+
+/// Formats a timestamp as RFC 3339. Years outside its range of 0 to 9999 are not clamped.
+pub fn to_text(micros: i64) -> String {
+    if let Ok(at) = jiff::Timestamp::from_microsecond(micros) {
+        return at.to_string();
+    }
+    match EPOCH.checked_add(SignedDuration::from_micros(micros)) {
+        Ok(at) => format!("{at}Z"),
+        Err(_) if micros < 0 => "before the year -9999".to_owned(),
+        Err(_) => "after the year 9999".to_owned(),
+    }
+}
+
+/// Formats a date given as days since 1970.
+pub(super) fn format_date(days: i32) -> String {
+    let day = Span::new()
+        .try_days(days)
+        .and_then(|days| EPOCH.date().checked_add(days));
+    match day {
+        Ok(day) => day.to_string(),
+        Err(_) if days < 0 => "before the year -9999".to_owned(),
+        Err(_) => "after the year 9999".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> String {
+        match parse(text) {
+            Ok(at) => to_text(at.micros()),
+            Err(reason) => reason,
+        }
+    }
+
+    #[test]
+    fn many_formats_parse_to_the_same_timestamp() {
+        for text in [
+            "2024-03-01T08:30:00Z",
+            "2024-03-01t08:30:00z",
+            "2024-03-01 08:30:00",
+            "2024-03-01 08:30",
+            "2024-03-01 08:30:00 UTC",
+            "2024-03-01 08:30:00+00",
+            "2024-03-01 09:30:00+01:00",
+            "2024-03-01 09:30:00+0100",
+            "2024-03-01 09:30:00 +0100",
+            "2024-03-01T09:30:00.000000000+01:00",
+            "2024-03-01T09:30:00+01:00[Europe/Berlin]",
+            "2024-03-01T08:30:00Z[Europe/Berlin]",
+            "2024-03-01T09:30:00[Europe/Berlin]",
+            "2024-03-01T09:30:00 Europe/Berlin",
+            "2024-03-01 03:30:00 America/New_York",
+            "2024/03/01 08:30:00",
+            "2024-3-1 8:30",
+            "20240301T083000Z",
+            "20240301 083000",
+            "20240301083000",
+            "01-Mar-2024 08:30:00",
+            "1 March 2024 8:30 AM",
+            "Mar 1, 2024 8:30:00 am",
+            "Fri, 01 Mar 2024 09:30:00 +0100",
+            "1709281800",
+            "1709281800.0",
+            "1709281800000",
+            "1709281800000000",
+            "1709281800000000000",
+        ] {
+            assert_eq!(read(text), "2024-03-01T08:30:00Z", "{text}");
+        }
+    }
+
+    #[test]
+    fn date_is_midnight_utc_and_must_be_unambiguous() {
+        for text in [
+            "2024-05-25",
+            "2024/05/25",
+            "25/05/2024",
+            "05/25/2024",
+            "25.05.2024",
+            "20240525",
+            "25-MAY-2024",
+        ] {
+            assert_eq!(read(text), "2024-05-25T00:00:00Z", "{text}");
+        }
+        assert_eq!(read("05/05/2024"), "2024-05-05T00:00:00Z");
+        for text in ["03/04/2024", "04.03.2025 08:10", "3-4-2024 10:00"] {
+            assert!(read(text).contains("write"), "{text}: {}", read(text));
+        }
+        assert_eq!(
+            read("03/04/2024"),
+            "may be 2024-04-03 or 2024-03-04; write it in one of these ways"
+        );
+    }
+
+    #[test]
+    fn extreme_timestamps_are_preserved() {
+        assert_eq!(read("9999-12-31"), "9999-12-31T00:00:00Z");
+        assert_eq!(read("9999-12-31 23:59:59.999999"), "9999-12-31T23:59:59.999999Z");
+        assert_eq!(read("0001-01-01"), "0001-01-01T00:00:00Z");
+        assert_eq!(read("1969-12-31T23:59:59.5Z"), "1969-12-31T23:59:59.5Z");
+        assert_eq!(to_text(i64::MAX), "after the year 9999");
+    }
+
+    #[test]
+    fn conflicting_or_ambiguous_zone_is_rejected() {
+        for (text, reason) in [
+            ("2025-10-26T02:30:00 Europe/Berlin", "occurs twice"),
+            ("2025-03-30T02:30:00 Europe/Berlin", "does not exist"),
+            ("2025-07-04T08:30:00+05:00[Europe/Berlin]", "do not match"),
+            ("2025-07-04T08:30:00 Europe/Atlantis", "is not a time zone"),
+            ("2025-07-04 08:30:00 CST", "several"),
+        ] {
+            assert!(read(text).contains(reason), "{text}: {}", read(text));
+        }
+        assert_eq!(
+            read("2025-10-26T02:30:00+01:00 Europe/Berlin"),
+            "2025-10-26T01:30:00Z"
+        );
+    }
+
+    #[test]
+    fn invalid_timestamps_are_rejected() {
+        for text in [
+            "noon",
+            "2024",
+            "2024-13-01",
+            "2024-02-30",
+            "03/04/24",
+            "45355",
+            "45355.5",
+            "08:30",
+            "2024-03",
+            "12.5",
+            "-5",
+            "2024-03-01 25:00",
+            "2024-03-01 08:30 08:31",
+            "0000-00-00",
+            "20241332",
+            "2024-03-01T",
+            "1e9",
+            "2024-W10-1",
+            "202403010830",
+            "2024-03-01 13:30 PM",
+            "2024-03-01 08:30:00 +25:00",
+            "",
+        ] {
+            assert!(parse(text).is_err(), "{text}: {}", read(text));
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Executes training tasks on a partition.
+//!
+//! Invariant: a result depends only on the task and the rows. Cached state affects only speed.
+
+use super::TrainingSpec;
+use super::growing::{PartitionSpan, report_rows, with_rows};
+use super::task::{Partial, PreparedTask, Task};
+use crate::algorithm::Algorithm;
+use crate::bayes::ClassMoments;
+use crate::boosting::pools::Tallies;
+use crate::boosting::summary::Summary;
+use crate::clusters::sums::ClusterPartition;
+use crate::error::{Error, Result};
+use crate::evaluation::EvaluationSums;
+use crate::frame::Frame;
+use crate::linear::GramSums;
+use crate::local::LocalFitInput;
+use crate::logistic::{LogisticSums, classes};
+use crate::model::{Artifact, Model};
+use crate::preprocess::Preprocessor;
+use crate::preprocess::encode::{Design, Encoder};
+use crate::preprocess::sums::{NumericSums, PreprocessSums};
+use crate::preprocess::survey::PartitionStats;
+use crate::profile::ReferenceProfile;
+use crate::profile::counts::ProfileCounts;
+use crate::report::sums::ReportSums;
+
+/// A worker's per-partition cache between k-means rounds: the encoded rows and their distance bounds.
+#[derive(Debug, Default)]
+pub struct PartitionCache(Option<(Preprocessor, ClusterPartition)>);
+
+impl PartitionCache {
+    fn get_or_encode(
+        &mut self,
+        spec: &TrainingSpec,
+        preprocessor: &Preprocessor,
+        (partition, clusters): (&Frame, usize),
+    ) -> Result<&mut ClusterPartition> {
+        let cached = self
+            .0
+            .take()
+            .filter(|(cached, rows)| cached == preprocessor && rows.clusters() == clusters);
+        let cached = match cached {
+            Some(cached) => cached,
+            None => {
+                let design = encode(spec, preprocessor, partition)?;
+                (preprocessor.clone(), ClusterPartition::new(design, clusters))
+            }
+        };
+        Ok(&mut self.0.insert(cached).1)
+    }
+}
+
+impl PreparedTask {
+    /// Executes the task on a single partition, without a cache.
+    ///
+    /// # Errors
+    /// If the rows cannot be used for the task.
+    pub fn execute(&self, partition: &Frame) -> Result<Partial> {
+        let spans = PartitionSpan::from_sizes([partition.rows()]);
+        self.execute_in((partition, &spans[0]), &mut PartitionCache::default())
+    }
+
+    /// Executes the task on one partition of a dataset.
+    ///
+    /// # Errors
+    /// As [`PreparedTask::answer`].
+    pub fn execute_in(&self, (partition, span): (&Frame, &PartitionSpan), cache: &mut PartitionCache) -> Result<Partial> {
+        match &self.task {
+            Task::Preprocess { spec } => preprocess(spec, partition),
+            Task::Gram { spec, preprocessor } => {
+                let rows = spec.rows(partition)?;
+                let design = Encoder::new(preprocessor).encode(&rows.frame)?;
+                let sums = GramSums::partial(&design, &rows.labels, &rows.weights);
+                sums.map(Partial::Gram)
+            }
+            Task::Gradient {
+                spec,
+                preprocessor,
+                round,
+                point,
+            } => {
+                let sums = logistic_sums((spec, preprocessor), point, partition)?;
+                Ok(Partial::Gradient { round: *round, sums })
+            }
+            Task::Local { spec, preprocessor } => {
+                let fitting = build_fit_input(spec, preprocessor, partition)?;
+                fitting.run(&mut |_| {}).map(Partial::Local)
+            }
+            Task::Bins { spec } => {
+                Summary::of(&spec.features, &spec.rows(partition)?.frame).map(Partial::Bins)
+            }
+            Task::Pool { spec, crowded } => with_rows(spec, (partition, span), |rows| {
+                Tallies::of(crowded, &spec.features, rows).map(Partial::Pool)
+            }),
+            Task::Moments { spec, preprocessor } => moments(spec, preprocessor, partition),
+            Task::Sample {
+                spec,
+                preprocessor,
+                draw,
+            } => {
+                let sampled = partition.filter(&draw.mask(partition.rows()))?;
+                encode(spec, preprocessor, &sampled).map(Partial::Sample)
+            }
+            Task::Cluster {
+                spec,
+                preprocessor,
+                centres,
+                ..
+            } => {
+                let rows = cache.get_or_encode(spec, preprocessor, (partition, centres.len()))?;
+                Ok(Partial::Cluster(rows.sums(centres)))
+            }
+            Task::Grow { .. } => Err(Error::UnexpectedPartial {
+                expected: "shard",
+                actual: "partition",
+            }),
+            Task::Evaluate { spec, artifact } => self.evaluate(spec, artifact, partition),
+            Task::Profile { spec, profile, .. } => self.profile(spec, profile, partition),
+            Task::Report { spec, profile, .. } => {
+                let rows = report_rows(spec, partition, span)?;
+                ReportSums::partial((spec, &rows), (self.model(), profile), span.partitions)
+                    .map(|sums| Partial::Report(Box::new(sums)))
+            }
+        }
+    }
+
+    fn evaluate(&self, spec: &TrainingSpec, artifact: &Artifact, partition: &Frame) -> Result<Partial> {
+        let rows = spec.evaluation_rows(partition)?;
+        let outputs = self.model().predict_with_probabilities(&rows.frame)?;
+        Ok(Partial::Evaluate {
+            sums: EvaluationSums::of(artifact.output, &rows.labels, &outputs)?,
+            predictions: NumericSums::of(&outputs.predictions),
+        })
+    }
+
+    fn profile(&self, spec: &TrainingSpec, profile: &ReferenceProfile, partition: &Frame) -> Result<Partial> {
+        let rows = spec.rows(partition)?;
+        let predictions = self.model().predict(&rows.frame)?;
+        let mut counts = ProfileCounts::zero(profile);
+        counts.observe(profile, &rows.frame, &predictions)?;
+        Ok(Partial::Profile(counts))
+    }
+
+    fn model(&self) -> &Model {
+        self.model
+            .as_ref()
+            .expect("the task's model was loaded")
+    }
+}
+
+/// Computes feature statistics, or class counts if the class names are not yet known.
+fn preprocess(spec: &TrainingSpec, partition: &Frame) -> Result<Partial> {
+    if let Some(classes) = spec.discover_classes(partition)? {
+        return Ok(Partial::Classes(classes));
+    }
+    let rows = spec.rows(partition)?;
+    let positives = rows.labels.iter().filter(|label| **label > 0.0).count() as u64;
+    if matches!(spec.algorithm.base(), Algorithm::GrownTrees { .. }) {
+        let survey = PartitionStats::of(&spec.features, &rows.frame)?;
+        return Ok(Partial::Surveyed { survey, positives });
+    }
+    let sums = PreprocessSums::of(&spec.features, &rows.frame)?;
+    Ok(Partial::Preprocess { sums, positives })
+}
+
+/// The moments of each class.
+fn moments(spec: &TrainingSpec, preprocessor: &Preprocessor, partition: &Frame) -> Result<Partial> {
+    let rows = spec.rows(partition)?;
+    let design = Encoder::new(preprocessor).encode(&rows.frame)?;
+    let classes = spec.algorithm.classes().len().max(2);
+    ClassMoments::partial(&design, &rows.labels, classes).map(Partial::Moments)
+}
+
+/// The sums of a logistic regression at a point.
+fn logistic_sums(
+    (spec, preprocessor): (&TrainingSpec, &Preprocessor),
+    point: &[f64],
+    partition: &Frame,
+) -> Result<LogisticSums> {
+    let rows = spec.rows(partition)?;
+    let design = Encoder::new(preprocessor).encode(&rows.frame)?;
+    match spec.algorithm.classes().len() {
+        0..=2 => LogisticSums::partial(&design, &rows.labels, &rows.weights, point),
+        class_count => classes::partial(&design, (&rows.labels, &rows.weights), (point, class_count)),
+    }
+}
+
+fn encode(spec: &TrainingSpec, preprocessor: &Preprocessor, partition: &Frame) -> Result<Design> {
+    Encoder::new(preprocessor).encode(&spec.rows(partition)?.frame)
+}
+
+/// Builds the input of a library fit.
+pub(super) fn build_fit_input(
+    spec: &TrainingSpec,
+    preprocessor: &Preprocessor,
+    partition: &Frame,
+) -> Result<LocalFitInput> {
+    let rows = spec.rows(partition)?;
+    Ok(LocalFitInput {
+        algorithm: spec.algorithm.base().clone(),
+        design: Encoder::new(preprocessor).encode(&rows.frame)?,
+        labels: rows.labels,
+    })
+}

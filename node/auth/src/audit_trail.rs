@@ -1,0 +1,270 @@
+//! Lists and verifies the groups' audit trails.
+
+mod newest;
+
+use std::ops::ControlFlow;
+
+use covey_cluster::Consistency;
+use covey_proto::convert::access::{audit_record, parse_field, trail};
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
+use covey_state::access::Object;
+use covey_state::audit::{AuditBook, AuditRecord, AuditVerifier};
+use covey_state::{Digest, GroupId, Key, Record, Timestamp};
+pub use newest::newest;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+/// Records per page.
+const PAGE_SIZE: usize = 1_000;
+/// The maximum verification attempts when a trail's oldest records are deleted concurrently.
+const VERIFY_ATTEMPTS_MAX: usize = 3;
+
+/// A filter on audit records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AuditFilter {
+    from: Timestamp,
+    until: Timestamp,
+    /// Empty matches all users.
+    by: String,
+    object: Option<Object>,
+}
+
+impl TryFrom<v1::ListAuditRequest> for AuditFilter {
+    type Error = Failure;
+
+    fn try_from(request: v1::ListAuditRequest) -> Result<Self, Failure> {
+        let object = match request.object.as_str() {
+            "" => None,
+            object => Some(parse_field(object, "object")?),
+        };
+        Ok(Self {
+            from: Timestamp::from_micros(request.from_micros.unwrap_or(i64::MIN)),
+            until: Timestamp::from_micros(request.until_micros.unwrap_or(i64::MAX)),
+            by: request.by,
+            object,
+        })
+    }
+}
+
+impl AuditFilter {
+    fn includes(&self, record: &AuditRecord) -> bool {
+        let is_about = |object: &Object| {
+            object.kind == record.object.kind && (object.name.is_none() || object.name == record.object.name)
+        };
+        (self.from..self.until).contains(&record.at)
+            && (self.by.is_empty() || self.by == record.by)
+            && self.object.as_ref().is_none_or(is_about)
+    }
+}
+
+/// Streams the matching records of all groups, page by page. Stops early if the receiver is dropped.
+pub async fn list(
+    context: &Context,
+    caller: &Caller,
+    filter: &AuditFilter,
+    replies: &mpsc::Sender<Result<v1::ListAuditReply, Status>>,
+) -> Result<(), Failure> {
+    for group in groups(context) {
+        for from in [
+            Key::Audit(0),
+            Key::AuditCount(Timestamp::MIN, Digest::new([0; 32])),
+        ] {
+            let mut next = Some(from);
+            while let Some(from) = next {
+                let page = read_page(context, caller, group, from).await?;
+                next = page
+                    .last()
+                    .map(|(key, _)| successor(key))
+                    .filter(|_| page.len() == PAGE_SIZE);
+                let matching = page
+                    .into_iter()
+                    .filter_map(|(key, record)| convert_if_matching(group, filter, &key, record));
+                let records: Vec<v1::AuditRecord> = matching.collect();
+                let reply = v1::ListAuditReply { records };
+                if !reply.records.is_empty() && replies.send(Ok(reply)).await.is_err() {
+                    return Ok(());
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn convert_if_matching(group: GroupId, filter: &AuditFilter, key: &Key, record: Record) -> Option<v1::AuditRecord> {
+    match (key, record) {
+        (Key::Audit(number), Record::Audit(sealed)) if filter.includes(&sealed.record) => {
+            Some(audit_record(group, sealed.record, Some((*number, sealed.seal))))
+        }
+        (Key::AuditCount(..), Record::AuditCount(record)) if filter.includes(&record) => {
+            Some(audit_record(group, *record, None))
+        }
+        _ => None,
+    }
+}
+
+/// The smallest key after an audit trail key.
+fn successor(key: &Key) -> Key {
+    if let Key::AuditCount(span, common) = key {
+        let mut bytes = *common.as_bytes();
+        for byte in bytes.iter_mut().rev() {
+            *byte = byte.wrapping_add(1);
+            if *byte > 0 {
+                return Key::AuditCount(*span, Digest::new(bytes));
+            }
+        }
+        return Key::AuditCount(span.plus_micros(1), Digest::new(bytes));
+    }
+    match key {
+        Key::Audit(number) => Key::Audit(number + 1),
+        other => other.clone(),
+    }
+}
+
+/// Verifies the hash chain of every group.
+pub async fn verify(context: &Context, caller: &Caller) -> Result<v1::VerifyAuditReply, Failure> {
+    let mut trails = Vec::new();
+    for group in groups(context) {
+        trails.push(verify_group(context, caller, group).await?);
+    }
+    Ok(v1::VerifyAuditReply { trails })
+}
+
+async fn verify_group(
+    context: &Context,
+    caller: &Caller,
+    group: GroupId,
+) -> Result<v1::verify_audit_reply::Trail, Failure> {
+    let mut book = read_head(context, caller, group).await?;
+    for _ in 1..VERIFY_ATTEMPTS_MAX {
+        let found = check(context, caller, group, book.clone()).await?;
+        let newer = self::read_head(context, caller, group).await?;
+        let first = |book: &Option<AuditBook>| book.as_ref().map(|book| book.first);
+        if found.broken == 0 || first(&newer) == first(&book) {
+            return Ok(found);
+        }
+        book = newer;
+    }
+    check(context, caller, group, book).await
+}
+
+async fn read_head(context: &Context, caller: &Caller, group: GroupId) -> Result<Option<AuditBook>, Failure> {
+    let consistency = Consistency::Linearizable;
+    let found = context.groups.get(caller, group, Key::AuditBook, consistency).await?;
+    Ok(match found {
+        Some(Record::AuditBook(book)) => Some(book),
+        _ => None,
+    })
+}
+
+/// Verifies the records up to the end recorded in `book`. Later ones are left to the next check.
+async fn check(
+    context: &Context,
+    caller: &Caller,
+    group: GroupId,
+    book: Option<AuditBook>,
+) -> Result<v1::verify_audit_reply::Trail, Failure> {
+    let mut check = AuditVerifier::new(book);
+    let end = check.bounds().next;
+    let mut next = Some(Key::Audit(0));
+    while let Some(from) = next {
+        let page = read_page(context, caller, group, from).await?;
+        next = page
+            .last()
+            .map(|(key, _)| successor(key))
+            .filter(|_| page.len() == PAGE_SIZE);
+        let ended = page.iter().try_for_each(|(key, record)| match (key, record) {
+            (Key::Audit(number), Record::Audit(sealed)) if *number < end => check.verify_record(*number, sealed),
+            _ => ControlFlow::Break(()),
+        });
+        if ended.is_break() {
+            break;
+        }
+    }
+    let (book, checked) = check.finish();
+    Ok(trail(group, &book, &checked))
+}
+
+async fn read_page(
+    context: &Context,
+    caller: &Caller,
+    group: GroupId,
+    from: Key,
+) -> Result<Vec<(Key, Record)>, Failure> {
+    let consistency = Consistency::Linearizable;
+    context
+        .groups
+        .scan(caller, group, from, same_kind, PAGE_SIZE, consistency)
+        .await
+}
+
+/// All groups of the cluster, the control group first.
+fn groups(context: &Context) -> Vec<GroupId> {
+    context.control.current().placements.keys().copied().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::RequestId;
+    use covey_state::access::{Action, Method, ObjectKind};
+    use covey_state::audit::Outcome;
+
+    use super::*;
+
+    fn record(by: &str, object: Object, at: i64) -> AuditRecord {
+        AuditRecord {
+            at: Timestamp::from_micros(at),
+            by: by.to_owned(),
+            method: Method::Token,
+            source: String::new(),
+            action: Action::Alter,
+            object,
+            outcome: Outcome::Done,
+            request: RequestId::Unique(1, 0),
+            times: 1,
+            before: None,
+            after: None,
+        }
+    }
+
+    #[test]
+    fn records_are_filtered_by_time_user_and_object() {
+        let filter = |object: &str, by: &str| {
+            AuditFilter::try_from(v1::ListAuditRequest {
+                from_micros: Some(10),
+                until_micros: Some(20),
+                by: by.to_owned(),
+                object: object.to_owned(),
+            })
+        };
+        let fraud = |by, at| record(by, Object::named(ObjectKind::Model, "fraud"), at);
+        let one = filter("model/fraud", "ada").unwrap();
+        assert!(one.includes(&fraud("ada", 10)));
+        assert!(!one.includes(&fraud("ada", 20)) && !one.includes(&fraud("ada", 9)));
+        assert!(!one.includes(&fraud("eve", 10)));
+        assert!(!one.includes(&record("ada", Object::named(ObjectKind::Model, "churn"), 10)));
+        assert!(filter("model", "").unwrap().includes(&fraud("eve", 10)));
+        assert!(
+            filter("modle", "")
+                .unwrap_err()
+                .to_string()
+                .starts_with("object is invalid: `modle`")
+        );
+    }
+
+    #[test]
+    fn pagination_resumes_after_the_last_key() {
+        let count = |micros, last| {
+            let mut common = [255; 32];
+            common[31] = last;
+            Key::AuditCount(Timestamp::from_micros(micros), Digest::new(common))
+        };
+        assert_eq!(successor(&Key::Audit(7)), Key::Audit(8));
+        assert_eq!(successor(&count(5, 1)), count(5, 2));
+        let last_of_all = Key::AuditCount(Timestamp::from_micros(6), Digest::new([0; 32]));
+        assert_eq!(successor(&count(5, 255)), last_of_all);
+    }
+}

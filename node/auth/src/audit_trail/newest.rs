@@ -1,0 +1,42 @@
+//! The most recent audit records across all groups.
+
+use std::cmp::Reverse;
+
+use covey_proto::convert::access::audit_record;
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::{Key, Record};
+
+use super::{read_head, groups, read_page};
+
+/// The default and maximum number of records returned.
+const LIMIT_DEFAULT: u32 = 100;
+const LIMIT_MAX: u32 = 1_000;
+
+/// The latest records, newest first. Requests that are still being aggregated have no record yet.
+pub async fn newest(context: &Context, caller: &Caller, limit: u32) -> Result<Vec<v1::AuditRecord>, Failure> {
+    if limit > LIMIT_MAX {
+        return Err(Failure::invalid(
+            "limit",
+            format!("{limit} is more than {LIMIT_MAX}; use `covey audit list` for all records"),
+        ));
+    }
+    let limit = if limit == 0 { LIMIT_DEFAULT } else { limit };
+    let mut newest = Vec::new();
+    for group in groups(context) {
+        let Some(book) = read_head(context, caller, group).await? else {
+            continue;
+        };
+        let from = book.next.saturating_sub(limit.into()).max(book.first);
+        for (key, record) in read_page(context, caller, group, Key::Audit(from)).await? {
+            if let (Key::Audit(number), Record::Audit(sealed)) = (key, record) {
+                newest.push(audit_record(group, sealed.record, Some((number, sealed.seal))));
+            }
+        }
+    }
+    newest.sort_by_key(|record| Reverse((record.at_micros, record.number)));
+    newest.truncate(limit as usize);
+    Ok(newest)
+}

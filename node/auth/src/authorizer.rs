@@ -1,0 +1,317 @@
+//! Request authentication and authorization.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::http::HeaderMap;
+use covey_runtime::caller::{Caller, Sender};
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_state::access::{AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, Principal};
+use covey_state::{Command, Digest, GroupId, RequestId};
+use covey_tls::{Holder, Subject};
+
+use super::credentials::{Credentials, parse_credentials};
+use super::files::OwnerCache;
+use super::{AuditBuffer, RatePermit, RateLimiter};
+
+/// Authenticates and authorizes a node's requests. Clones share state.
+#[derive(Clone)]
+pub struct Authorizer(Arc<Inner>);
+
+struct Inner {
+    context: Context,
+    audit_buffer: AuditBuffer,
+    rate_limiter: RateLimiter,
+    owner_cache: OwnerCache,
+    /// The cluster's last known authentication setting.
+    was_auth_enabled: bool,
+}
+
+/// The connection that a request arrived on.
+#[derive(Debug, Clone, Default)]
+pub struct ConnectionInfo {
+    /// The source address without the port, or empty if unknown.
+    pub source: String,
+    /// The subject of the client certificate.
+    pub certificate: Option<Arc<Subject>>,
+}
+
+/// The sender of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Requester {
+    /// The identity and its authentication method.
+    pub principal: Principal,
+    /// The source address, or empty if unknown.
+    pub source: String,
+    /// The digest of the presented token.
+    secret: Option<Digest>,
+    /// Whether the request consumes the token.
+    is_single_use: bool,
+}
+
+impl Requester {
+    /// A requester with no API token to revalidate.
+    pub(super) fn from_principal(principal: Principal) -> Self {
+        Self {
+            principal,
+            source: String::new(),
+            secret: None,
+            is_single_use: false,
+        }
+    }
+
+    /// Whether the requester is authenticated. If not, authentication is off and all requests are allowed.
+    pub fn is_authenticated(&self) -> bool {
+        self.principal.method != Method::Claimed
+    }
+}
+
+impl Authorizer {
+    /// Creates a node's authorizer. `was_auth_enabled` applies until the node has a copy of the rules.
+    pub fn new(context: Context, audit_buffer: AuditBuffer, was_auth_enabled: bool) -> Self {
+        Self(Arc::new(Inner {
+            context,
+            audit_buffer,
+            rate_limiter: RateLimiter::default(),
+            owner_cache: OwnerCache::default(),
+            was_auth_enabled,
+        }))
+    }
+
+    /// Whether requests must be authenticated.
+    pub fn is_auth_enabled(&self) -> bool {
+        let control = self.0.context.control.current();
+        let is_on = match control.cluster {
+            Some(_) => control.access.settings.authentication,
+            None => self.0.was_auth_enabled,
+        };
+        is_on && !self.0.context.config.without_authentication
+    }
+
+    /// Identifies the sender of a request. `claimed` is its self-reported name, used only while authentication is off.
+    pub fn identify(&self, headers: &HeaderMap, claimed: &str, connection: ConnectionInfo) -> Result<Requester, Failure> {
+        if self.is_auth_enabled() {
+            return self.authenticate(headers, connection);
+        }
+        let requester = Requester::from_principal(principal(claimed, Method::Claimed, None));
+        let source = connection.source;
+        Ok(Requester { source, ..requester })
+    }
+
+    /// Authenticates a request by its headers and connection, even if authentication is off.
+    pub fn authenticate(&self, headers: &HeaderMap, connection: ConnectionInfo) -> Result<Requester, Failure> {
+        let ConnectionInfo { source, certificate } = connection;
+        let secret = match parse_credentials(headers)? {
+            Some(Credentials::Secret(secret)) => secret,
+            Some(Credentials::Jwt(token)) => {
+                let requester = self.authenticate_jwt(&token)?;
+                return Ok(Requester { source, ..requester });
+            }
+            None => {
+                let requester = self.authenticate_certificate(certificate.as_deref())?;
+                return Ok(Requester { source, ..requester });
+            }
+        };
+        let (control, secret) = (self.0.context.control.current(), secret.digest());
+        let token = self.token(&control, &secret)?;
+        Ok(Requester {
+            principal: principal(&token.spec.name, token.method(), Some(&token.spec.role)),
+            source,
+            secret: Some(secret),
+            is_single_use: token.spec.once,
+        })
+    }
+
+    /// Authenticates by client certificate, which may have expired since the connection was opened.
+    fn authenticate_certificate(&self, certificate: Option<&Subject>) -> Result<Requester, Failure> {
+        let subject = certificate.ok_or_else(|| Failure::Unauthenticated {
+            reason: "the request has no credentials: add `authorization: Bearer TOKEN`, or connect with a certificate"
+                .to_owned(),
+        })?;
+        if subject.expires_at <= self.0.context.clock.now().micros() / 1_000_000 {
+            let reason = format!("the certificate of {subject} has expired");
+            return Err(Failure::Unauthenticated { reason });
+        }
+        Ok(Requester::from_principal(match &subject.holder {
+            Holder::Node(name) => principal(name, Method::Node, Some(&NODE.to_owned())),
+            Holder::User { name, groups } => Principal {
+                groups: groups.iter().cloned().collect(),
+                ..principal(name, Method::Certificate, None)
+            },
+        }))
+    }
+
+    /// Authenticates by a JWT from the identity provider.
+    fn authenticate_jwt(&self, token: &str) -> Result<Requester, Failure> {
+        let reject = |reason: String| Failure::Unauthenticated {
+            reason: format!("invalid JSON Web Token: {reason}"),
+        };
+        let issuer = self.0.context.config.issuer.as_ref();
+        let issuer = issuer.ok_or_else(|| reject("this node has no identity provider configured".to_owned()))?;
+        let claims = issuer.verify(token).map_err(reject)?;
+        Ok(Requester::from_principal(Principal {
+            groups: claims.groups,
+            ..principal(&claims.user, Method::Jwt, None)
+        }))
+    }
+
+    /// Looks up a valid token by digest. A retry may present a single-use token again, so the state machine validates those.
+    fn token<'a>(&self, control: &'a ControlState, secret: &Digest) -> Result<&'a ApiToken, Failure> {
+        let token = control.access.tokens.get(secret);
+        let token = token.ok_or_else(|| {
+            let reason = "the token is unknown to this cluster".to_owned();
+            match self.0.context.control.is_caught_up() {
+                true => Failure::Unauthenticated { reason },
+                // It may have been created while this node was down.
+                false => Failure::unavailable("the list of tokens"),
+            }
+        })?;
+        let ended = token.ended(self.0.context.clock.now());
+        match ended.filter(|_| !token.spec.once) {
+            None => Ok(token),
+            Some((_, end)) => Err(Failure::Unauthenticated {
+                reason: format!("token `{}` is {}", token.spec.name, end.name()),
+            }),
+        }
+    }
+
+    /// Checks that a requester has all these permissions. Looks up the token again, because it may have been revoked mid-stream.
+    pub fn authorize(&self, requester: &Requester, id: u128, permissions: &[(Action, Object)]) -> Result<(), Failure> {
+        if !requester.is_authenticated() {
+            return Ok(());
+        }
+        let control = self.0.context.control.current();
+        let token = requester
+            .secret
+            .as_ref()
+            .map(|secret| self.token(&control, secret))
+            .transpose()?;
+        for (action, object) in permissions {
+            let verdict = control.access.rules.decide(&requester.principal, *action, object);
+            if !verdict.is_allowed() {
+                let name = &requester.principal.name;
+                self.0
+                    .audit_buffer
+                    .record_denial(requester, (*action, object.clone()), RequestId::Unique(id, 0));
+                let reason = format!("`{name}` may not {action} {object}: {verdict}");
+                return Err(Failure::Denied { reason });
+            }
+        }
+        if let Some(token) = token {
+            self.0.audit_buffer.record_token_use(&token.spec.name, self.0.context.clock.now());
+        }
+        Ok(())
+    }
+
+    /// Admits a request if its sender is within its rate limits. `free` is the node's number of free request slots.
+    pub fn acquire_permit(&self, requester: &Requester, free: usize) -> Result<RatePermit, Failure> {
+        self.0.rate_limiter.acquire(requester, self.limits(requester), free)
+    }
+
+    /// The sender details that services receive in addition to its name.
+    pub fn sender(&self, requester: &Requester) -> Sender {
+        Sender {
+            method: requester.principal.method,
+            source: requester.source.clone(),
+            stored_rows_max: self.limits(requester).stored_rows,
+        }
+    }
+
+    fn limits(&self, requester: &Requester) -> Limits {
+        match requester.is_authenticated() {
+            true => self.control_state().access.rules.limits(&requester.principal),
+            false => Limits::default(),
+        }
+    }
+
+    /// This node's current copy of the control state, which includes the rules.
+    pub(super) fn control_state(&self) -> Arc<ControlState> {
+        self.0.context.control.current()
+    }
+
+    pub(super) fn context(&self) -> &Context {
+        &self.0.context
+    }
+
+    pub(super) fn owner_cache(&self) -> &OwnerCache {
+        &self.0.owner_cache
+    }
+
+    /// Audits a read of a PII column, or of a file of this object.
+    pub(super) fn audit_read(&self, requester: &Requester, object: Object, request: RequestId) {
+        self.0.audit_buffer.record_read(requester, object, request);
+    }
+
+    /// Audits a denied read of a file of this object.
+    pub(super) fn audit_denied_read(&self, requester: &Requester, object: Object, request: RequestId) {
+        self.0.audit_buffer.record_denial(requester, (Action::Read, object), request);
+    }
+
+    /// Consumes a new node's join token and returns its certificate bundle.
+    pub async fn claim(&self, requester: &Requester, caller: &Caller) -> Result<Vec<u8>, Failure> {
+        let control = self.control_state();
+        let token = requester
+            .secret
+            .as_ref()
+            .map(|secret| self.token(&control, secret))
+            .transpose()?;
+        let Some((token, parcel)) = token.and_then(|token| Some((token, token.spec.parcel.clone()?))) else {
+            let reason = "these credentials have no certificate to claim; create a join token with `covey node add`";
+            return Err(Failure::invalid("authorization", reason));
+        };
+        // Deduplication would otherwise accept a retry of the first use for a day.
+        if token.spec.expires_at <= self.0.context.clock.now() {
+            let reason = format!("token `{}` is expired", token.spec.name);
+            return Err(Failure::Unauthenticated { reason });
+        }
+        self.consume_token(requester, caller).await?;
+        Ok(parcel)
+    }
+
+    /// Consumes a single-use token. A retry of the request counts as the same use.
+    pub async fn consume_token(&self, requester: &Requester, caller: &Caller) -> Result<(), Failure> {
+        let Some(secret) = requester.secret.filter(|_| requester.is_single_use) else {
+            return Ok(());
+        };
+        let name = requester.principal.name.clone();
+        let command = Command::Access(AccessCommand::SpendToken(name));
+        let id = token_use_id(secret, caller.request_id);
+        // Audit the request itself, not its authentication.
+        let unaudited = Caller::new(caller.request_id, caller.by.clone(), caller.deadline);
+        let result = self
+            .0
+            .context
+            .groups
+            .propose(&unaudited, GroupId::CONTROL, id, command)
+            .await;
+        match result {
+            Ok(_) => Ok(()),
+            Err(Failure::Rejected(rejection)) => Err(Failure::Unauthenticated {
+                reason: rejection.to_string(),
+            }),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+/// The request id for consuming a token. Requests are deduplicated by client-chosen id alone, so this id also depends on the
+/// token. Otherwise the cached response for one token would apply to another.
+fn token_use_id(secret: Digest, request: u128) -> RequestId {
+    let both = Digest::of(&[secret.as_bytes(), &request.to_be_bytes()[..]].concat());
+    let (first, _) = both
+        .as_bytes()
+        .split_first_chunk()
+        .expect("a digest has 32 bytes");
+    RequestId::Unique(u128::from_be_bytes(*first), 0)
+}
+
+fn principal(name: &str, method: Method, role: Option<&String>) -> Principal {
+    Principal {
+        name: name.to_owned(),
+        method,
+        groups: BTreeSet::new(),
+        role: role.cloned(),
+    }
+}

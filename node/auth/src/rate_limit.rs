@@ -1,0 +1,270 @@
+//! Per-caller rate limiting. Tracks in-flight requests, requests per second and bytes per second, so no caller starves the
+//! others.
+//!
+//! A caller may hold a multiple of the free slots. A lone caller thus gets nearly the whole node, several get equal shares, and
+//! there is always capacity for a new one. Roles can set lower limits. Limits are per node.
+//! Invariant: a permit is released on drop, whatever the outcome of its request.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use covey_runtime::error::Failure;
+use covey_state::access::{Limits, Method};
+use tokio::time::Instant;
+
+use super::Requester;
+
+/// A caller's in-flight limit, as a multiple of the free slots.
+const FREE_SLOT_MULTIPLIER: u64 = 8;
+/// The retry delay when the in-flight limit is reached.
+const IN_FLIGHT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The maximum number of idle callers tracked.
+const IDLE_CALLERS_MAX: usize = 10_000;
+/// Burst sizes in seconds. Streams leave one second of the byte budget to other requests.
+const REQUEST_BURST_SECONDS: f64 = 1.0;
+const BYTE_BURST_SECONDS: f64 = 2.0;
+
+/// The rate limit key: the principal, or the source address if unauthenticated.
+type CallerKey = (Method, String);
+
+/// A node's per-caller rate limiter. Clones share state.
+#[derive(Debug, Clone, Default)]
+pub struct RateLimiter(Arc<Mutex<HashMap<CallerKey, Account>>>);
+
+#[derive(Debug, Default)]
+struct Account {
+    in_flight: u64,
+    requests: TokenBucket,
+    bytes: TokenBucket,
+}
+
+/// A token bucket that refills up to its burst size. The balance may be negative.
+#[derive(Debug, Default)]
+struct TokenBucket {
+    tokens: f64,
+    /// `None` before the first use, when the bucket is full.
+    refilled_at: Option<Instant>,
+}
+
+/// Counts a request against its caller's in-flight limit until dropped.
+#[derive(Debug)]
+pub struct RatePermit {
+    limiter: RateLimiter,
+    key: CallerKey,
+    bytes_per_second: Option<u64>,
+}
+
+/// Charges a request's bytes to its caller.
+#[derive(Debug, Clone)]
+pub struct ByteMeter {
+    limiter: RateLimiter,
+    key: CallerKey,
+    bytes_per_second: u64,
+}
+
+impl TokenBucket {
+    #[check_size(clippy::cast_precision_loss, reason = "a rate needs no more than 53 bits")]
+    fn refill(&mut self, per_second: u64, (burst_seconds, now): (f64, Instant)) -> f64 {
+        let (rate, max) = (per_second as f64, (per_second as f64 * burst_seconds).max(1.0));
+        let refilled = self
+            .refilled_at
+            .map(|at| self.tokens + rate * now.duration_since(at).as_secs_f64());
+        self.tokens = refilled.unwrap_or(max).min(max);
+        self.refilled_at = Some(now);
+        rate
+    }
+
+    /// The time until `wanted` tokens are available.
+    fn time_until(&self, wanted: f64, rate: f64) -> Duration {
+        let seconds = (wanted - self.tokens) / rate;
+        Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)
+    }
+}
+
+impl RateLimiter {
+    /// Admits a request if its caller is within its limits. `free` is the node's number of free request slots.
+    pub fn acquire(&self, requester: &Requester, limits: Limits, free: usize) -> Result<RatePermit, Failure> {
+        self.acquire_at(requester, limits, (free, Instant::now()))
+    }
+
+    fn acquire_at(
+        &self,
+        requester: &Requester,
+        limits: Limits,
+        (free, now): (usize, Instant),
+    ) -> Result<RatePermit, Failure> {
+        let key = match requester.is_authenticated() {
+            true => (requester.principal.method, requester.principal.name.clone()),
+            false => (Method::Claimed, requester.source.clone()),
+        };
+        let reject = |limit: &'static str, max: u64, retry_after: Duration| Failure::Busy {
+            what: format!("`{}`, whose limit `{limit}` is {max},", key.1),
+            retry_after,
+        };
+        let mut accounts = self.accounts();
+        if accounts.len() >= IDLE_CALLERS_MAX && !accounts.contains_key(&key) {
+            accounts.retain(|_, account| account.in_flight > 0);
+        }
+        let account = accounts.entry(key.clone()).or_default();
+        // A caller without a slot may take the last one.
+        let fair = FREE_SLOT_MULTIPLIER.saturating_mul(free as u64).max(1);
+        let max = limits.in_flight.unwrap_or(u64::MAX).min(fair);
+        if account.in_flight >= max {
+            return Err(reject("in_flight", max, IN_FLIGHT_RETRY_DELAY));
+        }
+        if let Some(max) = limits.bytes_per_second {
+            let rate = account.bytes.refill(max, (BYTE_BURST_SECONDS, now));
+            if account.bytes.tokens <= 0.0 {
+                let retry_after = account.bytes.time_until(1.0, rate);
+                return Err(reject("bytes_per_second", max, retry_after));
+            }
+        }
+        if let Some(max) = limits.requests_per_second {
+            let rate = account.requests.refill(max, (REQUEST_BURST_SECONDS, now));
+            if account.requests.tokens < 1.0 {
+                let retry_after = account.requests.time_until(1.0, rate);
+                return Err(reject("requests_per_second", max, retry_after));
+            }
+            account.requests.tokens -= 1.0;
+        }
+        account.in_flight += 1;
+        drop(accounts);
+        Ok(RatePermit {
+            limiter: self.clone(),
+            key,
+            bytes_per_second: limits.bytes_per_second,
+        })
+    }
+
+    fn accounts(&self) -> MutexGuard<'_, HashMap<CallerKey, Account>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RatePermit {
+    /// The byte meter for this request, or `None` if the caller has no byte limit.
+    pub fn meter(&self) -> Option<ByteMeter> {
+        Some(ByteMeter {
+            limiter: self.limiter.clone(),
+            key: self.key.clone(),
+            bytes_per_second: self.bytes_per_second?,
+        })
+    }
+}
+
+impl Drop for RatePermit {
+    fn drop(&mut self) {
+        let mut accounts = self.limiter.accounts();
+        if let Some(account) = accounts.get_mut(&self.key) {
+            account.in_flight -= 1;
+            // A caller without rate limits has no state to retain.
+            if account.in_flight == 0 && account.requests.refilled_at.is_none() && account.bytes.refilled_at.is_none() {
+                accounts.remove(&self.key);
+            }
+        }
+    }
+}
+
+impl ByteMeter {
+    /// Charges bytes received or sent. Returns how long a stream must pause.
+    pub fn count(&self, bytes: usize) -> Duration {
+        self.count_at(bytes, Instant::now())
+    }
+
+    #[check_size(
+        clippy::cast_precision_loss,
+        reason = "a message has far less than 2^53 bytes"
+    )]
+    fn count_at(&self, bytes: usize, now: Instant) -> Duration {
+        let mut accounts = self.limiter.accounts();
+        let account = accounts.entry(self.key.clone()).or_default();
+        let rate = account.bytes.refill(self.bytes_per_second, (BYTE_BURST_SECONDS, now));
+        account.bytes.tokens -= bytes as f64;
+        account.bytes.time_until(rate, rate)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::access::Principal;
+
+    use super::*;
+
+    fn sender(name: &str) -> Requester {
+        Requester::from_principal(Principal {
+            name: name.to_owned(),
+            method: Method::Token,
+            groups: [].into(),
+            role: None,
+        })
+    }
+
+    fn error_message(result: Result<RatePermit, Failure>) -> String {
+        result.expect_err("the limit is exceeded").to_string()
+    }
+
+    #[test]
+    fn one_caller_gets_most_but_not_all_capacity() {
+        let limiter = RateLimiter::default();
+        let take = |name, free| limiter.acquire(&sender(name), Limits::default(), free);
+        let mut permits = Vec::new();
+        let mut free = 900;
+        while let Ok(permit) = take("greedy", free - 1) {
+            permits.push(permit);
+            free -= 1;
+        }
+        assert_eq!((permits.len(), free), (800, 100));
+        assert_eq!(
+            error_message(take("greedy", free - 1)),
+            "`greedy`, whose limit `in_flight` is 792, is busy; try again in 100 ms"
+        );
+        assert!(take("modest", free - 1).is_ok());
+        drop(permits);
+        assert!(limiter.accounts().is_empty(), "idle callers are removed");
+    }
+
+    #[test]
+    fn requests_over_the_rate_are_rejected_until_refill() {
+        let (limiter, now) = (RateLimiter::default(), Instant::now());
+        let limits = Limits {
+            requests_per_second: Some(4),
+            ..Limits::default()
+        };
+        let take = |after: u64| {
+            let at = now + Duration::from_millis(after);
+            limiter.acquire_at(&sender("till"), limits, (100, at))
+        };
+        for _ in 0..4 {
+            take(0).unwrap();
+        }
+        assert_eq!(
+            error_message(take(0)),
+            "`till`, whose limit `requests_per_second` is 4, is busy; try again in 250 ms"
+        );
+        take(250).unwrap();
+        take(250).unwrap_err();
+    }
+
+    #[test]
+    fn byte_overdraft_delays_the_next_request() {
+        let (limiter, now) = (RateLimiter::default(), Instant::now());
+        let limits = Limits {
+            bytes_per_second: Some(1_000),
+            ..Limits::default()
+        };
+        let take = |after: u64| {
+            let at = now + Duration::from_secs(after);
+            limiter.acquire_at(&sender("till"), limits, (100, at))
+        };
+        let meter = take(0).unwrap().meter().unwrap();
+        assert_eq!(meter.count_at(1_000, now), Duration::ZERO);
+        assert_eq!(
+            meter.count_at(3_000, now),
+            Duration::from_secs(3),
+            "a stream waits"
+        );
+        assert!(error_message(take(1)).contains("`bytes_per_second` is 1000"));
+        take(3).unwrap();
+    }
+}

@@ -1,0 +1,214 @@
+//! Runs predictions for one partition in small slices, yielding to online requests between them.
+//!
+//! Invariant: a partition's output depends only on the job. Memory use is bounded by one partition's output plus a few rows.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use arrow_array::RecordBatch;
+use covey_cluster::Consistency;
+use covey_features::consistency::Freshness;
+use covey_features::group::{self, Bounds, Query};
+use covey_features::plan;
+use covey_files::chunks::ParquetChunkWriter;
+use covey_registry::registry::external;
+use covey_runtime::artifacts::FinishedPartition;
+use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{LeaseOwner, Purpose};
+use covey_serving::{PinnedVersion, PredictQuery, ReplicaTable};
+use covey_state::GroupId;
+use covey_state::job::BatchPrediction;
+use covey_state::registry::VersionId;
+use futures::future::try_join_all;
+use tokio::time::Instant;
+
+use super::layout::{RowPredictions, Layout};
+use super::inputs::{InputColumns, text_bytes};
+use super::row_file::{RowFile, unreadable};
+use super::{NAME, throttle, input_types};
+
+/// The purpose of the reserved memory, for error messages.
+pub(super) const READING: Purpose = Purpose {
+    what: "predicting for the rows of this file",
+    hint: "write it with smaller row groups and shorter strings",
+};
+/// How long a partition waits for memory.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum string bytes per batch of rows. A single row may exceed it.
+const TEXT_BYTES_MAX: u64 = 16 << 20;
+/// The file name of partition outputs.
+const PARTITION_FILE: &str = "piece.parquet";
+
+/// A job whose input file and model are loaded on this node.
+pub(super) struct LoadedJob {
+    /// The job's id.
+    pub(super) job: String,
+    batch: BatchPrediction,
+    file: RowFile,
+    inputs: InputColumns,
+    pinned: PinnedVersion,
+    layout: Layout,
+    replica_table: ReplicaTable,
+}
+
+impl LoadedJob {
+    /// Fetches the file and the model of a job.
+    pub(super) async fn open(context: &Context, id: &str) -> Result<Self, Failure> {
+        let caller = Caller::internal(NAME);
+        let job = covey_training::job(context, &caller, id).await?;
+        let batch = job.spec.batch;
+        let batch = batch.ok_or_else(|| Failure::invalid("job", "it is not a batch prediction"))?;
+        let version = VersionId {
+            model: job.spec.model,
+            number: batch.version,
+        };
+        let pinned = PinnedVersion::load(context, &caller, &version).await;
+        let pinned = pinned.map_err(external::map_node_rejection)?;
+        let file = RowFile::open(context, &batch.file).await?;
+        let types = input_types(context, pinned.version(), batch.raw)?;
+        Ok(Self {
+            job: job.id,
+            inputs: InputColumns::new(&types, &batch, job.submitted_at, file.schema())?,
+            layout: Layout::new(file.schema(), pinned.outputs()),
+            replica_table: covey_serving::replica_table(context).await?,
+            batch,
+            file,
+            pinned,
+        })
+    }
+
+    /// Runs a partition while `is_wanted` holds, and stores its rows with their predictions.
+    pub(super) async fn predict(
+        &self,
+        context: &Context,
+        number: u64,
+        is_wanted: &(impl Fn() -> bool + Sync),
+    ) -> Result<FinishedPartition, Failure> {
+        let first = number.saturating_mul(self.batch.piece_rows);
+        let rows = first..(first.saturating_add(self.batch.piece_rows)).min(self.batch.rows);
+        if rows.is_empty() {
+            return Err(Failure::invalid("piece", format!("there is no partition {number}")));
+        }
+        let read_bytes = self.file.memory_bytes(&rows);
+        let (budget, holder) = (&context.memory.requests, LeaseOwner::unique(NAME));
+        let (request, until) = (holder.request, Instant::now() + MEMORY_TIMEOUT);
+        let memory = budget.reserve_or_wait(holder, READING, read_bytes, until);
+        let memory = memory.await?;
+        let freshness = self.freshness(context).await?;
+        let (compute, file, step) = (&context.compute, self.file.clone(), self.file.step_rows());
+        let mut reader = compute.run(move || file.read(rows)).await?;
+        let mut writer = ParquetChunkWriter::new(self.layout.schema())?;
+        let mut rejected = 0;
+        loop {
+            let next = move || {
+                fail::fail_point!("batch::step");
+                let batch = reader.next(step);
+                (reader, batch)
+            };
+            let (rest, batch) = compute.run(next).await;
+            reader = rest;
+            let Some(batch) = batch.map_err(|error| unreadable(&error))? else {
+                break;
+            };
+            for batch in split(batch) {
+                let predictions = self.predict_batch(context, &batch, (request, &freshness), is_wanted);
+                let predictions = predictions.await?;
+                rejected += predictions.rejected_rows();
+                let batch = self.layout.batch(&batch, &predictions, self.batch.version)?;
+                let write = move || writer.write(&batch).map(|()| writer);
+                writer = compute.run(write).await?;
+                memory.resize(READING, read_bytes + writer.memory() as u64)?;
+            }
+        }
+        let bytes = compute.run(move || writer.finish()).await?;
+        let file = context.artifacts.store(PARTITION_FILE, bytes).await?;
+        Ok(FinishedPartition { file, rejected })
+    }
+
+    /// Runs predictions for a batch. Memory is reserved under the partition's request id, so a batch that can never fit fails
+    /// permanently.
+    async fn predict_batch(
+        &self,
+        context: &Context,
+        batch: &RecordBatch,
+        (request, freshness): (u128, &Freshness),
+        is_wanted: &(impl Fn() -> bool + Sync),
+    ) -> Result<RowPredictions, Failure> {
+        let caller = || Caller::new(request, NAME, Instant::now() + DEADLINE_DEFAULT);
+        let reservation = caller();
+        reservation.reserve(&context.memory.requests, READING, self.inputs.memory_bytes(batch))?;
+        let (inputs, rows) = (self.inputs.clone(), batch.clone());
+        let parsed = context.compute.run(move || inputs.parse(&rows)).await?;
+        let mut predictions = RowPredictions::new(parsed.errors.clone(), self.pinned.outputs().len());
+        for first in (0..batch.num_rows()).step_by(throttle::SLICE_ROWS) {
+            if !is_wanted() {
+                return Err(Failure::unavailable("a coordinator waiting for this partition"));
+            }
+            let started = Instant::now();
+            let (rows, table, at) = parsed.valid_rows(first..(first + throttle::SLICE_ROWS).min(batch.num_rows()));
+            if !rows.is_empty() {
+                let (deployment, raw) = (&self.batch.deployment, self.batch.raw);
+                let query = PredictQuery::from_rows(deployment, (table, raw), at, freshness.clone());
+                let caller = caller();
+                let predicted = self.pinned.predict(context, &caller, &query, is_wanted);
+                predictions.add(&rows, predicted.await?);
+            }
+            throttle::pause_while_busy(started.elapsed(), || self.replica_table.waiting() > 0).await;
+        }
+        Ok(predictions)
+    }
+
+    /// The read consistency for features, which includes all earlier writes. Queries the leaders once per partition.
+    async fn freshness(&self, context: &Context) -> Result<Freshness, Failure> {
+        let service = self.pinned.version().spec.service.as_ref();
+        let Some(service) = service.filter(|_| !self.batch.raw) else {
+            return Ok(Freshness::Local);
+        };
+        let caller = &Caller::internal(NAME);
+        let plan = plan::current(context, caller, service).await?;
+        let groups: BTreeSet<GroupId> = plan.views.iter().flat_map(|view| view.view.span.iter()).collect();
+        let points = groups.into_iter().map(async |group| {
+            let bounds = Bounds::fresh(Consistency::Linearizable);
+            let (_, point) = group::run_query(context, caller, group, bounds, Query::Point).await?;
+            Ok::<_, Failure>((group, point.index))
+        });
+        let points = try_join_all(points).await?;
+        Ok(Freshness::AtLeast(points.into_iter().collect()))
+    }
+}
+
+/// Halves a batch until each part's strings fit the limit. A small file may repeat a long string in every row.
+fn split(batch: RecordBatch) -> Vec<RecordBatch> {
+    let strings: u64 = batch.columns().iter().map(|column| text_bytes(column)).sum();
+    let rows = batch.num_rows();
+    if strings <= TEXT_BYTES_MAX || rows < 2 {
+        return vec![batch];
+    }
+    let half = rows / 2;
+    let mut parts = split(batch.slice(0, half));
+    parts.extend(split(batch.slice(half, rows - half)));
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::{ArrayRef, StringArray};
+
+    use super::*;
+
+    #[test]
+    fn batches_with_long_strings_are_split() {
+        let rows = |bytes: usize, rows: usize| {
+            let strings: ArrayRef = Arc::new(StringArray::from(vec!["k".repeat(bytes); rows]));
+            let parts = split(RecordBatch::try_from_iter([("text", strings)]).unwrap());
+            parts.iter().map(RecordBatch::num_rows).collect::<Vec<_>>()
+        };
+        assert_eq!(rows(10, 1_000), [1_000]);
+        assert_eq!(rows(1 << 20, 33), [16, 8, 9]);
+        assert_eq!(rows(20 << 20, 1), [1]);
+    }
+}

@@ -1,0 +1,243 @@
+//! Writes a data frame, skipping rows that are already stored.
+
+use std::collections::hash_map::RandomState;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher as _;
+
+use covey_features::push::{self, EVENT_TIME, Push, PushId};
+use covey_features::schema;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_state::catalog::InstalledView;
+use covey_state::{DataType, Timestamp, Value};
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use super::read::parse_column;
+
+/// A data frame, column by column.
+type DataFrame = BTreeMap<String, Vec<Json>>;
+
+/// The creation time column and its Feast aliases.
+const CREATED_TIME: &str = "created_time";
+const CREATED_NAMES: [&str; 3] = [CREATED_TIME, "created", "created_timestamp"];
+/// The event time column and its Feast alias.
+const EVENT_NAMES: [&str; 2] = [EVENT_TIME, "event_timestamp"];
+/// Feast's push targets, which all map to the same store.
+const STORES: [&str; 3] = ["online", "offline", "online_and_offline"];
+/// Smaller numbers are Unix seconds, as Feast sends them. Larger ones use a finer unit.
+const SECONDS_MAX: i64 = 100_000_000_000;
+
+/// Rows for a feature view.
+#[derive(Debug, Deserialize)]
+pub(super) struct WriteRequest {
+    pub(super) feature_view_name: String,
+    pub(super) df: DataFrame,
+}
+
+/// Rows for a push source, which is a view here.
+#[derive(Debug, Deserialize)]
+pub(super) struct FeastPushRequest {
+    pub(super) push_source_name: String,
+    pub(super) df: DataFrame,
+    #[serde(default)]
+    to: Option<String>,
+}
+
+impl FeastPushRequest {
+    /// Rejects a store name that Feast does not define.
+    pub(super) fn check_store(&self) -> Result<(), Failure> {
+        match self.to.as_deref() {
+            Some(store) if !STORES.contains(&store) => {
+                let reason = format!("`{store}` is not one of `online`, `offline` or `online_and_offline`");
+                Err(Failure::invalid("to", reason))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Writes rows to a view. Valid rows are stored even if others are rejected.
+pub(super) async fn write(
+    ctx: &Context,
+    caller: &Caller,
+    view: String,
+    df: DataFrame,
+) -> Result<(), Failure> {
+    let schema = schema::usable(ctx, caller, &view).await?;
+    let rows = table(&schema, &df)?;
+    let total = rows.len();
+    let push = Push {
+        view,
+        copies: duplicate_indexes(&rows),
+        rows,
+        load: None,
+        id: PushId::Unique(caller.request_id),
+    };
+    let outcome = push::push(ctx, caller, push).await?;
+    match outcome.rejected.first() {
+        None => Ok(()),
+        Some((row, reason)) => {
+            let rejected = outcome.rejected.len();
+            let reason = format!(
+                "{rejected} of {total} rows were rejected, the first is row {row}: {reason}; fix them and resend all rows: the \
+                 others are stored and will not be duplicated"
+            );
+            Err(Failure::invalid("df", reason))
+        }
+    }
+}
+
+/// The rows with the names and types of the view.
+fn table(view: &InstalledView, df: &DataFrame) -> Result<TableRows, Failure> {
+    let types: BTreeMap<&str, DataType> = types(view).collect();
+    let (mut names, mut columns) = (Vec::with_capacity(df.len()), Vec::with_capacity(df.len()));
+    for (name, column) in df {
+        // The view's own columns take precedence over aliases.
+        let (name, data_type) = match types.get(name.as_str()) {
+            Some(data_type) => (name.as_str(), Some(*data_type)),
+            None if EVENT_NAMES.contains(&name.as_str()) => (EVENT_TIME, Some(DataType::Timestamp)),
+            None if CREATED_NAMES.contains(&name.as_str()) => (CREATED_TIME, Some(DataType::Timestamp)),
+            None => (name.as_str(), None),
+        };
+        let is_time = data_type == Some(DataType::Timestamp);
+        let column = match is_time {
+            true => parse_timestamps(name, column)?,
+            false => parse_column("df", name, column, data_type)?,
+        };
+        names.push(name.to_owned());
+        columns.push(column);
+    }
+    let table = TableRows::new("df", names, columns)?;
+    let Some(event_times) = table.column(EVENT_TIME).map(<[Value]>::to_vec) else {
+        let reason = format!(
+            "column `event_timestamp` is missing; given: {}",
+            table.quoted_names()
+        );
+        return Err(Failure::invalid("df", reason));
+    };
+    Ok(match table.column(CREATED_TIME) {
+        None => table,
+        // Feast sends null for an unknown creation time.
+        Some(created) => {
+            let created = created.iter().zip(event_times);
+            let created: Vec<Value> = created
+                .map(|(created, at)| if created.is_null() { at } else { created.clone() })
+                .collect();
+            with_created_times(table, created)?
+        }
+    })
+}
+
+/// Replaces the table's creation times.
+fn with_created_times(table: TableRows, created: Vec<Value>) -> Result<TableRows, Failure> {
+    let names = table.names().to_vec();
+    let columns = names.iter().zip(table.columns());
+    let columns = columns.map(|(name, column)| match name == CREATED_TIME {
+        true => created.clone(),
+        false => column.clone(),
+    });
+    let columns = columns.collect();
+    TableRows::new("df", names, columns)
+}
+
+/// The join keys and columns of a view.
+fn types(view: &InstalledView) -> impl Iterator<Item = (&str, DataType)> {
+    let keys = view
+        .join_keys
+        .iter()
+        .map(|key| (key.name.as_str(), key.data_type));
+    let columns = view.definition.columns.iter();
+    keys.chain(columns.map(|column| (column.name.as_str(), column.data_type)))
+}
+
+/// Parses Feast timestamps: Unix seconds, or a string that defaults to UTC.
+fn parse_timestamps(name: &str, column: &[Json]) -> Result<Vec<Value>, Failure> {
+    let mut timestamps = parse_column("df", name, column, None)?;
+    for (row, timestamp) in timestamps.iter_mut().enumerate() {
+        *timestamp = match timestamp {
+            Value::Int64(seconds) if seconds.unsigned_abs() < SECONDS_MAX.unsigned_abs() => {
+                Value::Timestamp(Timestamp::from_micros(*seconds * 1_000_000))
+            }
+            _ => parse_column("df", name, &column[row..=row], Some(DataType::Timestamp))
+                .map_err(|_| invalid_timestamp(name, row, &column[row]))?
+                .remove(0),
+        };
+    }
+    Ok(timestamps)
+}
+
+fn invalid_timestamp(name: &str, row: usize, json: &Json) -> Failure {
+    let reason = format!("`{name}` of row {row} is {json}, not a timestamp; write it as \"2026-03-04T08:30:00Z\"");
+    Failure::invalid("df", reason)
+}
+
+/// Each row's 1-based index among identical rows, used to deduplicate a retried request.
+fn duplicate_indexes(rows: &TableRows) -> Vec<u32> {
+    let hasher = RandomState::new();
+    let mut counts: HashMap<u64, u32> = HashMap::with_capacity(rows.len());
+    let count = |row: usize| {
+        let values = rows.columns().iter().map(|column| &column[row]);
+        let content: Vec<_> = values.map(|value| (value.data_type(), value.content())).collect();
+        let count = counts.entry(hasher.hash_one(content)).or_default();
+        *count += 1;
+        *count
+    };
+    (0..rows.len()).map(count).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_testkit::sample;
+    use serde_json::json;
+
+    use super::*;
+
+    fn frame(json: Json) -> DataFrame {
+        serde_json::from_value(json).unwrap()
+    }
+
+    fn at(seconds: i64) -> Value {
+        Value::Timestamp(Timestamp::from_micros(seconds * 1_000_000))
+    }
+
+    #[test]
+    fn feast_time_columns_are_recognized_and_default_to_utc() {
+        let df = frame(json!({
+            "origin": ["JFK", "JFK"],
+            "wind": [3, 4.5],
+            "event_timestamp": ["1970-01-01T00:01:00", 120],
+            "created": [null, "1970-01-01T01:03:00+01:00"],
+        }));
+        let table = table(&sample::weather(), &df).unwrap();
+        assert_eq!(table.column(EVENT_TIME).unwrap(), [at(60), at(120)]);
+        assert_eq!(table.column(CREATED_TIME).unwrap(), [at(60), at(180)]);
+        assert_eq!(
+            table.column("wind").unwrap(),
+            [Value::Float64(3.0), Value::Float64(4.5)]
+        );
+    }
+
+    #[test]
+    fn errors_identify_missing_timestamps_and_invalid_values() {
+        let error = |json| table(&sample::weather(), &frame(json)).unwrap_err().to_string();
+        assert!(
+            error(json!({"origin": ["JFK"]}))
+                .contains("column `event_timestamp` is missing")
+        );
+        let message = error(json!({"origin": ["JFK"], "event_timestamp": ["soon"]}));
+        assert!(message.contains("`event_time` of row 0 is \"soon\""), "{message}");
+        let message = error(json!({"wind": [1, "strong"], "event_timestamp": [1, 2]}));
+        assert!(message.contains("`wind` of row 1"), "{message}");
+    }
+
+    #[test]
+    fn duplicate_rows_are_numbered_deterministically() {
+        let df = frame(json!({"origin": ["JFK", "LGA", "JFK"], "event_timestamp": [1, 1, 1]}));
+        let rows = table(&sample::weather(), &df).unwrap();
+        assert_eq!(duplicate_indexes(&rows), [1, 1, 2]);
+        assert_eq!(duplicate_indexes(&rows), [1, 1, 2]);
+    }
+}

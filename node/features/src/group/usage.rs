@@ -1,0 +1,82 @@
+//! Per-view usage accounting. Requests are counted on the node that issues a query; time and values on the node that executes it.
+//!
+//! Internal maintenance queries, such as profiling a view, do not count as usage.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::metrics::Metrics;
+
+use super::{Query, Reply};
+
+/// The usage counters, and the catalog for resolving view names.
+#[derive(Clone)]
+pub(super) struct UsageRecorder {
+    metrics: Arc<Metrics>,
+    catalog: Arc<ControlState>,
+}
+
+impl UsageRecorder {
+    pub(super) fn new(ctx: &Context) -> Self {
+        Self {
+            metrics: Arc::clone(&ctx.metrics),
+            catalog: ctx.control.current(),
+        }
+    }
+
+    /// Counts one request for each view that these queries read, however many groups they go to.
+    pub(super) fn record_requests<'a>(&'a self, queries: impl Iterator<Item = &'a Query>) {
+        let mut counted: Vec<&str> = Vec::new();
+        let mut count = |view: &'a str| {
+            if !counted.contains(&view) {
+                counted.push(view);
+                self.metrics.usage.reads.get_or_create(view).record_request();
+            }
+        };
+        for query in queries {
+            if let Query::Vectors(reads) = query {
+                reads.iter().for_each(|read| count(&read.view.definition.name));
+            } else if let Some(view) = self.scanned_view(query) {
+                count(view);
+            }
+        }
+    }
+
+    /// Records a reply. Its time is split among the views in proportion to their rows.
+    pub(super) fn record_reply(&self, query: &Query, reply: &Reply, elapsed: Duration) {
+        let accounts = &self.metrics.usage.reads;
+        if let (Query::Vectors(reads), Reply::Vectors(results)) = (query, reply) {
+            let rows: usize = reads.iter().map(|read| read.rows.len()).sum();
+            for (read, values) in reads.iter().zip(results) {
+                let account = accounts.get_or_create(&read.view.definition.name);
+                account.record_time(elapsed.mul_f64(read.rows.len() as f64 / rows.max(1) as f64));
+                account.record_values(values.columns.iter().flatten());
+            }
+        } else if let Some(view) = self.scanned_view(query) {
+            let account = accounts.get_or_create(view);
+            account.record_time(elapsed);
+            if let Reply::Spine(page) = reply {
+                account.record_values(page.rows.iter().flat_map(|row| &row.values));
+            }
+        }
+    }
+
+    /// The view that a user query scans.
+    fn scanned_view(&self, query: &Query) -> Option<&str> {
+        let id = match query {
+            Query::Spine(page) | Query::Newest(page) => page.view,
+            Query::Nearest(nearest) => nearest.view,
+            Query::Point
+            | Query::Vectors(_)
+            | Query::Letters { .. }
+            | Query::Traces(_)
+            | Query::Current(_) => {
+                return None;
+            }
+        };
+        let view = self.catalog.views.values().find(|view| view.id == id)?;
+        Some(&view.definition.name)
+    }
+}

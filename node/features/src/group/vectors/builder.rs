@@ -1,0 +1,111 @@
+//! Accumulates the values of a view read and reserves memory for their strings.
+
+use covey_runtime::memory;
+use covey_runtime::service_plan::FeatureSource;
+use covey_state::read::{self, RowStatus};
+use covey_state::{Fault, Row, Value};
+
+use super::{FeatureStatus, ViewRead, ViewValues};
+use crate::group::ReserveMemory;
+
+/// Memory for strings is reserved in steps of this many bytes.
+const RESERVE_STEP_BYTES: u64 = 1 << 20;
+
+/// Builds the result of a [`ViewRead`].
+pub(super) struct ViewValuesBuilder<'a> {
+    request: &'a ViewRead,
+    values: ViewValues,
+    /// String memory that is not reserved yet.
+    unreserved_bytes: u64,
+    reserve: ReserveMemory<'a>,
+}
+
+impl<'a> ViewValuesBuilder<'a> {
+    /// An empty builder.
+    pub(super) fn new(request: &'a ViewRead, reserve: ReserveMemory<'a>) -> Self {
+        Self {
+            request,
+            values: ViewValues::not_found(request.sources.len(), request.rows.len()),
+            unreserved_bytes: 0,
+            reserve,
+        }
+    }
+
+    /// Sets the values of a request row. `aggregates` holds the requested aggregates in feature order.
+    pub(super) fn fill(
+        &mut self,
+        index: usize,
+        stored_row: Option<&Row>,
+        aggregates: impl IntoIterator<Item = Value>,
+    ) -> Result<(), Fault> {
+        let view = &*self.request.view;
+        let status = stored_row.map(|row| {
+            let at = self.request.rows[index].1.at();
+            read::row_status(row, view.definition.ttl_micros, at)
+        });
+        let mut aggregates = aggregates.into_iter();
+        let lists = self.values.columns.iter_mut().zip(&mut self.values.statuses);
+        for (source, (column, statuses)) in self.request.sources.iter().zip(lists) {
+            let (value, status) = match source {
+                FeatureSource::Column(position) => column_value(stored_row.zip(status), *position),
+                FeatureSource::Aggregate(_) => with_status(aggregates.next().unwrap_or(Value::Null)),
+                FeatureSource::EventTime => match stored_row {
+                    Some(row) => (Value::Timestamp(row.event_time), FeatureStatus::Present),
+                    None => (Value::Null, FeatureStatus::NotFound),
+                },
+            };
+            self.unreserved_bytes += memory::estimate_strings([&value]);
+            column[index] = value;
+            statuses[index] = status;
+        }
+        self.reserve_if_at_least(RESERVE_STEP_BYTES)
+    }
+
+    /// Copies the values of an identical request row.
+    pub(super) fn copy(&mut self, from: usize, to: usize) -> Result<(), Fault> {
+        let lists = self.values.columns.iter_mut().zip(&mut self.values.statuses);
+        for (column, statuses) in lists {
+            column[to] = column[from].clone();
+            statuses[to] = statuses[from];
+            self.unreserved_bytes += memory::estimate_strings([&column[to]]);
+        }
+        self.reserve_if_at_least(RESERVE_STEP_BYTES)
+    }
+
+    /// Reserves the outstanding string memory once it reaches `bytes`.
+    fn reserve_if_at_least(&mut self, bytes: u64) -> Result<(), Fault> {
+        match self.unreserved_bytes >= bytes {
+            true => (self.reserve)(std::mem::take(&mut self.unreserved_bytes)),
+            false => Ok(()),
+        }
+    }
+
+    /// Reserves the remaining string memory and returns the values.
+    pub(super) fn finish(mut self) -> Result<ViewValues, Fault> {
+        self.reserve_if_at_least(1)?;
+        Ok(self.values)
+    }
+}
+
+/// The value of a column of a row, if there is one.
+#[inline]
+fn column_value(row: Option<(&Row, RowStatus)>, position: usize) -> (Value, FeatureStatus) {
+    match row {
+        None => (Value::Null, FeatureStatus::NotFound),
+        Some((_, RowStatus::Expired)) => (Value::Null, FeatureStatus::OutsideMaxAge),
+        // A row of an older schema version is shorter and has no value for columns that were added later.
+        Some((row, RowStatus::Present)) => match row.values.get(position) {
+            Some(Value::Float64(number)) => (Value::Float64(*number), FeatureStatus::Present),
+            other => with_status(other.cloned().unwrap_or(Value::Null)),
+        },
+    }
+}
+
+fn with_status(value: Value) -> (Value, FeatureStatus) {
+    let status = if value.is_null() {
+        FeatureStatus::Null
+    } else {
+        FeatureStatus::Present
+    };
+    (value, status)
+}

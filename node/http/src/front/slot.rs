@@ -1,0 +1,145 @@
+//! Limits a node's concurrent requests, and charges each to its caller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
+use covey_auth::{ByteMeter, RatePermit};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_state::Rejection;
+use futures::StreamExt as _;
+use http_body_util::{BodyStream, StreamBody};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
+
+use super::call::{Call, Streams};
+use super::outgoing::OutgoingBody;
+use super::{AdmissionControl, Guard};
+use crate::connection::Delivery;
+
+/// The maximum number of in-flight client requests per node. More would only queue, and most would time out.
+const IN_FLIGHT_MAX: usize = 2_048;
+/// The limit for unauthenticated response streams, such as health watches.
+const PUBLIC_STREAMS_MAX: usize = 1_024;
+
+/// The retry delay for requests rejected by these limits.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A node's request slots.
+#[derive(Clone)]
+pub(super) struct RequestSlots {
+    requests: Arc<Semaphore>,
+    public_streams: Arc<Semaphore>,
+}
+
+impl Default for RequestSlots {
+    fn default() -> Self {
+        Self {
+            requests: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
+            public_streams: Arc::new(Semaphore::new(PUBLIC_STREAMS_MAX)),
+        }
+    }
+}
+
+/// The permits that a request holds until its response is sent. They are released on drop.
+pub(super) struct RequestSlot {
+    /// `None` if the limits for clients do not apply.
+    permit: Option<OwnedSemaphorePermit>,
+    /// The caller's rate limit permit, once the caller is identified.
+    rate_permit: Option<RatePermit>,
+}
+
+impl AdmissionControl {
+    /// Acquires a slot for a client request. Fails if none is free, or if the node was removed.
+    pub(super) fn acquire_slot(&self, call: &Call) -> Result<RequestSlot, Failure> {
+        if let Some(node) = self.membership.expelled() {
+            return Err(Failure::Rejected(Rejection::NodeRemoved(node)));
+        }
+        let (slots, limit) = match (call.is_limited, call.is_public() && call.streams.reply) {
+            (true, _) => (&self.slots.requests, IN_FLIGHT_MAX),
+            (false, true) => (&self.slots.public_streams, PUBLIC_STREAMS_MAX),
+            (false, false) => {
+                return Ok(RequestSlot {
+                    permit: None,
+                    rate_permit: None,
+                });
+            }
+        };
+        let permit = Arc::clone(slots).try_acquire_owned().map_err(|_| {
+            let node = self.context.groups.node();
+            Failure::Busy {
+                what: format!("{node}, which is serving {limit} other requests,"),
+                retry_after: RETRY_DELAY,
+            }
+        })?;
+        Ok(RequestSlot {
+            permit: Some(permit),
+            rate_permit: None,
+        })
+    }
+
+    /// Applies the caller's rate limits. Operator calls are subject only to role limits.
+    pub(super) fn apply_rate_limit(&self, mut slot: RequestSlot, guard: Option<&Guard>) -> Result<RequestSlot, Failure> {
+        if let Some(guard) = guard {
+            let free = match slot.permit {
+                Some(_) => self.slots.requests.available_permits(),
+                None => usize::MAX,
+            };
+            slot.rate_permit = Some(self.authorizer.acquire_permit(guard.requester(), free)?);
+        }
+        Ok(slot)
+    }
+}
+
+impl RequestSlot {
+    /// Meters the request body if the caller has a byte limit.
+    pub(super) fn receive(&self, request: Request, streams: Streams) -> Request {
+        match self.meter() {
+            Some(meter) => request.map(|body| metered(body, meter, streams.request)),
+            None => request,
+        }
+    }
+
+    /// Meters the response body, which holds the slot and the memory of `caller` until it is sent.
+    pub(super) fn send(
+        self,
+        response: Response,
+        (caller, delivery): (Caller, Option<Delivery>),
+        streams: Streams,
+    ) -> Response {
+        response.map(|body| {
+            let body = match self.meter() {
+                Some(meter) => metered(body, meter, streams.reply),
+                None => body,
+            };
+            Body::new(OutgoingBody::new(body, delivery, Some((caller, self))))
+        })
+    }
+
+    fn meter(&self) -> Option<ByteMeter> {
+        self.rate_permit.as_ref().and_then(RatePermit::meter)
+    }
+}
+
+/// Meters a body. Streams are throttled, while a unary message delays the caller's next request.
+fn metered(body: Body, meter: ByteMeter, is_stream: bool) -> Body {
+    let frames = BodyStream::new(body).then(move |frame| {
+        let bytes = frame
+            .as_ref()
+            .ok()
+            .and_then(|frame| frame.data_ref())
+            .map(bytes::Bytes::len);
+        let pause = meter.count(bytes.unwrap_or(0));
+        async move {
+            if is_stream && !pause.is_zero() {
+                // sleep: throttles the caller to its byte rate.
+                sleep(pause).await;
+            }
+            frame
+        }
+    });
+    Body::new(StreamBody::new(frames))
+}

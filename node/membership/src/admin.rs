@@ -1,0 +1,171 @@
+//! Admin operations on the cluster: status, node admission and removal, and the replicas on each node.
+
+use std::time::Duration;
+
+use covey_cluster::Consistency;
+use covey_proto::convert::cluster::node_state;
+use covey_proto::v1;
+use covey_proto::v1::list_groups_reply::Replica;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_state::output::CommandOutput;
+use covey_state::topology::NodeSpec;
+use covey_state::topology::{Cluster, Node, NodeState};
+use covey_state::{Command, GroupId, NodeId};
+use uuid::Uuid;
+
+use super::removal;
+use super::report::{Reports, is_settled};
+
+/// How long a node may take to report before it counts as unreachable.
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The part of a join request that registers the node: fixed, so that a repeated join gets the same id.
+const REGISTER_PART: u32 = 0;
+
+/// The cluster status, based on a linearizable read of the catalog.
+pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterStatus, Failure> {
+    let catalog = fresh_catalog(context, caller).await?;
+    let cluster = require_cluster(&catalog)?;
+    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
+    // A joining node may take a second to respond. Groups may have been assigned to it meanwhile, but not moved yet.
+    let catalog = fresh_catalog(context, caller).await?;
+    let leaders = reports.leaders();
+    let leaderless = catalog
+        .placements
+        .keys()
+        .filter(|group| !leaders.contains_key(*group))
+        .count();
+    let (members_wanted, members_in_place) = reports.progress(&catalog.placements);
+    let settled = catalog
+        .placements
+        .iter()
+        .filter(|(group, placement)| {
+            leaders
+                .get(*group)
+                .is_some_and(|leader| is_settled(leader, placement))
+        })
+        .count();
+    Ok(v1::ClusterStatus {
+        id: Uuid::from_u128(cluster.id).to_string(),
+        name: cluster.name.clone(),
+        groups: cluster.next_group - 1,
+        replication_factor: cluster.replication_factor,
+        version: cluster.version.get(),
+        nodes: catalog.nodes.values().map(|node| reports.describe(node)).collect(),
+        groups_moving: (catalog.placements.len() - settled) as u64,
+        groups_without_leader: leaderless as u64,
+        members_wanted,
+        members_in_place,
+        artifacts: Some(reports.artifacts()),
+    })
+}
+
+/// Gives a joining node its id and the other nodes of the cluster.
+pub async fn admit(context: &Context, caller: &Caller, spec: NodeSpec) -> Result<v1::JoinReply, Failure> {
+    let id = caller.request_part(REGISTER_PART);
+    let applied = context
+        .groups
+        .propose(caller, GroupId::CONTROL, id, Command::RegisterNode(spec))
+        .await?;
+    let CommandOutput::Node(node) = applied.response else {
+        return Err(Failure::internal(
+            "joining",
+            format!("unexpected response {:?}", applied.response),
+        ));
+    };
+    let catalog = fresh_catalog(context, caller).await?;
+    let cluster = require_cluster(&catalog)?;
+    let others = catalog
+        .nodes
+        .values()
+        .filter(|other| other.id != node && other.state != NodeState::Removed);
+    tracing::info!(%node, "a node is joining");
+    Ok(v1::JoinReply {
+        cluster_id: Uuid::from_u128(cluster.id).to_string(),
+        node_id: node.to_string(),
+        groups: cluster.groups,
+        nodes: others.cloned().map(v1::Node::from).collect(),
+        authentication: catalog.access.settings.authentication,
+    })
+}
+
+/// Changes the state of a node in the cluster.
+pub async fn set_node_state(
+    context: &Context,
+    caller: &Caller,
+    request: v1::SetNodeStateRequest,
+) -> Result<v1::Node, Failure> {
+    let node: NodeId = request
+        .node
+        .parse()
+        .map_err(|error: covey_state::id::ParseIdError| Failure::invalid("node", error.to_string()))?;
+    let state = node_state(request.state, "state")?;
+    if state == NodeState::Removed {
+        removal::check(context, caller, node, request.allow_artifact_loss).await?;
+    }
+    context
+        .groups
+        .propose_unique(caller, GroupId::CONTROL, Command::SetNodeState(node, state))
+        .await?;
+    let catalog = fresh_catalog(context, caller).await?;
+    let found: &Node = catalog
+        .nodes
+        .get(&node)
+        .ok_or_else(|| Failure::not_found("node", node.to_string()))?;
+    Ok(found.clone().into())
+}
+
+/// The replicas on every node that responds.
+pub async fn all_replicas(context: &Context, caller: &Caller) -> Vec<Replica> {
+    let catalog = context.control.current();
+    Reports::gather(context, caller, &catalog, REPORT_TIMEOUT)
+        .await
+        .into_replicas()
+}
+
+/// Describes this node.
+pub fn describe(context: &Context) -> v1::GetNodeReply {
+    let cluster = context
+        .control
+        .current()
+        .cluster
+        .as_ref()
+        .map(|cluster| Uuid::from_u128(cluster.id).to_string());
+    v1::GetNodeReply {
+        node_id: context.groups.node().to_string(),
+        cluster_id: cluster.unwrap_or_default(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        config: context.config.to_string(),
+    }
+}
+
+/// Builds a snapshot of a group on this node now; returns the index of its last entry.
+pub async fn take_snapshot(context: &Context, group: GroupId) -> Result<u64, Failure> {
+    let host = context.groups.host();
+    host.snapshot(group).await?;
+    Ok(host
+        .group(group)
+        .and_then(|status| status.snapshot_index)
+        .unwrap_or(0))
+}
+
+fn require_cluster(catalog: &ControlState) -> Result<&Cluster, Failure> {
+    catalog.cluster
+        .as_ref()
+        .ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))
+}
+
+/// Reads the control group's state with linearizable consistency.
+pub async fn fresh_catalog(context: &Context, caller: &Caller) -> Result<ControlState, Failure> {
+    let read = context
+        .groups
+        .view(GroupId::CONTROL, Consistency::Linearizable, caller.deadline);
+    let (view, point) = read.await?;
+    context
+        .compute
+        .run_now(move || ControlState::read(&view, point.index))
+        .await
+        .map_err(Failure::from)
+}

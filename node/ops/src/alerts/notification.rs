@@ -1,0 +1,209 @@
+//! Schedules alert notifications, repeats and retries. Pure.
+//!
+//! Invariant: a resolved alert is removed only after every receiver has been notified or has been unreachable for a day.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use covey_runtime::config::AlertFormat;
+use covey_state::Timestamp;
+use covey_state::alerting::AlertRuleState;
+use covey_state::window::DAY;
+use tokio::time::Instant;
+
+/// The backoff after a failed attempt. It doubles up to the maximum.
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The resend interval for Alertmanager, which applies its own repeat rules.
+const ALERTMANAGER_RESEND_INTERVAL: Duration = Duration::from_secs(60);
+/// How long delivery is retried after an alert resolves, in microseconds.
+const RETRY_WINDOW_MICROS: i64 = DAY;
+
+/// A notification of an alert or its resolution to one receiver.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Notification {
+    pub(super) rule: String,
+    pub(super) subject: String,
+    pub(super) id: String,
+    pub(super) is_resolution: bool,
+    pub(super) receiver: String,
+}
+
+/// The delivery state of a notification.
+#[derive(Debug, Clone, Copy)]
+enum DeliveryState {
+    /// In flight, after `failed` failed attempts.
+    InFlight {
+        failed: u32,
+    },
+    Delivered(Instant),
+    Failed {
+        attempts: u32,
+        at: Instant,
+    },
+}
+
+/// Tracks this node's notifications. A new leader resends all of them with the same ids.
+#[derive(Debug, Default)]
+pub(super) struct Notifier(BTreeMap<Notification, DeliveryState>);
+
+impl Notifier {
+    /// Returns a rule's due notifications and marks them in flight. `format` returns `None` for unknown receivers.
+    pub(super) fn due(
+        &mut self,
+        rule_state: &AlertRuleState,
+        format: impl Fn(&str) -> Option<AlertFormat>,
+        (now, clock): (Instant, Timestamp),
+    ) -> Vec<Notification> {
+        let repeat = Duration::from_micros(rule_state.rule.repeat_micros.unsigned_abs());
+        let mut due = Vec::new();
+        if rule_state.silent_until > clock {
+            return due;
+        }
+        for notification in notifications_for(rule_state) {
+            let Some(format) = format(&notification.receiver) else {
+                continue;
+            };
+            let interval = match format {
+                AlertFormat::Alertmanager => ALERTMANAGER_RESEND_INTERVAL,
+                AlertFormat::Webhook | AlertFormat::Slack | AlertFormat::Email => repeat,
+            };
+            let (is_due, failed) = match self.0.get(&notification) {
+                None => (true, 0),
+                Some(DeliveryState::InFlight { .. }) => (false, 0),
+                Some(DeliveryState::Delivered(at)) => (!notification.is_resolution && *at + interval <= now, 0),
+                Some(DeliveryState::Failed { attempts, at }) => (*at + backoff(*attempts) <= now, *attempts),
+            };
+            if is_due {
+                self.0.insert(notification.clone(), DeliveryState::InFlight { failed });
+                due.push(notification);
+            }
+        }
+        due
+    }
+
+    /// Records the result of a delivery attempt.
+    pub(super) fn record_result(&mut self, notification: Notification, is_delivered: bool, now: Instant) {
+        let failed = match self.0.get(&notification) {
+            Some(DeliveryState::InFlight { failed }) => *failed,
+            _ => 0,
+        };
+        let state = match is_delivered {
+            true => DeliveryState::Delivered(now),
+            false => DeliveryState::Failed {
+                attempts: failed.saturating_add(1),
+                at: now,
+            },
+        };
+        self.0.insert(notification, state);
+    }
+
+    /// The subjects of a rule's resolved alerts that need no further notification.
+    pub(super) fn settled(
+        &self,
+        rule_state: &AlertRuleState,
+        is_known: impl Fn(&str) -> bool,
+        clock: Timestamp,
+    ) -> Vec<String> {
+        let settled = rule_state.raised.iter().filter_map(|(subject, raised)| {
+            let ended = raised.ended?;
+            let mut notifications =
+                notifications_for(rule_state).filter(|notification| notification.subject == *subject && is_known(&notification.receiver));
+            let is_expired = ended.plus_micros(RETRY_WINDOW_MICROS) <= clock;
+            let all_notified = notifications.all(|notification| matches!(self.0.get(&notification), Some(DeliveryState::Delivered(_))));
+            (is_expired || all_notified).then(|| subject.clone())
+        });
+        settled.collect()
+    }
+
+    /// Drops the state of removed alerts.
+    pub(super) fn prune(&mut self, rules: &[AlertRuleState]) {
+        let present: BTreeSet<Notification> = rules.iter().flat_map(notifications_for).collect();
+        self.0
+            .retain(|notification, state| matches!(state, DeliveryState::InFlight { .. }) || present.contains(notification));
+    }
+}
+
+fn notifications_for(rule_state: &AlertRuleState) -> impl Iterator<Item = Notification> {
+    rule_state.raised.iter().flat_map(|(subject, raised)| {
+        rule_state.rule.receivers.iter().map(|receiver| Notification {
+            rule: rule_state.rule.name.clone(),
+            subject: subject.clone(),
+            id: rule_state.id_of(subject, raised),
+            is_resolution: raised.ended.is_some(),
+            receiver: receiver.clone(),
+        })
+    })
+}
+
+fn backoff(failed: u32) -> Duration {
+    let doubled = 1_u32
+        .checked_shl(failed.saturating_sub(1).min(16))
+        .unwrap_or(u32::MAX);
+    BACKOFF_MIN.saturating_mul(doubled).min(BACKOFF_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alerts::evaluator::tests::rule_with_alerts;
+
+    const CLOCK: Timestamp = Timestamp::from_micros(DAY);
+
+    fn webhook(_: &str) -> Option<AlertFormat> {
+        Some(AlertFormat::Webhook)
+    }
+
+    #[test]
+    fn alert_is_sent_immediately_repeated_and_retried_with_backoff() {
+        let (mut notifier, start) = (Notifier::default(), Instant::now());
+        let at = |seconds| (start + Duration::from_secs(seconds), CLOCK);
+        let rule_state = rule_with_alerts(&["n1"]);
+        let due = notifier.due(&rule_state, webhook, at(0));
+        assert_eq!(due.len(), 1);
+        assert_eq!(notifier.due(&rule_state, webhook, at(9)), [], "it is in flight");
+        notifier.record_result(due[0].clone(), false, at(10).0);
+        assert_eq!(notifier.due(&rule_state, webhook, at(11)), []);
+        assert_eq!(notifier.due(&rule_state, webhook, at(12)), due);
+        notifier.record_result(due[0].clone(), false, at(12).0);
+        assert_eq!(notifier.due(&rule_state, webhook, at(15)), [], "the backoff has doubled");
+        assert_eq!(notifier.due(&rule_state, webhook, at(16)), due);
+        notifier.record_result(due[0].clone(), true, at(16).0);
+        assert_eq!(notifier.due(&rule_state, webhook, at(75)), []);
+        assert_eq!(notifier.due(&rule_state, webhook, at(76)), due, "a minute has passed");
+    }
+
+    #[test]
+    fn silenced_alerts_and_unknown_receivers_are_skipped() {
+        let (mut notifier, now) = (Notifier::default(), Instant::now());
+        let silent = AlertRuleState {
+            silent_until: CLOCK.plus_micros(1),
+            ..rule_with_alerts(&["n1"])
+        };
+        assert_eq!(notifier.due(&silent, webhook, (now, CLOCK)), []);
+        assert_eq!(notifier.due(&rule_with_alerts(&["n1"]), |_| None, (now, CLOCK)), []);
+    }
+
+    #[test]
+    fn resolved_alert_is_removed_after_delivery_or_one_day() {
+        let (mut notifier, now) = (Notifier::default(), Instant::now());
+        let mut rule_state = rule_with_alerts(&["n1"]);
+        let ended = |rule_state: &mut AlertRuleState, at| {
+            let raised = rule_state.raised.get_mut("n1").unwrap();
+            raised.ended = Some(at);
+        };
+        assert!(notifier.settled(&rule_state, |_| true, CLOCK).is_empty(), "it is still firing");
+        ended(&mut rule_state, CLOCK);
+        assert!(notifier.settled(&rule_state, |_| true, CLOCK).is_empty());
+        let due = notifier.due(&rule_state, webhook, (now, CLOCK));
+        notifier.record_result(due[0].clone(), true, now);
+        assert_eq!(notifier.settled(&rule_state, |_| true, CLOCK), ["n1"]);
+        let late = Notifier::default();
+        assert_eq!(late.settled(&rule_state, |_| true, CLOCK.plus_micros(DAY)), ["n1"]);
+        assert_eq!(
+            late.settled(&rule_state, |_| false, CLOCK),
+            ["n1"],
+            "there is no receiver to notify"
+        );
+    }
+}

@@ -1,0 +1,134 @@
+//! Purges erased data from a node's files: log entries, superseded state files and chunks of erased files.
+//!
+//! Each group's clock records its last erasure entry, and each replica's store records how far it has purged. A node that was
+//! down, or gains a replica later, therefore catches up automatically.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use covey_proto::node::v1 as node_v1;
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_state::clock::GroupClock;
+use covey_state::topology::NodeState;
+use covey_state::{GroupId, Key, NodeId, StateReader};
+use covey_storage::StateDb;
+use futures::future::join_all;
+use tokio::time::{Instant, interval_at, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::chunks;
+
+/// How often a node checks for files to purge.
+const PURGE_INTERVAL: Duration = Duration::from_secs(600);
+/// How long one pass may take.
+const PASS_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// Purges this node's files periodically until `stop` is cancelled.
+pub async fn run_purger(ctx: Context, stop: CancellationToken) {
+    let mut ticks = interval_at(Instant::now() + PURGE_INTERVAL, PURGE_INTERVAL);
+    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        let caller = Caller::internal("erasure").restart(Instant::now() + PASS_TIMEOUT);
+        if let Err(failure) = purge_local(&ctx, &caller, BTreeMap::new()).await {
+            tracing::warn!(
+                error = chain(&failure),
+                "files may still hold erased entities; retrying"
+            );
+        }
+    }
+}
+
+/// Purges every node's files, and reports whether each finished.
+pub(super) async fn purge_cluster(
+    ctx: &Context,
+    caller: &Caller,
+    positions: &BTreeMap<GroupId, u64>,
+) -> Vec<v1::CleanedNode> {
+    let catalog = ctx.control.current();
+    let nodes = catalog
+        .nodes
+        .values()
+        .filter(|node| node.state != NodeState::Removed);
+    let purged = nodes.map(async |node| {
+        let call = timeout_at(caller.deadline, purge_node(ctx, caller, node.id, positions));
+        let obstacle = match call.await {
+            Ok(Ok(())) => String::new(),
+            Ok(Err(failure)) => failure.to_string(),
+            Err(_) => "it timed out".to_owned(),
+        };
+        v1::CleanedNode {
+            node: node.id.to_string(),
+            obstacle,
+        }
+    });
+    join_all(purged).await
+}
+
+async fn purge_node(
+    ctx: &Context,
+    caller: &Caller,
+    node: NodeId,
+    positions: &BTreeMap<GroupId, u64>,
+) -> Result<(), Failure> {
+    if node == ctx.groups.node() {
+        return purge_local(ctx, caller, positions.clone()).await;
+    }
+    let positions = positions.iter().map(|(group, index)| v1::LogPosition {
+        group: group.get(),
+        index: *index,
+    });
+    let request = caller.request(node_v1::CleanErasedRequest {
+        positions: positions.collect(),
+    });
+    let purged = ctx.peers.node_peer(node)?.clean_erased(request).await;
+    purged
+        .map(drop)
+        .map_err(|status| Failure::from_peer(node, status))
+}
+
+/// Purges this node's files once its replicas have reached these positions.
+pub async fn purge_local(ctx: &Context, caller: &Caller, positions: BTreeMap<GroupId, u64>) -> Result<(), Failure> {
+    for (group, index) in positions {
+        if let Some(mut applied) = ctx.groups.applied(group) {
+            let wait = applied.wait_for(|applied| *applied >= index);
+            // A replica that is closed meanwhile has nothing to clean.
+            let reached = timeout_at(caller.deadline, wait).await.map(|_| ());
+            reached.map_err(|_| Failure::DeadlineExceeded {
+                what: format!("waiting for entry {index} of {group}"),
+            })?;
+        }
+    }
+    let statedb = ctx.groups.statedb().clone();
+    let (host, mut result) = (ctx.groups.host(), Ok(()));
+    for (group, through) in ctx.compute.run(move || pending_groups(&statedb)).await? {
+        if ctx.groups.applied(group).is_none() {
+            continue;
+        }
+        match host.compact(group, through, caller.deadline).await {
+            Ok(()) => tracing::info!(%group, through, "purged erased entities from files"),
+            // Continue with the other groups.
+            Err(error) => result = result.and(Err(error)),
+        }
+    }
+    host.compact_erased(caller.deadline).await?;
+    chunks::remove(ctx, caller).await?;
+    Ok(result?)
+}
+
+/// The groups with unpurged erasures, each with the log index to purge through.
+fn pending_groups(statedb: &StateDb) -> Result<Vec<(GroupId, u64)>, Failure> {
+    let mut found = Vec::new();
+    for group in statedb.groups()? {
+        let state = statedb.group(group);
+        let clock = state.read().get(&Key::Clock)?;
+        let erased = clock
+            .and_then(|clock| GroupClock::try_from(clock).ok())
+            .map_or(0, |clock| clock.erased);
+        if erased > state.compacted_through()? {
+            found.push((group, erased));
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,221 @@
+//! A file whose chunks are all on this node. It is read in parts, so that a reader needs no memory for the rest.
+
+use std::collections::VecDeque;
+use std::io::{self, Read};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::{Bytes, BytesMut};
+use covey_state::Digest;
+use covey_state::registry::Artifact;
+use covey_storage::ArtifactStore;
+use covey_storage::artifacts::CHUNK_BYTES;
+use futures::stream::{self, StreamExt as _};
+use parquet::errors::{ParquetError, Result as ParquetResult};
+use parquet::file::reader::{ChunkReader, Length};
+use sha2::{Digest as _, Sha256};
+
+use super::{Artifacts, CHUNK_CONCURRENCY, check_size};
+use crate::error::Failure;
+
+/// The number of chunks that are cached in memory: enough for one chunk of each column that is read concurrently, up to this
+/// limit.
+const CACHED_CHUNKS_MAX: usize = 16;
+
+/// The largest part of a file that is cached in memory, in bytes.
+pub const CHUNK_CACHE_BYTES: u64 = (CACHED_CHUNKS_MAX * CHUNK_BYTES) as u64;
+
+/// The file. Clones share the cache.
+#[derive(Clone)]
+pub struct LocalArtifact(Arc<File>);
+
+struct File {
+    store: ArtifactStore,
+    bytes: u64,
+    chunks: Vec<Digest>,
+    /// The most recently read chunks with their positions; the newest is the last.
+    cache: Mutex<VecDeque<(usize, Bytes)>>,
+}
+
+impl Artifacts {
+    /// Fetches all chunks of a file to this node and verifies them against the manifest, without holding the file in memory.
+    pub async fn open_verified(&self, artifact: &Artifact) -> Result<LocalArtifact, Failure> {
+        check_size(artifact)?;
+        let mut hash = Sha256::new();
+        let mut remaining = artifact.bytes;
+        for digest in &artifact.chunks {
+            let chunk = self.chunk(*digest).await?;
+            let expected = remaining.min(CHUNK_BYTES as u64);
+            if chunk.len() as u64 != expected {
+                let reason = format!("a chunk has {} bytes, expected {expected}", chunk.len());
+                return Err(Failure::invalid("artifact.chunks", reason));
+            }
+            remaining -= expected;
+            hash.update(&chunk);
+        }
+        let found = Digest::new(hash.finalize().into());
+        if found != artifact.digest {
+            let reason = format!("the chunks of `{}` hash to {found}", artifact.name);
+            return Err(Failure::invalid("artifact.sha256", reason));
+        }
+        Ok(LocalArtifact::new(
+            self.store.clone(),
+            artifact.bytes,
+            artifact.chunks.clone(),
+        ))
+    }
+}
+
+impl Artifacts {
+    /// Fetches all chunks of a multipart file to this node. A chunk is verified when it is read.
+    pub async fn open_multipart(&self, parts: &[Artifact]) -> Result<LocalArtifact, Failure> {
+        let (mut bytes, mut chunks) = (0, Vec::new());
+        for (position, part) in parts.iter().enumerate() {
+            check_size(part)?;
+            if position + 1 < parts.len() && !part.bytes.is_multiple_of(CHUNK_BYTES as u64) {
+                let reason = format!("`{}` is not the last part and ends within a chunk", part.name);
+                return Err(Failure::invalid("artifact.bytes", reason));
+            }
+            bytes += part.bytes;
+            chunks.extend_from_slice(&part.chunks);
+        }
+        let mut prefetched = stream::iter(chunks.clone())
+            .map(|digest| self.clone().prefetch(digest))
+            .buffer_unordered(CHUNK_CONCURRENCY);
+        while let Some(digest) = prefetched.next().await {
+            if !self.store.contains(digest) {
+                return Err(Failure::unavailable(format!("artifact chunk {digest}")));
+            }
+        }
+        Ok(LocalArtifact::new(self.store.clone(), bytes, chunks))
+    }
+}
+
+impl LocalArtifact {
+    fn new(store: ArtifactStore, bytes: u64, chunks: Vec<Digest>) -> Self {
+        let cache = Mutex::default();
+        Self(Arc::new(File {
+            store,
+            bytes,
+            chunks,
+            cache,
+        }))
+    }
+
+    /// The content from `start` to the end of the chunk; empty at the end of the file.
+    fn rest_of_chunk(&self, start: u64) -> io::Result<Bytes> {
+        if start >= self.0.bytes {
+            return Ok(Bytes::new());
+        }
+        let chunk_bytes = CHUNK_BYTES as u64;
+        let position = usize::try_from(start / chunk_bytes).unwrap_or(usize::MAX);
+        let offset = usize::try_from(start % chunk_bytes).unwrap_or(usize::MAX);
+        let chunk = self.chunk(position)?;
+        Ok(chunk.slice(offset.min(chunk.len())..))
+    }
+
+    fn chunk(&self, position: usize) -> io::Result<Bytes> {
+        let mut cache = self.0.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, chunk)) = cache.iter().find(|(known, _)| *known == position) {
+            return Ok(chunk.clone());
+        }
+        let digest = self.0.chunks.get(position).copied();
+        let digest = digest.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let chunk = self.0.store.get(digest).map_err(io::Error::other)?;
+        let before = position as u64 * CHUNK_BYTES as u64;
+        let expected = (self.0.bytes - before).min(CHUNK_BYTES as u64);
+        if chunk.len() as u64 != expected {
+            let reason = format!("a chunk has {} bytes, expected {expected}", chunk.len());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        }
+        if cache.len() == CACHED_CHUNKS_MAX {
+            cache.pop_front();
+        }
+        cache.push_back((position, chunk.clone()));
+        Ok(chunk)
+    }
+}
+
+impl Length for LocalArtifact {
+    fn len(&self) -> u64 {
+        self.0.bytes
+    }
+}
+
+impl ChunkReader for LocalArtifact {
+    type T = ArtifactReader;
+
+    fn get_read(&self, start: u64) -> ParquetResult<ArtifactReader> {
+        Ok(ArtifactReader {
+            file: self.clone(),
+            offset: start,
+        })
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> ParquetResult<Bytes> {
+        let first = self.rest_of_chunk(start)?;
+        if first.len() >= length {
+            return Ok(first.slice(..length));
+        }
+        // The reader's length comes from the file's content, so it must not allocate more than the file has.
+        let remaining = usize::try_from(self.0.bytes.saturating_sub(start)).unwrap_or(usize::MAX);
+        if length > remaining {
+            return Err(ParquetError::EOF(format!(
+                "requested {length} bytes at {start}, but only {remaining} remain"
+            )));
+        }
+        let mut found = BytesMut::with_capacity(length);
+        found.extend_from_slice(&first);
+        while found.len() < length {
+            let more = self.rest_of_chunk(start + found.len() as u64)?;
+            found.extend_from_slice(&more[..more.len().min(length - found.len())]);
+        }
+        Ok(found.freeze())
+    }
+}
+
+/// Reads the file sequentially from an offset.
+pub struct ArtifactReader {
+    file: LocalArtifact,
+    offset: u64,
+}
+
+impl Read for ArtifactReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let found = self.file.rest_of_chunk(self.offset)?;
+        let count = found.len().min(buffer.len());
+        buffer[..count].copy_from_slice(&found[..count]);
+        self.offset += count as u64;
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_span_chunk_boundaries() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = ArtifactStore::open(dir.path()).unwrap();
+        let content: Vec<u8> = (0..CHUNK_BYTES * 5 / 2).map(|at| (at % 251) as u8).collect();
+        let chunks = content.chunks(CHUNK_BYTES).map(|chunk| store.put(chunk).unwrap());
+        let file = LocalArtifact::new(store.clone(), content.len() as u64, chunks.collect());
+        assert_eq!(Length::len(&file), content.len() as u64);
+        for (start, length) in [
+            (0, 10),
+            (CHUNK_BYTES - 5, 10),
+            (3, content.len() - 3),
+            (content.len(), 0),
+        ] {
+            let expected = &content[start..start + length];
+            assert_eq!(file.get_bytes(start as u64, length).unwrap(), expected);
+            let mut read = vec![0; length];
+            file.get_read(start as u64)
+                .unwrap()
+                .read_exact(&mut read)
+                .unwrap();
+            assert_eq!(read, expected);
+        }
+        assert!(file.get_bytes(content.len() as u64 - 1, usize::MAX).is_err());
+    }
+}

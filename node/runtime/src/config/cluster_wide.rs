@@ -1,0 +1,32 @@
+//! The settings that should be the same on every node, for comparing them.
+
+use std::collections::BTreeMap;
+
+use super::Config;
+use crate::issuer::Issuer;
+
+impl Config {
+    /// These settings by the names of their options, without secrets.
+    pub fn cluster_wide_settings(&self) -> BTreeMap<String, String> {
+        let is_on = |on: bool| if on { "on" } else { "off" }.to_owned();
+        let issuer = self.issuer.as_ref().map(Issuer::settings);
+        let settings = [
+            ("dead-after", format!("{}s", self.dead_after.as_secs())),
+            ("max-clock-skew", format!("{}ms", self.max_clock_skew.as_millis())),
+            ("tls-cert", is_on(self.tls.is_some())),
+            ("key-file", is_on(self.key.is_some())),
+            (
+                "jwt-issuer",
+                issuer.map_or_else(|| "off".to_owned(), |issuer| issuer.issuer.clone()),
+            ),
+            (
+                "alert-receivers",
+                self.receivers.names().collect::<Vec<_>>().join(" "),
+            ),
+            ("allow-external-models", is_on(self.allow_external_models)),
+            ("finalize-upgrades", is_on(self.finalize_upgrades)),
+            ("without-authentication", is_on(self.without_authentication)),
+        ];
+        settings.map(|(name, value)| (name.to_owned(), value)).into()
+    }
+}

@@ -1,0 +1,83 @@
+//! Formats the effective configuration without secrets.
+
+use std::fmt;
+
+use covey_files::address::Address;
+use covey_tls::{Identity, MinTlsVersion};
+
+use super::{Config, KeySource};
+use crate::issuer::Issuer;
+
+impl fmt::Display for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "data-dir = {:?}", self.data_dir.display().to_string())?;
+        writeln!(f, "api-listen = {:?}", self.api_listen.to_string())?;
+        writeln!(f, "peer-listen = {:?}", self.peer_listen.to_string())?;
+        writeln!(f, "api-advertise = {:?}", self.api_advertise)?;
+        writeln!(f, "peer-advertise = {:?}", self.peer_advertise)?;
+        writeln!(f, "region = {:?}", self.region)?;
+        writeln!(f, "zone = {:?}", self.zone)?;
+        writeln!(f, "serve-only = {}", self.serve_only)?;
+        writeln!(f, "memory = \"{}\"", self.memory)?;
+        if let Some(every) = self.snapshot_every {
+            writeln!(f, "snapshot-every = {every}")?;
+        }
+        writeln!(f, "dead-after = \"{}s\"", self.dead_after.as_secs())?;
+        writeln!(f, "max-clock-skew = \"{}ms\"", self.max_clock_skew.as_millis())?;
+        writeln!(f, "disk-full-at = {}", self.disk_full_at)?;
+        writeln!(f, "verify-every = \"{}ms\"", self.verify_every.as_millis())?;
+        writeln!(f, "lease-reads = {}", self.lease_reads)?;
+        writeln!(f, "finalize-upgrades = {}", self.finalize_upgrades)?;
+        writeln!(f, "allow-external-models = {}", self.allow_external_models)?;
+        writeln!(f, "allow-job-commands = {}", self.allow_job_commands)?;
+        writeln!(f, "allow-job-images = {}", self.allow_job_images)?;
+        let sources: Vec<String> = self.allowed_sources.iter().map(Address::to_string).collect();
+        writeln!(f, "allow-source = {sources:?}")?;
+        self.show_encryption(f)?;
+        writeln!(
+            f,
+            "alert-receivers = {:?}",
+            self.receivers.names().collect::<Vec<_>>()
+        )?;
+        if let Some(issuer) = self.issuer.as_ref().map(Issuer::settings) {
+            writeln!(f, "jwt-issuer = {:?}", issuer.issuer)?;
+            writeln!(f, "jwt-audience = {:?}", issuer.audience)?;
+            writeln!(f, "jwt-keys = {:?}", issuer.keys.to_string())?;
+            writeln!(f, "jwt-user-claim = {:?}", issuer.user_claim)?;
+        }
+        writeln!(f, "insecure = {}", self.insecure)?;
+        writeln!(f, "without-authentication = {}", self.without_authentication)?;
+        if let Some(collector) = &self.collector {
+            writeln!(f, "otlp-endpoint = {:?}", collector.endpoint)?;
+            writeln!(f, "trace-one-in = {}", collector.one_in)?;
+        }
+        writeln!(
+            f,
+            "log-format = {:?}",
+            format!("{:?}", self.log_format).to_lowercase()
+        )?;
+        writeln!(f, "log-filter = {:?}", self.log_filter)
+    }
+}
+
+impl Config {
+    fn show_encryption(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(files) = self.tls.as_ref().map(Identity::files)
+            && let Some((certificate, key)) = &files.own
+        {
+            writeln!(f, "tls-ca = {:?}", files.ca.display().to_string())?;
+            writeln!(f, "tls-cert = {:?}", certificate.display().to_string())?;
+            writeln!(f, "tls-key = {:?}", key.display().to_string())?;
+        }
+        let accepts_tls12 = |identity: &Identity| identity.oldest() == MinTlsVersion::Tls12;
+        writeln!(f, "allow-tls12 = {}", self.tls.as_ref().is_some_and(accepts_tls12))?;
+        // A command may hold a password.
+        match &self.key {
+            Some(KeySource::File(file)) => writeln!(f, "key-file = {:?}", file.display().to_string())?,
+            Some(KeySource::Command(_)) => writeln!(f, "key-command = \"...\"")?,
+            Some(KeySource::Environment) => writeln!(f, "key = \"...\"")?,
+            None => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,68 @@
+//! Updates the copy: reads this node's replica of group 0 each time it has applied entries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use covey_cluster::Host;
+use covey_state::GroupId;
+use covey_storage::StateDb;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::ControlState;
+use crate::error::{Failure, chain};
+
+/// How often to check for a replica of group 0, while this node has none.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// After a read that takes longer than this, the updater pauses for the same time.
+const SLOW_READ_THRESHOLD: Duration = Duration::from_millis(5);
+
+/// Updates `snapshots` as long as it has receivers. While the replica is being rebuilt, the last copy stays in place.
+pub async fn run_updater(host: Host, statedb: StateDb, snapshots: watch::Sender<Arc<ControlState>>) {
+    let mut newest = 0;
+    while !snapshots.is_closed() {
+        // A replica stopped by a fault still exists, but no longer applies entries.
+        let is_running = |applied: &watch::Receiver<u64>| applied.has_changed().is_ok();
+        let Some(mut applied) = host.applied(GroupId::CONTROL).filter(is_running) else {
+            // sleep: no event reports a new replica.
+            sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        loop {
+            let index = *applied.borrow_and_update();
+            // A replica that is rebuilt goes through old states again, which must not replace a newer copy.
+            if index >= newest {
+                let started = Instant::now();
+                update_once(&statedb, index, &snapshots).await;
+                newest = index;
+                if started.elapsed() > SLOW_READ_THRESHOLD {
+                    // sleep: while a large catalog is declared, repeated copying must leave CPU time for other work.
+                    sleep(started.elapsed()).await;
+                }
+            }
+            if applied.changed().await.is_err() {
+                break;
+            }
+        }
+    }
+}
+
+async fn update_once(statedb: &StateDb, index: u64, snapshots: &watch::Sender<Arc<ControlState>>) {
+    let statedb = statedb.clone();
+    let read = tokio::task::spawn_blocking(move || read(&statedb, index)).await;
+    match read {
+        Ok(Ok(snapshot)) => drop(snapshots.send_replace(Arc::new(snapshot))),
+        Ok(Err(failure)) => {
+            let failure = chain(&failure);
+            tracing::error!(failure, "failed to read the catalog; keeping the previous copy");
+        }
+        Err(error) => tracing::error!(%error, "failed to read the catalog; keeping the previous copy"),
+    }
+}
+
+/// Reads the current state. `index` was applied before, so the copy is at least that new.
+fn read(statedb: &StateDb, index: u64) -> Result<ControlState, Failure> {
+    let view = statedb.group(GroupId::CONTROL).read();
+    Ok(ControlState::read(&view, index)?)
+}

@@ -1,0 +1,119 @@
+//! Resource usage per model and view since this node started. It is not exported to Prometheus, because scrapers need not have
+//! permission to see view names.
+//!
+//! Invariant: recording neither locks nor allocates; looking up an existing account takes a read lock.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+use covey_proto::v1;
+use covey_state::Value;
+use covey_state::value::Content;
+
+/// The maximum number of accounts of one kind; further names are not counted.
+const ACCOUNTS_MAX: usize = 100_000;
+
+/// The accounts of a node.
+#[derive(Debug)]
+pub struct UsageAccounts {
+    /// When counting began.
+    pub since: Instant,
+    /// Predictions, by model.
+    pub models: Accounts,
+    /// Reads, by view.
+    pub reads: Accounts,
+    /// Pushes, by view.
+    pub pushes: Accounts,
+}
+
+/// Accounts by name.
+#[derive(Debug, Default)]
+pub struct Accounts(RwLock<BTreeMap<String, Arc<Account>>>);
+
+/// The resource usage of one object.
+#[derive(Debug, Default)]
+pub struct Account {
+    nanos: AtomicU64,
+    requests: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl UsageAccounts {
+    pub(super) fn new() -> Self {
+        Self {
+            since: Instant::now(),
+            models: Accounts::default(),
+            reads: Accounts::default(),
+            pushes: Accounts::default(),
+        }
+    }
+}
+
+impl Accounts {
+    /// The account of an object, created empty on first use.
+    pub fn get_or_create(&self, name: &str) -> Arc<Account> {
+        let accounts = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(account) = accounts.get(name) {
+            return Arc::clone(account);
+        }
+        drop(accounts);
+        let mut accounts = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        match accounts.len() < ACCOUNTS_MAX {
+            true => Arc::clone(accounts.entry(name.to_owned()).or_default()),
+            false => Arc::default(),
+        }
+    }
+
+    /// The totals of all accounts.
+    pub fn totals(&self) -> BTreeMap<String, v1::Spent> {
+        let spent = |account: &Account| v1::Spent {
+            processor_seconds: Duration::from_nanos(account.nanos.load(Ordering::Relaxed)).as_secs_f64(),
+            requests: account.requests.load(Ordering::Relaxed),
+            moved_bytes: account.bytes.load(Ordering::Relaxed),
+        };
+        let accounts = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let named = accounts.iter();
+        named
+            .map(|(name, account)| (name.clone(), spent(account)))
+            .collect()
+    }
+}
+
+impl Account {
+    /// The transferred bytes counted per number.
+    pub const NUMBER_BYTES: u64 = 8;
+
+    /// Counts a request.
+    pub fn record_request(&self) {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records thread time.
+    pub fn record_time(&self, elapsed: Duration) {
+        let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
+        self.nanos.fetch_add(nanos, Ordering::Relaxed);
+    }
+
+    /// The recorded thread time, in microseconds.
+    pub fn time_micros(&self) -> u64 {
+        self.nanos.load(Ordering::Relaxed) / 1_000
+    }
+
+    /// Records bytes received or sent.
+    pub fn record_bytes(&self, bytes: u64) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Records values received or sent.
+    pub fn record_values<'a>(&self, values: impl Iterator<Item = &'a Value>) {
+        let bytes = |value: &Value| match value.content() {
+            Content::Null => 0,
+            Content::Bits(_) => Self::NUMBER_BYTES,
+            Content::Text(text) => text.len() as u64,
+            Content::Bytes(bytes) => bytes.len() as u64,
+        };
+        self.record_bytes(values.map(bytes).sum());
+    }
+}

@@ -1,0 +1,143 @@
+//! Records an ensemble's predictions: per model for drift monitoring, and once per row in the prediction log.
+
+use covey_drift::{LoggedColumns, ScoredBatch};
+use covey_ml::Frame;
+use covey_registry::scorer::ModelScores;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::ensemble::EnsembleStrategy;
+use covey_state::prediction_log::ServedColumn;
+use covey_state::{DataType, Timestamp};
+
+use super::{MemberResult, EnsembleRequest};
+use crate::logged_inputs;
+use crate::loaded::LoadedVersion;
+
+impl EnsembleRequest<'_> {
+    /// Counts the rows of all models that contributed to the result. If any row failed, `reasons` has an entry per row.
+    pub(super) fn count(
+        &self,
+        now: Timestamp,
+        (steps, finals): (&[MemberResult], &[MemberResult]),
+        reasons: &[String],
+    ) {
+        let succeeded = |row: &usize| reasons.get(*row).is_none_or(String::is_empty);
+        let deployment = &self.models.spec.name;
+        let metrics = &self.context.metrics.serving;
+        for result in finals {
+            let version = self.loaded(result).version.number.to_string();
+            metrics
+                .predictions
+                .with_label_values(&[deployment, &version])
+                .inc_by(result.rows.iter().filter(|row| succeeded(row)).count() as u64);
+            metrics
+                .cache_hits
+                .with_label_values(&[deployment])
+                .inc_by(result.cached.into());
+        }
+        let empty = LoggedColumns::default();
+        for result in steps.iter().chain(finals) {
+            let predictions = result.rows.iter().zip(&result.scores.predictions);
+            let predictions = predictions.map(|(row, prediction)| match succeeded(row) {
+                true => *prediction,
+                false => f64::NAN,
+            });
+            let predictions: Vec<f64> = predictions.collect();
+            let served = ScoredBatch {
+                profile: self.loaded(result).profile.as_ref(),
+                ..self.served(result, (&result.inputs, &predictions), &empty)
+            };
+            let at = self.event_times(now, &result.rows);
+            self.tally(&ScoredBatch { at: &at, ..served });
+        }
+    }
+
+    /// Logs each row that has an id under the version that predicted it; an average is logged under the primary model.
+    pub(super) fn log(
+        &self,
+        now: Timestamp,
+        finals: &[MemberResult],
+        (plan, features, scores): (Option<&ServicePlan>, &TableRows, &ModelScores),
+    ) {
+        if !self.is_logged() {
+            return;
+        }
+        let query = self.query;
+        let is_average = matches!(self.ensemble().choice, EnsembleStrategy::Average { .. });
+        for result in finals.iter().take(if is_average { 1 } else { finals.len() }) {
+            let rows = &result.rows;
+            let features = features.select(rows);
+            let mut logged = logged_inputs::collect(plan, &query.rows.select(rows), &features, &result.inputs);
+            if plan.is_some() {
+                self.add_steps(&mut logged, &features);
+            }
+            let ids: Vec<String> = rows.iter().map(|row| query.ids[*row].clone()).collect();
+            let predictions: Vec<f64> = rows.iter().map(|row| scores.predictions[*row]).collect();
+            let at = self.event_times(now, rows);
+            self.tally(&ScoredBatch {
+                ids: &ids,
+                at: &at,
+                ..self.served(result, (&result.inputs, &predictions), &logged)
+            });
+        }
+    }
+
+    /// Whether the deployment logs the predictions of this request.
+    pub(super) fn is_logged(&self) -> bool {
+        !self.query.ids.is_empty() && self.local.logs_predictions()
+    }
+
+    /// Adds the step outputs to the features, as the later models read them.
+    fn add_steps(&self, logged: &mut LoggedColumns, features: &TableRows) {
+        for step in &self.ensemble().steps {
+            if let Some(values) = features.column(&step.input) {
+                logged.features.push(ServedColumn {
+                    name: step.input.clone(),
+                    data_type: DataType::Float64,
+                    values: values.to_vec(),
+                });
+            }
+        }
+    }
+
+    /// Rows that are neither counted nor logged yet: they have no profile and no ids.
+    fn served<'a>(
+        &'a self,
+        result: &MemberResult,
+        (inputs, predictions): (&'a Frame, &'a [f64]),
+        logged: &'a LoggedColumns,
+    ) -> ScoredBatch<'a> {
+        ScoredBatch {
+            version: &self.loaded(result).id,
+            profile: None,
+            inputs,
+            predictions,
+            at: &[],
+            ids: &[],
+            columns: logged,
+            window_micros: covey_drift::window_micros_of(
+                &self.context.control.current(),
+                &self.models.spec.name,
+            ),
+        }
+    }
+
+    fn tally(&self, served: &ScoredBatch<'_>) {
+        if self.local.tally.count(served) {
+            covey_drift::flush_soon(self.context, &self.models.spec.name);
+        }
+    }
+
+    /// The event time of each of these rows, or a single one for all.
+    fn event_times(&self, now: Timestamp, rows: &[usize]) -> Vec<Timestamp> {
+        match self.query.as_of.as_slice() {
+            [] => vec![now],
+            [one] => vec![*one],
+            each => rows.iter().map(|row| each[*row]).collect(),
+        }
+    }
+
+    fn loaded(&self, result: &MemberResult) -> &LoadedVersion {
+        &self.models.members[result.member].loaded
+    }
+}

@@ -1,0 +1,87 @@
+//! The inputs of a model for some rows: features that are read from the store, or the rows themselves.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use covey_features::consistency::ReadPoints;
+use covey_features::online::{self, OnlineRead};
+use covey_ml::Frame;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Purpose;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::registry::ModelVersion;
+
+use super::inputs;
+use super::loaded::LoadedVersion;
+use super::query::PredictQuery;
+
+/// The purpose of the reserved memory, for error messages.
+pub(super) const PREDICTING: Purpose = Purpose {
+    what: "predicting for these rows",
+    hint: "request fewer rows at a time",
+};
+/// An upper bound on the memory of one model input, excluding string contents: in the frame, in the batch, and in the cache key.
+pub(super) const INPUT_BYTES: u64 = 64;
+
+/// The features for some rows, and where they are from.
+pub(super) struct FetchedFeatures<'a> {
+    /// The features that were read, or the rows.
+    pub(super) features: Cow<'a, TableRows>,
+    /// The log positions and the staleness of the features.
+    pub(super) read_point: ReadPoints,
+    /// The plan by which the features were read, if there are any.
+    pub(super) plan: Option<Arc<ServicePlan>>,
+}
+
+/// The inputs for the rows in the order of the model's signature, and what they were made from. The caller reserves the memory.
+pub(super) async fn prepare<'a>(
+    context: &Context,
+    caller: &Caller,
+    query: &'a PredictQuery,
+    loaded: &LoadedVersion,
+) -> Result<(Frame, FetchedFeatures<'a>), Failure> {
+    let signature = &loaded.version.spec.signature;
+    let values = query.rows.len() as u64 * signature.len() as u64;
+    caller.reserve(&context.memory.requests, PREDICTING, values * INPUT_BYTES)?;
+    let read = fetch_features(context, caller, query, &loaded.version).await?;
+    let inputs = match query.is_in_order(&loaded.version) {
+        true => inputs::frame_in_order(signature, &read.features)?,
+        false => inputs::frame(signature, &read.features)?,
+    };
+    Ok((inputs, read))
+}
+
+/// Reads the features that this version needs, if it has a feature service.
+pub(super) async fn fetch_features<'a>(
+    context: &Context,
+    caller: &Caller,
+    query: &'a PredictQuery,
+    version: &ModelVersion,
+) -> Result<FetchedFeatures<'a>, Failure> {
+    let (features, read_point, plan) = match (&version.spec.service, query.has_inputs(version)) {
+        (Some(service), false) => {
+            let request = OnlineRead {
+                service,
+                rows: &query.rows,
+                as_of: query.as_of.clone(),
+                consistency: query.consistency.clone(),
+                model: Some(&version.spec.signature),
+            };
+            let found = online::read(context, caller, request).await?;
+            (Cow::Owned(found.features), found.read_point, Some(found.plan))
+        }
+        (None, false) => {
+            let reason = "the model has no feature service; provide its inputs with `raw`";
+            return Err(Failure::invalid("raw", reason));
+        }
+        (_, true) => (Cow::Borrowed(&query.rows), ReadPoints::default(), None),
+    };
+    Ok(FetchedFeatures {
+        features,
+        read_point,
+        plan,
+    })
+}

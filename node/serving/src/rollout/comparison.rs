@@ -1,0 +1,248 @@
+//! Compares both versions on one request: one serves it, and the other then scores the same features.
+//!
+//! Invariant: only requests that succeed on the stable version count, so an invalid request or a store failure never counts
+//! against the candidate.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use covey_features::consistency::Freshness;
+use covey_ml::Output;
+use covey_proto::node::v1::deployment_replicas::Tried;
+use covey_registry::scorer::Scorer;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_state::rollout::PPM_SCALE;
+use tokio::time::Instant;
+
+use super::split::TrafficSplit;
+use super::{RolloutRequest, Side};
+use crate::adapt::adapt_query;
+use crate::preparation::prepare;
+use crate::query::{PredictQuery, Prediction};
+use crate::scoring::{ScoreResponse, ScoreInput};
+use crate::replica_table::ServedDeployment;
+use crate::queue_slot::QueueSlot;
+
+/// The upper bound on the second version's timeout.
+const SHADOW_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A pending comparison of both versions on one request. Dropping it releases its slot.
+pub(super) struct ShadowComparison {
+    split: Arc<TrafficSplit>,
+    /// The version that serves the request.
+    side: Side,
+}
+
+/// One version's result for a request.
+struct Outcome {
+    /// The prediction for each row; `None` if the request failed.
+    predictions: Option<Vec<f64>>,
+    elapsed: Duration,
+}
+
+/// The candidate's comparison statistics.
+#[derive(Debug, Default)]
+pub(super) struct ComparisonCounts {
+    requests: AtomicU64,
+    failed: AtomicU64,
+    rows: AtomicU64,
+    difference: AtomicU64,
+    micros: AtomicU64,
+}
+
+impl ShadowComparison {
+    pub(super) const fn new(split: Arc<TrafficSplit>, side: Side) -> Self {
+        Self { split, side }
+    }
+
+    /// Serves a request. The other version runs afterwards in the background, so the caller does not wait for it.
+    pub(super) async fn predict(self, request: RolloutRequest<'_>, query: &PredictQuery) -> Result<Prediction, Failure> {
+        let (started, timeout) = (Instant::now(), request.caller.remaining().min(SHADOW_TIMEOUT));
+        let result = request.predict_with(self.side, &query.with_features()).await;
+        let first = Outcome {
+            predictions: result
+                .as_ref()
+                .ok()
+                .map(|result| result.scores.predictions.clone()),
+            elapsed: started.elapsed(),
+        };
+        let features = result.as_ref().ok().and_then(|result| result.features.clone());
+        let (context, local, shadow_query) = (request.context.clone(), Arc::clone(request.local), query.clone());
+        tokio::spawn(async move {
+            let shadow_input = (&shadow_query, features);
+            self.compare(&context, &local, (first, timeout), shadow_input).await;
+        });
+        result.map(|result| Prediction {
+            features: result.features.filter(|_| query.return_features),
+            ..result
+        })
+    }
+
+    /// Runs the other version and records both outcomes.
+    async fn compare(
+        self,
+        context: &Context,
+        local: &ServedDeployment,
+        (first, timeout): (Outcome, Duration),
+        (query, features): (&PredictQuery, Option<TableRows>),
+    ) {
+        let entry = self.split.entry_for(self.side.other(), local);
+        // Skip the comparison if the queue is full.
+        let Some(slot) = QueueSlot::acquire_shadow(context, entry) else {
+            return;
+        };
+        let caller = Caller::internal("rollout").with_deadline(Instant::now() + timeout);
+        let (started, loaded) = (Instant::now(), Arc::clone(&slot.loaded));
+        let second = score_shadow(context, &caller, (query, features), slot).await;
+        let second = Outcome {
+            predictions: second.ok().map(|response| response.scores.predictions),
+            elapsed: started.elapsed(),
+        };
+        let (candidate, stable) = match self.side {
+            Side::Candidate => (first, second),
+            Side::Stable => (second, first),
+        };
+        if let Some(baseline) = stable.predictions {
+            self.split.counts.record(&candidate, &baseline, has_continuous_output(&loaded.model));
+        }
+    }
+}
+
+impl Drop for ShadowComparison {
+    fn drop(&mut self) {
+        self.split.comparisons.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// Replays a request on the other version, reusing the features if possible.
+async fn score_shadow(
+    context: &Context,
+    caller: &Caller,
+    (query, features): (&PredictQuery, Option<TableRows>),
+    slot: QueueSlot<'_>,
+) -> Result<ScoreResponse, Failure> {
+    let loaded = Arc::clone(&slot.loaded);
+    let signature = &loaded.version.spec.signature;
+    let has_all = |features: &TableRows| {
+        signature
+            .iter()
+            .all(|field| features.column(&field.name).is_some())
+    };
+    let raw_query = features.filter(has_all).map(|features| {
+        let times = query.as_of.clone();
+        PredictQuery::from_rows(&query.deployment, (features, true), times, Freshness::Local)
+    });
+    let query = adapt_query(context, caller, raw_query.as_ref().unwrap_or(query), &loaded.version).await?;
+    let (inputs, _) = prepare(context, caller, &query, &loaded).await?;
+    let input = ScoreInput {
+        inputs: Arc::new(inputs),
+        row_by_row: true,
+        input_time: Duration::ZERO,
+        metadata: None,
+    };
+    slot.score(caller, input).await
+}
+
+/// Whether a model's predictions are continuous.
+fn has_continuous_output(model: &Scorer) -> bool {
+    let is_multiclass = model.has_class_outputs() && model.outputs().len() > 2;
+    match model.output() {
+        Output::Probability | Output::Number => !is_multiclass,
+        Output::Cluster | Output::Class => false,
+    }
+}
+
+impl ComparisonCounts {
+    /// Records a request for which the stable version predicted `baseline`.
+    fn record(&self, candidate: &Outcome, baseline: &[f64], is_continuous: bool) {
+        let predictions = candidate.predictions.as_deref().unwrap_or_default();
+        let pairs = predictions.iter().zip(baseline).filter(|(_, baseline)| !baseline.is_nan());
+        let (mut rows, mut sum, mut has_failed) = (0, 0, candidate.predictions.is_none());
+        for (candidate, baseline) in pairs {
+            if candidate.is_nan() {
+                has_failed = true;
+                continue;
+            }
+            rows += 1;
+            sum += difference(*candidate, *baseline, is_continuous);
+        }
+        let micros = u64::try_from(candidate.elapsed.as_micros()).unwrap_or(u64::MAX);
+        for (count, amount) in [
+            (&self.requests, 1),
+            (&self.failed, u64::from(has_failed)),
+            (&self.rows, rows),
+            (&self.difference, sum),
+            (&self.micros, micros),
+        ] {
+            count.fetch_add(amount, Ordering::Relaxed);
+        }
+    }
+
+    /// The counts for the leader of the control group.
+    pub(super) fn report(&self) -> Tried {
+        let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        Tried {
+            asked: load(&self.requests),
+            failed: load(&self.failed),
+            rows: load(&self.rows),
+            difference: load(&self.difference),
+            micros: load(&self.micros),
+            ..Tried::default()
+        }
+    }
+}
+
+/// The distance between two predictions, in millionths. Sums stay far below the counter's range.
+#[check_size(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the value is non-negative and capped"
+)]
+fn difference(candidate: f64, stable: f64, is_continuous: bool) -> u64 {
+    match is_continuous {
+        true => ((candidate - stable).abs() * f64::from(PPM_SCALE)).min(1e12).round() as u64,
+        false if candidate.to_bits() == stable.to_bits() => 0,
+        false => u64::from(PPM_SCALE),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record_one(candidate: Option<&[f64]>, baseline: &[f64], is_continuous: bool) -> Tried {
+        let counts = ComparisonCounts::default();
+        let candidate = Outcome {
+            predictions: candidate.map(<[f64]>::to_vec),
+            elapsed: Duration::from_micros(7),
+        };
+        counts.record(&candidate, baseline, is_continuous);
+        counts.report()
+    }
+
+    #[test]
+    fn differences_are_summed_over_rows_that_both_versions_scored() {
+        let counted = record_one(Some(&[0.5, 0.3, 0.9]), &[0.4, f64::NAN, 0.9], true);
+        assert_eq!((counted.asked, counted.failed, counted.micros), (1, 0, 7));
+        assert_eq!((counted.rows, counted.difference), (2, 100_000));
+    }
+
+    #[test]
+    fn class_difference_is_all_or_nothing() {
+        assert_eq!(
+            record_one(Some(&[1.0, 3.0]), &[1.0, 1.0], false).difference,
+            1_000_000
+        );
+    }
+
+    #[test]
+    fn row_that_only_the_stable_version_scores_is_a_candidate_failure() {
+        assert_eq!(record_one(Some(&[f64::NAN]), &[0.4], true).failed, 1);
+        assert_eq!(record_one(None, &[0.4], true).failed, 1);
+        assert_eq!(record_one(Some(&[f64::NAN]), &[f64::NAN], true).failed, 0);
+    }
+}

@@ -1,0 +1,185 @@
+//! A scoring request for one model version, and the recording of its result, whether it runs on a replica or inline.
+//!
+//! Invariant: rows are counted if and only if they are returned to a caller that is still waiting.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use covey_drift::{LoggedColumns, ScoredBatch};
+use covey_ml::Frame;
+use covey_registry::scorer::ModelScores;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::metrics::{Account, InferenceStats, Meter, ServingMetrics};
+use covey_state::Timestamp;
+use prometheus::IntCounter;
+use tokio::time::Instant;
+
+use super::call::{self, ScoredRows};
+use super::loaded::LoadedVersion;
+use super::timeout::CallTimeout;
+use super::replica_slot::ReplicaSlot;
+use super::replica_table::ServedDeployment;
+use super::failed_rows;
+
+/// Rows for a model.
+pub(super) struct ScoreInput {
+    /// The model's inputs.
+    pub(super) inputs: Arc<Frame>,
+    /// Whether a row without a prediction fails alone, instead of failing the whole request.
+    pub(super) row_by_row: bool,
+    /// The time spent preparing the inputs.
+    pub(super) input_time: Duration,
+    /// Metadata for counting the rows; `None` if they are part of a larger result that the sender counts.
+    pub(super) metadata: Option<ServingMetadata>,
+}
+
+/// Row metadata for drift monitoring and the prediction log.
+pub(super) struct ServingMetadata {
+    /// The event time of each row, or a single one for all rows.
+    pub(super) at: Vec<Timestamp>,
+    /// The ids under which the predictions are logged; empty if they are not logged.
+    pub(super) ids: Vec<String>,
+    /// The inputs of these predictions, for the log.
+    pub(super) logged_inputs: LoggedColumns,
+}
+
+/// An input with the version that should score it.
+pub(super) struct ScoreRequest {
+    /// The rows to score.
+    pub(super) input: ScoreInput,
+    /// The version to use.
+    pub(super) loaded: Arc<LoadedVersion>,
+    /// The metrics of the version.
+    pub(super) meter: Arc<Meter>,
+    /// The time after which the result is useless.
+    pub(super) deadline: Instant,
+    /// When the request was sent.
+    pub(super) sent_at: Instant,
+    /// Whether a fallback has to respond at the deadline, even if the model blocks.
+    pub(super) has_fallback: bool,
+}
+
+/// The result of a scoring request.
+#[derive(Debug)]
+pub(super) struct ScoreResponse {
+    /// The scores for each row.
+    pub(super) scores: ModelScores,
+    /// The number of predictions from the cache.
+    pub(super) cached: u32,
+    /// If any row failed, one reason per row, which is empty for successful rows.
+    pub(super) reasons: Vec<String>,
+}
+
+/// The replica on which a request is scored.
+#[derive(Clone, Copy)]
+pub(super) struct ReplicaContext<'a> {
+    pub(super) context: &'a Context,
+    /// The deployment's name, even when an additional model does the scoring.
+    pub(super) name: &'a str,
+    pub(super) local: &'a ServedDeployment,
+    pub(super) replica_slot: &'a ReplicaSlot,
+}
+
+/// The counters of a deployment, so that they are looked up once.
+#[derive(Debug, Default)]
+pub(super) struct Counters {
+    cache_hits: OnceLock<IntCounter>,
+    /// The predicted rows, and the version to which they belong.
+    predictions: Mutex<Option<(u64, IntCounter)>>,
+}
+
+impl ScoreRequest {
+    /// Scores the request without batching.
+    pub(super) async fn score(&self, call_timeout: CallTimeout<'_>) -> Result<ScoredRows, Failure> {
+        let (loaded, inputs) = (&self.loaded, &self.input.inputs);
+        match call::score_one(loaded, inputs, call_timeout).await {
+            Err(failure) if self.input.row_by_row => call::retry_separately(failure, loaded, inputs, call_timeout).await,
+            scored => scored,
+        }
+    }
+}
+
+impl ReplicaContext<'_> {
+    /// Builds the response for a call that started at `started`. Rows are counted only if the caller is still waiting; otherwise it
+    /// has retried on another replica, which counts them.
+    pub(super) fn respond(
+        self,
+        request: &ScoreRequest,
+        scored: ScoredRows,
+        (started, is_awaited): (Instant, bool),
+    ) -> Result<ScoreResponse, Failure> {
+        if let Some(error) = failed_rows::first_error(&scored.reasons).filter(|_| !request.input.row_by_row) {
+            return Err(error);
+        }
+        if is_awaited {
+            self.record(request, &scored, started.duration_since(request.sent_at));
+        }
+        Ok(ScoreResponse {
+            scores: scored.scores,
+            cached: scored.cached,
+            reasons: scored.reasons,
+        })
+    }
+
+    /// Records a completed request that spent `queue_time` in the queue.
+    fn record(self, request: &ScoreRequest, scored: &ScoredRows, queue_time: Duration) {
+        let Self { context, name, .. } = self;
+        let predictions = &scored.scores.predictions;
+        let inputs = predictions.len() * request.loaded.version.spec.signature.len();
+        let values = inputs + predictions.len().max(scored.scores.outputs.len());
+        request.loaded.account.record_request();
+        request.loaded.account.record_bytes(values as u64 * Account::NUMBER_BYTES);
+        request.meter.record_inference(&InferenceStats {
+            rows: predictions.len() as u64,
+            cached: scored.cached.into(),
+            executions: scored.executions,
+            queue_time,
+            input_time: request.input.input_time,
+            lookup_time: scored.lookup_time,
+            compute_time: scored.compute_time,
+        });
+        let Some(ServingMetadata { at, ids, logged_inputs }) = &request.input.metadata else {
+            return;
+        };
+        let rows = failed_rows::count_succeeded(predictions.len(), &scored.reasons);
+        self.replica_slot.predictions.fetch_add(rows, Ordering::Relaxed);
+        let (metrics, counters) = (&context.metrics.serving, &self.local.counters);
+        counters.record_predictions(metrics, (name, request.loaded.version.number), rows);
+        counters.cache_hits(metrics, name).inc_by(scored.cached.into());
+        let served = ScoredBatch {
+            version: &request.loaded.id,
+            profile: request.loaded.profile.as_ref(),
+            inputs: &request.input.inputs,
+            predictions,
+            at,
+            ids,
+            columns: logged_inputs,
+            window_micros: covey_drift::window_micros_of(&context.control.current(), name),
+        };
+        if self.local.tally.count(&served) {
+            covey_drift::flush_soon(context, name);
+        }
+    }
+}
+
+impl Counters {
+    /// Rows served from the cache.
+    pub(super) fn cache_hits(&self, metrics: &ServingMetrics, deployment: &str) -> &IntCounter {
+        self.cache_hits
+            .get_or_init(|| metrics.cache_hits.with_label_values(&[deployment]))
+    }
+
+    fn record_predictions(&self, metrics: &ServingMetrics, (deployment, version): (&str, u64), rows: u64) {
+        let mut predictions = self.predictions.lock().unwrap_or_else(PoisonError::into_inner);
+        let counter = match predictions.take() {
+            Some((cached, counter)) if cached == version => counter,
+            _ => metrics
+                .predictions
+                .with_label_values(&[deployment, &version.to_string()]),
+        };
+        counter.inc_by(rows);
+        *predictions = Some((version, counter));
+    }
+}

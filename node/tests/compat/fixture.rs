@@ -1,0 +1,189 @@
+//! Test data about machines that overheat and fail, with an object of every kind. One binary creates the objects, another one
+//! reads them.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use covey_proto::v1;
+use covey_proto::v1::serving_client::ServingClient;
+use covey_testkit::nodes::{Node, until};
+
+use crate::compat::responses::CliResponse;
+use crate::compat::terminal::Terminal;
+
+/// Names of the deployment and of its feature view.
+pub(crate) const MACHINES: &str = "machines";
+pub(crate) const READINGS: &str = "readings";
+
+const DEFINITIONS: &str = "\
+kind: Namespace
+name: factory
+groups: 2
+---
+kind: Entity
+name: machine
+namespace: factory
+join_keys: [{name: machine, type: string}]
+---
+kind: FeatureView
+name: readings
+entity: machine
+columns:
+  - {name: heat, type: float64, min: 0}
+  - {name: failed, type: bool}
+aggregates:
+  - {column: heat, function: count, window: 1d}
+  - {column: heat, function: sum, window: 1d}
+---
+kind: FeatureService
+name: machines
+views: [{view: readings, features: [heat, heat_count_1d, heat_sum_1d]}]
+";
+
+const MODEL_DEFINITIONS: &str = "\
+kind: Dataset
+name: machines
+service: machines
+spine: {view: readings, from: \"2026-01-01\", until: \"2026-02-01\"}
+label: failed
+---
+kind: Training
+id: machines-first
+dataset: machines
+algorithm: logistic_regression
+model: machines
+alias: champion
+---
+kind: Pipeline
+name: machines-again
+model: machines
+alias: champion
+dataset: machines
+algorithm: logistic_regression
+holdout: 3d
+gate: {metric: log_loss, margin: -10.0}
+cooldown: 1d
+---
+kind: Deployment
+name: machines
+model: machines
+alias: champion
+replicas: REPLICAS
+log_predictions: true
+---
+kind: Monitor
+name: machines-drift
+deployment: machines
+window: 1d
+rows_min: 1000
+watch: [readings__heat]
+";
+
+/// Queries whose responses do not change over time.
+const QUERIES: [&str; 12] = [
+    "namespace list",
+    "feature show readings",
+    "feature dead-letters readings",
+    "feature get machines --row machine=m1 --as-of 2026-01-05T13:00:00Z",
+    "dataset show machines",
+    "dataset verify machines",
+    "job show machines-first",
+    "model show machines",
+    "model alias history machines champion",
+    "predict machines --row machine=m1 --as-of 2026-01-05T13:00:00Z --features",
+    "pipeline list",
+    "drift monitors",
+];
+
+/// Creates the objects with `replicas` model replicas, and waits until they serve.
+pub(crate) async fn create(terminal: &Terminal, node: &Node, replicas: usize) {
+    let directory = tempfile::tempdir().unwrap();
+    let model_definitions = MODEL_DEFINITIONS.replace("REPLICAS", &replicas.to_string());
+    apply(terminal, directory.path(), DEFINITIONS);
+    let rows = file(directory.path(), "rows.csv", &readings());
+    let pushed = terminal.json(&[
+        "feature",
+        "push",
+        READINGS,
+        "--file",
+        &rows,
+        "--producer",
+        "factory",
+    ]);
+    assert_eq!(
+        (&pushed["accepted"], &pushed["refused"]),
+        (&400.into(), &1.into())
+    );
+    apply(terminal, directory.path(), &model_definitions);
+    wait_until_serving(node).await;
+    predict_and_label(terminal, directory.path());
+}
+
+/// Logs some predictions, and reports the outcome of one of them.
+fn predict_and_label(terminal: &Terminal, directory: &Path) {
+    let input = file(directory, "asked.csv", "id,machine\na,m1\nb,m2\n");
+    let predict = [
+        "predict",
+        MACHINES,
+        "--file",
+        &input,
+        "--id-column",
+        "id",
+        "--as-of",
+        "2026-01-05",
+    ];
+    assert_eq!(terminal.json(&predict).as_array().unwrap().len(), 2);
+    terminal.json(&["drift", "flush", MACHINES]);
+    let labels = file(directory, "labels.jsonl", "{\"id\": \"a\", \"label\": true}\n");
+    let joined = terminal.json(&["label", "push", MACHINES, "--file", &labels]);
+    assert_eq!(joined["joined"], 1);
+}
+
+/// Runs the queries and returns their responses.
+pub(crate) fn query(terminal: &Terminal) -> Vec<CliResponse> {
+    terminal.query(&QUERIES)
+}
+
+/// Waits until this node reports all desired replicas of every deployment as ready.
+pub(crate) async fn wait_until_serving(node: &Node) {
+    let is_ready = |deployment: &v1::Deployment| {
+        let desired = deployment.spec.as_ref().map_or(0, |spec| spec.replicas.max(1));
+        let ready = deployment
+            .replicas
+            .iter()
+            .filter(|replica| replica.state == "ready")
+            .count();
+        (ready, deployment.replicas.len()) == (desired as usize, desired as usize)
+    };
+    until("every deployment to be ready", || async {
+        let mut serving = ServingClient::new(node.channel());
+        let request = v1::ListDeploymentsRequest::default();
+        let listed = serving.list_deployments(request).await.ok()?.into_inner();
+        let all = listed.deployments;
+        (!all.is_empty() && all.iter().all(is_ready)).then_some(())
+    })
+    .await;
+}
+
+fn apply(terminal: &Terminal, directory: &Path, definitions: &str) {
+    let definitions = file(directory, "definitions.yaml", definitions);
+    terminal.json(&["apply", "--file", &definitions]);
+}
+
+fn file(directory: &Path, name: &str, text: &str) -> String {
+    let path = directory.join(name);
+    std::fs::write(&path, text).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+/// Readings of 20 machines on 20 days; every third one is hot and followed by a failure. One more row has an impossible
+/// temperature.
+fn readings() -> String {
+    let mut csv = "machine,event_time,heat,failed\n".to_owned();
+    for number in 0..400 {
+        let (machine, day, failed) = (number % 20, 1 + number / 20, number % 3 == 0);
+        let heat = number % 10 + if failed { 90 } else { 10 };
+        writeln!(csv, "m{machine},2026-01-{day:02}T12:00:00Z,{heat},{failed}").unwrap();
+    }
+    csv + "m1,2026-01-01T12:00:00Z,-300,true\n"
+}

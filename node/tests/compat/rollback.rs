@@ -1,0 +1,94 @@
+//! Opens the data directory of a release with the built binary, and then with the release's own binary again.
+
+use std::path::{Path, PathBuf};
+
+use covey_testkit::nodes::{Node, until};
+
+use crate::compat::responses::{CliResponse, assert_compatible};
+use crate::compat::release::{self, QuerySet, Release};
+use crate::compat::terminal::Terminal;
+use crate::compat::fixture;
+
+/// A node on a copy of a release's data directory, and the two binaries that run it in turn.
+struct RollbackFixture<'a> {
+    release: &'a Release,
+    node: Node,
+    released: PathBuf,
+    built: PathBuf,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs releases"]
+async fn released_data_opens_returns_the_same_responses_and_can_be_rolled_back() {
+    for release in release::all() {
+        let root = tempfile::tempdir().unwrap();
+        let node = Node::new(root.path(), 1);
+        release.data(node.dir());
+        let mut fixture = RollbackFixture {
+            node,
+            released: release.covey(root.path()),
+            built: env!("CARGO_BIN_EXE_covey").into(),
+            release: &release,
+        };
+        fixture.assert_responses_survive_upgrade_and_rollback().await;
+        fixture.assert_new_writes_survive_rollback().await;
+    }
+}
+
+impl RollbackFixture<'_> {
+    /// The built binary must return the recorded responses to both the current and the released CLI. After a rollback, the
+    /// release must return them too.
+    async fn assert_responses_survive_upgrade_and_rollback(&mut self) {
+        let recorded = self.release.recorded_responses(QuerySet::Data);
+        assert!(recorded.len() > 20, "only {} responses were read", recorded.len());
+        self.start(&self.built.clone()).await;
+        for cli in [&self.built, &self.released] {
+            assert_compatible(&self.release.commit, &recorded, || self.query(cli));
+        }
+        self.stop().await;
+        self.start(&self.released.clone()).await;
+        assert_compatible(&self.release.commit, &recorded, || self.query(&self.released));
+        self.stop().await;
+    }
+
+    /// The release must read every kind of object that the built binary has written, and return the same responses.
+    async fn assert_new_writes_survive_rollback(&mut self) {
+        let query_all = |fixture: &Self| -> Vec<CliResponse> {
+            let terminal = Terminal::with_binary(&fixture.released, &fixture.node);
+            [
+                fixture.release.query(&terminal, QuerySet::Data),
+                fixture::query(&terminal),
+            ]
+            .concat()
+        };
+        self.start(&self.built.clone()).await;
+        fixture::create(&Terminal::new(&self.node), &self.node, 1).await;
+        let written = query_all(self);
+        self.stop().await;
+        self.start(&self.released.clone()).await;
+        assert_compatible(&self.release.commit, &written, || query_all(self));
+        self.stop().await;
+    }
+
+    /// Runs the release's queries with the CLI of this binary.
+    fn query(&self, covey: &Path) -> Vec<CliResponse> {
+        self.release
+            .query(&Terminal::with_binary(covey, &self.node), QuerySet::Data)
+    }
+
+    /// Starts the node with this binary, and waits until it leads its groups and serves its models.
+    async fn start(&mut self, covey: &Path) {
+        self.node.set_binary(covey);
+        self.node.start(None);
+        until("every group to have a leader", || async {
+            let status = self.node.status().await?;
+            (status.groups_without_leader == 0).then_some(())
+        })
+        .await;
+        fixture::wait_until_serving(&self.node).await;
+    }
+
+    async fn stop(&mut self) {
+        assert!(self.node.stop().await, "{}", self.node.log());
+    }
+}

@@ -1,0 +1,88 @@
+//! Covey's own jobs are runs of the experiment `Covey`.
+
+use std::fmt::Write;
+
+use covey_testkit::nodes::{Nodes, until};
+use serde_json::Value;
+
+use crate::tracking::{covey, json};
+
+const DEFINITIONS: &str = "\
+kind: Entity
+name: shop
+join_keys: [{name: shop, type: string}]
+---
+kind: FeatureView
+name: sales
+entity: shop
+columns:
+  - {name: amount, type: float64}
+  - {name: sold_out, type: bool}
+---
+kind: FeatureService
+name: demand
+views: [{view: sales, features: [amount]}]
+";
+
+/// Sales of 20 shops on 5 days; every third one is sold out.
+fn sales() -> String {
+    let mut csv = "shop,event_time,amount,sold_out\n".to_owned();
+    for number in 0..100 {
+        let (shop, day, sold_out) = (number % 20, 1 + number / 20, number % 3 == 0);
+        let amount = if sold_out {
+            90 + number % 10
+        } else {
+            10 + number % 10
+        };
+        writeln!(csv, "s{shop},2024-01-{day:02}T12:00:00Z,{amount},{sold_out}").unwrap();
+    }
+    csv
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_training_job_is_a_run_with_its_losses_and_result() {
+    let cluster = Nodes::start(1, 2).await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name: &str, text: &str| {
+        let path = directory.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    };
+    json(&cluster, 0, &["apply", "-f", &file("shop.yaml", DEFINITIONS)]);
+    json(
+        &cluster,
+        0,
+        &["feature", "push", "sales", "--file", &file("sales.csv", &sales())],
+    );
+    let build = "dataset build demand --service demand --label sold_out --spine-view sales --from 2024-01-01";
+    json(
+        &cluster,
+        0,
+        &build
+            .split(' ')
+            .chain(["--until", "2024-02-01"])
+            .collect::<Vec<_>>(),
+    );
+    let train = "train --dataset demand --algorithm logistic_regression --model demand --id first --wait";
+    json(&cluster, 0, &train.split(' ').collect::<Vec<_>>());
+
+    let find = [
+        "run",
+        "list",
+        "Covey",
+        "--where",
+        "tags.`covey.job` = 'first' AND status = 'FINISHED'",
+    ];
+    let run = until("the job to appear as a run", || async {
+        let output = covey(&cluster, 0, &find);
+        // The experiment is created with its first run.
+        let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        found.get(0).cloned()
+    })
+    .await;
+    let shown = json(&cluster, 0, &["run", "show", run["run"].as_str().unwrap()]);
+    assert_eq!(shown["tags"]["covey.model"], "demand/1");
+    assert_eq!(shown["params"]["algorithm"], "logistic_regression");
+    assert_eq!(shown["datasets"][0], "demand@1");
+    assert!(shown["metrics"]["loss"].as_f64().unwrap() < 0.7, "{shown}");
+}

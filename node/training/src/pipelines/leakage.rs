@@ -1,0 +1,75 @@
+//! Determines the part of a hold-out set that a champion was not trained on. Only these rows allow a fair comparison with a
+//! candidate.
+
+use std::ops::Range;
+
+use covey_features::frames::DatasetFile;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::dataset::DatasetManifest;
+use covey_state::registry::ModelVersion;
+
+/// The rows of `holdout` outside the time range of the champion's training set. These are all rows if that range is unknown,
+/// because the version was trained elsewhere or its training set was deleted.
+pub(super) async fn unseen_rows(
+    context: &Context,
+    caller: &Caller,
+    champion: &ModelVersion,
+    holdout: &DatasetManifest,
+) -> Result<Range<u64>, Failure> {
+    let all = 0..holdout.rows;
+    let Some((name, version)) = &champion.spec.lineage.dataset else {
+        return Ok(all);
+    };
+    let trained_on = match covey_features::dataset::manifest(context, caller, name, Some(*version)).await {
+        Err(Failure::NotFound { .. }) => return Ok(all),
+        trained_on => trained_on?,
+    };
+    let (Some(training_span), Some(holdout_span)) = (span(context, &trained_on).await?, span(context, holdout).await?) else {
+        return Ok(all);
+    };
+    if training_span.1 < holdout_span.0 || holdout_span.1 < training_span.0 {
+        return Ok(all);
+    }
+    let times = crate::column(context, holdout, crate::time_column(&holdout.spec)).await?;
+    Ok(rows_outside(&times, training_span))
+}
+
+/// The longer of the two ranges of rows before and after the known time range. The rows must be sorted by time.
+#[check_size(
+    clippy::cast_precision_loss,
+    reason = "frames store timestamps as floats"
+)]
+fn rows_outside(times: &[f64], (first, last): (i64, i64)) -> Range<u64> {
+    let before = times.partition_point(|time| *time < first as f64) as u64;
+    let after = times.partition_point(|time| *time <= last as f64) as u64;
+    let all = times.len() as u64;
+    if all - after >= before {
+        after..all
+    } else {
+        0..before
+    }
+}
+
+/// The first and the last time of a training set, according to the statistics in its file.
+async fn span(context: &Context, dataset: &DatasetManifest) -> Result<Option<(i64, i64)>, Failure> {
+    let file = context.artifacts.open_verified(&dataset.artifact).await?;
+    let column = crate::time_column(&dataset.spec).to_owned();
+    let read_span = move || DatasetFile::open(file).map(|file| file.span(&column));
+    context.compute.run(read_span).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rows_outside_the_champions_training_range_are_compared() {
+        let times = [1.0, 2.0, 2.0, 3.0, 4.0, 5.0];
+        assert_eq!(rows_outside(&times, (0, 3)), 4..6);
+        assert_eq!(rows_outside(&times, (3, 9)), 0..3);
+        assert_eq!(rows_outside(&times, (2, 4)), 5..6, "a tie prefers the newer rows");
+        assert!(rows_outside(&times, (0, 9)).is_empty());
+    }
+}

@@ -1,0 +1,106 @@
+//! Responses to applied commands, and their encoding for the proposer.
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::id::{NodeId, ViewId};
+use crate::rejection::Rejection;
+use crate::version::ClusterVersion;
+
+/// A rejected row in an otherwise successful push.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct RefusedRow {
+    /// Its position in the command.
+    #[n(0)]
+    pub ordinal: u32,
+    /// The reason, naming field and value.
+    #[n(1)]
+    pub reason: String,
+}
+
+/// The response to a successful command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub enum CommandOutput {
+    /// The command succeeded and returns no value.
+    #[n(0)]
+    Done,
+    /// The node's id.
+    #[n(1)]
+    Node(#[n(0)] NodeId),
+    /// The view's id and schema version.
+    #[n(2)]
+    View(#[n(0)] ViewId, #[n(1)] u32),
+    /// The resulting number: a version, an epoch, a run, a revision or a sequence number.
+    #[n(3)]
+    Number(#[n(0)] u64),
+    /// Accepted and rejected rows.
+    #[n(4)]
+    Rows {
+        /// Rows that were accepted, deletions included.
+        #[n(0)]
+        accepted: u32,
+        /// Rows stored as dead letters.
+        #[n(1)]
+        refused: Vec<RefusedRow>,
+        /// Rows that were skipped because the group has them already.
+        #[n(2)]
+        #[cbor(skip_if = "is_zero")]
+        #[serde(skip)]
+        present: u32,
+    },
+    /// Labels joined, and labels without a prediction.
+    #[n(5)]
+    Labels {
+        /// Labels that matched a prediction.
+        #[n(0)]
+        joined: u32,
+        /// Labels that did not.
+        #[n(1)]
+        unmatched: u32,
+        /// How many of the unmatched labels are kept in case their prediction still arrives. `None` means zero.
+        #[n(2)]
+        #[serde(skip)]
+        waiting: Option<u32>,
+        /// Labels whose prediction id already had one. `None` means zero.
+        #[n(3)]
+        #[serde(skip)]
+        repeated: Option<u32>,
+    },
+}
+
+#[check_size(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "the encoder passes fields by reference"
+)]
+const fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
+/// The first byte of an outcome with numbered fields. At cluster version 1, the first byte is 0 for success or 1 for a rejection.
+const NUMBERED_FIELDS_TAG: u8 = 2;
+
+/// The bytes cannot be decoded as an outcome.
+#[derive(Debug, thiserror::Error)]
+#[error("a response cannot be decoded: {0}")]
+pub struct DecodeOutcomeError(String);
+
+/// Encodes an outcome for the proposer of the request, whose node supports `version`.
+pub fn encode_outcome(outcome: &Result<CommandOutput, Rejection>, version: ClusterVersion) -> Vec<u8> {
+    if version < ClusterVersion::V2 {
+        return postcard::to_allocvec(outcome).expect("a response contains only types that postcard can serialize");
+    }
+    let mut bytes = vec![NUMBERED_FIELDS_TAG];
+    minicbor::encode(outcome, &mut bytes).expect("writing to a Vec cannot fail");
+    bytes
+}
+
+/// Decodes the bytes of [`encode_outcome`].
+///
+/// # Errors
+/// When the bytes are malformed, or contain a response that requires a newer binary.
+pub fn decode_outcome(bytes: &[u8]) -> Result<Result<CommandOutput, Rejection>, DecodeOutcomeError> {
+    match bytes.split_first() {
+        Some((&NUMBERED_FIELDS_TAG, body)) => minicbor::decode(body).map_err(|error| DecodeOutcomeError(error.to_string())),
+        _ => postcard::from_bytes(bytes).map_err(|error| DecodeOutcomeError(error.to_string())),
+    }
+}

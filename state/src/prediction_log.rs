@@ -1,0 +1,235 @@
+//! The prediction log. For each prediction id, it stores the request's join keys, the features as scored, and the label.
+//!
+//! The predictions of one flush for one day of event time are stored together, column by column. In addition, each id has a small
+//! record of its own, which its label is joined to.
+//!
+//! Invariant: the predictions of one flush expire together, so deleting them costs as little as storing them.
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::id::Timestamp;
+use crate::registry::VersionId;
+use crate::value::{DataType, Value};
+use crate::window::DAY;
+
+/// Default prediction log retention, in microseconds. Outcomes such as chargebacks take months.
+pub const PREDICTION_LOG_RETENTION_MICROS: i64 = 400 * DAY;
+/// Width of an early label bucket, in microseconds. A bucket's labels expire together, at least one bucket later.
+pub const EARLY_LABEL_BUCKET_MICROS: i64 = DAY;
+
+/// One column of the prediction log.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServedColumn {
+    /// Its name.
+    pub name: String,
+    /// The type of its values.
+    pub data_type: DataType,
+    /// One per prediction.
+    pub values: Vec<Value>,
+}
+
+/// Predictions of one version with the same columns, whose event times are on the same day.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServedRows {
+    /// The version that made them.
+    pub version: VersionId,
+    /// The caller's id of each.
+    pub ids: Vec<String>,
+    /// The event time that each was made for.
+    pub at: Vec<Timestamp>,
+    /// The predicted probabilities or values.
+    pub scores: Vec<f64>,
+    /// The join keys of the requests.
+    pub keys: Vec<ServedColumn>,
+    /// The features as the model scored them, including those that the caller supplied.
+    pub features: Vec<ServedColumn>,
+}
+
+/// The predictions that a flush adds to the prediction log.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct ServedBatch {
+    /// Retention, in microseconds.
+    #[n(0)]
+    pub kept_micros: i64,
+    /// The predictions.
+    #[cbor(n(1), with = "crate::packed")]
+    pub rows: Vec<ServedRows>,
+}
+
+/// The record stored under a logged prediction's id.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct ServedPrediction {
+    /// The version that made it.
+    #[n(0)]
+    pub version: VersionId,
+    /// The predicted probability or value.
+    #[n(1)]
+    pub score: f64,
+    /// The event time it was made for.
+    #[n(2)]
+    pub at: Timestamp,
+    /// When it expires; from then on it counts as deleted.
+    #[n(3)]
+    pub until: Timestamp,
+    /// Its label, once it has arrived.
+    #[n(4)]
+    pub label: Option<JoinedLabel>,
+}
+
+/// A label joined to its prediction.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct JoinedLabel {
+    /// The ground truth: 0 or 1 for classification, otherwise the value.
+    #[n(0)]
+    pub label: f64,
+    /// The index of the entry that joined the two, so that a read as of an earlier index can leave the label out.
+    #[n(1)]
+    pub log_index: u64,
+}
+
+/// A label that waits for its prediction.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, Encode, Decode)]
+pub struct EarlyLabel {
+    /// The ground truth.
+    #[n(0)]
+    pub label: f64,
+    /// Length of the time windows that outcomes are grouped by, in microseconds.
+    #[n(1)]
+    pub window_micros: i64,
+}
+
+/// The number of early labels in the newest non-empty bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct EarlyLabels {
+    /// The start of the bucket.
+    #[n(0)]
+    pub span: Timestamp,
+    /// The number received in it, including those since joined.
+    #[n(1)]
+    pub count: u64,
+}
+
+impl ServedRows {
+    /// An empty batch for a version, with the names and types of these columns.
+    pub fn empty_like(version: VersionId, keys: &[ServedColumn], features: &[ServedColumn]) -> Self {
+        let empty = |column: &ServedColumn| ServedColumn {
+            name: column.name.clone(),
+            data_type: column.data_type,
+            values: Vec::new(),
+        };
+        Self {
+            version,
+            ids: Vec::new(),
+            at: Vec::new(),
+            scores: Vec::new(),
+            keys: keys.iter().map(empty).collect(),
+            features: features.iter().map(empty).collect(),
+        }
+    }
+
+    /// The number of predictions.
+    pub const fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    /// Whether there are no predictions.
+    pub const fn is_empty(&self) -> bool {
+        self.ids.is_empty()
+    }
+
+    /// The day of the event times, if there is a prediction.
+    pub fn day(&self) -> Option<Timestamp> {
+        self.at.first().map(|at| at.floor_to(DAY))
+    }
+
+    /// Whether all columns are equally long and all event times on one day.
+    pub fn is_consistent(&self) -> bool {
+        let rows = self.len();
+        let columns = self.keys.iter().chain(&self.features);
+        let lengths = columns.map(|column| column.values.len());
+        let day = self.day();
+        lengths
+            .chain([self.at.len(), self.scores.len()])
+            .all(|length| length == rows)
+            && self.at.iter().all(|at| Some(at.floor_to(DAY)) == day)
+    }
+
+    /// Removes and returns up to `rows` predictions from the front.
+    #[must_use]
+    pub fn take_first(&mut self, rows: usize) -> Self {
+        let rows = rows.min(self.len());
+        let mut first = Self::empty_like(self.version.clone(), &self.keys, &self.features);
+        first.ids.extend(self.ids.drain(..rows));
+        first.at.extend(self.at.drain(..rows));
+        first.scores.extend(self.scores.drain(..rows));
+        let taken = first.keys.iter_mut().chain(&mut first.features);
+        let remaining = self.keys.iter_mut().chain(&mut self.features);
+        for (taken, remaining) in taken.zip(remaining) {
+            taken.values.extend(remaining.values.drain(..rows));
+        }
+        first
+    }
+
+    /// Keeps only the predictions selected by `mask`.
+    pub fn retain_by_mask(&mut self, mask: &[bool]) {
+        retain(&mut self.ids, mask);
+        retain(&mut self.at, mask);
+        retain(&mut self.scores, mask);
+        for column in self.keys.iter_mut().chain(&mut self.features) {
+            retain(&mut column.values, mask);
+        }
+    }
+}
+
+fn retain<T>(values: &mut Vec<T>, mask: &[bool]) {
+    let mut marks = mask.iter();
+    values.retain(|_| marks.next().is_some_and(|mark| *mark));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows(count: i64) -> ServedRows {
+        let column = |name: &str| ServedColumn {
+            name: name.to_owned(),
+            data_type: DataType::Int64,
+            values: (0..count).map(Value::Int64).collect(),
+        };
+        ServedRows {
+            version: VersionId::default(),
+            ids: (0..count).map(|row| row.to_string()).collect(),
+            at: (0..count).map(Timestamp::from_micros).collect(),
+            scores: vec![0.5; usize::try_from(count).unwrap_or(0)],
+            keys: vec![column("card")],
+            features: vec![column("amount")],
+        }
+    }
+
+    #[test]
+    fn take_and_retain_apply_to_all_columns() {
+        let mut remaining = rows(5);
+        let first = remaining.take_first(2);
+        assert_eq!(first, rows(2));
+        assert!(remaining.is_consistent() && first.is_consistent());
+        remaining.retain_by_mask(&[false, true, false]);
+        assert_eq!(
+            (remaining.ids.as_slice(), remaining.len()),
+            (["3".to_owned()].as_slice(), 1)
+        );
+        assert_eq!(remaining.features[0].values, [Value::Int64(3)]);
+        assert_eq!(remaining.take_first(9).len(), 1);
+        assert!(remaining.is_empty() && remaining.day().is_none());
+    }
+
+    #[test]
+    fn rows_spanning_days_or_with_a_short_column_are_inconsistent() {
+        let mut two_days = rows(2);
+        two_days.at[1] = Timestamp::from_micros(DAY);
+        assert!(!two_days.is_consistent());
+        let mut short = rows(2);
+        short.features[0].values.pop();
+        assert!(!short.is_consistent());
+    }
+}

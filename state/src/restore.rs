@@ -1,0 +1,133 @@
+//! The control group changes for restoring a cluster from a backup onto one new node.
+//!
+//! Invariants: all former nodes are removed, and their ids are never reused; the new node is the only member of every group; the
+//! rest of the catalog is unchanged.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use crate::change::Change;
+use crate::clock::GroupClock;
+use crate::id::{GroupId, NodeId, Timestamp};
+use crate::key::Key;
+use crate::record::Record;
+use crate::state_reader::{Fault, StateReader};
+use crate::topology::{Cluster, Node, NodeSpec, NodeState, Placement};
+
+/// A restored cluster and the changes that create it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RestoredCluster {
+    /// The cluster under its new id.
+    pub cluster: Cluster,
+    /// The id of its only node.
+    pub node: NodeId,
+    /// The groups that had been created, including the control group.
+    pub groups: Vec<GroupId>,
+    /// The changes to the control group.
+    pub changes: Vec<Change>,
+}
+
+/// Plans a restore under the new id `cluster`, with `first` as the only node. Returns `None` if `control` holds no cluster.
+///
+/// # Errors
+/// When the group cannot be read.
+pub fn plan_restore(
+    control: &dyn StateReader,
+    cluster: u128,
+    first: &NodeSpec,
+) -> Result<Option<RestoredCluster>, Fault> {
+    let Some(Record::Cluster(former)) = control.get(&Key::Cluster)? else {
+        return Ok(None);
+    };
+    let node = NodeId::new(former.next_node);
+    let cluster = Cluster {
+        id: cluster,
+        next_node: former.next_node + 1,
+        ..former
+    };
+    let mut changes = remove_former_nodes(control)?;
+    changes.push(Change::Put(Key::Cluster, cluster.clone().into()));
+    changes.push(Change::Put(
+        Key::Node(node),
+        new_node(node, first, now(control)?).into(),
+    ));
+    let mut groups = Vec::new();
+    control.scan(&Key::Placement(GroupId::CONTROL), &mut |key, record| {
+        let (Key::Placement(group), Record::Placement(placement)) = (&key, record) else {
+            return ControlFlow::Break(());
+        };
+        if placement.is_created() {
+            groups.push(*group);
+        }
+        changes.push(Change::Put(key, single_node_placement(node, &placement).into()));
+        ControlFlow::Continue(())
+    })?;
+    Ok(Some(RestoredCluster {
+        cluster,
+        node,
+        groups,
+        changes,
+    }))
+}
+
+/// The change that lifts a restored group's fence, which applied only to the former cluster.
+///
+/// # Errors
+/// When the group cannot be read.
+pub fn lift_fence(group: &dyn StateReader) -> Result<Option<Change>, Fault> {
+    let clock = group.get(&Key::Clock)?.map(GroupClock::try_from).transpose()?;
+    let lifted = |clock| GroupClock {
+        is_fenced: false,
+        ..clock
+    };
+    let fenced = clock.filter(|clock| clock.is_fenced);
+    Ok(fenced.map(|clock| Change::Put(Key::Clock, lifted(clock).into())))
+}
+
+fn now(control: &dyn StateReader) -> Result<Timestamp, Fault> {
+    let clock = control.get(&Key::Clock)?;
+    let clock = clock.and_then(|record| GroupClock::try_from(record).ok());
+    Ok(clock.map_or(Timestamp::MIN, |clock| clock.now))
+}
+
+fn remove_former_nodes(control: &dyn StateReader) -> Result<Vec<Change>, Fault> {
+    let mut changes = Vec::new();
+    control.scan(&Key::Node(NodeId::new(0)), &mut |key, record| {
+        let Record::Node(node) = record else {
+            return ControlFlow::Break(());
+        };
+        if node.state != NodeState::Removed {
+            let state = NodeState::Removed;
+            changes.push(Change::Put(key, Node { state, ..node }.into()));
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(changes)
+}
+
+fn new_node(id: NodeId, spec: &NodeSpec, joined_at: Timestamp) -> Node {
+    Node {
+        id,
+        peer_addr: spec.peer_addr.clone(),
+        api_addr: spec.api_addr.clone(),
+        region: spec.region.clone(),
+        zone: spec.zone.clone(),
+        binary: spec.binary.clone(),
+        state: NodeState::Active,
+        joined_at,
+        certificate: spec.certificate.clone(),
+        serves_only: false,
+    }
+}
+
+/// The placement of a group whose only member is `node`. The node creates the group if it did not exist yet.
+fn single_node_placement(node: NodeId, former: &Placement) -> Placement {
+    Placement {
+        revision: former.revision + 1,
+        voters: BTreeSet::from([node]),
+        preferred_leader: Some(node),
+        weight: former.weight,
+        maker: former.maker.map(|_| node),
+        ..Placement::default()
+    }
+}

@@ -1,0 +1,101 @@
+//! Selects a restore point: one backup's snapshots, and the logs that roll them forward to a timestamp.
+//!
+//! Invariant: the snapshots contain nothing after that timestamp, and the logs contain every write acknowledged before it.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use covey_files::moment_text;
+use covey_proto::v1;
+use covey_state::{Digest, Timestamp};
+use prost::Message as _;
+
+use super::encryption::Keys;
+use super::{Backup, BackupChunk, describe_missing};
+use crate::BackupError;
+
+/// A point in time to which a cluster can be restored.
+#[derive(Debug, Clone)]
+pub struct RestorePoint {
+    /// The backup that provides the group snapshots.
+    pub base: Backup,
+    /// The next backup, if its logs are needed.
+    pub next: Option<Backup>,
+    /// The timestamp. `None` for a backup without a cut, whose groups are each from a different time.
+    pub at: Option<Timestamp>,
+}
+
+impl RestorePoint {
+    /// The cut of the backup at `path`, or of the newest one in that directory.
+    pub fn from_backup(path: &Path, keys: Keys) -> Result<Self, BackupError> {
+        let base = Backup::open(path)?.with_keys(keys)?;
+        let at = base.manifest.cut_micros.map(Timestamp::from_micros);
+        Ok(Self { base, next: None, at })
+    }
+
+    /// A point in time between two backups in `root`.
+    pub fn between(root: &Path, at: Timestamp, keys: Keys) -> Result<Self, BackupError> {
+        let all = Backup::all(root)?;
+        let spans = all.iter().filter_map(|next| {
+            let base = all
+                .iter()
+                .find(|base| next.manifest.continues.as_ref() == Some(&base.name))?;
+            Some((base.manifest.cut_micros?..=next.manifest.cut_micros?, base, next))
+        });
+        let Some((_, base, next)) = spans.rev().find(|(span, ..)| span.contains(&at.micros())) else {
+            let (at, root) = (moment_text(at.micros()), root.display());
+            return Err(BackupError::rejected(
+                format!("no two backups in `{root}` have logs that cover {at}"),
+                "`covey backup list` shows the time range of each backup; to restore to a time after the newest one, create another backup",
+            ));
+        };
+        Ok(Self {
+            base: base.clone().with_keys(keys.clone())?,
+            next: Some(next.clone().with_keys(keys)?),
+            at: Some(at),
+        })
+    }
+
+    /// One line for each artifact that a restore lacks because the cluster had lost it.
+    pub fn missing_files(&self) -> impl Iterator<Item = String> {
+        let manifests = [&self.base]
+            .into_iter()
+            .chain(&self.next)
+            .map(|backup| &backup.manifest);
+        let mut missing: BTreeMap<_, _> = manifests.clone().flat_map(|manifest| &manifest.missing).collect();
+        missing.retain(|sha256, _| {
+            !manifests
+                .clone()
+                .any(|manifest| manifest.files.contains_key(*sha256))
+        });
+        missing.into_iter().map(describe_missing)
+    }
+
+    /// A group's verified log pages, starting at its snapshot.
+    pub fn log(&self, group: u64) -> impl Iterator<Item = io::Result<v1::LogPage>> {
+        let backup = self.next.as_ref().unwrap_or(&self.base);
+        let snapshot = backup.manifest.groups.get(&group);
+        let before = snapshot
+            .filter(|_| self.next.is_some())
+            .into_iter()
+            .flat_map(|snapshot| &snapshot.log_before);
+        let pages = before.chain(snapshot.into_iter().flat_map(|snapshot| &snapshot.log_after));
+        pages.map(move |page| backup.page(page))
+    }
+}
+
+impl Backup {
+    fn page(&self, page: &BackupChunk) -> io::Result<v1::LogPage> {
+        let (path, mut content) = (self.stored_file(&page.sha256), Vec::new());
+        self.read(&path)?.take(page.bytes + 1).read_to_end(&mut content)?;
+        let actual = Digest::of(&content).to_string();
+        if actual != page.sha256 {
+            return Err(io::Error::other(format!(
+                "`{}` is corrupt: it hashes to {actual}",
+                path.display()
+            )));
+        }
+        v1::LogPage::decode(content.as_slice()).map_err(io::Error::other)
+    }
+}

@@ -1,0 +1,141 @@
+//! Forced compaction removes deleted data from disk and keeps everything else.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use covey_state::entity::EntityKey;
+use covey_state::{Change, GroupId, Key, Row, Value, ViewId};
+use covey_storage::{LogEntry, RaftDb, RaftDbConfig, StateDb, StateDbConfig};
+use tempfile::TempDir;
+
+use crate::storage::sample::{apply, contents, durably, row};
+
+const SECRET: &str = "Zk3vQx9TqLw8RbY1";
+const OTHER: &str = "mP7dHs2JcUf5GnE4";
+
+fn any_file_contains(directory: &Path, text: &str) -> bool {
+    let entries = fs::read_dir(directory).unwrap().map_while(Result::ok);
+    entries.map(|entry| entry.path()).any(|path| match path.is_dir() {
+        true => any_file_contains(&path, text),
+        // RocksDB deletes files in the background.
+        false => fs::read(&path)
+            .is_ok_and(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes())),
+    })
+}
+
+/// Waits until RocksDB has deleted the files that it has replaced.
+fn wait_until_removed(directory: &Path, text: &str) -> bool {
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while any_file_contains(directory, text) {
+        if Instant::now() > deadline {
+            return false;
+        }
+        std::thread::yield_now();
+    }
+    true
+}
+
+fn latest(number: i64, text: &str) -> Change {
+    let values = vec![Value::String(text.to_owned())];
+    let key = Key::Latest(EntityKey::integer(number), ViewId::new(1));
+    Change::Put(key, Row { values, ..row(1) }.into())
+}
+
+#[test]
+fn compaction_removes_deleted_values_from_disk() {
+    let directory = TempDir::new().unwrap();
+    let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
+    let group = db.group(GroupId::new(1));
+    apply(&group, vec![latest(1, SECRET), latest(2, OTHER)], "1");
+    // Move it to the bottom level, which automatic compaction would not revisit.
+    group.compact(1).unwrap();
+    assert!(any_file_contains(directory.path(), SECRET));
+    let deleted = Key::Latest(EntityKey::integer(1), ViewId::new(1));
+    apply(&group, vec![Change::Delete(deleted)], "2");
+    let before = contents(&group.read()).unwrap();
+    assert_eq!(group.compacted_through().unwrap(), 1);
+    group.compact(2).unwrap();
+    assert_eq!(group.compacted_through().unwrap(), 2);
+    assert!(wait_until_removed(directory.path(), SECRET));
+    assert!(any_file_contains(directory.path(), OTHER));
+    assert_eq!(contents(&group.read()).unwrap(), before);
+    drop((group, db));
+    let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
+    assert_eq!(db.group(GroupId::new(1)).compacted_through().unwrap(), 2);
+    assert_eq!(contents(&db.group(GroupId::new(1)).read()).unwrap(), before);
+}
+
+#[test]
+fn compaction_removes_erased_group_from_disk() {
+    let directory = TempDir::new().unwrap();
+    let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
+    let (erased, retained) = (GroupId::new(1), GroupId::new(2));
+    apply(&db.group(erased), vec![latest(1, SECRET)], "1");
+    apply(&db.group(retained), vec![latest(1, OTHER)], "1");
+    // Move both to the bottom level, which automatic compaction would not revisit.
+    db.group(erased).compact(7).unwrap();
+    db.group(erased).clear().unwrap();
+    drop(db);
+    let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
+    assert_eq!(db.erased_groups().unwrap(), [erased]);
+    assert!(any_file_contains(directory.path(), SECRET));
+    db.compact_erased(erased).unwrap();
+    assert!(wait_until_removed(directory.path(), SECRET));
+    assert_eq!(db.erased_groups().unwrap(), []);
+    assert!(any_file_contains(directory.path(), OTHER));
+}
+
+#[test]
+fn erasure_resets_compacted_index() {
+    let directory = TempDir::new().unwrap();
+    let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
+    let before = db.group(GroupId::new(1));
+    apply(&before, vec![latest(1, SECRET)], "1");
+    before.compact(7).unwrap();
+    before.clear().unwrap();
+    assert_eq!(db.group(GroupId::new(1)).compacted_through().unwrap(), 0);
+    // A compaction started before the erasure does not count for the re-created group either.
+    assert!(before.compact(7).is_err());
+    assert_eq!(db.group(GroupId::new(1)).compacted_through().unwrap(), 0);
+}
+
+#[test]
+fn view_that_pins_deleted_value_is_detected() {
+    let directory = TempDir::new().unwrap();
+    let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
+    let group = db.group(GroupId::new(1));
+    apply(&group, vec![latest(1, SECRET)], "1");
+    let view = group.read();
+    let deleted = Key::Latest(EntityKey::integer(1), ViewId::new(1));
+    apply(&group, vec![Change::Delete(deleted)], "2");
+    let sequence = db.sequence();
+    let later = group.read();
+    assert!(db.has_view_before(sequence));
+    group.compact(2).unwrap();
+    assert!(any_file_contains(directory.path(), SECRET), "the view still pins it");
+    drop(view);
+    assert!(!db.has_view_before(sequence), "a later view does not matter");
+    drop(later);
+    group.compact(2).unwrap();
+    assert!(wait_until_removed(directory.path(), SECRET));
+}
+
+#[test]
+fn log_compaction_removes_purged_entries_from_disk() {
+    let directory = TempDir::new().unwrap();
+    let db = RaftDb::open(directory.path(), RaftDbConfig::default()).unwrap();
+    let log = db.group(GroupId::new(1));
+    let entry = |index, text: &'static str| LogEntry {
+        index,
+        bytes: Bytes::from_static(text.as_bytes()),
+    };
+    durably(|done| log.append(vec![entry(0, SECRET), entry(1, OTHER)], done)).unwrap();
+    assert!(any_file_contains(directory.path(), SECRET));
+    durably(|done| log.purge(0, Bytes::new(), done)).unwrap();
+    log.compact().unwrap();
+    assert!(wait_until_removed(directory.path(), SECRET));
+    assert!(any_file_contains(directory.path(), OTHER));
+    assert_eq!(log.read(0..9, usize::MAX).unwrap(), [entry(1, OTHER)]);
+}

@@ -1,0 +1,66 @@
+//! Command-line options of `covey bench`.
+
+use std::path::PathBuf;
+
+use covey_cli_core::error::CliError;
+
+use super::{BenchOptions, run};
+
+/// Options of `covey bench`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  covey bench --all --output-dir results\n  covey bench predict\n  covey bench idle\n  \
+                  covey bench serving\n  covey bench features\n  \
+                  covey bench trees\n  covey bench training\n  covey bench tracking\n  \
+                  covey bench restart --small-entries 100000 --large-entries 1000\n  \
+                  covey bench entities --entities 10000000\n  \
+                  covey bench age --binary covey-0.1.0"
+)]
+pub struct Bench {
+    /// Benchmark to run: predict, serving, scaling, features, trees, training, training-job, tracking, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
+    #[arg(required_unless_present = "all")]
+    name: Option<String>,
+    /// Run all benchmarks in sequence
+    #[arg(long, conflicts_with = "name")]
+    all: bool,
+    /// Number of entities to write in the `entities` benchmark. Ten million take minutes and several gigabytes of disk space
+    #[arg(long, default_value_t = 200_000, value_name = "NUMBER")]
+    entities: usize,
+    /// Directory to write the results to
+    #[arg(long, default_value = "bench-results", value_name = "DIR")]
+    output_dir: PathBuf,
+    /// Node binary for the `distance` and `age` benchmarks, such as an earlier release [default: this binary]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Number of 1 KiB entries to write before killing the node in the `restart` benchmark
+    #[arg(long, default_value_t = 1_000_000, value_name = "ENTRIES")]
+    small_entries: usize,
+    /// Number of 1 MiB entries to write before killing the node in the `restart` benchmark
+    #[arg(long, default_value_t = 20_000, value_name = "ENTRIES")]
+    large_entries: usize,
+    /// Size of the group to move in the `groups` benchmark, at least 1000
+    #[arg(long, default_value_t = 5_000, value_name = "MIB")]
+    group_mib: usize,
+    /// Number of training rows in the `training-job` benchmark, at least 1000
+    #[arg(long, default_value_t = 2_700_000, value_name = "ROWS")]
+    training_rows: usize,
+}
+
+impl Bench {
+    /// Runs the selected benchmarks.
+    pub async fn run(self) -> Result<(), CliError> {
+        let options = BenchOptions {
+            name: self.name,
+            output_dir: self.output_dir,
+            binary: self.binary,
+            small_entries: self.small_entries,
+            large_entries: self.large_entries,
+            group_mib: self.group_mib,
+            entities: self.entities,
+            training_rows: self.training_rows,
+        };
+        run(options)
+            .await
+            .map_err(|error| CliError::rejected(format!("{error:#}"), "see `covey bench --help`"))
+    }
+}
