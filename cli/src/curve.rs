@@ -22,7 +22,7 @@ pub(crate) fn draw(losses: &[f64]) -> String {
     let max = losses.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     let bar = |loss: f64| {
         let height = (loss - min) / (max - min).max(f64::MIN_POSITIVE);
-        #[check_size(
+        #[allow(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             reason = "it is from 0 to 7"

@@ -5,7 +5,7 @@
 macro_rules! crash_point {
     ($point:literal) => {
         fail::fail_point!($point, |_| {
-            #[check_size(
+            #[allow(
                 clippy::disallowed_methods,
                 reason = "simulates a crash, not a graceful shutdown"
             )]

@@ -93,7 +93,7 @@ impl RunRequirements {
             }
         }
         for result in findings {
-            #[check_size(
+            #[allow(
                 clippy::cast_precision_loss,
                 reason = "a number of operations is far below 2^53"
             )]

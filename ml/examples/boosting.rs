@@ -3,7 +3,7 @@
 //! `cargo run --release --workspace --example boosting` generates 327,000 training rows with 22 columns. It also accepts files:
 //! `data.f64` holds little-endian `f64` columns, then the labels, then 1 for training rows and 0 for test rows, and `data.json`
 //! next to it gives the row count. `SETTINGS='{"num_leaves": 31}'` overrides parameters.
-#![check_size(
+#![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
     clippy::disallowed_types,

@@ -1,7 +1,7 @@
 //! Benchmarks k-means on synthetic rows.
 //!
 //! `cargo run --release -p covey-ml --example clusters -- ROWS CLUSTERS`; the rows have ten numeric and two string columns, with 100 and 30 values.
-#![check_size(
+#![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
     clippy::disallowed_types,

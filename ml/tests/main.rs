@@ -1,6 +1,6 @@
 //! The integration tests of this crate, linked as one binary.
 
-#![check_size(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod boosting;
 mod classes;

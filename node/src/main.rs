@@ -14,7 +14,7 @@ fn bound_arenas() {
     const RETURNED_FROM: libc::c_int = 448 << 10;
     // So much may stay free at the end of an arena, for the next batches.
     const KEPT: libc::c_int = 4 << 20;
-    #[check_size(unsafe_code, reason = "the standard library has no such setting")]
+    #[allow(unsafe_code, reason = "the standard library has no such setting")]
     // SAFETY: these settings take any positive number, and no other thread runs yet.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, ARENAS);

@@ -16,13 +16,13 @@ pub mod openapi;
 pub const API_PORT: u16 = 7400;
 
 /// Services and messages for clients.
-#[check_size(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
 pub mod v1 {
     tonic::include_proto!("covey.v1");
 }
 
 /// The Open Inference Protocol, with the extensions of the Triton Inference Server.
-#[check_size(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
 pub mod inference {
     tonic::include_proto!("inference");
 }
@@ -30,7 +30,7 @@ pub mod inference {
 /// Internode RPCs other than consensus.
 pub mod node {
     /// Version 1.
-    #[check_size(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
+    #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
     pub mod v1 {
         tonic::include_proto!("covey.node.v1");
     }
@@ -39,14 +39,14 @@ pub mod node {
 /// Internode RPCs for consensus.
 pub mod peer {
     /// Version 1.
-    #[check_size(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
+    #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
     pub mod v1 {
         tonic::include_proto!("covey.peer.v1");
     }
 }
 
 /// The subset of the etcd API used by the consensus benchmark.
-#[check_size(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
 pub mod etcd {
     tonic::include_proto!("etcdserverpb");
 }

@@ -99,7 +99,7 @@ pub struct Column {
     pub pii: bool,
 }
 
-#[check_size(
+#[allow(
     clippy::trivially_copy_pass_by_ref,
     reason = "the encoder passes a reference to each field"
 )]

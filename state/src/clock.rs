@@ -41,7 +41,7 @@ pub struct GroupClock {
     pub is_fenced: bool,
 }
 
-#[check_size(
+#[allow(
     clippy::trivially_copy_pass_by_ref,
     reason = "the encoder passes fields by reference"
 )]

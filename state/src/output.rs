@@ -68,7 +68,7 @@ pub enum CommandOutput {
     },
 }
 
-#[check_size(
+#[allow(
     clippy::trivially_copy_pass_by_ref,
     reason = "the encoder passes fields by reference"
 )]

@@ -99,7 +99,7 @@ impl Details {
 
 impl ColumnTile {
     /// The mean, if there is a value.
-    #[check_size(clippy::cast_precision_loss)]
+    #[allow(clippy::cast_precision_loss)]
     fn mean(&self) -> Option<f64> {
         (self.count > 0).then(|| self.sum.value() / self.count as f64)
     }

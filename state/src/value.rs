@@ -194,7 +194,7 @@ impl Value {
     /// Builds a value of this type from its bits; `None` for variable-length types.
     #[inline]
     pub const fn from_bits(data_type: DataType, bits: u64) -> Option<Self> {
-        #[check_size(
+        #[allow(
             clippy::cast_possible_truncation,
             reason = "the upper half is empty, see `content`"
         )]
@@ -291,7 +291,7 @@ impl Value {
         match self {
             Self::Bool(flag) => Some(if *flag { 1.0 } else { 0.0 }),
             // Integers beyond 2^53 round to the nearest float, as is conventional.
-            #[check_size(clippy::cast_precision_loss)]
+            #[allow(clippy::cast_precision_loss)]
             Self::Int64(number) => Some(*number as f64),
             Self::Float64(number) => Some(*number),
             Self::Int32(number) => Some((*number).into()),

@@ -202,7 +202,7 @@ pub struct Aggregate {
     pub count: u16,
 }
 
-#[check_size(
+#[allow(
     clippy::trivially_copy_pass_by_ref,
     reason = "the encoder passes a reference to each field"
 )]

@@ -3,7 +3,7 @@
 //! Run with `cargo run --release -p covey-storage --example reads`. Each read fetches 50 columns of one view or three windows of
 //! another, for 1 or 100 entities. It compares the node's read path, with cached rows and sums, with the generic path that
 //! decodes whole records.
-#![check_size(
+#![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
     reason = "a benchmark prints its results and exits on the first error"

@@ -140,7 +140,7 @@ impl Chart<'_> {
                 x + 24.0,
                 escape(&line.name)
             );
-            #[check_size(clippy::cast_precision_loss)]
+            #[allow(clippy::cast_precision_loss)]
             let letters = line.name.chars().count() as f64;
             x += 24.0 + letters * CHAR_WIDTH + 22.0;
         }

@@ -101,7 +101,7 @@ impl FlightsFixture {
             .collect();
         if vectors == Vectors::Distinct {
             for (number, flight) in flights.iter_mut().enumerate() {
-                #[check_size(clippy::cast_precision_loss)]
+                #[allow(clippy::cast_precision_loss)]
                 let offset = (from + number) as f64 * 1e-6;
                 flight.distance += offset;
             }

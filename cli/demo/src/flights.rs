@@ -198,7 +198,7 @@ fn read_planes(table: &ParquetTable) -> Result<Vec<Plane>> {
 }
 
 /// The timestamp `minutes` after `at`. Delays are whole minutes.
-#[check_size(clippy::cast_possible_truncation)]
+#[allow(clippy::cast_possible_truncation)]
 fn add_minutes(at: i64, minutes: f64) -> i64 {
     at + minutes as i64 * MINUTE
 }

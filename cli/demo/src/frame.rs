@@ -24,7 +24,7 @@ pub(super) struct Frame {
 }
 
 /// A time in the unit of the charts: days since the beginning of the year.
-#[check_size(clippy::cast_precision_loss)]
+#[allow(clippy::cast_precision_loss)]
 pub(super) fn days(at_micros: i64) -> f64 {
     (at_micros - month_start(1)) as f64 / 86_400e6
 }

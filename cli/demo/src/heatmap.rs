@@ -22,11 +22,11 @@ const NAME_WIDTH: f64 = 262.0;
 /// The heat map of all drift reports.
 pub(super) fn figure(points: &[DriftPoint], period: Period) -> String {
     let features = most_drifted(points);
-    #[check_size(clippy::cast_precision_loss)]
+    #[allow(clippy::cast_precision_loss)]
     let height = TOP + features.len() as f64 * ROW_HEIGHT;
     let mut svg = String::new();
     for (row, feature) in features.iter().enumerate() {
-        #[check_size(clippy::cast_precision_loss)]
+        #[allow(clippy::cast_precision_loss)]
         let y = TOP + row as f64 * ROW_HEIGHT;
         let _ = write!(
             svg,

@@ -193,7 +193,7 @@ impl Report {
 
 /// The mean over all months.
 pub(super) fn mean(by_month: &BTreeMap<u32, f64>) -> f64 {
-    #[check_size(clippy::cast_precision_loss)]
+    #[allow(clippy::cast_precision_loss)]
     let months = by_month.len().max(1) as f64;
     by_month.values().sum::<f64>() / months
 }

@@ -230,7 +230,7 @@ impl Tally {
             .filter(|(key, _)| month.is_none_or(|wanted| wanted == *key));
         let mut sorted: Vec<f64> = chosen.map(|(_, ms)| *ms).collect();
         sorted.sort_by(f64::total_cmp);
-        #[check_size(
+        #[allow(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             clippy::cast_precision_loss

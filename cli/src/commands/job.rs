@@ -345,7 +345,7 @@ pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
 }
 
 /// A metric that counts something.
-#[check_size(
+#[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "it is a count"

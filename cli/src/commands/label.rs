@@ -216,7 +216,7 @@ fn label_value(label: &Value, classes: &[String]) -> Result<Option<f64>, String>
         return Ok(label.as_number());
     };
     match classes.iter().position(|class| class == name) {
-        #[check_size(
+        #[allow(
             clippy::cast_precision_loss,
             reason = "a model has at most a thousand classes"
         )]

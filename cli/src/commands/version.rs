@@ -9,7 +9,7 @@ use covey_cli_core::output::{Card, Output, print_line};
 pub struct Version {}
 
 impl Version {
-    #[check_size(clippy::unnecessary_wraps)] // All subcommands return the same type.
+    #[allow(clippy::unnecessary_wraps)] // All subcommands return the same type.
     pub(crate) fn run(self, output: Output) -> Result<(), CliError> {
         let version = env!("CARGO_PKG_VERSION");
         match output {

@@ -77,7 +77,7 @@ impl TryFrom<ScalingDefinition> for v1::Scaling {
 }
 
 /// Converts milliseconds to microseconds.
-#[check_size(
+#[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "the value is checked to be positive, and the cast saturates"

@@ -140,7 +140,7 @@ pub fn arrow_array(name: &str, data_type: DataType, values: &[Value]) -> Result<
 }
 
 /// Extracts the low 32 bits, where 32-bit values are stored.
-#[check_size(clippy::cast_possible_truncation, reason = "the upper half is empty")]
+#[allow(clippy::cast_possible_truncation, reason = "the upper half is empty")]
 const fn low_i32(bits: u64) -> i32 {
     (bits as u32).cast_signed()
 }

@@ -137,7 +137,7 @@ pub(crate) fn convert(value: Value, target: Option<DataType>) -> Result<Value, S
             None => Err(format_error(&number.to_string(), &number::not_an_integer())),
         },
         // Integers beyond 2^53 round to the nearest float, as in other ML tools.
-        #[check_size(clippy::cast_precision_loss)]
+        #[allow(clippy::cast_precision_loss)]
         (Value::Int64(number), DataType::Float64) => Ok(Value::Float64(number as f64)),
         (Value::Int64(number), DataType::String) => Ok(Value::String(number.to_string())),
         (

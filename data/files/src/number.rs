@@ -42,7 +42,7 @@ pub(super) fn not_an_integer() -> String {
 }
 
 /// Converts a float to an integer if that is lossless.
-#[check_size(clippy::cast_possible_truncation)]
+#[allow(clippy::cast_possible_truncation)]
 pub(super) fn exact_integer(number: f64) -> Option<i64> {
     let exact = number.fract() == 0.0 && number.abs() <= (1_u64 << 53) as f64;
     exact.then_some(number as i64)

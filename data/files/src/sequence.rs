@@ -78,7 +78,7 @@ fn build(values: &[Value], target: DataType) -> Result<Value, String> {
         DataType::List(element) => List::new(element, values).map(Value::List),
         _ => {
             let numbers = values.iter().filter_map(Value::as_number);
-            #[check_size(clippy::cast_possible_truncation, reason = "they are float32 already")]
+            #[allow(clippy::cast_possible_truncation, reason = "they are float32 already")]
             let numbers: Vec<f32> = numbers.map(|number| number as f32).collect();
             Vector::new(&numbers).map(Value::Vector)
         }

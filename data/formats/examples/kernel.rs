@@ -3,7 +3,7 @@
 //! `cargo run --release -p covey-formats --example kernel -- ROWS MODEL …` where `ROWS` is a column-major file of little-endian
 //! `f64`, and the models are in any format with that many columns. Each call gets different rows. `covey bench trees` writes such
 //! files.
-#![check_size(
+#![allow(
     clippy::unwrap_used,
     reason = "a benchmark stops at the first error"
 )]

@@ -84,7 +84,7 @@ fn check_read(key: &str, read: &Event, writes: &[Write], findings: &mut Findings
 }
 
 /// The exact prediction of the linear model: integers of this size are not rounded.
-#[check_size(
+#[allow(
     clippy::cast_precision_loss,
     reason = "the number of a write is far below 2^53"
 )]

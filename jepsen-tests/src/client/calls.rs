@@ -244,7 +244,7 @@ pub(crate) fn timestamp(micros: i64) -> v1::Value {
 }
 
 /// A value as an integer, if it is one. Sums may arrive as floats.
-#[check_size(clippy::cast_possible_truncation, reason = "sums here are far below 2^53")]
+#[allow(clippy::cast_possible_truncation, reason = "sums here are far below 2^53")]
 pub(crate) fn integer_of(value: &v1::Value) -> Option<i64> {
     match value.kind {
         Some(Kind::Int64Value(number)) => Some(number),

@@ -91,12 +91,12 @@ fn chart(verdict: &Verdict, injected: &[InjectedFault], history: &[Event], end_u
     svg + "</svg>"
 }
 
-#[check_size(clippy::cast_precision_loss, reason = "pixels")]
+#[allow(clippy::cast_precision_loss, reason = "pixels")]
 fn to_f64(count: usize) -> f64 {
     count as f64
 }
 
-#[check_size(clippy::cast_precision_loss, reason = "pixels")]
+#[allow(clippy::cast_precision_loss, reason = "pixels")]
 fn x(at_us: u64, end_us: u64) -> f64 {
     MARGIN + (WIDTH - MARGIN - 10.0) * at_us as f64 / end_us as f64
 }

@@ -207,7 +207,7 @@ fn collect_files(directory: &Path, files: &mut Vec<(PathBuf, u64)>) {
 }
 
 #[cfg(test)]
-#[check_size(
+#[allow(
     clippy::unwrap_used,
     reason = "a failed unwrap is a failed test"
 )]

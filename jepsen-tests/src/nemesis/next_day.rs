@@ -101,7 +101,7 @@ fn skipped() -> Effect {
 }
 
 /// The rate of acknowledged writes per second since a time.
-#[check_size(clippy::cast_precision_loss, reason = "both are far below 2^53")]
+#[allow(clippy::cast_precision_loss, reason = "both are far below 2^53")]
 fn write_rate(recorder: &Recorder, since_us: u64) -> f64 {
     let now_us = recorder.now_us();
     let acknowledged = recorder.write_latencies(since_us..now_us).count;

@@ -127,7 +127,7 @@ impl Default for LaneMinima {
     }
 }
 
-#[check_size(
+#[allow(
     clippy::needless_range_loop,
     reason = "this form vectorizes across lanes"
 )]

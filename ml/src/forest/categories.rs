@@ -35,7 +35,7 @@ impl Categories {
         if !(value > -1.0 && value <= f64::from(CATEGORY_MAX)) {
             return false;
         }
-        #[check_size(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         let category = value as u32;
         let word = self.words.get(category as usize / 64);
         word.is_some_and(|word| word >> (category % 64) & 1 == 1)

@@ -240,7 +240,7 @@ fn slices(
                 (loss, f64::from(u8::from(is_correct)), (prediction, label))
             }
             Output::Class => {
-                let probability = outputs.probabilities[row * width..]
+                let probability = outputs.probabilities[row * width..][..width]
                     .get(label as usize)
                     .copied()
                     .unwrap_or(0.0);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use covey_auth::{Authorizer, AuditFilter};
-use covey_http::front::{Guard, connection_info};
+use covey_http::admission::{Guard, connection_info};
 use covey_proto::v1;
 use covey_proto::v1::access_server::Access;
 use covey_proto::v1::audit_server::Audit;

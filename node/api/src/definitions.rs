@@ -13,7 +13,7 @@ use covey_state::alerting::AlertCommand;
 use covey_state::pipeline::Pipeline;
 use tonic::{Request, Response, Status};
 
-use crate::rehearsal;
+use crate::dry_run;
 
 /// The implementation of the service.
 pub struct DefinitionsApi {
@@ -36,7 +36,7 @@ impl Definitions for DefinitionsApi {
         let caller = Caller::of(&request);
         let commands = commands(request.into_inner());
         let valid = commands.iter().flatten().cloned().collect();
-        let mut results = rehearsal::validate(&self.context, &caller, valid)
+        let mut results = dry_run::validate(&self.context, &caller, valid)
             .await?
             .into_iter();
         let refusals = commands.into_iter().map(|command| match command {

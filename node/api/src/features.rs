@@ -13,8 +13,8 @@ use covey_features::push;
 use covey_features::scan::{ScanScope, Scan};
 use covey_features::{dataset, dead_letters, load, nearest, profile};
 use covey_http::arrow_table::{self, TableFormat};
-use covey_http::front::Guard;
-use covey_http::masked;
+use covey_http::admission::Guard;
+use covey_http::masking;
 use covey_ops::erasure;
 use covey_proto::convert::{try_convert_all, required, table};
 use covey_proto::v1;
@@ -65,8 +65,8 @@ impl Features for FeaturesApi {
         let caller = Caller::of(&request);
         let pii_policy = Guard::pii_policy(request.extensions());
         let declared = declarations(request.into_inner())?;
-        masked::check_marks(&declared.views, &pii_policy)?;
-        masked::check_transformations(&declared.services, &pii_policy)?;
+        masking::check_marks(&declared.views, &pii_policy)?;
+        masking::check_transformations(&declared.services, &pii_policy)?;
         let applied = catalog::apply(&self.ctx, &caller, declared).await?;
         let applied = applied.into_iter().map(|it| v1::Applied {
             kind: it.kind.to_owned(),
@@ -179,7 +179,7 @@ impl Features for FeaturesApi {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let v1::ListDeadLettersRequest { view, limit } = request.into_inner();
         let letters = dead_letters::list(&self.ctx, &caller, &view, limit as usize).await?;
-        let mask = |found| Ok::<_, Failure>(masked::dead_letter(dead_letter_to_wire(found)?, &view, &pii_policy));
+        let mask = |found| Ok::<_, Failure>(masking::dead_letter(dead_letter_to_wire(found)?, &view, &pii_policy));
         let letters = letters.into_iter().map(mask).collect::<Result<_, _>>()?;
         Ok(Response::new(v1::ListDeadLettersReply { letters }))
     }
@@ -287,7 +287,7 @@ impl Features for FeaturesApi {
         let datasets = dataset::list(&self.ctx, &caller, &request.into_inner().name).await?;
         let datasets = datasets
             .into_iter()
-            .map(|manifest| masked::dataset(manifest, &pii_policy))
+            .map(|manifest| masking::dataset(manifest, &pii_policy))
             .collect();
         Ok(Response::new(v1::ListDatasetsReply { datasets }))
     }
@@ -349,7 +349,7 @@ async fn build(
         rows_done: rows,
         rows_total: rows,
         warnings: dataset::null_features::warnings(ctx, &manifest, &[]).await,
-        manifest: Some(masked::dataset(manifest, pii_policy)),
+        manifest: Some(masking::dataset(manifest, pii_policy)),
     })
 }
 

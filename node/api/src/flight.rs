@@ -13,7 +13,7 @@ use covey_features::push::{self, PushSummary};
 use covey_features::scan::columns;
 use covey_features::{catalog, schema};
 use covey_http::arrow_table;
-use covey_http::front::Guard;
+use covey_http::admission::Guard;
 use covey_proto::flight::TicketRows;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;

@@ -9,7 +9,7 @@ pub mod flight;
 pub mod monitoring;
 pub mod node_peer;
 pub mod registry;
-pub mod rehearsal;
+pub mod dry_run;
 pub mod serving;
 pub mod sources;
 pub mod tracking;

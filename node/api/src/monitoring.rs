@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use covey_batch::export;
-use covey_http::front::Guard;
-use covey_http::masked;
+use covey_http::admission::Guard;
+use covey_http::masking;
 use covey_proto::v1;
 use covey_proto::v1::monitoring_server::Monitoring;
 use covey_runtime::caller::Caller;
@@ -15,7 +15,7 @@ use covey_state::Timestamp;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::monitor::Monitor;
 use covey_state::pipeline::Pipeline;
-use covey_training::{pipelines, programs};
+use covey_training::{pipelines, custom_jobs};
 use futures::{Stream, TryStreamExt};
 use tonic::{Request, Response, Status};
 
@@ -60,7 +60,7 @@ impl Monitoring for MonitoringApi {
     ) -> Result<Response<v1::ListDriftReply>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let reports = covey_drift::reports(&self.context, &caller, &request.into_inner().deployment).await?;
-        let reports = masked::drift(&self.context, &caller, reports, &pii_policy).await?;
+        let reports = masking::drift(&self.context, &caller, reports, &pii_policy).await?;
         Ok(Response::new(v1::ListDriftReply { reports }))
     }
 
@@ -151,7 +151,7 @@ impl Monitoring for MonitoringApi {
         if let Some(program) = &mut pipeline.run {
             let guard =
                 guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;
-            programs::admit(
+            custom_jobs::admit(
                 &self.context,
                 &guard.requester().principal,
                 &Object::all(ObjectKind::Job),

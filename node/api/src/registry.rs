@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use covey_http::front::Guard;
-use covey_http::masked;
+use covey_http::admission::Guard;
+use covey_http::masking;
 use covey_proto::v1;
 use covey_proto::v1::registry_server::Registry;
 use covey_registry::import::{self, Import};
@@ -111,7 +111,7 @@ impl Registry for RegistryApi {
         let hidden = pii_policy
             .hidden_in_model(&self.context, &caller, &version.spec)
             .await?;
-        Ok(Response::new(masked::version(version, hidden)))
+        Ok(Response::new(masking::version(version, hidden)))
     }
 
     async fn get_report(
@@ -124,7 +124,7 @@ impl Registry for RegistryApi {
         let hidden = pii_policy
             .hidden_in_model(&self.context, &caller, &version.spec)
             .await?;
-        Ok(Response::new(masked::report(report, &hidden, &pii_policy)))
+        Ok(Response::new(masking::report(report, &hidden, &pii_policy)))
     }
 
     async fn list_models(
@@ -149,7 +149,7 @@ impl Registry for RegistryApi {
             let hidden = pii_policy
                 .hidden_in_model(&self.context, &caller, &version.spec)
                 .await?;
-            versions.push(masked::version(version, hidden));
+            versions.push(masking::version(version, hidden));
         }
         Ok(Response::new(v1::ListVersionsReply { versions }))
     }

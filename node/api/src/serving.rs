@@ -1,8 +1,8 @@
 //! The gRPC service `covey.v1.Serving`: converts requests and replies for serving.
 
 use covey_http::arrow_table;
-use covey_http::front::Guard;
-use covey_http::masked;
+use covey_http::admission::Guard;
+use covey_http::masking;
 use covey_proto::v1;
 use covey_proto::v1::serving_server::Serving;
 use covey_runtime::caller::Caller;
@@ -76,7 +76,7 @@ impl Serving for ServingApi {
         let format = arrow_table::unpack(memory, "rows", &mut request.rows)?;
         let query = PredictQuery::from_wire(request)?;
         let reply = covey_serving::predict(&self.context, replica_table, &caller, &query).await?;
-        let mut reply = masked::prediction(reply, &pii_policy);
+        let mut reply = masking::prediction(reply, &pii_policy);
         reply.features = format.encode(reply.features)?;
         Ok(Response::new(reply))
     }

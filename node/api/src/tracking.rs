@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use covey_http::front::Guard;
+use covey_http::admission::Guard;
 use covey_proto::convert::tracking::run_status;
 use covey_proto::v1;
 use covey_proto::v1::tracking_server::Tracking;

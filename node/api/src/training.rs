@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use covey_auth::PiiPolicy;
 use covey_features::dataset;
-use covey_http::front::Guard;
-use covey_http::masked::{self, HiddenInJob};
+use covey_http::admission::Guard;
+use covey_http::masking::{self, HiddenInJob};
 use covey_proto::v1;
 use covey_proto::v1::training_server::Training;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::job::{Job, JobSpec};
-use covey_training::programs;
+use covey_training::custom_jobs;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
@@ -59,7 +59,7 @@ impl TrainingApi {
     /// The job as the caller may see it.
     async fn masked_job(&self, caller: &Caller, job: Job, pii_policy: &PiiPolicy) -> Result<v1::Job, Failure> {
         let hidden = self.hidden_in(caller, &job, pii_policy).await?;
-        Ok(masked::job(job.into(), hidden))
+        Ok(masking::job(job.into(), hidden))
     }
 
     async fn hidden_in(&self, caller: &Caller, job: &Job, pii_policy: &PiiPolicy) -> Result<HiddenInJob, Failure> {
@@ -102,7 +102,7 @@ impl Training for TrainingApi {
         }
         let job = if spec.run.is_some() {
             let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "the caller is unknown"))?;
-            programs::submit(&self.context, (&caller, &guard.requester().principal), &id, spec).await?
+            custom_jobs::submit(&self.context, (&caller, &guard.requester().principal), &id, spec).await?
         } else if spec.batch.is_some() {
             covey_batch::submit(&self.context, &caller, &id, spec).await?
         } else {
@@ -142,7 +142,7 @@ impl Training for TrainingApi {
         };
         let updates = futures::stream::unfold(watch, move |mut watch| async move {
             let job = watch.next_update().await?;
-            let job = job.map(|job| masked::job(job, hidden));
+            let job = job.map(|job| masking::job(job, hidden));
             Some((job.map_err(Status::from), watch))
         });
         Ok(Response::new(Box::pin(updates)))
@@ -165,7 +165,7 @@ impl Training for TrainingApi {
         let job = covey_training::cancel(&self.context, &caller, &request.into_inner().id).await?;
         if job.spec.run.is_some() && job.epoch > 0 {
             // The job's node also revokes them, unless it has died.
-            programs::revoke_tokens(&self.context, &job).await?;
+            custom_jobs::revoke_tokens(&self.context, &job).await?;
         }
         Ok(Response::new(self.masked_job(&caller, job, &pii_policy).await?))
     }

@@ -64,7 +64,7 @@ pub struct ByteMeter {
 }
 
 impl TokenBucket {
-    #[check_size(clippy::cast_precision_loss, reason = "a rate needs no more than 53 bits")]
+    #[allow(clippy::cast_precision_loss, reason = "a rate needs no more than 53 bits")]
     fn refill(&mut self, per_second: u64, (burst_seconds, now): (f64, Instant)) -> f64 {
         let (rate, max) = (per_second as f64, (per_second as f64 * burst_seconds).max(1.0));
         let refilled = self
@@ -172,7 +172,7 @@ impl ByteMeter {
         self.count_at(bytes, Instant::now())
     }
 
-    #[check_size(
+    #[allow(
         clippy::cast_precision_loss,
         reason = "a message has far less than 2^53 bytes"
     )]

@@ -214,7 +214,7 @@ impl Coordinator {
         Ok(())
     }
 
-    #[check_size(clippy::cast_precision_loss, reason = "a file has fewer than 2^53 rows")]
+    #[allow(clippy::cast_precision_loss, reason = "a file has fewer than 2^53 rows")]
     async fn finish(&self, output: Vec<Artifact>) -> Result<(), Failure> {
         let (rows, refused) = (self.batch.rows, self.checkpoint.rejected_rows());
         let metrics = [("rows", rows), ("without_prediction", refused)];

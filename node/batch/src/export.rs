@@ -11,7 +11,7 @@ use bytes::Bytes;
 use covey_auth::PiiPolicy;
 use covey_cluster::Consistency;
 use covey_features::group::{self, Bounds, Query};
-use covey_features::served::{LabelledRows, PAGE_BYTES, PredictionLogRange, Reader};
+use covey_features::prediction_log::{LabelledRows, PAGE_BYTES, PredictionLogRange, Reader};
 use covey_files::encode::DatasetWriter;
 use covey_files::{arrow_array, arrow_type};
 use covey_proto::v1;

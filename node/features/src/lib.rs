@@ -22,6 +22,6 @@ pub mod push;
 pub mod retention;
 pub mod scan;
 pub mod schema;
-pub mod served;
+pub mod prediction_log;
 pub mod sources;
 mod transform;

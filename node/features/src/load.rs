@@ -10,7 +10,7 @@ use std::sync::Arc;
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::declared::wait_for_propagation;
+use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;

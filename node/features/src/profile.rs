@@ -105,7 +105,7 @@ fn describe(column: &Column, values: &[(&Value, u64)]) -> v1::ColumnProfile {
 fn bins(values: &[(&Value, u64)]) -> Vec<Bin> {
     let number = |value: &Value| match value {
         // Present-day timestamps in microseconds are exact in an f64.
-        #[check_size(clippy::cast_precision_loss, reason = "see above")]
+        #[allow(clippy::cast_precision_loss, reason = "see above")]
         Value::Timestamp(at) => Some(at.micros() as f64),
         other => other.as_number(),
     };
@@ -117,7 +117,7 @@ fn bins(values: &[(&Value, u64)]) -> Vec<Bin> {
     let (Some((min, _)), Some((max, _))) = (numbers.first().copied(), numbers.last().copied()) else {
         return Vec::new();
     };
-    #[check_size(
+    #[allow(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         clippy::cast_precision_loss,
@@ -133,7 +133,7 @@ fn bins(values: &[(&Value, u64)]) -> Vec<Bin> {
             rows,
         }];
     }
-    #[check_size(clippy::cast_precision_loss, reason = "there are few bins")]
+    #[allow(clippy::cast_precision_loss, reason = "there are few bins")]
     let edge = |index: usize| match index {
         0 => min,
         BINS => max,

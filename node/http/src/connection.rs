@@ -30,7 +30,7 @@ use tonic::service::Routes;
 use tonic::transport::server::Connected;
 use tower_service::Service as _;
 
-use crate::front::connection_info;
+use crate::admission::connection_info;
 use crate::server::{Audience, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
 use driver::{ConnectionDriver, RequestQueue};
 use delivery::DeliveryTracker;

@@ -16,7 +16,7 @@ use covey_runtime::memory::{Budget, Lease, Purpose};
 use futures::stream::{self, StreamExt as _};
 use tonic::Status;
 
-use crate::front::Guard;
+use crate::admission::Guard;
 use crate::idle::body_failure;
 use crate::inflate::Encoding;
 use shapes::{Method, SHAPES};

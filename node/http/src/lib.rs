@@ -3,16 +3,16 @@
 pub mod arrow_table;
 pub mod body;
 pub mod connection;
-pub mod front;
+pub mod admission;
 pub mod health;
 pub mod idle;
 mod inflate;
 mod intake;
-pub mod masked;
-pub mod page;
-pub mod secured;
+pub mod masking;
+pub mod ui;
+pub mod tls;
 pub mod server;
 
-pub use front::AdmissionControl;
+pub use admission::AdmissionControl;
 pub use health::Health;
 pub use server::{Audience, Ports, with_admission, public_routes, serve};

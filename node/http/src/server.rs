@@ -22,9 +22,9 @@ use tonic::transport::server::TcpIncoming;
 
 use crate::body::error_response;
 use crate::connection::{self, ConnectionLimiter, STALL_TIMEOUT};
-use crate::front::{self, AdmissionControl, check_page};
-use crate::page::{file, page};
-use crate::secured;
+use crate::admission::{self, AdmissionControl, check_page};
+use crate::ui::{file, page};
+use crate::tls;
 
 /// The content type of the metrics in Prometheus' text format.
 const METRICS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -102,7 +102,7 @@ pub async fn serve(
                 connection::serve((connections, limiter), routes, stopping).await;
             }
             Some(identity) => {
-                let connections = secured::incoming(listener, identity, Callers::All);
+                let connections = tls::incoming(listener, identity, Callers::All);
                 connection::serve((connections, limiter), routes, stopping).await;
             }
         }
@@ -123,7 +123,7 @@ pub async fn serve(
             server.serve_with_incoming_shutdown(incoming, stopped).await
         }
         Some(identity) => {
-            let incoming = secured::incoming(listener, identity, Callers::Nodes);
+            let incoming = tls::incoming(listener, identity, Callers::Nodes);
             server.serve_with_incoming_shutdown(incoming, stopped).await
         }
     };
@@ -166,10 +166,10 @@ pub fn with_admission(services: Routes, admission: AdmissionControl) -> Routes {
         .route("/metrics", get(metrics_page))
         .route("/openapi.json", get(openapi_page))
         .with_state(admission.clone())
-        .layer(from_fn(front::deliver));
+        .layer(from_fn(admission::deliver));
     let router = services
         .into_axum_router()
-        .layer(from_fn_with_state(Arc::new(admission), front::admit));
+        .layer(from_fn_with_state(Arc::new(admission), admission::admit));
     Routes::from(router.merge(pages))
 }
 

@@ -29,7 +29,7 @@ pub struct ByteCount(pub u64);
 impl FromStr for ByteCount {
     type Err = String;
 
-    #[check_size(
+    #[allow(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         clippy::cast_precision_loss,
@@ -65,7 +65,7 @@ impl TryFrom<String> for ByteCount {
 
 impl fmt::Display for ByteCount {
     /// Prints the number in the largest binary unit that it reaches, with one decimal place if needed.
-    #[check_size(clippy::cast_precision_loss, reason = "it is rounded to a tenth anyway")]
+    #[allow(clippy::cast_precision_loss, reason = "it is rounded to a tenth anyway")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let unit = UNITS[..4].iter().find(|unit| self.0 >= unit.bytes());
         let Some((name, size)) = unit.map(|unit| (unit.symbol(), unit.bytes())) else {

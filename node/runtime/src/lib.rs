@@ -9,7 +9,7 @@ pub mod clock;
 pub mod config;
 pub mod context;
 pub mod control;
-pub mod declared;
+pub mod catalog_sync;
 pub mod disk;
 pub mod error;
 pub mod group_client;

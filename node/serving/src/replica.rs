@@ -38,7 +38,7 @@ pub(super) struct ReplicaArgs {
 }
 
 /// The messages to the actor.
-#[check_size(
+#[allow(
     clippy::large_enum_variant,
     reason = "nearly every message is a request, and a box would be one more allocation for it"
 )]

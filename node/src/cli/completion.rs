@@ -18,7 +18,7 @@ pub(super) struct Completion {
 }
 
 impl Completion {
-    #[check_size(clippy::unnecessary_wraps)] // All commands share this signature.
+    #[allow(clippy::unnecessary_wraps)] // All commands share this signature.
     pub(super) fn run(self) -> Result<(), CliError> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "covey", &mut script);

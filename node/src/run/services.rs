@@ -112,7 +112,7 @@ pub(super) async fn spawn(
     });
     let ctx = context.clone();
     root.run("programs", move || {
-        covey_training::programs::run_jobs(ctx.clone())
+        covey_training::custom_jobs::run_jobs(ctx.clone())
     });
     pipelines::spawn(context).await
 }

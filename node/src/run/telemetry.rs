@@ -1,5 +1,6 @@
 //! The tracing subscriber: the process's only global besides the fail points.
 
+mod legacy_targets;
 mod lines;
 
 use anyhow::anyhow;
@@ -14,7 +15,7 @@ use lines::IndentingWriter;
 
 /// Logs to stderr as configured and retains recent lines. Does not replace an existing subscriber.
 pub(super) fn install(config: &Config) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(&config.log_filter)
+    let filter = EnvFilter::try_new(legacy_targets::translate(&config.log_filter))
         .map_err(|error| anyhow!("log-filter `{}` is invalid: {error}", config.log_filter))?;
     let subscriber = registry().with(filter).with(RecentLog);
     let lines = fmt::layer()
@@ -62,7 +63,7 @@ mod tests {
         let lines = CapturedOutput::default();
         let writer = lines.clone();
         let subscriber = tracing_subscriber::fmt()
-            .with_env_filter(EnvFilter::try_new(&config.log_filter).unwrap())
+            .with_env_filter(EnvFilter::try_new(legacy_targets::translate(&config.log_filter)).unwrap())
             .with_writer(move || writer.clone())
             .finish();
         tracing::subscriber::with_default(subscriber, || {

@@ -171,7 +171,7 @@ fn spawn_load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) ->
 /// Writes a row and reads it.
 async fn write_and_read(client: &Client, number: u64) -> Result<(), tonic::Status> {
     let card = format!("c{}", number % 100);
-    #[check_size(clippy::cast_precision_loss, reason = "far fewer requests")]
+    #[allow(clippy::cast_precision_loss, reason = "far fewer requests")]
     let amount = number as f64;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now = i64::try_from(now.unwrap().as_micros()).unwrap();

@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node number that injects the faults into every node.
-#[check_size(dead_code, reason = "not every test that uses this file needs it")]
+#[allow(dead_code, reason = "not every test that uses this file needs it")]
 pub(crate) const EVERY_NODE: usize = usize::MAX;
 
 /// A running cluster. Dropping it kills the processes.
@@ -50,7 +50,7 @@ impl Cluster {
     }
 
     /// Like `start`, with extra `covey start` options.
-    #[check_size(dead_code, reason = "used by the external model tests")]
+    #[allow(dead_code, reason = "used by the external model tests")]
     pub(crate) async fn start_with_options(count: usize, options: &'static [&'static str]) -> Self {
         Self::start_as(count, (0, ""), options).await
     }
@@ -96,7 +96,7 @@ impl Cluster {
     }
 
     /// A node's client address.
-    #[check_size(dead_code, reason = "used by the Triton and KServe client tests")]
+    #[allow(dead_code, reason = "used by the Triton and KServe client tests")]
     pub(crate) fn address(&self, node: usize) -> String {
         format!("127.0.0.1:{}", self.nodes[node].api)
     }

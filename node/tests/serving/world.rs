@@ -273,7 +273,7 @@ pub(crate) async fn wait_until_ready(cluster: &Cluster, name: &str, (replicas, v
 }
 
 /// Declares a daily drift monitor on the wind input of `live`. It triggers `pipeline` unless that is empty.
-#[check_size(
+#[allow(
     dead_code,
     reason = "not every test binary that includes this fixture uses it"
 )]

@@ -101,7 +101,7 @@ pub(super) async fn register(
 fn metrics(trained: &TrainedModel) -> BTreeMap<String, f64> {
     let mut metrics = trained.artifact.metrics.clone();
     for (feature, kept) in trained.artifact.truncated_features() {
-        #[check_size(clippy::cast_precision_loss, reason = "a model has few columns")]
+        #[allow(clippy::cast_precision_loss, reason = "a model has few columns")]
         metrics.insert(format!("{VALUES_KEPT}{feature}"), kept as f64);
     }
     metrics

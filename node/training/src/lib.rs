@@ -22,7 +22,7 @@ mod growth;
 mod dataset_rows;
 mod order;
 pub mod pipelines;
-pub mod programs;
+pub mod custom_jobs;
 mod progress;
 mod reporting;
 mod tuning;

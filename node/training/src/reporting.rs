@@ -77,7 +77,7 @@ fn trained_on(
     let mut search_metrics: BTreeMap<String, f64> = BTreeMap::new();
     for outcome in folds.into_iter().flatten() {
         for (name, value) in &outcome.metrics {
-            #[check_size(clippy::cast_precision_loss, reason = "there are at most 20 folds")]
+            #[allow(clippy::cast_precision_loss, reason = "there are at most 20 folds")]
             let share = value / folds.map_or(1, Vec::len) as f64;
             *search_metrics.entry(name.clone()).or_default() += share;
         }

@@ -228,7 +228,7 @@ fn is_signed(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'static>]) -> R
 }
 
 /// The crypto provider for all connections.
-#[check_size(
+#[allow(
     deprecated,
     reason = "`ring` has no post-quantum key exchange; the provider that does needs extra build tools (ADR 0024)"
 )]

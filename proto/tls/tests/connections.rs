@@ -121,7 +121,7 @@ async fn client_port_identifies_users_by_certificate() {
 }
 
 /// Whether a client limited to TLS 1.2 can connect.
-#[check_size(
+#[allow(
     deprecated,
     reason = "a legacy client does not support current algorithms either"
 )]

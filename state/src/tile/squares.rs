@@ -44,7 +44,7 @@ impl Squares {
             return None;
         }
         // A log cannot hold 2^53 rows.
-        #[check_size(clippy::cast_precision_loss)]
+        #[allow(clippy::cast_precision_loss)]
         let count = self.count as f64;
         let numerator = self.squares.times(count).minus_square_of(&self.sum);
         Some(numerator.value() / (count * (count - 1.0)))

@@ -173,7 +173,7 @@ fn string_range(field: TextField, name: &str, predicate: &ValuePredicate) -> Ran
     }
 }
 
-#[check_size(
+#[allow(
     clippy::cast_possible_truncation,
     reason = "saturating an out-of-range time finds the same runs"
 )]

@@ -156,7 +156,7 @@ fn eval_unary(function: Function, value: &Value) -> Option<Value> {
     }
 }
 
-#[check_size(clippy::cast_possible_truncation, reason = "the number is an integer and in range")]
+#[allow(clippy::cast_possible_truncation, reason = "the number is an integer and in range")]
 fn float_to_integer(number: f64) -> Option<i64> {
     let end = -(i64::MIN as f64);
     (-end..end).contains(&number).then_some(number as i64)

@@ -62,7 +62,7 @@ impl Value {
 
     /// The slow path of [`Self::stored_as`].
     fn converted(&self, target: DataType) -> Option<Self> {
-        #[check_size(
+        #[allow(
             clippy::cast_precision_loss,
             reason = "large integers are rounded, as documented"
         )]
@@ -100,7 +100,7 @@ impl Value {
 }
 
 /// The nearest 32-bit float, if the number is in range.
-#[check_size(clippy::cast_possible_truncation, reason = "rounding to the nearest float is intended")]
+#[allow(clippy::cast_possible_truncation, reason = "rounding to the nearest float is intended")]
 fn nearest_f32(number: f64) -> Option<f32> {
     Some(number as f32 + 0.0).filter(|single| single.is_finite())
 }

@@ -101,11 +101,11 @@ impl Condition {
             (Value::Int64(value), Value::Int64(constant)) => Some(value.cmp(constant)),
             (Value::Float64(value), Value::Float64(constant)) => value.partial_cmp(constant),
             // Validation accepts only constants that are exact as floats.
-            #[check_size(clippy::cast_precision_loss)]
+            #[allow(clippy::cast_precision_loss)]
             (Value::Float64(value), Value::Int64(constant)) => value.partial_cmp(&(*constant as f64)),
             (Value::Int32(value), Value::Int64(constant)) => Some(i64::from(*value).cmp(constant)),
             (Value::Float32(value), Value::Float64(constant)) => f64::from(*value).partial_cmp(constant),
-            #[check_size(clippy::cast_precision_loss)]
+            #[allow(clippy::cast_precision_loss)]
             (Value::Float32(value), Value::Int64(constant)) => {
                 f64::from(*value).partial_cmp(&(*constant as f64))
             }

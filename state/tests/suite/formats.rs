@@ -128,10 +128,10 @@ fn reencode(category: &str, format: &str, bytes: &[u8]) -> Vec<u8> {
 #[test]
 fn bytes_from_past_releases_round_trip() {
     // Tests may use the file system and the environment; the state machine under test does not.
-    #[check_size(clippy::disallowed_methods)]
+    #[allow(clippy::disallowed_methods)]
     let mut stored = parse(&std::fs::read_to_string(FILE).unwrap_or_default());
     let now = current_encodings();
-    #[check_size(clippy::disallowed_methods)]
+    #[allow(clippy::disallowed_methods)]
     if std::env::var("UPDATE_GOLDEN").is_ok() {
         for (key, bytes) in &now {
             stored.entry(key.clone()).or_insert_with(|| bytes.clone());

@@ -72,11 +72,11 @@ impl Scenario {
     fn assert_golden(self, name: &str) {
         let path = Path::new("tests/golden").join(format!("{name}.txt"));
         // Tests may use the file system and the environment; the state machine under test does not.
-        #[check_size(clippy::disallowed_methods)]
+        #[allow(clippy::disallowed_methods)]
         if std::env::var("UPDATE_GOLDEN").is_ok() {
             std::fs::write(&path, &self.trace).expect("the golden directory can be written");
         }
-        #[check_size(clippy::disallowed_methods)]
+        #[allow(clippy::disallowed_methods)]
         let golden = std::fs::read_to_string(&path).expect("the golden file exists");
         let differences = differences(&golden, &self.trace);
         assert!(

@@ -96,7 +96,10 @@ impl Keys {
         };
         let words = text.split_ascii_whitespace().enumerate();
         let keys = words.map(|(at, word)| {
-            let invalid = || format!("line {} has {} characters instead of 64", at + 1, word.len());
+            let invalid = || match word.len() {
+64 => format!("line {} is not hexadecimal", at + 1),
+length => format!("line {} has {length} characters instead of 64", at + 1),
+};
             secret(word).map(Key::new).ok_or_else(invalid)
         });
         let keys: Vec<Key> = keys.collect::<Result<_, _>>()?;

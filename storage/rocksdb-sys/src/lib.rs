@@ -1,6 +1,6 @@
 //! Generated bindings for the C API of RocksDB. `build.rs` compiles and links the library.
 
-#![check_size(clippy::all, nonstandard_style, reason = "generated from a C header")]
+#![allow(clippy::all, nonstandard_style, reason = "generated from a C header")]
 
 // RocksDB calls into LZ4, which must therefore be linked.
 use lz4_sys as _;

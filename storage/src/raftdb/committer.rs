@@ -98,7 +98,7 @@ fn write_batch(shared: &Shared, jobs: &[Job]) -> Result<(), Error> {
     let entries: usize = jobs.iter().map(Job::entries).sum();
     let bytes = batch.size_in_bytes();
     shared.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-    #[check_size(clippy::cast_precision_loss)] // Histograms count in floats.
+    #[allow(clippy::cast_precision_loss)] // Histograms count in floats.
     {
         metrics.batch_jobs.observe(jobs.len() as f64);
         metrics.batch_entries.observe(entries as f64);

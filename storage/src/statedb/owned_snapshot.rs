@@ -3,7 +3,7 @@
 //! The macro's expansion is the only place in this crate with lifetimes that the compiler does not check.
 
 // The expansion moves the value out of its guard with `mem::forget`; nothing is leaked.
-#![check_size(clippy::disallowed_methods)]
+#![allow(clippy::disallowed_methods)]
 
 use std::sync::Arc;
 

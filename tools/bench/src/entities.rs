@@ -47,7 +47,7 @@ pub(super) async fn measure(entities: usize) -> Result<Measurements> {
     measured
 }
 
-#[check_size(clippy::cast_precision_loss)]
+#[allow(clippy::cast_precision_loss)]
 async fn measure_node(node: &mut NodeProcess, entities: usize) -> Result<Measurements> {
     ensure!(entities >= ROWS, "at least {ROWS} entities are needed");
     let mut features = wait_until_ready(node).await?;
@@ -138,7 +138,7 @@ fn catalog() -> v1::ApplyCatalogRequest {
 }
 
 /// A pseudo-random value that depends only on the entity and the column.
-#[check_size(clippy::cast_precision_loss)]
+#[allow(clippy::cast_precision_loss)]
 fn feature_value(entity: usize, column: usize) -> f64 {
     (entity.wrapping_mul(0x9e37_79b9).wrapping_add(column * 7_919) % 1_000_003) as f64 / 7.0
 }

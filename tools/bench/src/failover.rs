@@ -91,7 +91,7 @@ async fn measure_drains(cluster: &DemoCluster) -> Result<Vec<(&'static str, f64)
         wait_until_settled(&cluster.fleet, NODES).await?;
     }
     latencies.sort_by(f64::total_cmp);
-    #[check_size(clippy::cast_precision_loss)] // A handful at most.
+    #[allow(clippy::cast_precision_loss)] // A handful at most.
     let errors = errors as f64;
     Ok(vec![
         ("drain_wait_ms_p99", percentile(&latencies, 0.99)),

@@ -143,7 +143,7 @@ fn open_log(path: &Path, sync_delay: Duration) -> Result<RaftDb> {
     std::thread::spawn(move || {
         loop {
             let written = committer.write();
-            #[check_size(clippy::disallowed_methods, reason = "runs on a dedicated thread")]
+            #[allow(clippy::disallowed_methods, reason = "runs on a dedicated thread")]
             // sleep: simulates the slow disk.
             std::thread::sleep(if written.is_some() { sync_delay } else { IDLE_POLL_INTERVAL });
             if let Some(written) = written {

@@ -65,7 +65,7 @@ async fn measure_cluster(cluster: &DemoCluster, mebibytes: usize) -> Result<Meas
     move_replica(cluster).await.context("moving a replica")?;
     let elapsed = started.elapsed();
     let moving = moving.stop().await?;
-    #[check_size(clippy::cast_precision_loss)] // Far below 2^52.
+    #[allow(clippy::cast_precision_loss)] // Far below 2^52.
     Ok(vec![
         ("group_mib", mebibytes as f64),
         ("disk_bytes_per_byte_pushed", per_byte),
@@ -97,7 +97,7 @@ async fn fill(cluster: &DemoCluster, mebibytes: usize) -> Result<f64> {
     };
     let before = written()?;
     spec.run(&cluster.fleet, keys).await?;
-    #[check_size(clippy::cast_precision_loss)] // Far below 2^52.
+    #[allow(clippy::cast_precision_loss)] // Far below 2^52.
     Ok((written()? - before) as f64 / (VOTERS * spec.bytes()) as f64)
 }
 

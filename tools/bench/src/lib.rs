@@ -161,7 +161,7 @@ fn with_owned_names(results: Measurements) -> Vec<(String, f64)> {
 }
 
 /// The value at this quantile (0 to 1) of sorted values.
-#[check_size(
+#[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_precision_loss

@@ -155,7 +155,7 @@ pub(super) fn request(
     }
 }
 
-#[check_size(clippy::cast_precision_loss)]
+#[allow(clippy::cast_precision_loss)]
 fn fraction(part: usize, whole: usize) -> f64 {
     part as f64 / whole.max(1) as f64
 }

@@ -37,7 +37,7 @@ pub(super) async fn measure(small: usize, large: usize) -> Result<Measurements> 
     let (after_small, log_small) = measure_recovery(small).await.context("after small entries")?;
     println!("{} entries of 1 KiB: {after_small:.2} s", small.pushes);
     let (after_large, log_large) = measure_recovery(large).await.context("after large entries")?;
-    #[check_size(clippy::cast_precision_loss)] // Far below 2^52.
+    #[allow(clippy::cast_precision_loss)] // Far below 2^52.
     Ok(vec![
         ("entries_1kib", small.pushes as f64),
         ("answers_s_after_1kib", after_small),
@@ -86,6 +86,6 @@ fn mebibytes_in(directory: &std::path::Path) -> Result<f64> {
     for entry in std::fs::read_dir(directory)? {
         bytes += entry?.metadata()?.len();
     }
-    #[check_size(clippy::cast_precision_loss)] // Far below 2^52.
+    #[allow(clippy::cast_precision_loss)] // Far below 2^52.
     Ok(bytes as f64 / f64::from(1 << 20))
 }

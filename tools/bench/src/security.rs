@@ -72,7 +72,7 @@ where
             let one = run(cluster, 1, &counter, request.clone()).await?;
             stats.p50_ms.push(percentile(&one, 0.5));
             let many = run(cluster, CLIENTS, &counter, request.clone()).await?;
-            #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+            #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
             stats.per_second.push(many.len() as f64 / MEASURED.as_secs_f64());
         }
     }

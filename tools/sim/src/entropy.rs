@@ -47,7 +47,7 @@ fn fill(buffer: &mut [u8]) -> bool {
 /// # Safety
 /// `buffer` must be valid for writes of `length` bytes, as for the C library's version.
 // There is no safe way to replace a C library function.
-#[check_size(unsafe_code)]
+#[allow(unsafe_code)]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {
     if length == 0 {

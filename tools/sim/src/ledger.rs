@@ -158,7 +158,7 @@ impl Ledger {
             };
             let values = aggregates(view, installed, &EntityKey::text(key), as_of, &indices)?;
             for (value, aggregate) in values.iter().zip(&installed.definition.aggregates) {
-                #[check_size(clippy::cast_possible_truncation, reason = "sums are small integers")]
+                #[allow(clippy::cast_possible_truncation, reason = "sums are small integers")]
                 let number = value.as_number().context("counts and sums are numbers")? as i64;
                 self.record_window(key, at, &aggregate.name(), number);
             }

@@ -137,7 +137,7 @@ fn start_watchdog(seed: u64) -> mpsc::Sender<()> {
         let timed_out = |_| end.recv_timeout(WATCHDOG_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout);
         if (0..RUN_TIMEOUT_TICKS).all(timed_out) {
             println!("seed {seed} failed: timed out after {RUN_TIMEOUT_TICKS} s");
-            #[check_size(
+            #[allow(
                 clippy::disallowed_methods,
                 reason = "the simulation thread is stuck and holds nothing worth saving"
             )]

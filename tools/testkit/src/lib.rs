@@ -1,6 +1,6 @@
 //! Test support: clusters of real node processes, port allocation, simulated latency and a minimal HTTP client.
 
-#![check_size(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 pub mod binary;
 pub mod distance;

@@ -54,7 +54,7 @@ impl Cell {
     }
 
     /// An integer or a timestamp.
-    #[check_size(clippy::cast_sign_loss)]
+    #[allow(clippy::cast_sign_loss)]
     pub(super) const fn integer(number: i64) -> Self {
         Self::Bits(number as u64)
     }

@@ -90,7 +90,7 @@ pub(super) fn view(catalog: &v1::Catalog, name: &str, output: Output) -> Result<
 pub(super) fn freshness(profile: &v1::ViewProfile, output: Output) {
     let mut columns = Listing::new(&["column", "nulls"]);
     for column in &profile.columns {
-        #[check_size(clippy::cast_precision_loss, reason = "only used for display")]
+        #[allow(clippy::cast_precision_loss, reason = "only used for display")]
         let fraction = (column.rows > 0).then(|| column.nulls as f64 / column.rows as f64);
         columns.row([column.column.clone().into(), fraction.into()]);
     }

@@ -71,13 +71,13 @@ impl Traffic {
     }
 
     /// Requests and failures per second.
-    #[check_size(clippy::cast_precision_loss, reason = "requests of a few seconds")]
+    #[allow(clippy::cast_precision_loss, reason = "requests of a few seconds")]
     pub(super) fn per_second(&self, seconds: f64) -> (f64, f64) {
         (self.requests as f64 / seconds, self.failed as f64 / seconds)
     }
 
     /// The latency in milliseconds at this quantile, interpolated within its bucket. `None` without requests.
-    #[check_size(
+    #[allow(
         clippy::cast_precision_loss,
         reason = "a bucket is only accurate to a factor of two"
     )]

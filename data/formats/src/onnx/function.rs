@@ -30,7 +30,7 @@ fn polynomial<const N: usize>(x: f32, coefficients: [f32; N]) -> f32 {
 }
 
 /// `exp` as MLAS computes it with AVX-512.
-#[check_size(clippy::excessive_precision)]
+#[allow(clippy::excessive_precision)]
 pub(super) fn exp(x: f32) -> f32 {
     // Adding and subtracting this rounds to an integer.
     const ROUND: f32 = 12_582_912.0;
@@ -64,7 +64,7 @@ fn scale(value: f32, power: f32) -> f32 {
 }
 
 /// The logistic function as MLAS computes it.
-#[check_size(clippy::excessive_precision)]
+#[allow(clippy::excessive_precision)]
 pub(super) fn logistic(x: f32) -> f32 {
     let x = clamp(x, 18.0);
     let square = x * x;
@@ -89,7 +89,7 @@ pub(super) fn logistic(x: f32) -> f32 {
 }
 
 /// `tanh` as MLAS computes it.
-#[check_size(clippy::excessive_precision)]
+#[allow(clippy::excessive_precision)]
 pub(super) fn tanh(x: f32) -> f32 {
     let x = clamp(x, 9.0);
     let square = x * x;
@@ -117,7 +117,7 @@ fn clamp(x: f32, limit: f32) -> f32 {
 }
 
 /// `ln` as Eigen computes it without fused multiply-add.
-#[check_size(clippy::excessive_precision)]
+#[allow(clippy::excessive_precision)]
 pub(super) fn ln(x: f32) -> f32 {
     if x.is_nan() || x < 0.0 {
         return f32::NAN;
@@ -144,7 +144,7 @@ pub(super) fn ln(x: f32) -> f32 {
 }
 
 /// `exp` as Eigen computes it without fused multiply-add.
-#[check_size(clippy::excessive_precision)]
+#[allow(clippy::excessive_precision)]
 pub(super) fn eigen_exp(x: f32) -> f32 {
     if x < -104.0 {
         return 0.0;

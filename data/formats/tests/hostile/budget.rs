@@ -2,7 +2,7 @@
 //!
 //! Both are measured per thread, so parallel tests and machine load do not affect them.
 
-#![check_size(
+#![allow(
     unsafe_code,
     reason = "GlobalAlloc is an unsafe trait; every call is forwarded to the system allocator"
 )]

@@ -77,7 +77,7 @@ fn locked(volume: &Mutex<Volume>) -> MutexGuard<'_, Volume> {
 fn sync(volume: &Mutex<Volume>, node: u64) -> Result<(), Errno> {
     let pending = locked(volume).hardware.begin();
     if !pending.duration.is_zero() {
-        #[check_size(
+        #[allow(
             clippy::disallowed_methods,
             reason = "simulates a slow disk on its dedicated thread"
         )]

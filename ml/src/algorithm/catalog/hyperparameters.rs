@@ -54,7 +54,7 @@ impl Hyperparameters {
     pub(super) fn count(&self, name: &'static str) -> Result<u32> {
         let value = self.number(name);
         if value.fract() == 0.0 && (0.0..=f64::from(u32::MAX)).contains(&value) {
-            #[check_size(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+            #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
             return Ok(value as u32);
         }
         Err(Error::NotInteger { name, value })

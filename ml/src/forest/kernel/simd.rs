@@ -1,7 +1,7 @@
 //! Runtime SIMD dispatch and unchecked indexing.
 //!
 //! This is the crate's only module with unsafe code. Each block states its safety invariant, which outside code cannot violate.
-#![check_size(unsafe_code, reason = "see above")]
+#![allow(unsafe_code, reason = "see above")]
 
 pub(super) mod page;
 

@@ -3,7 +3,7 @@
 use covey_auth::PiiPolicy;
 use covey_features::group::FeatureStatus;
 use covey_features::online::OnlineRows;
-use covey_http::{arrow_table, masked};
+use covey_http::{arrow_table, masking};
 use covey_proto::convert::packed;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -14,7 +14,7 @@ use covey_runtime::memory::Budget;
 pub(super) fn reply(rows: OnlineRows, is_packed: bool, pii_policy: &PiiPolicy) -> v1::GetOnlineFeaturesReply {
     match is_packed {
         true => lists(rows, pii_policy),
-        false => masked::online(tables(rows), pii_policy),
+        false => masking::online(tables(rows), pii_policy),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Prediction explanations for `:explain` in the KServe V1 protocol.
 
 use covey_auth::PiiPolicy;
-use covey_http::masked;
+use covey_http::masking;
 use covey_proto::convert::explanation::Margin;
 use covey_proto::convert::inference::request::InferRequest;
 use covey_proto::v1;
@@ -22,7 +22,7 @@ impl InferenceApi {
             explain: true,
             ..v1::PredictRequest::default()
         };
-        let reply = masked::prediction(self.predict(caller, &mut request, wire).await?, pii_policy);
+        let reply = masking::prediction(self.predict(caller, &mut request, wire).await?, pii_policy);
         let explanations = reply.explanations.unwrap_or_default();
         let rows = explanations.rows().zip(&reply.predictions);
         let rows = rows.map(|(margins, prediction)| {

@@ -11,7 +11,7 @@ mod settings;
 
 use std::sync::Arc;
 
-use covey_http::front::Guard;
+use covey_http::admission::Guard;
 use covey_proto::convert::inference::repository;
 use covey_proto::inference::grpc_inference_service_server::GrpcInferenceService;
 use covey_proto::inference::{

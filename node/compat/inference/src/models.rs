@@ -1,7 +1,7 @@
 //! Model queries and repository changes.
 
 use covey_auth::PiiPolicy;
-use covey_http::masked;
+use covey_http::masking;
 use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::convert::inference::repository;
 use covey_proto::convert::inference::request::version;
@@ -68,7 +68,7 @@ impl InferenceApi {
         self.check_exists(name)?;
         let model = covey_serving::describe(&self.context, caller, name).await?;
         match requested.filter(|requested| !model.versions.contains(requested)) {
-            None => Ok(masked::served_model(&self.context, caller, model, pii_policy).await?),
+            None => Ok(masking::served_model(&self.context, caller, model, pii_policy).await?),
             Some(requested) => Err(unknown_model(format!("'{name}' version {requested} is not found"))),
         }
     }

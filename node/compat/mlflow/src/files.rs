@@ -9,7 +9,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE, X_CO
 use axum::http::{Extensions, HeaderValue};
 use axum::response::Response;
 use covey_auth::FileAccess;
-use covey_http::front::Guard;
+use covey_http::admission::Guard;
 use covey_http::idle::body_failure;
 use covey_registry::registry;
 use covey_runtime::artifacts::Upload;

@@ -8,7 +8,7 @@ use axum::extract::{FromRequest, RawPathParams, Request};
 use axum::http::Method;
 use covey_auth::FileAccess;
 use covey_http::body::receive_within;
-use covey_http::front::Guard;
+use covey_http::admission::Guard;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::memory::Purpose;

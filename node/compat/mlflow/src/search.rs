@@ -34,7 +34,7 @@ pub(super) fn matches_all(item: &impl Searchable, clauses: &[Clause]) -> bool {
         .iter()
         .all(|(name, test)| match item.value(name.entity, &name.key) {
             // These numbers are millisecond timestamps or version numbers.
-            #[check_size(clippy::cast_precision_loss, reason = "they are smaller than 2^53")]
+            #[allow(clippy::cast_precision_loss, reason = "they are smaller than 2^53")]
             Some(Value::Number(number)) => test.matches_number(number as f64),
             Some(Value::Text(text)) => test.matches_string(&text),
             None => matches!(test, ValuePredicate::Missing),

@@ -17,7 +17,7 @@ use covey_state::{DataType, Timestamp, Value};
 use super::examples::{ExampleColumn, Examples};
 use super::{BuildInputs, with_step_deadline};
 use crate::push::EVENT_TIME;
-use crate::served::{LabelledRows, PredictionLogRange, Reader};
+use crate::prediction_log::{LabelledRows, PredictionLogRange, Reader};
 
 /// The unread examples.
 pub(super) struct ServedSpine {

@@ -107,7 +107,7 @@ async fn terminate(child: &mut Child, group: Option<Pid>, exited: Option<ExitSta
 
 /// Confines the command from its start: it is killed if this thread exits, and it and each descendant get the memory limit.
 #[cfg(target_os = "linux")]
-#[check_size(unsafe_code, reason = "the standard library has no such settings")]
+#[allow(unsafe_code, reason = "the standard library has no such settings")]
 fn hold(command: &mut Command, memory: Option<u64>) {
     use rustix::process::{Resource, Rlimit, set_parent_process_death_signal, setrlimit};
     let hold = move || -> io::Result<()> {

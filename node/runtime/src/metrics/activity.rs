@@ -151,7 +151,7 @@ fn add_histogram(durations: &mut v1::Durations, histogram: &Histogram) {
     }
 }
 
-#[check_size(
+#[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "a count is a non-negative integer stored in a float"

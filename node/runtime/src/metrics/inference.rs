@@ -302,7 +302,7 @@ impl Meter {
     pub fn statistics(&self, model: &str, version: u64) -> ModelStatistics {
         let duration = |count: u64, phase: RequestPhase| {
             let ns = (self.durations[phase as usize].get() * 1e3).round();
-            #[check_size(
+            #[allow(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
                 reason = "a sum of durations is not negative"

@@ -197,7 +197,7 @@ impl ComparisonCounts {
 }
 
 /// The distance between two predictions, in millionths. Sums stay far below the counter's range.
-#[check_size(
+#[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "the value is non-negative and capped"

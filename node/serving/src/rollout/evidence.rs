@@ -112,7 +112,7 @@ fn sum_counts(record: &DeploymentRecord, at: (u64, Option<u32>), reports: &Repor
 
 /// The quality of two model versions over the windows in which both have labels of both classes, weighted by the candidate's
 /// label count.
-#[check_size(
+#[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_precision_loss,

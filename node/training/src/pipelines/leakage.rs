@@ -37,7 +37,7 @@ pub(super) async fn unseen_rows(
 }
 
 /// The longer of the two ranges of rows before and after the known time range. The rows must be sorted by time.
-#[check_size(
+#[allow(
     clippy::cast_precision_loss,
     reason = "frames store timestamps as floats"
 )]

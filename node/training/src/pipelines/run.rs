@@ -16,7 +16,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
 
 use super::{deterministic_caller, gate, ranges, leakage};
-use crate::programs;
+use crate::custom_jobs;
 
 /// How often the state of a running training job is checked.
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -139,7 +139,7 @@ impl RunnerState {
         let (caller, spec) = (self.caller(run, "job"), build_job_spec(pipeline, dataset.version));
         match spec.is_training() {
             true => crate::submit(&self.context, &caller, &job, spec).await?,
-            false => programs::submit_admitted(&self.context, &caller, (&job, spec), true).await?,
+            false => custom_jobs::submit_admitted(&self.context, &caller, (&job, spec), true).await?,
         };
         Ok(Step::Enter(Stage::Training {
             dataset_version: dataset.version,
@@ -153,7 +153,7 @@ impl RunnerState {
         let candidate = match state {
             JobState::Pending | JobState::Running => return Ok(Step::Wait),
             JobState::Succeeded { version: 0 } => {
-                let (model, by) = (&run.pipeline.model, programs::token_name(job, epoch));
+                let (model, by) = (&run.pipeline.model, custom_jobs::token_name(job, epoch));
                 let versions =
                     registry::versions(&self.context, &Caller::internal("pipeline"), model).await?;
                 let own = versions.iter().filter(|version| version.created_by == by);

@@ -51,7 +51,7 @@ fn permille(fraction: f64) -> Result<u16, InvalidField> {
     let is_exact = (thousandths / 1_000.0 - fraction).abs() < 1e-9;
     if is_exact && (0.0..1_000.0).contains(&thousandths) {
         // The range was checked above.
-        #[check_size(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         return Ok(thousandths as u16);
     }
     let reason = format!("`{fraction}` must be from 0.001 to 0.999 in steps of 0.001");

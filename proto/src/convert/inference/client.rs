@@ -167,7 +167,7 @@ fn to_numbers(input: &Input, column: Vec<Value>) -> Result<Vec<f64>, InferError>
         Value::Null => Ok(f64::NAN),
         Value::Float64(number) => Ok(number),
         Value::Bool(flag) => Ok(f64::from(u8::from(flag))),
-        #[check_size(clippy::cast_precision_loss, reason = "classes and counts are far smaller")]
+        #[allow(clippy::cast_precision_loss, reason = "classes and counts are far smaller")]
         Value::Int64(number) => Ok(number as f64),
         value => Err(InferError::Element {
             input: input.clone(),

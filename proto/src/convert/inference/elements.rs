@@ -130,7 +130,7 @@ pub(super) fn decode_json(
         (_, Value::Null) => Ok(Value::Null),
         (Datatype::Bool, Value::Int64(number @ (0 | 1))) => Ok(Value::Bool(number == 1)),
         (Datatype::Bool, value @ Value::Bool(_)) | (Datatype::Bytes, value @ Value::String(_)) => Ok(value),
-        #[check_size(
+        #[allow(
             clippy::cast_precision_loss,
             reason = "the client declared a float type"
         )]
@@ -148,7 +148,7 @@ pub(super) fn decode_json(
 /// Rounds to the precision of `datatype`, to match the binary encoding.
 fn rounded(datatype: Datatype, float: f64) -> Result<Value, Reason> {
     match datatype {
-        #[check_size(clippy::cast_possible_truncation, reason = "the client has declared FP32")]
+        #[allow(clippy::cast_possible_truncation, reason = "the client has declared FP32")]
         Datatype::Fp32 => number(f64::from(float as f32)),
         _ => number(float),
     }

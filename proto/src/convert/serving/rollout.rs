@@ -181,7 +181,7 @@ fn stage(stage: Stage) -> (String, u32) {
 }
 
 /// Converts a fixed-point value to a float.
-#[check_size(
+#[allow(
     clippy::cast_precision_loss,
     reason = "exact for typical values; larger ones are only displayed"
 )]
@@ -194,7 +194,7 @@ fn decimal(millionths: u64) -> f64 {
 }
 
 /// Converts a float to millionths.
-#[check_size(
+#[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     reason = "checked to be non-negative, and the cast saturates"

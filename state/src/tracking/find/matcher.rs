@@ -171,7 +171,7 @@ fn part_of(column: &Column) -> Option<RunPart> {
     }
 }
 
-#[check_size(
+#[allow(
     clippy::cast_precision_loss,
     reason = "microseconds are exact until the year 2255"
 )]

@@ -64,7 +64,7 @@ impl WriteStats {
 
     /// Responses per second over a measurement window of length `window`.
     pub(super) fn per_second(&self, window: Duration) -> f64 {
-        #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let responses = self.latencies.len() as f64;
         responses / window.as_secs_f64()
     }

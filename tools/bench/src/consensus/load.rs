@@ -124,7 +124,7 @@ impl Clients {
         }
         ensure!(!latencies.is_empty(), "no responses in the measurement window");
         latencies.sort_by(f64::total_cmp);
-        #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let per_second = latencies.len() as f64 / duration.measured.as_secs_f64();
         Ok(RunStats {
             per_second,

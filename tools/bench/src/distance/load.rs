@@ -91,7 +91,7 @@ pub(super) async fn entries(fleet: &Fleet, groups: u64) -> Result<f64> {
     });
     try_join_all(writers).await?;
     let bytes = WRITERS * PUSHES * ROWS * VALUE_BYTES;
-    #[check_size(clippy::cast_precision_loss)] // A few hundred megabytes.
+    #[allow(clippy::cast_precision_loss)] // A few hundred megabytes.
     Ok(bytes as f64 / MIB / started.elapsed().as_secs_f64())
 }
 
@@ -121,7 +121,7 @@ pub(super) async fn artifact(endpoint: &str) -> Result<f64> {
     // Nodes of the first release abort an upload after 30 s unless the request has a longer timeout.
     request.set_timeout(Duration::from_secs(600));
     registry.upload_artifact(request).await.context("upload failed")?;
-    #[check_size(clippy::cast_precision_loss)] // A small constant.
+    #[allow(clippy::cast_precision_loss)] // A small constant.
     Ok(FILE_MIB as f64 / started.elapsed().as_secs_f64())
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn replace(cluster: &mut DemoCluster, root: &Path) -> Result<Ve
     cluster.remove_first().await?;
     wait_until_settled(&cluster.fleet, NODES).await?;
     let (baseline, lowest) = dip(&stats.acknowledged);
-    #[check_size(clippy::cast_precision_loss)] // A handful at most.
+    #[allow(clippy::cast_precision_loss)] // A handful at most.
     let errors = stats.errors as f64;
     Ok(vec![
         ("join_s", join_time.as_secs_f64()),
@@ -49,7 +49,7 @@ pub(super) async fn replace(cluster: &mut DemoCluster, root: &Path) -> Result<Ve
 }
 
 /// Acknowledged writes per bucket: the baseline before the change, and the minimum after it.
-#[check_size(
+#[allow(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss

@@ -99,7 +99,7 @@ impl Cell {
         self.cpu_seconds * 1e3 / self.requests()
     }
 
-    #[check_size(
+    #[allow(
         clippy::cast_precision_loss,
         reason = "the count is exact in an f64"
     )]

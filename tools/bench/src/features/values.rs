@@ -6,7 +6,7 @@ pub(super) const COLUMNS: usize = 50;
 pub(super) const ENTITIES: u64 = 10_000;
 
 /// An entity's unique feature values. They are exact in decimal, because not every system parses other floats losslessly.
-#[check_size(
+#[allow(
     clippy::cast_precision_loss,
     reason = "both terms are exact in an f64"
 )]

@@ -44,7 +44,7 @@ impl Interference {
 
     /// The results by name.
     pub(super) fn results(&self) -> Vec<(String, f64)> {
-        #[check_size(clippy::cast_precision_loss)] // Few models.
+        #[allow(clippy::cast_precision_loss)] // Few models.
         let replaced = self.replaced as f64;
         let results = [
             ("p99_before_ms", self.before.latency(QUANTILE)),

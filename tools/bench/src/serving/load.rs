@@ -66,7 +66,7 @@ impl Cell {
     }
 
     fn requests(&self) -> f64 {
-        #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let requests = self.latencies.len() as f64;
         requests
     }

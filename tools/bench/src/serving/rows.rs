@@ -25,7 +25,7 @@ pub(super) fn inputs(number: u64) -> [f64; INPUTS] {
 
 /// A request's entity key and request-time input. The input is unique, so that no prediction comes from a cache.
 pub(super) fn request_row(number: u64) -> (String, f64) {
-    #[check_size(clippy::cast_precision_loss)] // The count is exact in an f64.
+    #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
     let distance = 100.0 + number as f64 * 1e-3;
     (name(number % PLACES), distance)
 }

@@ -91,7 +91,7 @@ impl Session {
 
     /// Returns the names of matching runs. The threshold varies with `number`, so that no result comes from a cache.
     pub(super) async fn search(&mut self, number: u64) -> Result<Vec<String>> {
-        #[check_size(clippy::cast_precision_loss, reason = "it is smaller than 1,000")]
+        #[allow(clippy::cast_precision_loss, reason = "it is smaller than 1,000")]
         let threshold = 0.9 + (number % 1_000) as f64 * 1e-6;
         let request = json!({
             "experiment_ids": [self.experiment],
@@ -128,7 +128,7 @@ pub(super) async fn create_experiment(address: &str, name: &str) -> Result<Strin
 }
 
 /// A run's metric value, from 0 to 1. It is the same on every system.
-#[check_size(clippy::cast_precision_loss, reason = "both are smaller than 2^53")]
+#[allow(clippy::cast_precision_loss, reason = "both are smaller than 2^53")]
 fn value(run: u64, metric: u64) -> f64 {
     ((run * 7_919 + metric * 104_729) % 100_003) as f64 / 100_003.0
 }

@@ -71,7 +71,7 @@ impl Cell {
 
     /// Calls per second.
     pub(super) fn per_second(&self) -> f64 {
-        #[check_size(clippy::cast_precision_loss, reason = "the count is exact in an f64")]
+        #[allow(clippy::cast_precision_loss, reason = "the count is exact in an f64")]
         let calls = self.latencies.len() as f64;
         calls / self.seconds
     }

@@ -102,7 +102,7 @@ impl DatasetGenerator {
         }
         let mut sorted = scores.clone();
         sorted.sort_unstable_by(f64::total_cmp);
-        #[check_size(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         let first_positive = sorted[(count as f64 * (1.0 - self.positive_rate)) as usize];
         let labels = scores
             .iter()

@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
 use covey_http::body::{json_response, reply};
-use covey_http::front::Guard;
+use covey_http::admission::Guard;
 use covey_proto::convert::inference::{json, repository};
 use covey_proto::inference::{
     ModelRepositoryParameter, ModelStatisticsResponse, RepositoryModelLoadRequest,

@@ -8,7 +8,7 @@ use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use covey_auth::PiiPolicy;
 use covey_http::body::{compress, receive, reply, text, with_length};
-use covey_http::front::Guard;
+use covey_http::admission::Guard;
 use covey_proto::convert::inference::json;
 use covey_proto::convert::inference::request::InferRequest;
 use covey_runtime::caller::Caller;

@@ -6,7 +6,7 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::declared::wait_for_propagation;
+use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_state::access::{AccessCommand, Secret, TokenSpec};
 use covey_state::job::Job;

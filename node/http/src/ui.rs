@@ -40,7 +40,7 @@ struct Asset {
 
 macro_rules! files {
     ($($name:literal)*) => {
-        [$(($name, include_str!(concat!("page/", $name)))),*]
+        [$(($name, include_str!(concat!("ui/", $name)))),*]
     };
 }
 
