@@ -182,11 +182,11 @@ fn string_labels_for_regression_and_single_class_labels_are_rejected() {
     };
     let number = error_for("linear_regression", &[], &frame);
     assert!(
-        number.contains("label is a column of texts, and the algorithm linear_regression"),
+        number.contains("label is a string column, but the algorithm is linear_regression"),
         "{number}"
     );
     let number = error_for("gradient_boosting_regression", &[], &frame);
-    assert!(number.contains("objective is one for numbers"), "{number}");
+    assert!(number.contains("objective is numeric"), "{number}");
     let labels = frame.texts("outcome").unwrap().iter();
     let is_fraud: Vec<bool> = labels.map(|label| label == Some("fraud")).collect();
     let one = error_for("naive_bayes", &[], &frame.filter(&is_fraud).unwrap());

@@ -258,7 +258,7 @@ async fn a_corrupt_backup_is_rejected_and_a_partially_restored_node_does_not_sta
     assert!(restored.status.success(), "{}", combined_output(&restored));
     let again = restore(&node, backups.path(), &[]);
     assert!(
-        combined_output(&again).contains("is there already"),
+        combined_output(&again).contains("already exists"),
         "{}",
         combined_output(&again)
     );

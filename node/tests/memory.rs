@@ -163,7 +163,7 @@ async fn concurrent_wide_reads_are_rejected_and_narrow_reads_are_served() {
     fixture.push(rows(NARROW, 0..rows_max)).await.unwrap();
     let wide = join_all((0..10).map(|_| fixture.read(read(WIDE, rows_max)))).await;
     for result in wide {
-        assert_limit(&result.unwrap_err(), "ask for fewer rows or features at a time");
+        assert_limit(&result.unwrap_err(), "request fewer rows or features at a time");
     }
     let narrow = join_all((0..10).map(|_| fixture.read(read(NARROW, rows_max)))).await;
     for result in narrow {
@@ -189,7 +189,7 @@ async fn a_read_of_long_strings_is_aborted_before_it_exhausts_memory() {
         fixture.push(requests::long_rows(start..start + 100)).await.unwrap();
     }
     let error = fixture.read(read(requests::LONG, 4_000)).await.unwrap_err();
-    assert_limit(&error, "ask for fewer rows or features at a time");
+    assert_limit(&error, "request fewer rows or features at a time");
     let reply = fixture.read(read(requests::LONG, 100)).await.unwrap();
     assert_eq!(
         reply.statuses[0].statuses().next(),

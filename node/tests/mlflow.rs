@@ -79,7 +79,7 @@ async fn unmodified_clients_track_runs_and_their_models_are_served() {
         let rejected = deploy(node, &logged.models.python, "3s");
         let stderr = String::from_utf8_lossy(&rejected.stderr);
         assert!(
-            !rejected.status.success() && stderr.contains("is a pickle of Python"),
+            !rejected.status.success() && stderr.contains("is a Python pickle"),
             "{stderr}"
         );
     }

@@ -65,7 +65,7 @@ async fn a_node_with_a_corrupt_wal_rebuilds_only_once_its_entries_are_not_needed
     // One of three voters is down and another is corrupt, so the groups still need the corrupt node's entries.
     until("the node reports that it cannot rebuild yet", || {
         let log = cluster.node(0).log();
-        ready(log.contains("this node cannot begin anew yet").then_some(()))
+        ready(log.contains("this node cannot be rebuilt yet").then_some(()))
     })
     .await;
     let output = cluster.node(0).log();
@@ -79,7 +79,7 @@ async fn a_node_with_a_corrupt_wal_rebuilds_only_once_its_entries_are_not_needed
     })
     .await;
     assert!(!marker.exists());
-    assert!(cluster.node(0).log().contains("it begins anew with nothing"));
+    assert!(cluster.node(0).log().contains("restarting with empty stores"));
     let models = RegistryClient::new(cluster.node(0).channel())
         .list_models(v1::ListModelsRequest {})
         .await;

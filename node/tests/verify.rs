@@ -122,7 +122,7 @@ async fn a_divergent_replica_is_reported_and_rebuilt_on_request() {
     assert_eq!(rows[0]["verdict"], "equal");
     let log = cluster.node(2).log();
     assert!(
-        log.contains("the damaged replica is erased") && log.contains("nobody"),
+        log.contains("erasing the corrupt replica") && log.contains("nobody"),
         "{log}"
     );
     cluster.settled(3).await;
@@ -136,13 +136,13 @@ async fn a_flipped_bit_in_the_state_of_one_node_is_found_in_the_background_and_r
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rebuilt_replica_that_hits_the_old_corrupt_block_does_not_loop() {
     let log = flip_and_repair(RESPONSES_PERCENT).await;
-    assert!(log.contains("is stopped by a damaged block"), "{log}");
+    assert!(log.contains("a corrupt block stopped the database"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_corrupt_catalog_is_not_reread_in_a_loop() {
     let log = flip_and_repair(CATALOG_PERCENT).await;
-    let reads = log.matches("the catalog could not be read").count();
+    let reads = log.matches("failed to read the catalog").count();
     assert!((1..100).contains(&reads), "{reads} reads");
 }
 
@@ -240,16 +240,16 @@ async fn a_corrupt_replica_is_not_erased_while_the_quorum_needs_it() {
         .unwrap();
     until("the node reports that it cannot be rebuilt", || {
         let log = cluster.node(1).log();
-        let reported = log.contains("a damaged replica cannot be rebuilt yet") && log.contains("no majority");
+        let reported = log.contains("a corrupt replica cannot be rebuilt yet") && log.contains("not a majority");
         std::future::ready(reported.then_some(()))
     })
     .await;
     create_model(cluster.node(0), "while-damaged").await;
-    assert!(!cluster.node(1).log().contains("the damaged replica is erased"));
+    assert!(!cluster.node(1).log().contains("erasing the corrupt replica"));
 
     cluster.node_mut(2).start(None);
     until("the replica is erased", || {
-        let erased = cluster.node(1).log().contains("the damaged replica is erased");
+        let erased = cluster.node(1).log().contains("erasing the corrupt replica");
         std::future::ready(erased.then_some(()))
     })
     .await;

@@ -298,7 +298,7 @@ mod tests {
         let error = view("{column: amount, function: sum, window: 1h, where: amount}").unwrap_err();
         assert_eq!(
             error,
-            "aggregate over `amount`: condition is invalid: it ends where =, !=, <, <=, > or >= should follow"
+            "aggregate over `amount`: condition is invalid: unexpected end of input: expected =, !=, <, <=, > or >="
         );
     }
 

@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn only_corruption_lines_are_matched() {
-        let log = "INFO started\nERROR table 000012.sst is corrupt: block checksum mismatch\nWARN the damaged replica is erased\n";
+        let log = "INFO started\nERROR table 000012.sst is corrupt: block checksum mismatch\nWARN erasing the corrupt replica\n";
         assert!(find_corruption_line(log, "").is_some_and(|line| line.starts_with("ERROR")));
         assert!(find_corruption_line(log, "000012.sst").is_some());
         assert_eq!(find_corruption_line(log, "000013.sst"), None);

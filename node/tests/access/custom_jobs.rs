@@ -181,11 +181,11 @@ async fn assert_jobs_cannot_escalate_privileges(nodes: &Nodes, admin: Client) {
     submit(&runner, "c", endless).await.unwrap();
     assert_eq!(
         failure(&admin, "b").await,
-        "its program has failed: exit status: 3"
+        "its process failed: exit status: 3"
     );
     assert_eq!(
         failure(&admin, "c").await,
-        "its program has used up its `time` of 1s"
+        "its process exceeded its `time` of 1s"
     );
     let log = admin
         .training()

@@ -261,11 +261,11 @@ async fn assert_outsider_is_rejected(machines: &mut Machines) {
         })
         .await;
     }
-    assert!(machines.log("covey-1").contains("refused a connection"));
+    assert!(machines.log("covey-1").contains("rejected a connection"));
     assert!(!machines.log(OUTSIDER).contains("joined"));
     let line = "covey status --endpoint https://10.0.0.2:7400 --ca both.crt";
     let error = String::from_utf8(machines.run(OUTSIDER, line, "").stderr).unwrap();
-    assert!(error.contains("does not say who sends it"), "{error}");
+    assert!(error.contains("has no credentials"), "{error}");
     wait_until_settled(machines, 3).await;
 }
 

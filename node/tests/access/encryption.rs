@@ -156,7 +156,7 @@ async fn node_with_another_nodes_certificate_is_rejected() {
     }
     nodes.node_mut(position).start(None);
     until("the first node rejects it", || async {
-        let expected = "node n3 has joined with the certificate of `covey-3`, and this is that of `covey-2`";
+        let expected = "node n3 has joined with the certificate of `covey-3`, but presented that of `covey-2`";
         nodes.node(0).log().contains(expected).then_some(())
     })
     .await;

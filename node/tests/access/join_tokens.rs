@@ -110,7 +110,7 @@ async fn a_truncated_revoked_or_foreign_join_token_is_rejected() {
     let ((nodes, client), (other_nodes, _)) = (start_tls_cluster(&certificates).await, start_tls_cluster(&others).await);
     let token = invitation(&nodes, &certificates);
     let error = join_error(nodes.node(0), &token[..token.len() - 9]);
-    assert!(error.contains("the token is not whole"), "{error}");
+    assert!(error.contains("the token is incomplete"), "{error}");
     let error = join_error(other_nodes.node(0), &token);
     assert!(error.contains("invalid peer certificate"), "{error}");
 

@@ -155,7 +155,7 @@ async fn the_jwks_is_fetched_from_its_url_and_cached_while_the_provider_is_down(
     until("the JWKS refresh fails", || async {
         assert!(authenticates(&before).await.is_none());
         let log = nodes.node(0).log();
-        log.contains("the former ones stay").then_some(())
+        log.contains("keeping the previous ones").then_some(())
     })
     .await;
     assert!(authenticates(&after).await.is_some());

@@ -188,7 +188,7 @@ async fn verification_identifies_an_audit_record_with_a_flipped_bit() {
     nodes.settled(1).await;
     let error = user.fails(&["audit", "verify"]);
     assert!(
-        error.contains("the audit trail was changed: group 0, record 2"),
+        error.contains("the audit log was modified: group 0, record 2"),
         "{error}"
     );
 }

@@ -73,7 +73,7 @@ fn assert_disk_full(error: &Status, nodes: &str) {
         (error.code(), code.as_bytes()),
         (Code::ResourceExhausted, &b"disk_full"[..])
     );
-    for part in [nodes, "make room"] {
+    for part in [nodes, "free up space"] {
         assert!(error.message().contains(part), "{error:?}");
     }
 }

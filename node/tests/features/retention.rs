@@ -57,7 +57,7 @@ async fn reads_beyond_retention_are_rejected_instead_of_reported_as_missing() {
     assert!(
         error
             .message()
-            .contains("`weather` keeps its rows for a time only"),
+            .contains("`weather` has limited retention"),
         "{error:?}"
     );
 
@@ -87,5 +87,5 @@ async fn reads_beyond_retention_are_rejected_instead_of_reported_as_missing() {
         version: 1,
     };
     let error = features.verify_dataset(verify).await.unwrap_err();
-    assert!(error.message().contains("can be told as of"), "{error:?}");
+    assert!(error.message().contains("can be read as of"), "{error:?}");
 }

@@ -192,7 +192,7 @@ async fn an_invalid_training_set_is_rejected_with_the_offending_name() {
     features.push(push("flights", flights())).await.unwrap();
     for (spec, expected) in [
         (label, "`early`"),
-        (input, "`hour` is an input too"),
+        (input, "`hour` is also an input"),
         (service, "`delay`"),
     ] {
         let status = build(&mut features, spec).await.unwrap_err();

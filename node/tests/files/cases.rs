@@ -152,7 +152,7 @@ async fn an_invalid_timestamp_rejects_only_its_row_and_the_rest_count_once() {
 
     let (accepted, rejected, output) = terminal.push("counted", &input("cases/02_one_row_refused.csv"));
     assert_eq!((accepted, rejected), (2, 1));
-    for part in ["`n/a`", "`visits`", "push them alone", "\"first_line\": 3"] {
+    for part in ["`n/a`", "`visits`", "push only those", "\"first_line\": 3"] {
         assert!(output.contains(part), "no `{part}` in {output}");
     }
 }
@@ -170,7 +170,7 @@ async fn a_padded_key_is_stored_as_given_with_a_warning_and_a_row_without_a_key_
     );
     assert!(output.contains("rows: 1, the first in line 5"), "{output}");
     assert_eq!(terminal.feature("shops", "shop_id= S001", "visits"), 99);
-    assert!(output.contains("passed over"), "{output}");
+    assert!(output.contains("skipped"), "{output}");
     assert_eq!(terminal.feature("shops", "shop_id=S001", "visits"), 1);
 }
 

@@ -95,7 +95,7 @@ async fn items_from_a_directory_are_stored_once_searched_by_similarity_and_train
         (&json!(62), &json!(2)),
         "{pushed}"
     );
-    for reason in ["does not fit int32", "has 2 numbers, and the column is vector(3)"] {
+    for reason in ["does not fit int32", "has 2 numbers, but the column is vector(3)"] {
         assert!(pushed.to_string().contains(reason), "no `{reason}` in {pushed}");
     }
     let again = terminal.json(&push);
@@ -139,7 +139,7 @@ fn train_and_serve(terminal: &Terminal) {
     let train = "train --dataset returns --algorithm logistic_regression --model returns";
     let error = terminal.fails(&train.split(' ').collect::<Vec<_>>());
     assert!(
-        error.contains("models read numbers, texts and truth values; exclude it"),
+        error.contains("models accept only numbers, strings and booleans; exclude it"),
         "{error}"
     );
     let training = "kind: Training\nid: first\ndataset: returns\nalgorithm: logistic_regression\n\

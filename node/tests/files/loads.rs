@@ -45,12 +45,12 @@ async fn a_file_replaces_all_rows_atomically_and_the_old_rows_are_deleted() {
     assert!(keys() > 6_000, "a current row, history and a tile for each");
 
     for (rows, reason) in [
-        ("1,2024-06-01,7\n2,2024-06-01,-1\n", "rows were refused"),
+        ("1,2024-06-01,7\n2,2024-06-01,-1\n", "rows were rejected"),
         ("", "there are no rows"),
     ] {
         let output = terminal.fails(&["feature", "push", "shops", "--replace", "--file", &file(rows)]);
         assert!(
-            output.contains(reason) && output.contains("keeps the rows that it had"),
+            output.contains(reason) && output.contains("is unchanged"),
             "{output}"
         );
         assert_eq!((visits(1), visits(2)), (json!(5), json!(5)));

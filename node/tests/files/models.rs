@@ -88,7 +88,7 @@ async fn a_row_gets_the_same_score_in_every_input_format() {
         "{joined}"
     );
     assert!(
-        output.contains("line 2") && output.contains("`maybe`") && output.contains("not known yet"),
+        output.contains("line 2") && output.contains("`maybe`") && output.contains("no label yet"),
         "{output}"
     );
 }
@@ -154,7 +154,7 @@ async fn an_invalid_row_gets_an_error_and_the_others_get_predictions() {
     let rows = predictions.as_array().unwrap();
     assert_eq!((rows.len(), rows.iter().filter(is_unscored).count()), (1200, 1));
     assert!(
-        output.contains("without a key passed over: 1") && output.contains("1199 predictions"),
+        output.contains("without a key skipped: 1") && output.contains("1199 predictions"),
         "{output}"
     );
 
@@ -166,7 +166,7 @@ async fn an_invalid_row_gets_an_error_and_the_others_get_predictions() {
         "amount=n/a",
         "channel=shop",
     ]);
-    assert!(output.contains("`n/a` is no number"), "{output}");
+    assert!(output.contains("`n/a` is not a number"), "{output}");
     each_row_uses_its_own_timestamp(&terminal);
 }
 

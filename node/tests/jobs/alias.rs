@@ -38,7 +38,7 @@ async fn removing_a_served_alias_requires_force_and_predictions_continue_across_
     terminal.json("model alias set returns champion --remove --force");
     let reports_removal = |shown: &serde_json::Value| {
         let error = shown["replicas"][0]["error"].as_str().unwrap_or_default();
-        error.contains("was taken away; version 2, its last one, stays")
+        error.contains("was deleted; still serving its last version, 2")
     };
     terminal.eventually("deploy show returns", reports_removal).await;
     assert_eq!(terminal.json(PREDICT), before);

@@ -40,7 +40,7 @@ async fn boosted_trees_predict_the_same_after_a_lightgbm_round_trip() {
     }
     let error = terminal.fails("model export copy --to nowhere.txt");
     assert!(
-        error.contains("only models that Covey has trained"),
+        error.contains("only models trained by Covey"),
         "{error}"
     );
 }

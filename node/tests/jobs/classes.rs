@@ -93,5 +93,5 @@ async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
     assert!(error.contains("`covey drift performance"), "{error}");
     let error =
         terminal.fails("train --dataset payments --algorithm linear_regression --model outcome --wait");
-    assert!(error.contains("texts are classes"), "{error}");
+    assert!(error.contains("strings are classes"), "{error}");
 }

@@ -149,7 +149,7 @@ async fn a_champion_is_not_evaluated_on_its_training_days() {
     train("2024-02-20");
     let error = terminal.fails(&start("2024-02-20"));
     assert!(
-        error.contains("there is nothing that neither it nor version 2 has seen"),
+        error.contains("no rows are unseen by both it and version 2"),
         "{error}"
     );
     assert_eq!(

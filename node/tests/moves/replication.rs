@@ -82,7 +82,7 @@ async fn with_a_factor_raised_to_five_any_two_nodes_may_be_lost() {
     fails_with(
         cluster.node(2),
         "replication-factor 3",
-        "node `n1` is not answering",
+        "node `n1` is not responding",
     )
     .await;
 

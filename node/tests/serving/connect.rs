@@ -107,7 +107,7 @@ async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Cluster) 
     assert_eq!((response.status, &error["code"]), (400, &json!("invalid_argument")));
     let message = error["message"].as_str().unwrap();
     assert!(
-        message.contains("`deploymnt` is no field of PredictRequest"),
+        message.contains("`deploymnt` is not a field of PredictRequest"),
         "{message}"
     );
 
@@ -159,7 +159,7 @@ async fn malformed_calls_get_a_hint(cluster: &Cluster) {
         ("POST /covey.v1.Features/PushStream", json, 501, "gRPC only"),
         ("POST /covey.v1.Training/WatchJob", json, 501, "gRPC only"),
         ("POST /covey.node.v1.NodePeer/Predict", json, 501, "gRPC only"),
-        ("GET /covey.v1.Serving/Predict", "", 405, "takes a POST"),
+        ("GET /covey.v1.Serving/Predict", "", 405, "requires POST"),
         (
             "POST /covey.v1.Serving/Predict",
             "Content-Type: text/plain",

@@ -127,7 +127,7 @@ async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_l
         output.status.success().then_some(output)
     })
     .await;
-    assert!(String::from_utf8_lossy(&degraded.stderr).contains("node n3 is away"));
+    assert!(String::from_utf8_lossy(&degraded.stderr).contains("node n3 is unreachable"));
     assert!(idle(&json(&degraded)).is_empty());
 }
 

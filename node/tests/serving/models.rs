@@ -193,7 +193,7 @@ async fn a_version_that_fails_its_trial_is_reported_and_the_previous_one_serves(
     })
     .await;
     assert_eq!((replica.state.as_str(), replica.version), ("ready", 1));
-    let expected = "trying out version 2 of model `delay` failed";
+    let expected = "warming up version 2 of model `delay` failed";
     assert!(replica.error.contains(expected), "{}", replica.error);
     let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
     let served = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
@@ -264,7 +264,7 @@ async fn unscored_rows_have_a_reason_and_removing_a_deployment_unloads_its_model
         ..request(rows(), true)
     };
     let error = cluster.serving(0).predict(predict_request(false)).await.unwrap_err();
-    let expected = "version 1 of model `linear` answers NaN without `x2`";
+    let expected = "version 1 of model `linear` returns NaN without `x2`";
     assert_eq!(error.code(), Code::InvalidArgument);
     assert!(error.message().contains(expected), "{}", error.message());
     let served = cluster

@@ -43,7 +43,7 @@ async fn a_model_with_inputs_missing_from_the_service_is_rejected_with_the_diffe
     let import = "model import linear --file linear_regression.onnx --service wind_only --inputs";
     let error = covey(&nodes, &format!("{import} trips__wind,b,c,d,e,f,g,h")).unwrap_err();
     let difference =
-        "`h`, which service `wind_only` does not yield; it yields `trips__wind`, `trips__airport`";
+        "`h`, which service `wind_only` does not provide; it provides `trips__wind`, `trips__airport`";
     assert!(
         error.contains("the model reads `b`, ") && error.contains(difference),
         "{error}"

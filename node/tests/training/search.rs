@@ -97,7 +97,7 @@ async fn an_invalid_search_is_rejected_with_the_field_name() {
     });
     let rejected = rejected.await.expect_err("there is no such column");
     assert!(
-        rejected.message().contains("`user` is no column of `trips`"),
+        rejected.message().contains("`user` is not a column of `trips`"),
         "{rejected}"
     );
 }

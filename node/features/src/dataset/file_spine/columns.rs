@@ -323,7 +323,7 @@ mod tests {
         let mut columns = Columns::open(file(), &required(DataType::Int64)).unwrap();
         let message = columns.next(2, &memory(1_000)).unwrap_err().to_string();
         assert!(
-            message.contains("row 1, column `X`: `0.5` is no whole number"),
+            message.contains("row 1, column `X`: `0.5` is not an integer"),
             "{message}"
         );
     }
