@@ -113,7 +113,7 @@ parity: prerequisites ## compare predictions with XGBoost, LightGBM, CatBoost an
 		$(PARITY)/environment/bin/python -m pip install --quiet --disable-pip-version-check -r $(PARITY_WANTED) && \
 		cp $(PARITY_WANTED) $(PARITY)/installed.txt; }
 	@PYTHONDONTWRITEBYTECODE=1 $(PARITY)/environment/bin/python data/formats/tests/parity/all_models.py $(PARITY)/models
-	@COVEY_PARITY_DIR=$(PARITY)/models $(FORMATS_TEST) parity::every_model -- --nocapture
+	@COVEY_PARITY_DIR=$(PARITY)/models $(FORMATS_TEST) parity::predictions_match_the_library -- --nocapture
 	@COVEY_PARITY_PYTHON=$(PARITY)/environment/bin/python $(FORMATS_TEST) exported:: -- --ignored --nocapture
 
 # The wheel bundles the server binary. Python tools are cached in the target directory; the tests use the wheel as users install it.

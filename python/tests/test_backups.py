@@ -69,7 +69,7 @@ def test_restore_from_encrypted_incremental_backups(shell: Shell) -> None:
     lake(shell, "corrupt put backups/cards/files-of-bob/ab/notes.txt")
     wait_for_next_second(shell, second["backup"])
     erase = f"covey feature erase --entity card_id=c2 {KEY} --replace-backups"
-    assert "holds no backup" in shell.run(f"{erase} {LOCATION}-misspelled", code=1)
+    assert "no backup found" in shell.run(f"{erase} {LOCATION}-misspelled", code=1)
     shell.run(f"{erase} {LOCATION}")
     (last,) = list_backups(shell)
     assert last > second["backup"]
@@ -86,7 +86,7 @@ def test_restore_from_encrypted_incremental_backups(shell: Shell) -> None:
     lake(shell, f"corrupt delete {chunk}")
     assert chunk in shell.run(f"covey backup verify {LOCATION} {KEY}", code=1)
     lake(shell, f"corrupt put {chunk}")
-    assert "is damaged" in shell.run(f"covey backup verify {LOCATION} {KEY}", code=1)
+    assert "is corrupt" in shell.run(f"covey backup verify {LOCATION} {KEY}", code=1)
     shell.run(f"covey restore {LOCATION} --data-dir n1 {KEY}", code=1)
     shell.run(f"covey backup remove {LOCATION}/{last}")
     assert object_keys(shell) == ["backups/cards/files-of-bob/ab/notes.txt"]

@@ -156,7 +156,7 @@ def test_errors_name_the_problem_and_feasts_exception(rides: covey.Client) -> No
             {"push_source_name": "rides", "df": {"rider_id": [1], "fare": [-1], "event_timestamp": at}},
             400,
             "FeastError",
-            "1 of 1 rows were refused",
+            "1 of 1 rows were rejected",
         ),
         (
             "push",
@@ -173,7 +173,7 @@ def test_errors_name_the_problem_and_feasts_exception(rides: covey.Client) -> No
             "FeastError",
             "docs/integrations/feast.md",
         ),
-        ("search", {"features": [], "top_k": 1}, 501, "FeastError", "similar vectors"),
+        ("search", {"features": [], "top_k": 1}, 501, "FeastError", "vector search"),
     ]:
         status, detail = post_error(rides, path, request)
         assert (status, detail["class"].startswith(kind)) == (code, True), detail

@@ -88,10 +88,10 @@ def test_queries_are_read_only_and_bounded(shell: Shell) -> None:
     shell.run("covey feature push card_payments --file rows.csv --rename paid_at=event_time")
     endless = "with recursive n(i) as (select 1 union all select i + 1 from n)"
     for query, options, reason in [
-        ("delete from card_payments", "", "only reads"),
-        ('attach "made.db" as made', "", "only reads"),
-        ('vacuum into "made.db"', "", "only reads"),
-        ("select 1; select 2", "", "only reads"),
+        ("delete from card_payments", "", "single read-only query"),
+        ('attach "made.db" as made', "", "single read-only query"),
+        ('vacuum into "made.db"', "", "single read-only query"),
+        ("select 1; select 2", "", "single read-only query"),
         ("select * from cards", "", "view `cards` does not exist"),
         ("select * from old.card_payments", "", "history.VIEW"),
         ('select "amout" from card_payments', "", "no such column"),

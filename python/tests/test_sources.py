@@ -103,7 +103,7 @@ def test_delta_ingestion_from_s3_handles_deletes_and_compaction(shell: Shell, bu
     assert_ingested(shell, range(10, 300))
     pushed = shell.json(f"covey feature push payments --file {table}")
     assert pushed["accepted"] == 0, pushed
-    assert "no files with rows" in shell.run(f"covey feature push payments --file {bucket}/none", code=1)
+    assert "has no data files" in shell.run(f"covey feature push payments --file {bucket}/none", code=1)
 
     url = f"{shell.environment['AWS_ENDPOINT_URL']}/lake/one%20more.csv"
     one = urllib.request.Request(url, b"card_id,event_time,amount\nc1,2026-01-01,0\n", method="PUT")  # noqa: S310

@@ -35,7 +35,7 @@ def versions_have_stages_and_aliases():
     versions = [client.create_model_version(NAME, source, run.info.run_id, tags={"n": str(n)}) for n in range(3)]
     assert [(int(version.version), version.status) for version in versions] == [(n, "READY") for n in (1, 2, 3)]
     assert client.get_model_version(NAME, "2").run_id == run.info.run_id
-    assert "no model of XGBoost" in client.get_model_version(NAME, "2").status_message
+    assert "no XGBoost, LightGBM, CatBoost or ONNX model" in client.get_model_version(NAME, "2").status_message
 
     client.set_registered_model_alias(NAME, "Champion", "1")
     client.set_registered_model_alias(NAME, "Champion", "2")
