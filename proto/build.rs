@@ -62,9 +62,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 /// Generates the list of boxed values.
 fn boxed() -> String {
     let names = BOXED_VALUES.map(|field| format!("Value.{field}"));
-    format!(
-        "/// The boxed message fields, as `Message.field`.\npub const BOXED: &[&str] = &{names:?};\n"
-    )
+    format!("/// The boxed message fields, as `Message.field`.\npub const BOXED: &[&str] = &{names:?};\n")
 }
 
 /// Generates the list of public services.

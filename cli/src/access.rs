@@ -160,7 +160,10 @@ async fn connect_with_retry(client: Builder, endpoint: &str) -> Result<Client, C
     loop {
         let result = client.clone().connect().await;
         let is_refused = |error: &ConnectError| chain(error).contains("refused");
-        if !is_local(endpoint) || started.elapsed() > STARTUP_TIMEOUT || !result.as_ref().is_err_and(is_refused) {
+        if !is_local(endpoint)
+            || started.elapsed() > STARTUP_TIMEOUT
+            || !result.as_ref().is_err_and(is_refused)
+        {
             return result;
         }
         // sleep: no event signals that the node is listening.

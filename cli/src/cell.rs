@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn hyper_parameter_is_a_number_or_a_string() {
-        let parameters = ["eta=0.3", "objective=quantile", "trees=1e2"].map(|text| parse_parameter(text).unwrap());
+        let parameters =
+            ["eta=0.3", "objective=quantile", "trees=1e2"].map(|text| parse_parameter(text).unwrap());
         let (numbers, strings) = split_parameters(parameters);
         assert_eq!(
             numbers,
@@ -106,6 +107,9 @@ mod tests {
             let error = parse_parameter(&format!("{name}=many")).unwrap_err();
             assert_eq!(error, format!("`many` for `{name}` is not a number"));
         }
-        assert_eq!(parse_parameter("eta=inf").unwrap_err(), "`inf` for `eta` is not finite");
+        assert_eq!(
+            parse_parameter("eta=inf").unwrap_err(),
+            "`inf` for `eta` is not finite"
+        );
     }
 }

@@ -78,7 +78,10 @@ mod tests {
         let position = |group, index| v1::LogPosition { group, index };
         let positions = vec![position(1, 120), position(3, 88)];
         assert_eq!(kind("at-least=g1:120,3:88"), Kind::AtLeast(AtLeast { positions }));
-        assert_eq!(format_positions(&BTreeMap::from([(3, 88), (1, 120)])), "g1:120,g3:88");
+        assert_eq!(
+            format_positions(&BTreeMap::from([(3, 88), (1, 120)])),
+            "g1:120,g3:88"
+        );
     }
 
     #[test]

@@ -54,7 +54,8 @@ pub(crate) fn path() -> Option<PathBuf> {
             .map(PathBuf::from)
     };
     env_path("COVEY_CONTEXTS").or_else(|| {
-        let directory = env_path("XDG_CONFIG_HOME").or_else(|| env_path("HOME").map(|home| home.join(".config")));
+        let directory =
+            env_path("XDG_CONFIG_HOME").or_else(|| env_path("HOME").map(|home| home.join(".config")));
         directory.map(|directory| directory.join("covey/contexts.json"))
     })
 }
@@ -83,7 +84,8 @@ impl Contexts {
     }
 
     fn read(path: &Path) -> Result<Self, CliError> {
-        let found = fs::metadata(path).and_then(|metadata| Ok((metadata.permissions().mode(), fs::read(path)?)));
+        let found =
+            fs::metadata(path).and_then(|metadata| Ok((metadata.permissions().mode(), fs::read(path)?)));
         let (mode, bytes) = match found {
             Ok(found) => found,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
@@ -116,9 +118,14 @@ impl Contexts {
     }
 
     fn write(&self, path: &Path) -> std::io::Result<()> {
-        let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+        let directory = path
+            .parent()
+            .filter(|directory| !directory.as_os_str().is_empty());
         let directory = directory.unwrap_or(Path::new("."));
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(directory)?;
         // Temporary files are created with owner-only permissions.
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
         serde_json::to_writer_pretty(&mut file, self)?;

@@ -7,10 +7,10 @@
 pub mod access;
 
 mod cell;
+mod commands;
 mod consistency;
 mod contexts;
 mod curve;
 mod definition;
-mod commands;
 
 pub use commands::ClientCommand;

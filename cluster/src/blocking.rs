@@ -49,13 +49,19 @@ mod tests {
     #[tokio::test]
     async fn single_threaded_runtime_runs_work_inline() {
         let caller = std::thread::current().id();
-        assert_eq!(blocking(move || std::thread::current().id()).await.unwrap(), caller);
+        assert_eq!(
+            blocking(move || std::thread::current().id()).await.unwrap(),
+            caller
+        );
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn multi_threaded_runtime_runs_work_on_another_thread() {
         let caller = std::thread::current().id();
-        assert_ne!(blocking(move || std::thread::current().id()).await.unwrap(), caller);
+        assert_ne!(
+            blocking(move || std::thread::current().id()).await.unwrap(),
+            caller
+        );
     }
 
     #[tokio::test]

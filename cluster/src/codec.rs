@@ -28,9 +28,7 @@ const STORED_VERSION: u8 = 1;
 fn seal(message: &impl Message) -> Bytes {
     let mut bytes = BytesMut::with_capacity(1 + message.encoded_len());
     bytes.put_u8(STORED_VERSION);
-    message
-        .encode(&mut bytes)
-        .expect("BytesMut grows as needed");
+    message.encode(&mut bytes).expect("BytesMut grows as needed");
     bytes.freeze()
 }
 

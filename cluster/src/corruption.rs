@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use covey_storage::{Error as StorageError, DataLocation};
+use covey_storage::{DataLocation, Error as StorageError};
 
 use crate::error::{Error, chain};
 

@@ -144,7 +144,9 @@ pub(crate) async fn call_leader<C: LeaderCall>(
         let target = search.next();
         let idle_timeout = search.idle_timeout(call.patience(&inner.config));
         let attempt = call_node(inner, group, call, target, deadline);
-        let outcome = search.await_response(target, attempt, idle_timeout, deadline).await;
+        let outcome = search
+            .await_response(target, attempt, idle_timeout, deadline)
+            .await;
         match outcome {
             Outcome::Done(response) => {
                 inner.cache_leader(group, target);
@@ -163,7 +165,9 @@ pub(crate) async fn call_leader<C: LeaderCall>(
             // An immediate retry would only add to the load; the caller decides whether to wait.
             Outcome::Busy(busy) if search.indeterminate == 0 => return Err(busy.into()),
             // An earlier attempt with an unknown outcome may have succeeded, so this rejection is not final.
-            Outcome::Ahead(ahead) => search.record_failure(format!("relative to {target}, the local clock is {ahead}")),
+            Outcome::Ahead(ahead) => {
+                search.record_failure(format!("relative to {target}, the local clock is {ahead}"))
+            }
             Outcome::Busy(busy) => search.record_failure(format!("{} of {target} is full", busy.queue)),
             Outcome::Unavailable(reason) => {
                 search.indeterminate += 1;

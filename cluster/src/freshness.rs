@@ -86,7 +86,13 @@ impl Freshness {
     }
 
     /// On a follower: records an accepted message of its leader, which a quorum had confirmed at or after `confirmed`.
-    pub(crate) fn record_append(&self, vote: &Vote, commit: Option<LogId>, confirmed: Option<Instant>, applied: u64) {
+    pub(crate) fn record_append(
+        &self,
+        vote: &Vote,
+        commit: Option<LogId>,
+        confirmed: Option<Instant>,
+        applied: u64,
+    ) {
         let (Some(commit), Some(at)) = (commit, confirmed) else {
             return;
         };

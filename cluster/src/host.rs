@@ -1,10 +1,10 @@
 //! The host: this node's replicas of all groups, and access to every group of the cluster.
 
+mod compaction;
 mod groups;
 mod heartbeat;
 mod inner;
 mod proposal;
-mod compaction;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

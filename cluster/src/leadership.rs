@@ -67,7 +67,11 @@ impl Leadership {
     /// The library messages the members and returns the read index. `acks` determines whether a quorum has acknowledged a message
     /// sent since `started`.
     async fn await_quorum(&self, started: Instant) -> Outcome<u64> {
-        let (leader, index) = match self.raft.get_read_linearizer(self.linearizer_option.clone()).await {
+        let (leader, index) = match self
+            .raft
+            .get_read_linearizer(self.linearizer_option.clone())
+            .await
+        {
             Ok(linearizer) => {
                 let read = linearizer.read_log_id();
                 (*read.committed_leader_id(), read.index())

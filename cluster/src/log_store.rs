@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use covey_storage::{WriteCallback, Error as StorageError, GroupLog, LogEntry};
+use covey_storage::{Error as StorageError, GroupLog, LogEntry, WriteCallback};
 use futures::Stream;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
@@ -39,7 +39,12 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    pub(crate) fn new(log: GroupLog, flush: StateFlush, corruption: CorruptionTracker, append_bytes_max: usize) -> Self {
+    pub(crate) fn new(
+        log: GroupLog,
+        flush: StateFlush,
+        corruption: CorruptionTracker,
+        append_bytes_max: usize,
+    ) -> Self {
         Self {
             log,
             flush,
@@ -106,7 +111,10 @@ impl LogStore {
     }
 
     /// Submits a job, retrying while the committer's queue is full, and waits until it is durable.
-    async fn submit_durably(&self, submit: impl Fn(WriteCallback) -> Result<(), StorageError>) -> io::Result<()> {
+    async fn submit_durably(
+        &self,
+        submit: impl Fn(WriteCallback) -> Result<(), StorageError>,
+    ) -> io::Result<()> {
         loop {
             let (done, finished) = callback_channel();
             if self.await_durable(submit(done), finished).await? {
@@ -218,7 +226,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let bytes = codec::store_vote(vote);
-        self.submit_durably(|done| self.log.save_vote(bytes.clone(), done)).await
+        self.submit_durably(|done| self.log.save_vote(bytes.clone(), done))
+            .await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -8,13 +8,13 @@
 //! every step is idempotent.
 
 mod bootstrap;
-mod hand_over;
-mod reconcile;
 mod error;
+mod hand_over;
+mod limiter;
 mod peer_calls;
+mod reconcile;
 mod release;
 mod repair;
-mod limiter;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +25,7 @@ use covey_state::{GroupId, NodeId};
 use tokio::time::Instant;
 
 pub use error::MembershipError;
-pub use peer_calls::{MembershipAction, MemberStatus, PeerCalls, PeerReport};
+pub use peer_calls::{MemberStatus, MembershipAction, PeerCalls, PeerReport};
 pub use repair::try_each_candidate;
 
 use crate::host::Host;
@@ -106,12 +106,16 @@ impl<C: PeerCalls> Membership<C> {
         let _guard = self.shared.replicas.lock().await;
         let existing = self.host.group(group);
         // The request comes from another leader. One of the two is out of date, and it may be the other one.
-        if existing.as_ref().is_some_and(|status| status.role == Role::Leader) {
+        if existing
+            .as_ref()
+            .is_some_and(|status| status.role == Role::Leader)
+        {
             let resource = format!("a replica slot for group {group}, which this node leads,");
             return Err(MembershipError::Unavailable(resource));
         }
         if existing.is_none() && self.catching_up_count().await >= CATCH_UPS_MAX {
-            let resource = format!("a replica slot for group {group}, with {CATCH_UPS_MAX} already catching up,");
+            let resource =
+                format!("a replica slot for group {group}, with {CATCH_UPS_MAX} already catching up,");
             return Err(MembershipError::Unavailable(resource));
         }
         crash_point!("move::opening");

@@ -47,9 +47,13 @@ impl PinnedViews {
             created_at: now,
             last_read: now,
         });
-        let same_group = pinned.iter().filter(|pinned| pinned.position.group == position.group);
+        let same_group = pinned
+            .iter()
+            .filter(|pinned| pinned.position.group == position.group);
         let oldest = if same_group.count() > GROUP_VIEWS_MAX {
-            pinned.iter().position(|pinned| pinned.position.group == position.group)
+            pinned
+                .iter()
+                .position(|pinned| pinned.position.group == position.group)
         } else {
             (pinned.len() > VIEWS_MAX).then_some(0)
         };
@@ -113,7 +117,10 @@ mod tests {
         for index in 1..=3 {
             marks.pin(position(1, index), view(), start);
         }
-        assert_eq!([1, 2, 3].map(|index| is_pinned(1, index, start)), [false, true, true]);
+        assert_eq!(
+            [1, 2, 3].map(|index| is_pinned(1, index, start)),
+            [false, true, true]
+        );
         for group in 2..=VIEWS_MAX as u64 + 1 {
             marks.pin(position(group, 7), view(), start);
         }

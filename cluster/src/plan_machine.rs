@@ -7,7 +7,7 @@ use covey_state::output::encode_outcome;
 use covey_state::request::DecodeError;
 use covey_state::version::TooNew;
 use covey_state::{Fault, Position, Request};
-use covey_storage::{Error, GroupBatch, DataLocation};
+use covey_storage::{DataLocation, Error, GroupBatch};
 
 use crate::machine::{LogPosition, StateMachine};
 
@@ -22,7 +22,8 @@ impl StateMachine for PlanMachine {
             group: position.group,
             index: position.index,
         };
-        let decision = covey_state::plan(batch, plan_position, &request).map_err(|fault| storage_error(position, fault))?;
+        let decision = covey_state::plan(batch, plan_position, &request)
+            .map_err(|fault| storage_error(position, fault))?;
         for change in decision.changes {
             batch.stage(change);
         }

@@ -185,7 +185,10 @@ impl ProposalTask {
                 return;
             }
             let mut in_flight = Box::pin(Arc::clone(&self.proposals).round(round));
-            if tokio::time::timeout(self.delay_max(), &mut in_flight).await.is_err() {
+            if tokio::time::timeout(self.delay_max(), &mut in_flight)
+                .await
+                .is_err()
+            {
                 tokio::spawn(in_flight);
             }
         }

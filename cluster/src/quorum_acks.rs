@@ -81,7 +81,10 @@ mod tests {
     const EARLIER: LeaderId = LeaderId { term: 1, node_id: 1 };
 
     fn members(configs: &[&[u64]]) -> Membership {
-        let configs: Vec<BTreeSet<u64>> = configs.iter().map(|config| config.iter().copied().collect()).collect();
+        let configs: Vec<BTreeSet<u64>> = configs
+            .iter()
+            .map(|config| config.iter().copied().collect())
+            .collect();
         let nodes: BTreeMap<u64, Address> = configs
             .iter()
             .flatten()

@@ -108,7 +108,9 @@ async fn read_index(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) ->
         };
         match tokio::time::timeout_at(deadline, replica.read_indexes.join(round)).await {
             Ok(Ok(Ok(index))) => return Ok(index),
-            Ok(Ok(Err(Error::Deadline { last_error: latest, .. }))) => last_error = latest,
+            Ok(Ok(Err(Error::Deadline {
+                last_error: latest, ..
+            }))) => last_error = latest,
             Ok(Ok(Err(error))) => return Err(error),
             Ok(Err(RoundError::Lost)) => "the read round was aborted".clone_into(&mut last_error),
             Ok(Err(RoundError::Full)) => {

@@ -35,7 +35,7 @@ use crate::snapshot::SnapshotStore;
 use crate::status::GroupStatus;
 use crate::transport::NetworkFactory;
 use stores::{check_no_gap, open_state};
-use votes::{newest_membership, is_sole_voter};
+use votes::{is_sole_voter, newest_membership};
 
 pub(crate) use votes::save_probation;
 
@@ -97,7 +97,11 @@ impl Replica {
         })
     }
 
-    async fn open_stores(inner: &Inner, group: GroupId, corruption: &CorruptionTracker) -> Result<Arc<Self>, Error> {
+    async fn open_stores(
+        inner: &Inner,
+        group: GroupId,
+        corruption: &CorruptionTracker,
+    ) -> Result<Arc<Self>, Error> {
         let stores = &inner.stores;
         let (snapshots, machine) = open_state(inner, group, corruption).await?;
         let (applied, member_at) = (machine.applied(), machine.member_at());
@@ -106,7 +110,12 @@ impl Replica {
         let saved = snapshots.saved().and_then(|saved| saved.meta.last_log_id);
         check_no_gap(&log, machine.last_applied().max(saved), corruption)?;
         let append_bytes_max = inner.config.append_bytes_max;
-        let log_store = LogStore::new(log.clone(), inner.flush.clone(), corruption.clone(), append_bytes_max);
+        let log_store = LogStore::new(
+            log.clone(),
+            inner.flush.clone(),
+            corruption.clone(),
+            append_bytes_max,
+        );
         let acks = Arc::new(QuorumAcks::default());
         let freshness = Arc::new(Freshness::new(Arc::clone(&acks)));
         let confirming = Arc::new(AtomicBool::new(false));
@@ -307,9 +316,7 @@ impl Replica {
         match self.confirmations.join(round).await {
             Ok(outcome) => outcome,
             Err(RoundError::Full) => self.busy("queue of reads", self.reads_max),
-            Err(RoundError::Lost) => {
-                Outcome::Unavailable("leadership confirmation was aborted".to_owned())
-            }
+            Err(RoundError::Lost) => Outcome::Unavailable("leadership confirmation was aborted".to_owned()),
         }
     }
 

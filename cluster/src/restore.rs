@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use bytes::Bytes;
 use covey_proto::peer::v1 as wire;
 use covey_state::{Change, GroupId};
-use covey_storage::{WriteCallback, Error as StorageError, RaftDb, StateDb};
+use covey_storage::{Error as StorageError, RaftDb, StateDb, WriteCallback};
 
 use crate::codec;
 use crate::consensus::{LogId, Membership, StoredMembership};
@@ -62,7 +62,10 @@ fn single_member(last: &LogId, me: &Peer) -> Result<StoredMembership, Error> {
 }
 
 /// Submits a write to the log and waits until it is durable.
-fn submit_durably(group: GroupId, submit: impl FnOnce(WriteCallback) -> Result<(), StorageError>) -> Result<(), Error> {
+fn submit_durably(
+    group: GroupId,
+    submit: impl FnOnce(WriteCallback) -> Result<(), StorageError>,
+) -> Result<(), Error> {
     let (done, finished) = mpsc::channel();
     // The receiver is in this function.
     let callback: WriteCallback = Box::new(move |outcome| drop(done.send(outcome)));

@@ -153,7 +153,10 @@ mod tests {
     #[test]
     fn log_is_purged_above_threshold_and_forced_near_limit() {
         assert_eq!(plan(&sizes(&[0, 100, 125]), BOUNDS), []);
-        assert_eq!(plan(&sizes(&[126]), BOUNDS), [cut(1, 100, PurgeMode::RetainNeeded)]);
+        assert_eq!(
+            plan(&sizes(&[126]), BOUNDS),
+            [cut(1, 100, PurgeMode::RetainNeeded)]
+        );
         assert_eq!(plan(&sizes(&[0, 351]), BOUNDS), [cut(2, 100, PurgeMode::Force)]);
     }
 
@@ -161,7 +164,10 @@ mod tests {
     fn node_limit_purges_the_largest_logs() {
         // Of the 500-byte budget, small logs keep theirs and the others split the rest equally.
         let targets = plan(&sizes(&[10, 10, 90, 120, 20, 120, 120, 120]), BOUNDS);
-        assert_eq!(targets, [4, 6, 7, 8].map(|group| cut(group, 92, PurgeMode::RetainNeeded)));
+        assert_eq!(
+            targets,
+            [4, 6, 7, 8].map(|group| cut(group, 92, PurgeMode::RetainNeeded))
+        );
         let total: u64 = 10 + 10 + 90 + 20 + 4 * 92;
         assert!(total <= BOUNDS.node / RETAINED_DIVISOR);
     }
@@ -170,7 +176,8 @@ mod tests {
     fn nearly_full_node_forces_all_purges() {
         let targets = plan(&sizes(&[200; 10]), BOUNDS);
         assert!(
-            targets.iter()
+            targets
+                .iter()
                 .all(|cut| cut.mode == PurgeMode::Force && cut.keep == 50)
         );
         assert_eq!(targets.len(), 10);

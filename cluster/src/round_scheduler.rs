@@ -65,9 +65,7 @@ impl RoundScheduler {
             return slot;
         }
         self.begin_after(number);
-        slot
-            .await
-            .expect("starting a batch gives every waiter a slot")
+        slot.await.expect("starting a batch gives every waiter a slot")
     }
 
     /// Begins the batch after `number` with all waiting rounds, unless it has begun already.
@@ -177,7 +175,10 @@ mod tests {
         let slow = slow.next().await;
         let _second = second.next().await;
         let waited = start.elapsed();
-        assert!(waited >= BATCH_TIMEOUT && waited < 2 * BATCH_TIMEOUT, "{waited:?}");
+        assert!(
+            waited >= BATCH_TIMEOUT && waited < 2 * BATCH_TIMEOUT,
+            "{waited:?}"
+        );
         drop(slow);
         let mut third = Box::pin(third.next());
         assert!(poll!(&mut third).is_pending(), "the second round is in progress");

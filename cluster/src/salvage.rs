@@ -31,7 +31,10 @@ pub struct SurvivingReplica {
 ///
 /// # Errors
 /// When the stores cannot be read.
-pub fn inspect((raftdb, statedb): (&RaftDb, &StateDb), group: GroupId) -> Result<Option<SurvivingReplica>, Error> {
+pub fn inspect(
+    (raftdb, statedb): (&RaftDb, &StateDb),
+    group: GroupId,
+) -> Result<Option<SurvivingReplica>, Error> {
     let log = raftdb.group(group);
     let (applied, membership) = position(statedb, group)?;
     let bounds = log.bounds().map_err(Error::storage("read the log", group))?;

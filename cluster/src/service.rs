@@ -1,9 +1,9 @@
 //! The service on the peer port, which handles the requests of other nodes.
 
+mod checksums;
 mod exchange;
 mod outcome;
 mod receiver;
-mod checksums;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -23,9 +23,9 @@ use crate::host::Inner;
 use crate::members;
 use crate::replica::Replica;
 
+pub(crate) use checksums::sum;
 pub(crate) use outcome::{change_members_outcome, failed, propose_outcome, read_index_outcome};
 pub(crate) use receiver::PartialSnapshot;
-pub(crate) use checksums::sum;
 
 /// The service of one host.
 pub struct PeerEndpoint {
@@ -115,8 +115,9 @@ impl PeerService for PeerEndpoint {
         let change =
             members::from_wire(change).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let lag_max = self.inner.config.promote_lag_max;
-        let apply =
-            async |replica: Arc<Replica>, until| members::apply_change(&replica, change, lag_max, until, None).await;
+        let apply = async |replica: Arc<Replica>, until| {
+            members::apply_change(&replica, change, lag_max, until, None).await
+        };
         let outcome = self.with_replica(group, timeout_ms, apply).await;
         Ok(Response::new(outcome::change_members_reply(outcome)))
     }

@@ -4,8 +4,8 @@
 //! deleted once unused. Invariant: a node can start without its snapshot files, unless the state has lost their contents; see
 //! [`SnapshotStore::discard_outdated`].
 
-mod legacy;
 mod files;
+mod legacy;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,8 +20,8 @@ use crate::consensus::{LogId, SnapshotMeta};
 use crate::corruption::CorruptionTracker;
 use crate::error::Error;
 use crate::service::PartialSnapshot;
-use legacy::SavedSnapshot;
 use files::Source;
+use legacy::SavedSnapshot;
 
 pub(crate) use files::{SnapshotData, SnapshotDir, SnapshotFiles};
 
@@ -91,7 +91,11 @@ impl SnapshotStore {
 
     /// A snapshot of `state`, which has reached `meta`, for a member that needs one. If a snapshot is already being sent to
     /// others, and the log still has the entries after it, returns that one.
-    pub(crate) fn for_transfer(&self, meta: SnapshotMeta, state: &GroupState) -> Result<GroupSnapshot, Error> {
+    pub(crate) fn for_transfer(
+        &self,
+        meta: SnapshotMeta,
+        state: &GroupState,
+    ) -> Result<GroupSnapshot, Error> {
         let bounds = self.log.bounds();
         let bounds = bounds.map_err(Error::storage("read the bounds of the log", self.log.id()))?;
         let mut outgoing = lock(&self.outgoing);

@@ -26,7 +26,7 @@ use crate::flush::StateFlush;
 use crate::machine::{LogPosition, StateMachine};
 use crate::metrics::HostMetrics;
 use crate::pinned_views::PinnedViews;
-use crate::snapshot::{SnapshotData, SnapshotStore, GroupSnapshot};
+use crate::snapshot::{GroupSnapshot, SnapshotData, SnapshotStore};
 
 type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -151,8 +151,11 @@ impl StateStore {
             position: self.position.clone(),
         };
         let corruption = self.corruption.clone();
-        let applied =
-            on_disk(move || work.apply(batch.entries).map_err(|error| corruption.io_error(&error))).await?;
+        let applied = on_disk(move || {
+            work.apply(batch.entries)
+                .map_err(|error| corruption.io_error(&error))
+        })
+        .await?;
         if let Some((position, view)) = applied.mark {
             self.pinned.pin(position, view, Instant::now());
         }

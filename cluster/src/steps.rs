@@ -59,7 +59,8 @@ impl Members {
 fn caught_up(leader: NodeId, status: &GroupStatus) -> BTreeSet<NodeId> {
     let last = status.last_log_index.unwrap_or(0);
     let is_caught_up = |matched: &Option<u64>| {
-        matched.is_some_and(|index| last.saturating_sub(index) <= LAG_MAX && Some(index) >= status.members_index)
+        matched
+            .is_some_and(|index| last.saturating_sub(index) <= LAG_MAX && Some(index) >= status.members_index)
     };
     let followers = status
         .replication

@@ -37,8 +37,13 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
         let raftdb = RaftDb::open(&dir.path().join("raft"), RaftDbConfig::default()).unwrap();
         let statedb = StateDb::open(&dir.path().join("state"), StateDbConfig::default()).unwrap();
         let (log, corruption) = (raftdb.group(group), CorruptionTracker::default());
-        let snapshots =
-            SnapshotStore::open(&dir.path().join("snapshots"), log, corruption, statedb.encryption()).unwrap();
+        let snapshots = SnapshotStore::open(
+            &dir.path().join("snapshots"),
+            log,
+            corruption,
+            statedb.encryption(),
+        )
+        .unwrap();
         let config = Arc::new(HostConfig::default());
         let flush = StateFlush::new(statedb.clone());
         let state = StateStore::open(StateParts {

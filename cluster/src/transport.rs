@@ -5,16 +5,16 @@
 
 mod append;
 mod certificates;
-mod dial;
 mod coalescer;
+mod dial;
 mod lane;
 mod link;
 mod network;
 mod outbox;
 mod peer_identity;
 mod pipeline;
-mod snapshot_sender;
 mod retry_cache;
+mod snapshot_sender;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -33,8 +33,8 @@ use crate::error::Error;
 use crate::identity::{Identity, Peer};
 use crate::metrics::HostMetrics;
 use certificates::Certificates;
-use dial::{Traffic, dial};
 use coalescer::HeartbeatCoalescer;
+use dial::{Traffic, dial};
 use lane::Lane;
 use link::LinkTask;
 use outbox::{OutboundMessage, Outbox};
@@ -43,8 +43,8 @@ use retry_cache::SnapshotRetryCache;
 pub use dial::{CONNECTION_WINDOW, STREAM_WINDOW};
 pub(crate) use network::NetworkFactory;
 pub(crate) use outbox::{CallError, Priority};
-pub(crate) use peer_identity::PeerVerifier;
 pub use peer_identity::IdentityInterceptor;
+pub(crate) use peer_identity::PeerVerifier;
 
 /// A connection on which every call identifies both sides.
 pub type PeerChannel = InterceptedService<Channel, IdentityInterceptor>;
@@ -145,7 +145,10 @@ impl Transport {
     /// The RPC connection to a peer, which is separate from file transfers.
     pub(crate) fn channel(&self, node: NodeId) -> Result<PeerChannel, Error> {
         let calls = self.link(node)?.calls.clone();
-        Ok(InterceptedService::new(calls, IdentityInterceptor::new(&self.identity, node)))
+        Ok(InterceptedService::new(
+            calls,
+            IdentityInterceptor::new(&self.identity, node),
+        ))
     }
 
     /// The connection to a peer for files.

@@ -25,7 +25,7 @@ use crate::host::Inner;
 use crate::machine::LogPosition;
 use crate::throttle::ByteThrottle;
 use locate::Search;
-use page::{PageResult, MarkCall, Page, fetch_page};
+use page::{MarkCall, Page, PageResult, fetch_page};
 
 /// Keys in one range.
 const RANGE_KEYS: u64 = 4_096;
@@ -85,7 +85,9 @@ impl Finding {
     /// Describes the difference or the corruption, if any is known.
     pub fn problem(&self) -> Option<&str> {
         match self {
-            Self::Different { location } | Self::Disputed { location } | Self::Corrupt { location } => Some(location),
+            Self::Different { location } | Self::Disputed { location } | Self::Corrupt { location } => {
+                Some(location)
+            }
             Self::Equal | Self::NotCompared { .. } => None,
         }
     }
@@ -244,7 +246,11 @@ impl Run<'_> {
     }
 
     /// Partitions the replicas into the largest agreeing set and the rest.
-    fn disagreement<T: PartialEq>(&self, pages: &BTreeMap<NodeId, Page>, part: impl Fn(&Page) -> T) -> Disagreement {
+    fn disagreement<T: PartialEq>(
+        &self,
+        pages: &BTreeMap<NodeId, Page>,
+        part: impl Fn(&Page) -> T,
+    ) -> Disagreement {
         let mut buckets: Vec<(T, Vec<NodeId>)> = Vec::new();
         for (node, page) in pages.iter().filter(|(node, _)| self.compared.contains(node)) {
             let value = part(page);

@@ -1,5 +1,6 @@
 //! Whole clusters in one process: real stores, real connections on the loopback.
 
+mod backpressure;
 mod churn;
 mod distance;
 mod elections;
@@ -11,7 +12,6 @@ mod leases;
 mod logs;
 mod membership;
 mod numbers;
-mod backpressure;
 mod proxy;
 mod readmission;
 mod reads;

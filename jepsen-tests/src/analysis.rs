@@ -13,7 +13,7 @@ mod window;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{OpResponse, Event, Outcome};
+use crate::history::{Event, OpResponse, Outcome};
 use crate::workload::WorkloadKind;
 
 /// Maximum anomalies described per workload. All are counted.
@@ -84,7 +84,8 @@ pub fn check_workload(kind: WorkloadKind, history: &[Event]) -> Findings {
         .iter()
         .filter(|event| event.workload == kind.name())
         .collect();
-    let count = |predicate: fn(&Outcome) -> bool| events.iter().filter(|event| predicate(&event.outcome)).count();
+    let count =
+        |predicate: fn(&Outcome) -> bool| events.iter().filter(|event| predicate(&event.outcome)).count();
     let mut findings = Findings {
         workload: kind.name().to_owned(),
         operations: events.len(),

@@ -15,10 +15,10 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-pub(crate) use calls::{EVENT_TIME, SequencedPush, column, integer, integer_of, timestamp, rows, text};
+pub(crate) use calls::{EVENT_TIME, SequencedPush, column, integer, integer_of, rows, text, timestamp};
 
 use crate::fleet::Fleet;
-use crate::history::{OpResponse, Call, Event, Outcome, Recorder};
+use crate::history::{Call, Event, OpResponse, Outcome, Recorder};
 
 /// The deadline sent to the server.
 const DEADLINE: Duration = Duration::from_secs(4);

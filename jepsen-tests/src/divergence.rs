@@ -67,9 +67,11 @@ pub(crate) async fn find(fleet: &Fleet, history: &[Event]) -> Result<Vec<String>
 
 /// Waits until all replicas have applied the same entries.
 pub(crate) async fn wait_for_convergence(fleet: &Fleet) -> Result<()> {
-    until("all replicas have applied the same entries", CONVERGENCE_TIMEOUT, async || {
-        applied_indexes_match(fleet).await
-    })
+    until(
+        "all replicas have applied the same entries",
+        CONVERGENCE_TIMEOUT,
+        async || applied_indexes_match(fleet).await,
+    )
     .await
 }
 

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub use results::Results;
 pub(crate) use timeline::render_timeline;
 
-use crate::fault::{FaultKind, InjectedFault};
 use crate::analysis::Findings;
+use crate::fault::{FaultKind, InjectedFault};
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -183,9 +183,15 @@ mod tests {
             ..Findings::default()
         };
         let good = BTreeMap::from([(FaultKind::Kill, took(2)), (FaultKind::Loss, took(1))]);
-        assert_eq!(requirements.unmet(&good, &[findings(100)], 60.0), Vec::<String>::new());
+        assert_eq!(
+            requirements.unmet(&good, &[findings(100)], 60.0),
+            Vec::<String>::new()
+        );
         let weak = BTreeMap::from([(FaultKind::Kill, took(2)), (FaultKind::Loss, took(0))]);
         assert_eq!(requirements.unmet(&weak, &[findings(100)], 60.0).len(), 1);
-        assert_eq!(requirements.unmet(&BTreeMap::new(), &[findings(3)], 60.0).len(), 3);
+        assert_eq!(
+            requirements.unmet(&BTreeMap::new(), &[findings(3)], 60.0).len(),
+            3
+        );
     }
 }

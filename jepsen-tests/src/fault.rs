@@ -168,7 +168,8 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
     let end_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
     let mut steps = Vec::new();
     for lane in Lane::ALL {
-        let mut lane_kinds: Vec<FaultKind> = kinds.iter().copied().filter(|kind| kind.lane() == lane).collect();
+        let mut lane_kinds: Vec<FaultKind> =
+            kinds.iter().copied().filter(|kind| kind.lane() == lane).collect();
         lane_kinds.retain(|kind| *kind != FaultKind::Turnover);
         lane_kinds.sort_unstable();
         lane_kinds.dedup();

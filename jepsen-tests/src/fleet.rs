@@ -2,12 +2,12 @@
 //!
 //! Invariant: dropping the fleet kills every process and removes every network that was created for it.
 
+pub(crate) mod bit_rot;
 mod clocks;
 mod delay;
 mod disk;
 mod network;
 mod process;
-pub(crate) mod bit_rot;
 mod system;
 mod volatile;
 
@@ -24,7 +24,7 @@ pub(crate) use clocks::{Clocks, DAY, DAYS_MAX};
 pub(crate) use disk::Disk;
 pub use disk::DiskKind;
 pub use network::NetworkKind;
-pub(crate) use network::{DropRule, Network, LinkDelay, can_partition, can_delay};
+pub(crate) use network::{DropRule, LinkDelay, Network, can_delay, can_partition};
 pub(crate) use process::Process;
 
 use crate::bug::PlantedBug;
@@ -78,7 +78,9 @@ impl Fleet {
         std::fs::create_dir_all(&config.directory)
             .with_context(|| format!("cannot create {}", config.directory.display()))?;
         let network = Network::create(config.network, NODES_MAX).await?;
-        let clocks = config.clocks.then(|| Clocks::create(&config.directory, NODES_MAX));
+        let clocks = config
+            .clocks
+            .then(|| Clocks::create(&config.directory, NODES_MAX));
         let nodes = (1..=NODES_MAX).map(|number| Mutex::new(Process::plan(&config, &network, number)));
         let fleet = Self {
             nodes: nodes.collect(),
@@ -187,7 +189,10 @@ impl Fleet {
                 && status.groups_without_leader == 0
         };
         let condition = format!("{count} nodes are active and every group is settled");
-        let result = until(&condition, SETTLE_TIMEOUT, async || self.status().await.filter(settled)).await;
+        let result = until(&condition, SETTLE_TIMEOUT, async || {
+            self.status().await.filter(settled)
+        })
+        .await;
         match result {
             Ok(status) => Ok(status),
             Err(error) => bail!("{error}; last seen: {:?}", self.status().await),

@@ -261,7 +261,10 @@ impl Recorder {
         WriteLatencies {
             count: latencies.len(),
             fastest: latencies.first().copied().map(Duration::from_micros),
-            median: latencies.get(latencies.len() / 2).copied().map(Duration::from_micros),
+            median: latencies
+                .get(latencies.len() / 2)
+                .copied()
+                .map(Duration::from_micros),
         }
     }
 

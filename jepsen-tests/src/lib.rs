@@ -6,9 +6,9 @@
 pub mod checker;
 pub mod model;
 
+pub mod analysis;
 pub mod fault;
 pub mod history;
-pub mod analysis;
 pub mod workload;
 
 pub mod bug;

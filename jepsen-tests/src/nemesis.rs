@@ -3,13 +3,13 @@
 //! Invariant: all faults are healed by the end of a run: every process is running, no packets are dropped, all clocks agree, and
 //! every node is active.
 
+mod bit_flip;
 mod clock;
 mod latency;
 mod members;
 mod network;
 mod next_day;
 mod processes;
-mod bit_flip;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,7 +116,9 @@ impl Nemesis {
             pause(Duration::from_millis(step.at_ms).saturating_sub(elapsed)).await;
             let began_us = self.recorder.now_us();
             let result = self.inject(&step).await;
-            let broken = result.as_ref().is_err_and(|error| error.is::<GuaranteeViolation>());
+            let broken = result
+                .as_ref()
+                .is_err_and(|error| error.is::<GuaranteeViolation>());
             let effect = result.unwrap_or_else(|error| Effect {
                 nodes: Vec::new(),
                 description: String::new(),

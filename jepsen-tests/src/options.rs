@@ -236,7 +236,10 @@ impl Run {
         }
         let named = self.workloads.iter();
         named
-            .map(|name| WorkloadKind::from_name(name).with_context(|| format!("--workloads: unknown workload `{name}`")))
+            .map(|name| {
+                WorkloadKind::from_name(name)
+                    .with_context(|| format!("--workloads: unknown workload `{name}`"))
+            })
             .collect()
     }
 

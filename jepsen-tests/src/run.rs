@@ -11,13 +11,13 @@ use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use tokio::task::JoinSet;
 
+use crate::analysis::{Findings, check_workload};
 use crate::client::Client;
 use crate::divergence;
 use crate::evidence::{self, RunRequirements, Verdict, write_json};
 use crate::fault::{FaultKind, InjectedFault, Lane, Step, plan};
 use crate::fleet::{Clocks, DiskKind, Fleet, FleetConfig};
 use crate::history::{self, Event, Recorder};
-use crate::analysis::{Findings, check_workload};
 use crate::nemesis;
 use crate::waiting::pause;
 use crate::workload::{self, Workload, WorkloadKind};
@@ -159,7 +159,12 @@ impl Run {
     }
 
     /// Runs the clients until the faults have ended, for at least `length`. Then waits for the cluster to recover.
-    async fn under_faults(&mut self, clients: ClientPool, steps: &[Step], length: Duration) -> Result<ClientPool> {
+    async fn under_faults(
+        &mut self,
+        clients: ClientPool,
+        steps: &[Step],
+        length: Duration,
+    ) -> Result<ClientPool> {
         let stop = Arc::new(AtomicBool::new(false));
         let task = tokio::spawn(clients.run_until(stop.clone()));
         let started = tokio::time::Instant::now();

@@ -284,12 +284,14 @@ impl Algorithm {
                 check_fraction("row_share", *row_share)?;
                 check_fraction("column_share", *column_share)
             }
-            Algorithm::NaiveBayes { variance_smoothing } | Algorithm::Bayes { variance_smoothing } => check_range(
-                "variance_smoothing",
-                *variance_smoothing,
-                *variance_smoothing > 0.0,
-                "must be above 0, so that no variance is 0",
-            ),
+            Algorithm::NaiveBayes { variance_smoothing } | Algorithm::Bayes { variance_smoothing } => {
+                check_range(
+                    "variance_smoothing",
+                    *variance_smoothing,
+                    *variance_smoothing > 0.0,
+                    "must be above 0, so that no variance is 0",
+                )
+            }
             Algorithm::KMeans {
                 clusters,
                 iterations_max,

@@ -122,7 +122,8 @@ impl ClassMoments {
             let mut constant = match class.rows {
                 0 => LOG_ZERO,
                 class_rows => {
-                    libm::log(class_rows as f64 / rows) - variances.iter().map(log_normalizer).sum::<f64>() / 2.0
+                    libm::log(class_rows as f64 / rows)
+                        - variances.iter().map(log_normalizer).sum::<f64>() / 2.0
                 }
             };
             let mut means = class.means[..numbers].to_vec();

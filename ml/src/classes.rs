@@ -130,11 +130,7 @@ mod tests {
         }
         let classes = ["chargeback", "fraud"].map(str::to_owned);
         let encoded = encode_labels(&parts[0], &classes);
-        assert_eq!(
-            encoded[..2],
-            [2.0, 1.0],
-            "an unknown class is indexed last"
-        );
+        assert_eq!(encoded[..2], [2.0, 1.0], "an unknown class is indexed last");
         assert!(encoded[2].is_nan());
     }
 

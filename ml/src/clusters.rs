@@ -168,7 +168,10 @@ fn kmeans_plus_plus(rows: &[DesignRow<'_>], clusters: usize, seed: u64) -> Vec<u
         (hash(seed, centre as u32, draw as u64) >> 11) as f64 / (1_u64 << 53) as f64
     };
     let first = (uniform(0, 0) * rows.len() as f64) as usize;
-    let mut distances: Vec<f64> = rows.iter().map(|row| squared_row_distance(*row, rows[first])).collect();
+    let mut distances: Vec<f64> = rows
+        .iter()
+        .map(|row| squared_row_distance(*row, rows[first]))
+        .collect();
     let mut chosen = vec![first];
     let draws = 2 + libm::log(clusters as f64) as usize;
     while chosen.len() < clusters {
@@ -182,7 +185,8 @@ fn kmeans_plus_plus(rows: &[DesignRow<'_>], clusters: usize, seed: u64) -> Vec<u
             // Every row is already a centre when the total is 0; any row is then as good.
             let sampled = sampled.unwrap_or(rows.len() - 1);
             let updated = rows.iter().zip(&distances);
-            let updated = updated.map(|(row, distance)| distance.min(squared_row_distance(*row, rows[sampled])));
+            let updated =
+                updated.map(|(row, distance)| distance.min(squared_row_distance(*row, rows[sampled])));
             let updated: Vec<f64> = updated.collect();
             (updated.iter().sum::<f64>(), sampled, updated)
         };
@@ -261,7 +265,10 @@ mod tests {
             }
         }
         let inertia = result.inertia().unwrap();
-        assert!((inertia / expected - 1.0).abs() < 1e-6, "{inertia} for {expected}");
+        assert!(
+            (inertia / expected - 1.0).abs() < 1e-6,
+            "{inertia} for {expected}"
+        );
     }
 
     #[test]

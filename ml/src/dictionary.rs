@@ -79,7 +79,10 @@ pub(crate) fn counts(values: &StringValues) -> Vec<(&str, u64)> {
 }
 
 /// The index of each value in the sorted `names`, or `None` if it is missing or unknown.
-pub(crate) fn lookup_indices<'a>(names: &'a [String], values: &'a StringValues) -> impl Iterator<Item = Option<usize>> + 'a {
+pub(crate) fn lookup_indices<'a>(
+    names: &'a [String],
+    values: &'a StringValues,
+) -> impl Iterator<Item = Option<usize>> + 'a {
     let mut dictionary = Dictionary::default();
     if values.len() >= ROWS_PER_NAME_MIN * names.len() {
         names.iter().for_each(|name| {
@@ -128,6 +131,9 @@ mod tests {
                 .map(|value| names.iter().position(|name| Some(name.as_str()) == value));
             assert!(lookup_indices(&names, &values).eq(expected), "{rows} rows");
         }
-        assert_eq!(lookup_indices(&[], &vec![Some("a".to_owned())].into()).next(), Some(None));
+        assert_eq!(
+            lookup_indices(&[], &vec![Some("a".to_owned())].into()).next(),
+            Some(None)
+        );
     }
 }

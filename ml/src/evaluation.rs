@@ -70,7 +70,9 @@ impl EvaluationSums {
         }
         Ok(match output {
             // An unknown class is neither positive nor negative.
-            Output::Probability if !outputs.probabilities.is_empty() && labels.iter().any(|label| *label > 1.0) => {
+            Output::Probability
+                if !outputs.probabilities.is_empty() && labels.iter().any(|label| *label > 1.0) =>
+            {
                 EvaluationSums::Class(ClassSums::of(labels, &outputs.probabilities))
             }
             Output::Probability if !outputs.probabilities.is_empty() => EvaluationSums::Two(
@@ -160,7 +162,9 @@ impl EvaluationSums {
     pub fn metrics(&self) -> BTreeMap<String, f64> {
         let mut entries: Vec<(&str, f64)> = Vec::new();
         match self {
-            EvaluationSums::Probability(sums) | EvaluationSums::Two(sums, _) => sums.push_metrics(&mut entries),
+            EvaluationSums::Probability(sums) | EvaluationSums::Two(sums, _) => {
+                sums.push_metrics(&mut entries)
+            }
             EvaluationSums::Number(sums) => {
                 let rows = sums.labels.count as f64;
                 entries.push(("rows", rows));
@@ -252,7 +256,8 @@ impl ProbabilitySums {
     /// Row counts for labels 0 and 1. A probability of at least 0.5 predicts 1.
     fn classes(&self) -> [ClassRows; 2] {
         let above = |by_score: &[u64]| by_score[SCORE_BINS / 2..].iter().sum::<u64>();
-        let (false_positives, true_positives) = (above(&self.negatives_by_score), above(&self.positives_by_score));
+        let (false_positives, true_positives) =
+            (above(&self.negatives_by_score), above(&self.positives_by_score));
         let negatives = self.rows - self.positives;
         [
             ClassRows {

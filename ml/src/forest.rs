@@ -212,7 +212,11 @@ mod tests {
         forest.check().unwrap();
         assert_eq!(forest.predict(&[0.1]), [1.0], "0.1 is below 0.1 as f32");
         forest.precision = Precision::Single;
-        assert_eq!(forest.predict(&[0.1]), [2.0], "the values are equal after rounding");
+        assert_eq!(
+            forest.predict(&[0.1]),
+            [2.0],
+            "the values are equal after rounding"
+        );
     }
 
     #[test]
@@ -256,9 +260,6 @@ mod tests {
         tree.nodes[0] = split(0, Rule::Below(0.0), (0, 2));
         forest.trees = vec![tree];
         let error = forest.check().unwrap_err().to_string();
-        assert!(
-            error.contains("tree 0") && error.contains("node 0"),
-            "{error}"
-        );
+        assert!(error.contains("tree 0") && error.contains("node 0"), "{error}");
     }
 }

@@ -76,7 +76,11 @@ fn fit(
     labels: &[f64],
     on_progress: &mut dyn FnMut(FitProgress),
 ) -> Result<LocalFit> {
-    check_limit("number of rows in a single-node fit", design.rows(), LOCAL_ROWS_MAX)?;
+    check_limit(
+        "number of rows in a single-node fit",
+        design.rows(),
+        LOCAL_ROWS_MAX,
+    )?;
     check_limit(
         "size of the dense design matrix",
         design.rows() * design.columns(),
@@ -103,7 +107,12 @@ fn fit(
                 seed: *seed,
             };
             (
-                trees::fit_forest(&binary_dataset(design, labels)?, (*trees, *depth_max), sampling, on_progress)?,
+                trees::fit_forest(
+                    &binary_dataset(design, labels)?,
+                    (*trees, *depth_max),
+                    sampling,
+                    on_progress,
+                )?,
                 BTreeMap::new(),
             )
         }

@@ -105,7 +105,8 @@ pub fn brier(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
 
 /// Fraction of rows classified correctly. A probability of at least ½ predicts label 1.
 pub fn accuracy(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
-    let is_correct = |label: f64, probability: f64| f64::from(u8::from((label > 0.5) == (probability >= 0.5)));
+    let is_correct =
+        |label: f64, probability: f64| f64::from(u8::from((label > 0.5) == (probability >= 0.5)));
     mean(labels, probabilities, is_correct)
 }
 

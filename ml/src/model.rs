@@ -6,8 +6,8 @@
 //! Invariants: an artifact that was loaded is consistent (`check`), so predicting from it cannot panic; every
 //! number in it is finite; `predict` rejects a frame that does not match the signature and names the column.
 
-mod explain;
 mod compiled;
+mod explain;
 pub mod parameters;
 pub mod tree;
 mod trees;
@@ -176,7 +176,10 @@ impl ModelOutputs {
         let (predictions, probabilities) = match classes {
             0 => (values, Vec::new()),
             2 => {
-                let probabilities = values.iter().flat_map(|probability| [1.0 - probability, *probability]).collect();
+                let probabilities = values
+                    .iter()
+                    .flat_map(|probability| [1.0 - probability, *probability])
+                    .collect();
                 (values, probabilities)
             }
             classes => {
@@ -184,7 +187,10 @@ impl ModelOutputs {
                 (values.chunks_exact(classes).map(class).collect(), values)
             }
         };
-        ModelOutputs { predictions, probabilities }
+        ModelOutputs {
+            predictions,
+            probabilities,
+        }
     }
 }
 
@@ -235,7 +241,8 @@ impl Model {
     ///
     /// Columns are found by name; columns the signature does not name are ignored.
     pub fn predict(&self, frame: &Frame) -> Result<Vec<f64>> {
-        self.predict_with_probabilities(frame).map(|outputs| outputs.predictions)
+        self.predict_with_probabilities(frame)
+            .map(|outputs| outputs.predictions)
     }
 
     /// Predicts every row of a frame, with the probabilities of all classes if there are more than two.

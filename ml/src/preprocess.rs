@@ -353,7 +353,10 @@ mod tests {
         let names = ["merchant"];
         let frame = ids(&names, 1_000, 900);
         let preprocessor = fitted(&names, &frame, 1).unwrap();
-        assert_eq!((preprocessor.columns(), preprocessor.truncated_features().count()), (901, 0));
+        assert_eq!(
+            (preprocessor.columns(), preprocessor.truncated_features().count()),
+            (901, 0)
+        );
     }
 
     #[test]

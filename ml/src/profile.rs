@@ -157,7 +157,10 @@ impl ReferenceProfile {
                 FeatureShape::Numeric(shape) => shape.check(&feature.name)?,
                 FeatureShape::Categorical(shape) => {
                     if !shape.categories.windows(2).all(|pair| pair[0] < pair[1]) {
-                        return Err(invalid_profile(format!("categories of {:?} are not sorted", feature.name)));
+                        return Err(invalid_profile(format!(
+                            "categories of {:?} are not sorted",
+                            feature.name
+                        )));
                     }
                 }
             }

@@ -4,15 +4,15 @@
 //! Invariant: the trained bytes depend only on the spec, the partitions and their order; not on which worker processed which
 //! partition, nor on how often the coordinator moved. Library trees and forests are an exception (see `local`).
 
-pub mod execute;
 pub mod curve;
+pub mod execute;
+mod finalize;
+mod first_pass;
 mod fit;
 pub mod fold;
 pub mod growing;
 pub mod holdout;
-mod finalize;
 mod reduce;
-mod first_pass;
 pub mod task;
 pub mod trainer;
 
@@ -62,7 +62,8 @@ impl TrainingSpec {
             });
         }
         if self.weight.is_some() && !self.algorithm.supports_weights() {
-            let expected = "must be absent: only linear and logistic regression and trees support row weights";
+            let expected =
+                "must be absent: only linear and logistic regression and trees support row weights";
             return Err(Error::Setting {
                 name: "weight",
                 value: format!("{:?}", self.weight),

@@ -7,7 +7,7 @@ mod pools;
 mod stored;
 
 use covey_ml::boosting::coordinator::{Coordinator, Round};
-use covey_ml::boosting::message::{WorkerResponse, WorkerCommand};
+use covey_ml::boosting::message::{WorkerCommand, WorkerResponse};
 use covey_ml::boosting::objective::Objective;
 use covey_ml::boosting::partition::Partition;
 use covey_ml::boosting::plan::Plan;
@@ -115,7 +115,9 @@ impl Data {
         let input = |(column, bins): (&Column, &ColumnBins)| match (&column.values, bins) {
             (ColumnValues::Text(values), bins @ ColumnBins::Texts { .. }) => bins.codes(values).collect(),
             (ColumnValues::Float(values), _) => values.clone(),
-            (ColumnValues::Text(_), ColumnBins::Numbers(_)) => unreachable!("string columns have categorical bins"),
+            (ColumnValues::Text(_), ColumnBins::Numbers(_)) => {
+                unreachable!("string columns have categorical bins")
+            }
         };
         self.frames[part].columns().iter().zip(bins).map(input).collect()
     }
@@ -236,7 +238,9 @@ fn replacing_workers_and_coordinators_does_not_change_the_trees() {
                 coordinator = Coordinator::new(plan.clone(), rounds).unwrap();
                 continue;
             }
-            coordinator.advance(execute_on_shards(&mut shards, &command)).unwrap();
+            coordinator
+                .advance(execute_on_shards(&mut shards, &command))
+                .unwrap();
         }
         assert_eq!(expected.rounds(), coordinator.rounds(), "{settings:?}");
         assert_eq!(expected.forest(), coordinator.forest());
@@ -264,7 +268,11 @@ fn forest_predictions_match_training_scores() {
             assert_eq!(forest.predict(&values)[0].to_bits(), prediction.to_bits());
             if data.held_out[part][row] {
                 let label = data.labels[part][row];
-                let probability = if label == 1.0 { *prediction } else { 1.0 - prediction };
+                let probability = if label == 1.0 {
+                    *prediction
+                } else {
+                    1.0 - prediction
+                };
                 loss -= data.weights[part][row] * libm::log(probability);
                 weight += data.weights[part][row];
                 labels.push(label);
@@ -279,10 +287,7 @@ fn forest_predictions_match_training_scores() {
         loss / weight
     );
     let auc = metrics::auc(&labels, &all).unwrap();
-    assert!(
-        auc > 0.78,
-        "held-out AUC is {auc}"
-    );
+    assert!(auc > 0.78, "held-out AUC is {auc}");
 }
 
 #[test]

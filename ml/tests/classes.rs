@@ -75,7 +75,10 @@ fn all_close(actual: &[f64], reference: &Value, tolerance: f64) {
         .collect();
     assert_eq!(actual.len(), reference.len());
     for (actual, reference) in actual.iter().zip(reference) {
-        assert!((actual - reference).abs() <= tolerance, "{actual} is not {reference}");
+        assert!(
+            (actual - reference).abs() <= tolerance,
+            "{actual} is not {reference}"
+        );
     }
 }
 
@@ -91,14 +94,22 @@ fn multiclass_probabilities_match_scikit_learn() {
     };
     let weights: Vec<f64> = actual.iter().flat_map(|class| class.weights.clone()).collect();
     all_close(&weights, &expected["coefficients"], 1e-8);
-    all_close(&predict_outputs(&logistic, &frame).probabilities, &expected["logistic"], 1e-9);
+    all_close(
+        &predict_outputs(&logistic, &frame).probabilities,
+        &expected["logistic"],
+        1e-9,
+    );
     let bayes = train(
         &spec("naive_bayes", &[("variance_smoothing", 1e-3)]),
         &partitions(&frame),
     )
     .unwrap()
     .artifact;
-    all_close(&predict_outputs(&bayes, &frame).probabilities, &expected["bayes"], 1e-9);
+    all_close(
+        &predict_outputs(&bayes, &frame).probabilities,
+        &expected["bayes"],
+        1e-9,
+    );
 }
 
 #[test]
@@ -130,7 +141,10 @@ fn every_classifier_supports_string_labels() {
             "{:?}",
             artifact.metrics
         );
-        let sums = actual.probabilities.chunks(3).map(|shares| shares.iter().sum::<f64>());
+        let sums = actual
+            .probabilities
+            .chunks(3)
+            .map(|shares| shares.iter().sum::<f64>());
         assert!(
             sums.map(|sum| (sum - 1.0).abs()).fold(0.0, f64::max) < 1e-9,
             "{algorithm}"
@@ -163,12 +177,19 @@ fn positive_class_is_the_second_by_name() {
             (named.output, named.algorithm.classes().len()),
             (Output::Probability, 2)
         );
-        let (named_outputs, plain_outputs) = (predict_outputs(&named, &frame), predict_outputs(&plain, &frame));
+        let (named_outputs, plain_outputs) =
+            (predict_outputs(&named, &frame), predict_outputs(&plain, &frame));
         assert_eq!(
             named_outputs.predictions, plain_outputs.predictions,
             "{algorithm}"
         );
-        assert_eq!((named_outputs.probabilities.len(), plain_outputs.probabilities.len()), (800, 0));
+        assert_eq!(
+            (
+                named_outputs.probabilities.len(),
+                plain_outputs.probabilities.len()
+            ),
+            (800, 0)
+        );
         assert_eq!(named.metrics["auc_binned"], plain.metrics["auc_binned"]);
     }
 }

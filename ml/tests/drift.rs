@@ -45,7 +45,11 @@ fn check(reference: &[f64], current: &[f64], golden: &Golden) {
         TOLERANCE,
     );
     let (baseline, observed) = binning::distinct_shares(reference, current);
-    assert_close(distance::hellinger(&baseline, &observed), golden.hellinger, TOLERANCE);
+    assert_close(
+        distance::hellinger(&baseline, &observed),
+        golden.hellinger,
+        TOLERANCE,
+    );
     if let Some(energy) = golden.energy {
         assert_close(sample::energy(reference, current).unwrap(), energy, TOLERANCE);
     }
@@ -170,7 +174,11 @@ fn c1_a_new_category() {
         0.0631706707225,
         TOLERANCE,
     );
-    assert_close(distance::hellinger(&reference, &current), 0.175950061147, TOLERANCE);
+    assert_close(
+        distance::hellinger(&reference, &current),
+        0.175950061147,
+        TOLERANCE,
+    );
     assert_eq!(proportion::chi_squared_p(&baseline, &observed), Ok(0.0));
 }
 
@@ -189,7 +197,11 @@ fn c2_shifted_category_proportions() {
         0.00922021871676,
         TOLERANCE,
     );
-    assert_close(distance::hellinger(&reference, &current), 0.0482171081107, TOLERANCE);
+    assert_close(
+        distance::hellinger(&reference, &current),
+        0.0482171081107,
+        TOLERANCE,
+    );
     assert_close(
         proportion::chi_squared_p(&baseline, &observed).unwrap(),
         0.00822974704902,

@@ -164,7 +164,12 @@ fn compare(seed: u64, kind: &Kind) -> Result<(), TestCaseError> {
             .map(|_| (0..rows).map(|_| value()).collect())
             .collect();
         let views: Vec<&[f64]> = columns.iter().map(Vec::as_slice).collect();
-        let bits = |predictions: &[f64]| predictions.iter().map(|prediction| prediction.to_bits()).collect::<Vec<_>>();
+        let bits = |predictions: &[f64]| {
+            predictions
+                .iter()
+                .map(|prediction| prediction.to_bits())
+                .collect::<Vec<_>>()
+        };
         let row = |index: usize| columns.iter().map(|column| column[index]).collect::<Vec<f64>>();
         let expected: Vec<f64> = (0..rows).flat_map(|index| forest.predict(&row(index))).collect();
         for kernel in &kernels {

@@ -85,7 +85,10 @@ fn split(frame: &Frame) -> Vec<Frame> {
 fn all_close(actual: &[f64], expected: &[f64], tolerance: f64) {
     assert_eq!(actual.len(), expected.len());
     for (actual, expected) in actual.iter().zip(expected) {
-        assert!((actual - expected).abs() <= tolerance, "{actual} is not {expected}");
+        assert!(
+            (actual - expected).abs() <= tolerance,
+            "{actual} is not {expected}"
+        );
     }
 }
 
@@ -187,7 +190,11 @@ fn trees_learn_and_predict_probabilities() {
         assert!(artifact.metrics["auc_binned"] > 0.75, "{:?}", artifact.metrics);
         let loaded = Model::from_bytes(&artifact.to_bytes().unwrap()).unwrap();
         let predicted = loaded.predict(&golden.frame()).unwrap();
-        assert!(predicted.iter().all(|probability| (0.0..=1.0).contains(probability)));
+        assert!(
+            predicted
+                .iter()
+                .all(|probability| (0.0..=1.0).contains(probability))
+        );
         assert_eq!(
             predicted,
             Model::new(artifact).unwrap().predict(&golden.frame()).unwrap()

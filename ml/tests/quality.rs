@@ -37,15 +37,27 @@ fn metrics_match_scikit_learn() {
         expected("log_loss"),
         1e-12,
     );
-    assert_close(metrics::brier(&labels, &scores).unwrap(), expected("brier"), 1e-12);
+    assert_close(
+        metrics::brier(&labels, &scores).unwrap(),
+        expected("brier"),
+        1e-12,
+    );
     assert_close(
         metrics::accuracy(&labels, &scores).unwrap(),
         expected("accuracy"),
         1e-12,
     );
     let (numbers, predictions) = (vector(&golden["numbers"]), vector(&golden["guesses"]));
-    assert_close(metrics::rmse(&numbers, &predictions).unwrap(), expected("rmse"), 1e-12);
-    assert_close(metrics::mae(&numbers, &predictions).unwrap(), expected("mae"), 1e-12);
+    assert_close(
+        metrics::rmse(&numbers, &predictions).unwrap(),
+        expected("rmse"),
+        1e-12,
+    );
+    assert_close(
+        metrics::mae(&numbers, &predictions).unwrap(),
+        expected("mae"),
+        1e-12,
+    );
 }
 
 #[test]

@@ -58,7 +58,9 @@ fn search(method: Method, parts: &[Frame]) -> Search {
     while let Some(attempt) = search.next() {
         let parameters = &search.trials[attempt.trial as usize].parameters;
         let spec = TrainingSpec {
-            algorithm: build_algorithm(parameters).unwrap().for_fold(search.fold(&attempt)),
+            algorithm: build_algorithm(parameters)
+                .unwrap()
+                .for_fold(search.fold(&attempt)),
             features: ["a", "b", "c", "d", "e"].map(FeatureSpec::numeric).to_vec(),
             label: Some("label".to_owned()),
             weight: None,
@@ -73,7 +75,11 @@ fn best_trial_is_reproducible_and_beats_the_others() {
     let parts = parts();
     for method in [Method::Random, Method::Halving] {
         let result = search(method, &parts);
-        assert_eq!(result, search(method, &parts), "the same seed gives the same result");
+        assert_eq!(
+            result,
+            search(method, &parts),
+            "the same seed gives the same result"
+        );
         let best = result.best().unwrap();
         let last = best.rungs.last().unwrap();
         let rows = |fold: usize| last[fold].metrics["rows"];

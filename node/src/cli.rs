@@ -156,7 +156,13 @@ mod tests {
         let start = command.find_subcommand("start").unwrap();
         let options = command.get_arguments().chain(start.get_arguments());
         let variables: Vec<_> = options.filter_map(Arg::get_env).collect();
-        assert!(variables.iter().any(|name| *name == "COVEY_KEY_FILE"), "{variables:?}");
-        assert!(variables.iter().all(|name| *name != KeySource::VARIABLE), "{variables:?}");
+        assert!(
+            variables.iter().any(|name| *name == "COVEY_KEY_FILE"),
+            "{variables:?}"
+        );
+        assert!(
+            variables.iter().all(|name| *name != KeySource::VARIABLE),
+            "{variables:?}"
+        );
     }
 }

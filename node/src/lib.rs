@@ -5,4 +5,4 @@ mod run;
 
 pub use cli::main;
 pub use covey_runtime::config::{Config, Options};
-pub use run::{StartMode, NewCluster, Server};
+pub use run::{NewCluster, Server, StartMode};

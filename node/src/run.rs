@@ -1,8 +1,8 @@
 //! The node lifecycle: `init` creates its identity; `start` starts its components bottom-up and stops them top-down.
 
+mod bootstrap;
 mod driver;
 mod encryption;
-mod bootstrap;
 mod invitation;
 pub(crate) mod mirror;
 mod node;
@@ -18,10 +18,10 @@ use std::path::Path;
 
 use anyhow::bail;
 use covey_runtime::config::Config;
-use covey_runtime::identity::{DataDir, BootstrapSettings, Identity};
+use covey_runtime::identity::{BootstrapSettings, DataDir, Identity};
 use covey_state::{ClusterVersion, NodeId};
 pub(crate) use invitation::claim_certificate;
-pub(crate) use recover::{RecoveryReport, recover, inspect};
+pub(crate) use recover::{RecoveryReport, inspect, recover};
 pub(crate) use restore::restore;
 pub use server::Server;
 use tokio::signal::unix::{SignalKind, signal};
@@ -135,7 +135,11 @@ pub(crate) async fn start(config: Config, mode: StartMode) -> anyhow::Result<()>
     outcome
 }
 
-async fn load_or_create_identity(config: &Config, data: &DataDir, mode: StartMode) -> anyhow::Result<Identity> {
+async fn load_or_create_identity(
+    config: &Config,
+    data: &DataDir,
+    mode: StartMode,
+) -> anyhow::Result<Identity> {
     data.check_complete()?;
     if let Some(identity) = data.identity()? {
         return Ok(identity);

@@ -1,11 +1,14 @@
 //! Access control tests on real nodes: every call with every role, and the operator workflow for securing a cluster.
 
+mod cascading_erasure;
+mod custom_jobs;
 mod documented;
 mod encryption;
 mod erasure;
 mod files;
-mod cascading_erasure;
+mod fixture;
 mod join_tokens;
+mod jwt;
 mod limits;
 mod machines;
 mod matrix;
@@ -14,7 +17,4 @@ mod operator;
 mod payments;
 mod people;
 mod pii;
-mod custom_jobs;
 mod registration;
-mod jwt;
-mod fixture;

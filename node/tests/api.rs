@@ -34,7 +34,10 @@ async fn health_checks_report_each_service_and_shutdown() {
         let response = health.check(health_request(service)).await.unwrap().into_inner();
         assert_eq!(response.status(), ServingStatus::Serving, "{service}");
     }
-    let unknown = health.check(health_request("covey.v1.Nothing")).await.unwrap_err();
+    let unknown = health
+        .check(health_request("covey.v1.Nothing"))
+        .await
+        .unwrap_err();
     assert_eq!(unknown.code(), Code::NotFound);
 
     let mut watch = health
@@ -142,7 +145,10 @@ async fn metrics_follow_the_prometheus_format_and_naming_conventions() {
     });
     assert!(counted.is_some_and(|line| line.ends_with(" 1")), "{counted:?}");
     let mut cluster_client = ClusterClient::new(cluster.node(0).channel());
-    let activity = cluster_client.get_activity(v1::GetActivityRequest {}).await.unwrap();
+    let activity = cluster_client
+        .get_activity(v1::GetActivityRequest {})
+        .await
+        .unwrap();
     let [node] = activity.into_inner().nodes.try_into().unwrap();
     let listed = node.calls.iter().find(|call| call.call.ends_with("/ListModels"));
     assert_eq!(listed.map(|call| (call.requests, call.failed)), Some((1, 0)));
@@ -193,21 +199,20 @@ async fn a_request_id_propagates_across_nodes() {
 
     // The request goes through a follower; the leader's node must log the same request id.
     let log_contains = |position: usize, text: &str| cluster.node(position).log().contains(text);
-    until(
-        "the leader to log the ID of a forwarded request",
-        || async {
-            let id = format!("{:032x}", uuid::Uuid::new_v4().as_u128());
-            for position in 0..3 {
-                let mut registry = RegistryClient::new(cluster.node(position).channel());
-                registry
-                    .create_model(create(&format!("model-{id}"), &id))
-                    .await
-                    .ok()?;
-            }
-            let proposal = format!("proposal{{id={id}");
-            (0..3).any(|position| log_contains(position, &proposal)).then_some(())
-        },
-    )
+    until("the leader to log the ID of a forwarded request", || async {
+        let id = format!("{:032x}", uuid::Uuid::new_v4().as_u128());
+        for position in 0..3 {
+            let mut registry = RegistryClient::new(cluster.node(position).channel());
+            registry
+                .create_model(create(&format!("model-{id}"), &id))
+                .await
+                .ok()?;
+        }
+        let proposal = format!("proposal{{id={id}");
+        (0..3)
+            .any(|position| log_contains(position, &proposal))
+            .then_some(())
+    })
     .await;
 }
 

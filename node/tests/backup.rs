@@ -14,7 +14,7 @@ use covey_proto::v1::spine::{Kind, ViewSpine};
 use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::transport::Channel;
 
-use crate::features::definitions::{HOUR, NOON, catalog, flag, integer, timestamp, push, table, text, winds};
+use crate::features::definitions::{HOUR, NOON, catalog, flag, integer, push, table, text, timestamp, winds};
 
 /// Enough airports to cover every group.
 const AIRPORTS: usize = 24;
@@ -36,7 +36,11 @@ fn combined_output(output: &Output) -> String {
 /// Runs a command that has to succeed, and returns its output.
 fn succeeds(arguments: &[&str]) -> Vec<u8> {
     let output = covey(arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", combined_output(&output));
+    assert!(
+        output.status.success(),
+        "{arguments:?}: {}",
+        combined_output(&output)
+    );
     output.stdout
 }
 
@@ -146,7 +150,10 @@ async fn a_lost_cluster_is_fully_restored_from_its_backup() {
     let create = ["--endpoint", &endpoint, "backup", "create", directory];
     let created = covey(&[create.as_slice(), &with_key].concat());
     assert!(created.status.success(), "{}", combined_output(&created));
-    assert!(!any_file_contains(backups.path(), lost.node(0).peer()), "the backup is encrypted");
+    assert!(
+        !any_file_contains(backups.path(), lost.node(0).peer()),
+        "the backup is encrypted"
+    );
     let verify = ["backup", "verify", directory];
     let verified = covey(&[verify.as_slice(), &with_key].concat());
     assert!(verified.status.success(), "{}", combined_output(&verified));
@@ -242,7 +249,11 @@ async fn a_corrupt_backup_is_rejected_and_a_partially_restored_node_does_not_sta
     corrupt[intact.len() / 2] ^= 1;
     fs::write(&file, corrupt).unwrap();
     let verified = covey(&["backup", "verify", directory]);
-    assert!(combined_output(&verified).contains("hashes to"), "{}", combined_output(&verified));
+    assert!(
+        combined_output(&verified).contains("hashes to"),
+        "{}",
+        combined_output(&verified)
+    );
 
     let root = tempfile::tempdir().unwrap();
     let node = Node::new(root.path(), 1);

@@ -119,7 +119,9 @@ fn an_unreachable_cluster_has_its_own_exit_code() {
     assert_eq!(code(&output), 3);
     let message = stderr(&output);
     assert!(
-        message.contains(UNREACHABLE_ENDPOINT) && message.contains("next:") && message.contains("covey start"),
+        message.contains(UNREACHABLE_ENDPOINT)
+            && message.contains("next:")
+            && message.contains("covey start"),
         "{message}"
     );
 }
@@ -140,7 +142,10 @@ fn an_uninitialized_node_suggests_init_or_join() {
     ]);
     assert_eq!(code(&output), 1, "{}", stderr(&output));
     let message = stderr(&output);
-    assert!(message.contains("covey init") && message.contains("--join"), "{message}");
+    assert!(
+        message.contains("covey init") && message.contains("--join"),
+        "{message}"
+    );
 }
 
 #[test]
@@ -148,7 +153,10 @@ fn init_and_join_are_mutually_exclusive() {
     let output = covey(&["start", "--init", "flights", "--join", "127.0.0.1:17400"]);
     assert_eq!(code(&output), 2, "{}", stderr(&output));
     let message = stderr(&output);
-    assert!(message.contains("--init") && message.contains("--join"), "{message}");
+    assert!(
+        message.contains("--init") && message.contains("--join"),
+        "{message}"
+    );
 }
 
 #[test]

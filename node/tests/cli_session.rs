@@ -82,7 +82,11 @@ impl Session {
         let combined = [output.stdout, output.stderr]
             .map(|combined| String::from_utf8_lossy(&combined).into_owned())
             .concat();
-        assert!(output.status.success(), "covey {}: {combined}", arguments.join(" "));
+        assert!(
+            output.status.success(),
+            "covey {}: {combined}",
+            arguments.join(" ")
+        );
         combined
     }
 

@@ -1,6 +1,6 @@
 //! The client library against real nodes: it fails over when a node dies, and a retried write is applied once.
 
-use covey::{StartMode, Config, NewCluster, Options, Server};
+use covey::{Config, NewCluster, Options, Server, StartMode};
 use covey_client::{Client, TableBuilder, code_of, v1};
 use covey_testkit::nodes::{Nodes, free_address};
 use tonic::Code;

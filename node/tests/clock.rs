@@ -117,6 +117,9 @@ async fn a_leader_whose_clock_jumps_a_day_ahead_steps_down_and_no_request_expire
     // majority.
     create_everywhere(cluster.node(1), "second").await;
     create_everywhere(cluster.node(2), "third").await;
-    until("the node has transferred leadership", || stepped_down(cluster.node(1), "n1")).await;
+    until("the node has transferred leadership", || {
+        stepped_down(cluster.node(1), "n1")
+    })
+    .await;
     create_everywhere(cluster.node(2), "fourth").await;
 }

@@ -77,9 +77,10 @@ async fn init_runs_once_and_creates_a_single_node_cluster() {
         };
         (&later.id, [node].as_slice()) == (&status.id, status.nodes.as_slice())
     };
-    until("the node has its previous status and leads every group", || async {
-        node.status().await.filter(is_unchanged)
-    })
+    until(
+        "the node has its previous status and leads every group",
+        || async { node.status().await.filter(is_unchanged) },
+    )
     .await;
 }
 

@@ -11,15 +11,15 @@
 //!
 //! The Python package of each release is tested by `python/tests/test_releases.py`.
 
-mod responses;
 mod archives;
-mod rolling_upgrade;
 mod command_line;
+mod fixture;
 mod interface;
 mod load;
-mod rollback;
-mod regressions;
 mod record;
+mod regressions;
 mod release;
+mod responses;
+mod rollback;
+mod rolling_upgrade;
 mod terminal;
-mod fixture;

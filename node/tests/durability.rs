@@ -173,7 +173,10 @@ async fn assert_exits_on_write_failure(fault: &str) {
         }
     });
     exited.await.expect("a node that cannot write exits");
-    assert!(!cluster.node_mut(1).wait_for_exit().await, "the exit status must be nonzero");
+    assert!(
+        !cluster.node_mut(1).wait_for_exit().await,
+        "the exit status must be nonzero"
+    );
     let log = cluster.node(1).log();
     assert!(log.contains("restart the node"), "{log}");
 

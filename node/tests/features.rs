@@ -6,8 +6,8 @@ mod hot_entities;
 mod loads;
 mod retention;
 mod roles;
-mod training_serving_skew;
 mod server;
+mod training_serving_skew;
 mod training_sets;
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use futures::StreamExt as _;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use definitions::{HOUR, NOON, catalog, float, integer, timestamp, null, push, table, text, winds};
+use definitions::{HOUR, NOON, catalog, float, integer, null, push, table, text, timestamp, winds};
 use server::Server;
 
 type Features = FeaturesClient<Channel>;
@@ -176,7 +176,12 @@ async fn invalid_rows_become_dead_letters_and_valid_rows_are_accepted() {
         ("origin", vec![text("JFK"), text("LGA"), null(), text("EWR")]),
         (
             "event_time",
-            vec![timestamp(NOON), timestamp(NOON), timestamp(NOON), timestamp(future)],
+            vec![
+                timestamp(NOON),
+                timestamp(NOON),
+                timestamp(NOON),
+                timestamp(future),
+            ],
         ),
         ("wind", vec![float(1.0), text("strong"), float(2.0), float(3.0)]),
     ]);
@@ -187,12 +192,18 @@ async fn invalid_rows_become_dead_letters_and_valid_rows_are_accepted() {
         .iter()
         .map(|row| (row.row, row.reason.as_str()))
         .collect();
-    assert_eq!(rejected.iter().map(|(row, _)| *row).collect::<Vec<_>>(), [1, 2, 3]);
+    assert_eq!(
+        rejected.iter().map(|(row, _)| *row).collect::<Vec<_>>(),
+        [1, 2, 3]
+    );
     assert!(
         rejected[0].1.contains("column `wind` must be float64"),
         "{rejected:?}"
     );
-    assert!(rejected[1].1.contains("join key `origin` is null"), "{rejected:?}");
+    assert!(
+        rejected[1].1.contains("join key `origin` is null"),
+        "{rejected:?}"
+    );
     assert!(rejected[2].1.contains("event time"), "{rejected:?}");
 
     let letters = dead_letters(&mut features).await;
@@ -220,7 +231,10 @@ async fn an_invalid_timestamp_or_nan_rejects_only_its_row() {
     let (_server, mut features) = start_with_catalog().await;
     let rows = table([
         ("origin", ["JFK", "LGA", "EWR"].map(text).to_vec()),
-        ("event_time", vec![text("31/02/2013"), timestamp(NOON), timestamp(NOON)]),
+        (
+            "event_time",
+            vec![text("31/02/2013"), timestamp(NOON), timestamp(NOON)],
+        ),
         ("wind", vec![float(1.0), float(f64::NAN), float(3.0)]),
     ]);
     let reply = features.push(push("weather", rows)).await.unwrap().into_inner();

@@ -4,10 +4,10 @@
 
 mod batch;
 mod cases;
-mod notations;
+mod exporters;
 mod items;
 mod loads;
 mod models;
-mod exporters;
+mod notations;
 mod spines;
 mod terminal;

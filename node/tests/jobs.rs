@@ -3,7 +3,6 @@
 
 mod alias;
 mod boosted;
-mod single_class;
 mod cancellation;
 mod champion;
 mod classes;
@@ -11,4 +10,5 @@ mod dry_run;
 mod merchant_ids;
 mod operations;
 mod serving_node;
+mod single_class;
 mod terminal;

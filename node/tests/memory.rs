@@ -186,7 +186,10 @@ async fn a_read_of_long_strings_is_aborted_before_it_exhausts_memory() {
     let fixture = Fixture::new().await;
     // 4,000 rows of 32 KiB are 125 MiB.
     for start in (0..4_000).step_by(100) {
-        fixture.push(requests::long_rows(start..start + 100)).await.unwrap();
+        fixture
+            .push(requests::long_rows(start..start + 100))
+            .await
+            .unwrap();
     }
     let error = fixture.read(read(requests::LONG, 4_000)).await.unwrap_err();
     assert_limit(&error, "request fewer rows or features at a time");
@@ -208,7 +211,9 @@ async fn a_request_that_is_small_on_the_wire_but_large_in_memory_is_rejected_bef
     assert_limit(&error, "send it in smaller parts");
     let reply = fixture.push(rows(NARROW, 0..20_000)).await.unwrap();
     assert_eq!(reply.accepted, 20_000);
-    fixture.assert_healthy("a push of twenty megabytes of nulls").await;
+    fixture
+        .assert_healthy("a push of twenty megabytes of nulls")
+        .await;
 }
 
 #[tokio::test]
@@ -247,7 +252,10 @@ async fn one_caller_cannot_exhaust_the_memory_budget() {
     // One caller far exceeds its concurrency budget. Some of its requests are rejected as busy, while another caller is still
     // served.
     let (greedy, modest) = tokio::join!(join_all((0..40).map(|_| read_as("greedy"))), async {
-        until("another caller is served", || async { read_as("modest").await.ok() }).await
+        until("another caller is served", || async {
+            read_as("modest").await.ok()
+        })
+        .await
     });
     assert_eq!(modest.into_inner().statuses.len(), 20);
     for error in greedy.into_iter().filter_map(Result::err) {

@@ -150,14 +150,18 @@ async fn manual_replica_and_leader_placement_is_pinned_until_a_rebalance() {
         .find(|node| !voters.contains(node))
         .unwrap();
 
-    let error = move_replica(gateway.channel(), 1, &non_voter, &from).await.unwrap_err();
+    let error = move_replica(gateway.channel(), 1, &non_voter, &from)
+        .await
+        .unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
     assert!(
         error.message().contains("has no replica of g1"),
         "{}",
         error.message()
     );
-    let error = move_replica(gateway.channel(), 9, &from, &non_voter).await.unwrap_err();
+    let error = move_replica(gateway.channel(), 9, &from, &non_voter)
+        .await
+        .unwrap_err();
     assert_eq!(error.code(), Code::NotFound);
 
     retry_while_unavailable(|| move_replica(gateway.channel(), 1, &from, &non_voter)).await;
@@ -169,7 +173,11 @@ async fn manual_replica_and_leader_placement_is_pinned_until_a_rebalance() {
     };
     retry_while_unavailable(|| {
         let request = request.clone();
-        async move { ClusterClient::new(gateway.channel()).transfer_leader(request).await }
+        async move {
+            ClusterClient::new(gateway.channel())
+                .transfer_leader(request)
+                .await
+        }
     })
     .await;
     until("the chosen node leads", || async {

@@ -35,7 +35,10 @@ impl Fixture {
             regions: Vec::new(),
         };
         for (region, zone) in locations {
-            let node = fixture.nodes.next_node().with(&["--region", region, "--zone", zone]);
+            let node = fixture
+                .nodes
+                .next_node()
+                .with(&["--region", region, "--zone", zone]);
             let relay = fixture.map.relay(node.peer().to_owned(), region).await;
             let node = node.with(&["--peer-advertise", &relay]);
             let position = match fixture.regions.is_empty() {
@@ -175,19 +178,23 @@ const AIRPORTS: [&str; 6] = ["JFK", "LGA", "EWR", "BOS", "SFO", "TXL"];
 async fn leadership_fails_over_when_the_primary_region_is_lost_and_returns_with_it() {
     let locations = [("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b"), ("ap", "a")];
     let mut fixture = Fixture::start(&locations).await;
-    let error = put_namespace(fixture.node_in("us"), ("payments", 2), ("ap", v1::Survival::Region))
-        .await
-        .unwrap_err();
+    let error = put_namespace(
+        fixture.node_in("us"),
+        ("payments", 2),
+        ("ap", v1::Survival::Region),
+    )
+    .await
+    .unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
-    assert!(
-        error.message().contains("1 nodes at home"),
-        "{}",
-        error.message()
-    );
+    assert!(error.message().contains("1 nodes at home"), "{}", error.message());
 
-    let created = put_namespace(fixture.node_in("us"), ("payments", 2), ("eu", v1::Survival::Region))
-        .await
-        .unwrap();
+    let created = put_namespace(
+        fixture.node_in("us"),
+        ("payments", 2),
+        ("eu", v1::Survival::Region),
+    )
+    .await
+    .unwrap();
     let groups = created.first_group..created.first_group + created.groups;
     assert_eq!(groups, GROUPS + 1..GROUPS + 3);
     declare(fixture.node_in("us"), "payments").await;
@@ -211,7 +218,9 @@ async fn leadership_fails_over_when_the_primary_region_is_lost_and_returns_with_
     fixture.kill_where(|position| locations[position].0 == "eu");
     let lost_at = Instant::now();
     until("writes resume without the primary region", || async {
-        write(fixture.node_in("us"), &AIRPORTS[..3], 4.0).await.then_some(())
+        write(fixture.node_in("us"), &AIRPORTS[..3], 4.0)
+            .await
+            .then_some(())
     })
     .await;
     println!(
@@ -334,6 +343,9 @@ async fn a_zone_failure_in_the_primary_region_is_survived_and_remote_reads_use_t
         write(fixture.node_in("ap"), &AIRPORTS, 5.0).await.then_some(())
     })
     .await;
-    let (.., leader_region) = until("a new leader is elected", || fixture.members(fixture.node_in("ap"), 1)).await;
+    let (.., leader_region) = until("a new leader is elected", || {
+        fixture.members(fixture.node_in("ap"), 1)
+    })
+    .await;
     assert_eq!(leader_region, "eu", "a learner cannot lead");
 }

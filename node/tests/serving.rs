@@ -2,15 +2,15 @@
 
 mod alerts;
 mod batch;
-pub(crate) mod cluster;
-mod cost;
 mod catalog_visibility;
+pub(crate) mod cluster;
+mod connect;
+mod cost;
 mod drift;
 mod ensembles;
 mod explanations;
 mod fallback;
 mod models;
-mod connect;
 mod predictions;
 mod repository;
 mod rollouts;

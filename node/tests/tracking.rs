@@ -143,7 +143,10 @@ async fn a_leader_failure_loses_and_duplicates_no_metric_points() {
 /// A run's artifacts round-trip unchanged.
 fn assert_artifacts_round_trip(cluster: &Nodes, node: usize, run: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let (file, downloaded) = (directory.path().join("roc.bin"), directory.path().join("back.bin"));
+    let (file, downloaded) = (
+        directory.path().join("roc.bin"),
+        directory.path().join("back.bin"),
+    );
     let content: Vec<u8> = (0..700_000_u32).map(|number| (number % 251) as u8).collect();
     std::fs::write(&file, &content).unwrap();
     let succeeds = |arguments: &[&str]| {

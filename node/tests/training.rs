@@ -4,8 +4,8 @@
 mod boosted;
 mod classes;
 mod commands;
-mod holdout_order;
 mod fixture;
+mod holdout_order;
 mod search;
 
 use covey_proto::v1;
@@ -51,7 +51,11 @@ async fn one_node_three_nodes_and_a_killed_coordinator_train_the_same_model() {
             .expect("the victim's process");
         three.node_mut(victim).kill();
         let fixture = TrainingFixture::connect(&three, (victim + 1) % 3);
-        assert_eq!(fixture.wait_for_model(&id).await, expected, "the model of job {id}");
+        assert_eq!(
+            fixture.wait_for_model(&id).await,
+            expected,
+            "the model of job {id}"
+        );
         let job = fixture.job(&id).await.expect("the job");
         interrupted |= job.epoch > 1;
         three.node_mut(victim).start(None);
@@ -101,10 +105,7 @@ async fn an_alias_moves_only_from_the_expected_version() {
     let fixture = TrainingFixture::prepare(&nodes, 0).await;
     fixture.train("first", "logistic_regression").await;
     fixture.train("second", "linear_regression").await;
-    fixture
-        .set_alias(1, Some(0))
-        .await
-        .expect("the alias was unset");
+    fixture.set_alias(1, Some(0)).await.expect("the alias was unset");
     let rejected = fixture
         .set_alias(2, Some(0))
         .await

@@ -240,7 +240,8 @@ async fn a_corrupt_replica_is_not_erased_while_the_quorum_needs_it() {
         .unwrap();
     until("the node reports that it cannot be rebuilt", || {
         let log = cluster.node(1).log();
-        let reported = log.contains("a corrupt replica cannot be rebuilt yet") && log.contains("not a majority");
+        let reported =
+            log.contains("a corrupt replica cannot be rebuilt yet") && log.contains("not a majority");
         std::future::ready(reported.then_some(()))
     })
     .await;

@@ -64,7 +64,9 @@ pub struct Call {
 
 static CALLS: LazyLock<BTreeMap<&'static str, Call>> = LazyLock::new(|| {
     let messages = Messages::load();
-    rows().map(|row| (row.call, Call::from_row(row, &messages))).collect()
+    rows()
+        .map(|row| (row.call, Call::from_row(row, &messages)))
+        .collect()
 });
 
 /// The call with this name: the method of a gRPC call as `covey.v1.Serving/Predict`, or the route of an HTTP request as
@@ -103,7 +105,8 @@ impl Call {
     /// Whether it requires only predict permissions.
     pub fn only_predicts(&self) -> bool {
         let mut permissions = self.declared_permissions().iter();
-        !self.declared_permissions().is_empty() && permissions.all(|permission| permission.action == Action::Predict)
+        !self.declared_permissions().is_empty()
+            && permissions.all(|permission| permission.action == Action::Predict)
     }
 
     /// Whether its permissions depend on names in its messages.
@@ -141,7 +144,10 @@ impl Call {
     }
 
     /// The permissions that an HTTP request needs, given the parameters of its route.
-    pub fn route_permissions<'p>(&self, parameter: impl Fn(&str) -> Option<&'p str>) -> Vec<(Action, Object)> {
+    pub fn route_permissions<'p>(
+        &self,
+        parameter: impl Fn(&str) -> Option<&'p str>,
+    ) -> Vec<(Action, Object)> {
         let required = |permission: &RequiredPermission| {
             let name = parameter(permission.name).unwrap_or_default();
             // KServe V1 appends the method to the name.

@@ -22,7 +22,7 @@ pub mod tracking;
 mod training;
 mod value;
 
-pub use value::{value_unchecked, data_type, digest};
+pub use value::{data_type, digest, value_unchecked};
 
 /// A wire value that has no equivalent in the domain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -21,8 +21,9 @@ use crate::convert::InvalidField;
 use crate::{FILE_DESCRIPTOR_SET, SERVICES};
 
 /// All descriptors, including source comments.
-pub(crate) static SCHEMA: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("the build script writes a valid descriptor set"));
+pub(crate) static SCHEMA: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("the build script writes a valid descriptor set")
+});
 
 /// The caller's opaque error for a failed memory reservation.
 pub type ReserveError = Box<dyn std::error::Error + Send + Sync>;

@@ -10,7 +10,7 @@ use crate::monitor::{Alert, DriftReport, FlushSource, LoggedPrediction, Monitor,
 use crate::pipeline::{Pipeline, Stage};
 use crate::registry::{Artifact, VersionId, VersionSpec};
 use crate::topology::{NodeSpec, NodeState, Placement};
-use crate::{GroupId, NodeId, Timestamp, ViewId, dataset, deployment, job, namespace, row, prediction_log};
+use crate::{GroupId, NodeId, Timestamp, ViewId, dataset, deployment, job, namespace, prediction_log, row};
 
 /// A command to a group. Control commands go to group 0, the others to the group of the name or key they carry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]

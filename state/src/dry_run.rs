@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::change::Change;
 use crate::key::Key;
+use crate::output::CommandOutput;
 use crate::plan::{Position, plan};
 use crate::record::Record;
 use crate::rejection::Rejection;

@@ -64,7 +64,9 @@ impl Event {
 
     /// Adds a version. Returns the oldest version if it had to be dropped because of [`VERSIONS_MAX`].
     pub fn insert(&mut self, version: EventVersion) -> Option<EventVersion> {
-        let index = self.0.partition_point(|existing| existing.rank() < version.rank());
+        let index = self
+            .0
+            .partition_point(|existing| existing.rank() < version.rank());
         self.0.insert(index, version);
         (self.0.len() > VERSIONS_MAX).then(|| self.0.remove(0))
     }

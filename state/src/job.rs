@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::id::{NodeId, Timestamp};
 use crate::custom_job::Program;
+use crate::id::{NodeId, Timestamp};
 use crate::registry::Artifact;
 
 /// The as-of time for a row's features.

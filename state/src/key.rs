@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use crate::expiry::Expiry;
 use crate::entity::EntityKey;
+use crate::expiry::Expiry;
 use crate::id::{Digest, GroupId, NodeId, Timestamp, ViewId};
 use crate::registry::VersionId;
 use crate::request::RequestId;

@@ -9,8 +9,8 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
-use crate::registry::VersionId;
 use crate::prediction_log::{EarlyLabels, ServedPrediction};
+use crate::registry::VersionId;
 
 /// A drift monitor's declaration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]

@@ -87,7 +87,8 @@ pub struct DecodeOutcomeError(String);
 /// Encodes an outcome for the proposer of the request, whose node supports `version`.
 pub fn encode_outcome(outcome: &Result<CommandOutput, Rejection>, version: ClusterVersion) -> Vec<u8> {
     if version < ClusterVersion::V2 {
-        return postcard::to_allocvec(outcome).expect("a response contains only types that postcard can serialize");
+        return postcard::to_allocvec(outcome)
+            .expect("a response contains only types that postcard can serialize");
     }
     let mut bytes = vec![NUMBERED_FIELDS_TAG];
     minicbor::encode(outcome, &mut bytes).expect("writing to a Vec cannot fail");
@@ -100,7 +101,9 @@ pub fn encode_outcome(outcome: &Result<CommandOutput, Rejection>, version: Clust
 /// When the bytes are malformed, or contain a response that requires a newer binary.
 pub fn decode_outcome(bytes: &[u8]) -> Result<Result<CommandOutput, Rejection>, DecodeOutcomeError> {
     match bytes.split_first() {
-        Some((&NUMBERED_FIELDS_TAG, body)) => minicbor::decode(body).map_err(|error| DecodeOutcomeError(error.to_string())),
+        Some((&NUMBERED_FIELDS_TAG, body)) => {
+            minicbor::decode(body).map_err(|error| DecodeOutcomeError(error.to_string()))
+        }
         _ => postcard::from_bytes(bytes).map_err(|error| DecodeOutcomeError(error.to_string())),
     }
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::id::Timestamp;
 use crate::custom_job::Program;
+use crate::id::Timestamp;
 use crate::schedule::Schedule;
 
 /// The metrics a gate can compare, each with whether lower is better.

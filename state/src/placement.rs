@@ -24,13 +24,13 @@
 //! The planner has no clock: its input lists the unresponsive and dead nodes.
 
 mod balance;
+mod cost;
 mod fleet;
 mod leaders;
 mod learners;
 mod moves;
 mod spread;
 mod voters;
-mod cost;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,9 +38,9 @@ use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
 use crate::topology::{Node, Pins, Placement, Weight};
 
+pub use self::cost::is_close;
 pub use self::moves::{Move, MoveReason, moves};
 pub use self::spread::{Score, feasible, score};
-pub use self::cost::is_close;
 
 use self::fleet::Fleet;
 
@@ -94,7 +94,11 @@ pub fn place(problem: &Problem, previous: &BTreeMap<GroupId, Placement>) -> BTre
     loop {
         let planned = plan(problem, &current);
         let pins = |placements: &BTreeMap<GroupId, Placement>| -> Vec<Pins> {
-            let pins_of = |group| placements.get(group).map_or(Pins::default(), |current| current.pins);
+            let pins_of = |group| {
+                placements
+                    .get(group)
+                    .map_or(Pins::default(), |current| current.pins)
+            };
             planned.keys().map(pins_of).collect()
         };
         // A dropped pin may have blocked moves, so replan until no pin is dropped.

@@ -12,9 +12,9 @@ mod deployment;
 mod draft;
 mod drift;
 mod erase;
+mod expire;
 mod fence;
 mod field;
-mod expire;
 mod job;
 mod load;
 mod namespace;
@@ -32,14 +32,14 @@ mod tracking;
 
 use serde::{Deserialize, Serialize};
 
-use self::draft::{PlanResult, Draft, PlanError};
+use self::draft::{Draft, PlanError, PlanResult};
 use self::rows::PushInput;
-use crate::output::CommandOutput;
 use crate::catalog::Removable;
 use crate::change::Change;
 use crate::clock::GroupClock;
 use crate::command::Command;
 use crate::id::GroupId;
+use crate::output::CommandOutput;
 use crate::rejection::Rejection;
 use crate::request::Request;
 use crate::state_reader::{Fault, StateReader};
@@ -51,12 +51,12 @@ pub use self::audit::OBSERVATIONS_MAX;
 pub use self::catalog::{AGGREGATES_MAX, COLUMNS_MAX, JOIN_KEYS_MAX, ONE_OF_MAX};
 pub use self::deployment::{QUEUE_LIMIT_MAX, REPLICAS_MAX, check as check_deployment};
 pub use self::drift::{
-    EARLY_LABELS_MAX, LABELS_MAX, RETAINED_OUTCOMES_MAX, RETAINED_PREDICTIONS_MAX, PREDICTIONS_MAX, FLUSH_DAYS_MAX,
-    RETAINED_WINDOWS_MAX, WINDOWS_MAX,
+    EARLY_LABELS_MAX, FLUSH_DAYS_MAX, LABELS_MAX, PREDICTIONS_MAX, RETAINED_OUTCOMES_MAX,
+    RETAINED_PREDICTIONS_MAX, RETAINED_WINDOWS_MAX, WINDOWS_MAX,
 };
 pub(crate) use self::field::is_label;
 pub use self::field::{NAME_LENGTH_MAX, TEXT_BYTES_MAX, check_name};
-pub use self::job::{CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, BATCH_CHUNKS_MAX, STEPS_MAX};
+pub use self::job::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX, FILE_PARTS_MAX, STEPS_MAX};
 pub use self::rows::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX};
 pub use self::topology::REPLICATION_FACTOR_MAX;
 

@@ -7,11 +7,11 @@
 
 mod cover;
 mod history;
-mod visibility;
 mod read_time;
+mod row_scan;
 mod sums;
 mod sweep;
-mod row_scan;
+mod visibility;
 mod window_plan;
 mod windows;
 
@@ -30,11 +30,11 @@ pub use self::cover::Cover;
 pub(crate) use self::history::event_of;
 pub use self::history::rows;
 use self::history::{History, typed};
-pub(crate) use self::visibility::RowVisibility;
-use self::visibility::ValidityRange;
 pub use self::read_time::{AsOf, Cutoff, ReadTime};
 pub use self::sums::WindowSums;
 pub use self::sweep::{Sweep, SweepVisitor};
+pub(crate) use self::visibility::RowVisibility;
+use self::visibility::ValidityRange;
 pub use self::window_plan::WindowPlan;
 pub use self::windows::{Windows, aggregates};
 

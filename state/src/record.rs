@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessSettings, ApiToken, Role, RoleBinding};
 use crate::alerting::AlertRuleState;
-use crate::output::CommandOutput;
 use crate::audit::{AuditBook, AuditRecord, SealedRecord};
 use crate::catalog::{Entity, FeatureService, InstalledView};
 use crate::clock::GroupClock;
@@ -17,16 +16,17 @@ use crate::event::{Event, Replacement};
 use crate::id::Timestamp;
 use crate::job::Job;
 use crate::monitor::{
-    Alert, DriftBook, DriftReport, DriftWindow, FlushMark, PredictionRecord, Monitor, Outcome,
+    Alert, DriftBook, DriftReport, DriftWindow, FlushMark, Monitor, Outcome, PredictionRecord,
 };
 use crate::namespace::Namespace;
 use crate::notes::Notes;
+use crate::output::CommandOutput;
 use crate::pipeline::{Pipeline, PipelineRun};
+use crate::prediction_log::{EarlyLabel, ServedRows};
 use crate::registry::{AliasMove, Model, ModelVersion};
 use crate::rejection::Rejection;
-use crate::request::{Producer, LegacyResponse};
+use crate::request::{LegacyResponse, Producer};
 use crate::row::{IncomingRow, Row};
-use crate::prediction_log::{EarlyLabel, ServedRows};
 use crate::source::{Mark, SourceRecord};
 use crate::tile::Tile;
 use crate::topology::{Cluster, Node, Placement};

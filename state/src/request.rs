@@ -8,10 +8,10 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::output::CommandOutput;
 use crate::audit::Origin;
 use crate::command::Command;
 use crate::id::Timestamp;
+use crate::output::CommandOutput;
 use crate::rejection::Rejection;
 use crate::version::ClusterVersion;
 use crate::window::DAY;

@@ -128,7 +128,11 @@ impl Scaling {
             }
             ScalingMetric::InFlight(target) => {
                 let per_replica = load.in_flight.saturating_mul(1_000) / u64::from(replicas.max(1));
-                (per_replica, target, "thousandths of a request in flight at each replica")
+                (
+                    per_replica,
+                    target,
+                    "thousandths of a request in flight at each replica",
+                )
             }
         };
         let reason = format!("{observed} {unit}, wanted are {target}");
@@ -136,9 +140,13 @@ impl Scaling {
         let desired = current.saturating_mul(observed).div_ceil(target.max(1));
         // Queues grow faster than load, so one sample can at most double or halve the count.
         let desired = desired.clamp(current.div_ceil(2), current * 2);
-        let is_within_tolerance = observed.saturating_mul(10) <= target.saturating_mul(11) && desired >= current;
+        let is_within_tolerance =
+            observed.saturating_mul(10) <= target.saturating_mul(11) && desired >= current;
         let desired = if is_within_tolerance { current } else { desired };
-        (self.clamp_replicas(u32::try_from(desired).unwrap_or(u32::MAX)), reason)
+        (
+            self.clamp_replicas(u32::try_from(desired).unwrap_or(u32::MAX)),
+            reason,
+        )
     }
 
     /// Returns the new replica count. `recommendations` holds timestamped recommendations, oldest first; the last is current.
@@ -150,7 +158,9 @@ impl Scaling {
             return self.clamp_replicas(last);
         }
         let window_start = now.plus_micros(-self.calm_micros);
-        let has_full_window = recommendations.first().is_some_and(|(first, _)| *first <= window_start);
+        let has_full_window = recommendations
+            .first()
+            .is_some_and(|(first, _)| *first <= window_start);
         let recent = recommendations.iter().filter(|(at, _)| *at >= window_start);
         match recent.map(|(_, recommendations)| *recommendations).max() {
             Some(highest) if has_full_window => self.clamp_replicas(highest.min(replicas)),

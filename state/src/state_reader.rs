@@ -77,7 +77,9 @@ pub trait StateReader {
         let mut error = None;
         let from = Key::history_from(entity.clone(), view, newest);
         self.glance(&from, &mut |key, record| match (key, record) {
-            (Key::History(key_entity, key_view, _), Record::Row(row)) if key_entity == entity && *key_view == view => {
+            (Key::History(key_entity, key_view, _), Record::Row(row))
+                if key_entity == entity && *key_view == view =>
+            {
                 visit(row)
             }
             (Key::History(key_entity, key_view, _), other) if key_entity == entity && *key_view == view => {

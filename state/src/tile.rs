@@ -242,7 +242,11 @@ impl Tile {
             &other.details.distinct,
             Distinct::merge,
         );
-        merge(&mut self.details.ranked, &other.details.ranked, QuantileSketch::merge);
+        merge(
+            &mut self.details.ranked,
+            &other.details.ranked,
+            QuantileSketch::merge,
+        );
         let (target, source) = (&mut self.details.lists, &other.details.lists);
         merge(&mut target.frequent, &source.frequent, Frequent::merge);
         merge(&mut target.recent, &source.recent, Recent::merge);

@@ -23,8 +23,8 @@ pub use self::experiment::Experiment;
 pub use self::find::find;
 pub use self::index::{IndexValue, TextField};
 pub use self::number::MetricValue;
-pub use self::page::{PageMerger, RunSortKey, Rank};
-pub use self::read::{FileEntry, RunContent, content, files, history, experiments_with_runs};
+pub use self::page::{PageMerger, Rank, RunSortKey};
+pub use self::read::{FileEntry, RunContent, content, experiments_with_runs, files, history};
 pub use self::run::{
     DatasetInput, DatasetRef, Point, PointKey, Run, RunCounts, RunFile, RunKind, RunPart, RunStatus,
 };

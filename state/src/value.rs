@@ -4,9 +4,9 @@
 //! has one file: messages in `proto/src/convert/value.rs`, texts and JSON in `data/files/src/cell.rs`, Arrow in `data/files/src/array.rs`.
 
 mod coercion;
+mod encoding;
 pub mod list;
 pub mod vector;
-mod encoding;
 
 use std::fmt;
 

@@ -237,7 +237,11 @@ impl Aggregate {
             (Function::LastN, _) => format!("last{}", self.count),
             (function, _) => function.to_string(),
         };
-        format!("{}_{function}_{}", self.column, format_time_span(self.window_micros))
+        format!(
+            "{}_{function}_{}",
+            self.column,
+            format_time_span(self.window_micros)
+        )
     }
 
     /// Whether release 0.1 supports it.

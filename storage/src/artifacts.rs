@@ -15,7 +15,7 @@ use bytes::Bytes;
 use covey_state::Digest;
 
 use crate::encryption::{Encryption, Keyring};
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 use crate::files;
 
 /// The size of a chunk; only the last one of an artifact is smaller.

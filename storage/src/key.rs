@@ -181,7 +181,12 @@ mod tests {
             index(IndexValue::Metric(text("auc"), MetricValue::new(0.0))),
             index(IndexValue::Text(TextField::Param, text("lr"), text("1"))),
             index(IndexValue::Text(TextField::Attribute, text("name"), text("1"))),
-            Key::RunIndex(RunKind::Model, 0, IndexValue::Started(Reverse(at(1))), text("m-1")),
+            Key::RunIndex(
+                RunKind::Model,
+                0,
+                IndexValue::Started(Reverse(at(1))),
+                text("m-1"),
+            ),
             Key::Notes(text("fraud"), 2),
             Key::AlertRule(text("slow")),
             Key::Derived(text("ratio"), text("cards__amount")),

@@ -36,10 +36,12 @@ pub mod statedb;
 
 pub use artifacts::ArtifactStore;
 pub use encryption::{Encryption, InvalidKey, KeyId, Keyring, NewFile, OpenFile, OperatorKey, unlock};
-pub use error::{Error, DataLocation};
+pub use error::{DataLocation, Error};
 pub use footprint::StoreMemory;
-pub use raftdb::{Backlog, Committer, WriteCallback, GroupLog, LogBounds, LogEntry, RaftDb, RaftDbConfig, UnsyncedBatch};
+pub use raftdb::{
+    Backlog, Committer, GroupLog, LogBounds, LogEntry, RaftDb, RaftDbConfig, UnsyncedBatch, WriteCallback,
+};
 pub use statedb::{
-    Export, GroupBatch, GroupState, GroupView, HotReader, Position, RangeChecksum, Session, SnapshotFile,
-    SnapshotManifest, Split, StateDb, StateDbConfig, StateSnapshot, RangeChecksums, StateUsage,
+    Export, GroupBatch, GroupState, GroupView, HotReader, Position, RangeChecksum, RangeChecksums, Session,
+    SnapshotFile, SnapshotManifest, Split, StateDb, StateDbConfig, StateSnapshot, StateUsage,
 };

@@ -27,7 +27,7 @@ use covey_state::GroupId;
 use rocksdb::{BlockBasedOptions, Cache, DB, DBRecoveryMode, Options};
 
 use crate::encryption::Encryption;
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 use crate::files;
 use crate::footprint::{self, StoreMemory};
 use crate::metrics::RaftDbMetrics;
@@ -137,8 +137,9 @@ impl Shared {
         Rewrite::new(path).finish(|rewrite| rewrite::build(rewrite, &config))?;
         files::create_dir(path)?;
         wal::check(path, &config.encryption, ZeroedRegion::Whole)?;
-        let db = DB::open(&open_options(&config), path)
-            .map_err(|source| Error::from_read(|| wal::locate_corruption(path, &config.encryption), source))?;
+        let db = DB::open(&open_options(&config), path).map_err(|source| {
+            Error::from_read(|| wal::locate_corruption(path, &config.encryption), source)
+        })?;
         let groups = recovery::recover(&db, path)?;
         let queue = Queue::new(config.queue_bytes_max, config.batch_bytes_max);
         Ok(Arc::new(Self {
@@ -261,7 +262,9 @@ impl RaftDb {
         let groups = self.groups()?.into_iter();
         let boundaries: Vec<Vec<u8>> = groups.map(|group| layout::group_start(group).to_vec()).collect();
         let compact = |start: Option<&Vec<u8>>, end: Option<&Vec<u8>>| {
-            shared.db.compact_range_opt(start, end, &files::full_compaction_options());
+            shared
+                .db
+                .compact_range_opt(start, end, &files::full_compaction_options());
         };
         let encryption = &shared.config.encryption;
         encryption.reencrypt_tables(shared.db.path(), &boundaries, compact, should_continue)

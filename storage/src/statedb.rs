@@ -7,24 +7,24 @@
 //! Invariants: groups share files, never keys; a view sees a single point in time; a group is never seen half-installed.
 
 mod batch;
+mod compaction;
 mod export;
 mod group;
+mod group_locks;
 mod hot_cache;
 mod hot_reader;
 mod install;
 mod layout;
 mod options;
 mod owned_snapshot;
+mod range_checksums;
 mod retention;
 mod rewrite;
-mod compaction;
+mod scan_hints;
 mod session;
 mod snapshot;
-mod scan_hints;
-mod range_checksums;
-mod group_locks;
-mod view;
 mod usage;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -35,28 +35,28 @@ use covey_state::GroupId;
 use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, Range};
 
 use crate::encryption::Encryption;
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 use crate::files;
 use crate::footprint::{self, StoreMemory};
 use crate::rewrite::Rewrite;
 use crate::wal::{self, ZeroedRegion};
+use group_locks::GroupLocks;
 use hot_cache::{HotCache, HotCacheView};
 use layout::{Marker, TABLES, table_name};
 use options::{database_options, table_options};
 use owned_snapshot::OwnedSnapshot;
 use retention::RetentionFilter;
 use scan_hints::ScanHints;
-use group_locks::GroupLocks;
 
 pub use batch::GroupBatch;
 pub use export::{Export, SnapshotFile, SnapshotManifest};
 pub use group::GroupState;
 pub use hot_reader::HotReader;
+pub use range_checksums::{Position, RangeChecksum, RangeChecksums, Split};
 pub use session::Session;
 pub use snapshot::StateSnapshot;
-pub use range_checksums::{Position, RangeChecksum, Split, RangeChecksums};
-pub use view::GroupView;
 pub use usage::StateUsage;
+pub use view::GroupView;
 
 /// The limits of a state database.
 #[derive(Debug, Clone)]
@@ -333,7 +333,11 @@ impl Gate {
 }
 
 /// Opens or creates the database with all its tables.
-fn open_database(database: &Path, config: &StateDbConfig, expired: &Arc<RetentionFilter>) -> Result<DB, Error> {
+fn open_database(
+    database: &Path,
+    config: &StateDbConfig,
+    expired: &Arc<RetentionFilter>,
+) -> Result<DB, Error> {
     files::create_dir(database)?;
     wal::check(database, &config.encryption, ZeroedRegion::Header)?;
     let tables = table_options(config);
@@ -352,6 +356,5 @@ fn open_database(database: &Path, config: &StateDbConfig, expired: &Arc<Retentio
 
 /// The column family of a table.
 fn family(db: &DB, table: covey_state::key::Table) -> &ColumnFamily {
-    db.cf_handle(table_name(table))
-        .expect("every table is open")
+    db.cf_handle(table_name(table)).expect("every table is open")
 }

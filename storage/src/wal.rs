@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use crate::encryption::{self, Encryption, OpenFile};
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 
 /// WAL block size.
 const BLOCK_BYTES: usize = 32 << 10;
@@ -94,14 +94,19 @@ pub(crate) fn locate_corruption(directory: &Path, encryption: &Encryption) -> Da
     let database = || DataLocation::Database {
         path: directory.to_owned(),
     };
-    locations.min_by_key(DataLocation::to_string).unwrap_or_else(database)
+    locations
+        .min_by_key(DataLocation::to_string)
+        .unwrap_or_else(database)
 }
 
 /// Checks a block. The error holds the offset and reason.
 type Check = fn(&[u8]) -> Result<(), (usize, String)>;
 
 fn check_file(path: &Path, encryption: &Encryption, check: Check) -> Result<(), Error> {
-    let mut file = open(path, encryption, |path| DataLocation::WriteAheadLog { path, offset: 0 })?;
+    let mut file = open(path, encryption, |path| DataLocation::WriteAheadLog {
+        path,
+        offset: 0,
+    })?;
     let mut block = Vec::with_capacity(BLOCK_BYTES);
     let mut offset = 0;
     loop {
@@ -156,7 +161,10 @@ fn check_block(block: &[u8]) -> Result<(), (usize, String)> {
             let last = block.len() < BLOCK_BYTES;
             let stored_checksum = unmask(u32::from_le_bytes([c0, c1, c2, c3]));
             return match recover_length(&block[at + 6..], length, stored_checksum).filter(|_| last) {
-                Some(actual) => Err((at, format!("a record is {actual} bytes long but its header says {length}"))),
+                Some(actual) => Err((
+                    at,
+                    format!("a record is {actual} bytes long but its header says {length}"),
+                )),
                 None => Ok(()),
             };
         }

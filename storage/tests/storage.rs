@@ -1,6 +1,8 @@
 //! The guarantees of the stores, on real files.
 
 mod artifacts;
+mod compaction;
+mod concurrent_writes;
 mod corruption;
 pub(crate) mod data_dir;
 mod encryption;
@@ -10,15 +12,13 @@ mod hot_windows;
 mod in_place;
 mod install;
 mod keys;
-mod log_crash;
 mod log_corruption;
+mod log_crash;
 mod log_rewrite;
 mod log_sizes;
 mod raftdb;
-pub(crate) mod sample;
-mod compaction;
-mod concurrent_writes;
-mod statedb;
 mod range_checksums;
+pub(crate) mod sample;
+mod statedb;
 mod torn_tail;
 mod usage;

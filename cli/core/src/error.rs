@@ -69,10 +69,7 @@ impl CliError {
     /// An error for a local file that could not be read or written.
     pub fn file(path: &std::path::Path, error: &dyn Error) -> Self {
         let message = format!("file `{}`: {}", path.display(), chain(error));
-        Self::rejected(
-            message,
-            "check the path and its permissions, then retry",
-        )
+        Self::rejected(message, "check the path and its permissions, then retry")
     }
 
     /// Prefixes the message with the failed operation.
@@ -133,9 +130,7 @@ impl From<Status> for CliError {
                     "the request may have taken effect: check, then retry with a longer --timeout if needed";
                 Self::unavailable(what, next)
             }
-            Code::ResourceExhausted if name == "busy" => {
-                Self::unavailable(what, "retry in a moment")
-            }
+            Code::ResourceExhausted if name == "busy" => Self::unavailable(what, "retry in a moment"),
             Code::ResourceExhausted if name == "disk_full" => Self::rejected(
                 what,
                 "free up disk space, then retry; `covey node list` shows disk usage",
@@ -147,12 +142,14 @@ impl From<Status> for CliError {
             Code::PermissionDenied => Self::rejected(what, "ask an admin for one of these roles"),
             Code::NotFound => Self::rejected(what, "use the `list` subcommand to see what exists"),
             Code::InvalidArgument => Self::rejected(what, "nothing has changed; correct the value and retry"),
-            Code::AlreadyExists => {
-                Self::rejected(what, "choose another name, or inspect the existing object with `show`")
-            }
-            Code::Aborted => {
-                Self::rejected(what, "a concurrent change conflicted; check the current state and retry")
-            }
+            Code::AlreadyExists => Self::rejected(
+                what,
+                "choose another name, or inspect the existing object with `show`",
+            ),
+            Code::Aborted => Self::rejected(
+                what,
+                "a concurrent change conflicted; check the current state and retry",
+            ),
             Code::FailedPrecondition => Self::rejected(
                 what,
                 "nothing has changed; meet the precondition in the message, then retry",

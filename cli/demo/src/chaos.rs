@@ -64,7 +64,13 @@ pub(super) struct Chaos {
 
 impl Chaos {
     /// Starts the task, which owns the cluster until [`Chaos::join`]. The clock begins at `now`.
-    pub(super) fn start(cluster: DemoCluster, root: PathBuf, now: i64, period: Period, printer: ProgressPrinter) -> Self {
+    pub(super) fn start(
+        cluster: DemoCluster,
+        root: PathBuf,
+        now: i64,
+        period: Period,
+        printer: ProgressPrinter,
+    ) -> Self {
         let (clock, time) = watch::channel(now);
         let (kill, killed) = watch::channel(None);
         let chaos = ChaosTask {
@@ -156,7 +162,10 @@ impl ChaosTask {
         self.record_event(DemoEventKind::CaughtUp, text);
 
         self.wait_until(remove_at).await?;
-        self.record_event(DemoEventKind::Leaving, "the first node starts decommissioning".to_owned());
+        self.record_event(
+            DemoEventKind::Leaving,
+            "the first node starts decommissioning".to_owned(),
+        );
         self.cluster.remove_first().await?;
         self.record_event(DemoEventKind::Removed, "the first node is removed".to_owned());
         Ok((self.cluster, self.log))

@@ -59,7 +59,12 @@ impl DemoCluster {
         Self::form_with_fleet(Fleet::default(), nodes, groups, timeout).await
     }
 
-    async fn form_with_fleet(fleet: Fleet, nodes: Vec<NodeProcess>, groups: u64, timeout: Duration) -> Result<Self> {
+    async fn form_with_fleet(
+        fleet: Fleet,
+        nodes: Vec<NodeProcess>,
+        groups: u64,
+        timeout: Duration,
+    ) -> Result<Self> {
         let mut cluster = Self {
             fleet,
             nodes: Vec::new(),
@@ -279,7 +284,11 @@ pub async fn wait_until_settled(fleet: &Fleet, active: usize) -> Result<Duration
     wait_until_settled_with_timeout(fleet, active, SETTLE_TIMEOUT).await
 }
 
-async fn wait_until_settled_with_timeout(fleet: &Fleet, active: usize, timeout: Duration) -> Result<Duration> {
+async fn wait_until_settled_with_timeout(
+    fleet: &Fleet,
+    active: usize,
+    timeout: Duration,
+) -> Result<Duration> {
     let started = Instant::now();
     loop {
         let status = DemoCluster::status(fleet).await?;

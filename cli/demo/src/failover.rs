@@ -58,14 +58,8 @@ mod tests {
         };
         let before = killed.checked_sub(Duration::from_millis(1)).unwrap();
         let mut failover = Failover::new([1, 2, 3], killed);
-        assert_eq!(
-            failover.record_ack((before, later(9)), &groups(&[1, 2, 3])),
-            None
-        );
-        assert_eq!(
-            failover.record_ack((later(1), later(20)), &groups(&[1, 3])),
-            None
-        );
+        assert_eq!(failover.record_ack((before, later(9)), &groups(&[1, 2, 3])), None);
+        assert_eq!(failover.record_ack((later(1), later(20)), &groups(&[1, 3])), None);
         assert_eq!(
             failover.record_ack((later(2), later(30)), &groups(&[2])),
             Some(Duration::from_millis(30))

@@ -60,7 +60,9 @@ impl Fleet {
 
     /// Adds an endpoint such as `http://127.0.0.1:7400`. It is used after [`Fleet::is_up`].
     pub fn add(&self, endpoint: &str) -> Result<()> {
-        let mut client = Client::builder(endpoint).timeout(ATTEMPT_TIMEOUT).without_retries();
+        let mut client = Client::builder(endpoint)
+            .timeout(ATTEMPT_TIMEOUT)
+            .without_retries();
         if let Some(identity) = &self.tls {
             client = client.tls(identity.clone());
         }
@@ -148,7 +150,10 @@ impl Fleet {
     }
 
     /// Like `send`, but also returns the errors of earlier attempts on nodes that were up.
-    pub(crate) async fn call_with_errors<T, F>(&self, mut send: impl FnMut(Client) -> F) -> Result<RetriedResponse<T>>
+    pub(crate) async fn call_with_errors<T, F>(
+        &self,
+        mut send: impl FnMut(Client) -> F,
+    ) -> Result<RetriedResponse<T>>
     where
         F: Future<Output = Result<T, Status>>,
     {

@@ -122,7 +122,8 @@ fn read_flights(table: &ParquetTable) -> Result<Vec<Flight>> {
     let (departure_delay, arrival_delay) = (table.numbers("dep_delay")?, table.numbers("arr_delay")?);
     let mut flights = Vec::with_capacity(table.rows());
     for row in 0..table.rows() {
-        let require = |value: &Option<i64>, name: &str| value.ok_or_else(|| anyhow!("row {row} has no {name}"));
+        let require =
+            |value: &Option<i64>, name: &str| value.ok_or_else(|| anyhow!("row {row} has no {name}"));
         let text = |value: &Option<String>, name: &str| {
             value.clone().ok_or_else(|| anyhow!("row {row} has no {name}"))
         };

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::chaos::{Event, DemoEventKind};
+use super::chaos::{DemoEventKind, Event};
 use super::period::Period;
 use super::tally::FIRST_MONTH;
 use super::timeline::{mid_month, month_name, month_start};

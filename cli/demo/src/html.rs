@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::chart::{Chart, Line};
 use super::chaos::DemoEventKind;
+use super::chart::{Chart, Line};
 use super::frame::{Frame, days, escape};
 use super::heatmap;
 use super::report::{Latency, Report, mean};
@@ -52,7 +52,10 @@ type Tile = (String, &'static str, String);
 /// The tiles with the guarantees and the measurements.
 fn tiles(report: &Report) -> String {
     let mut html = "<section class=\"tiles\">".to_owned();
-    for (figure, name, note) in guarantee_tiles(report).into_iter().chain(measurement_tiles(report)) {
+    for (figure, name, note) in guarantee_tiles(report)
+        .into_iter()
+        .chain(measurement_tiles(report))
+    {
         let _ = write!(
             html,
             "<div><b>{}</b><span>{}</span><small>{}</small></div>",
@@ -67,7 +70,10 @@ fn tiles(report: &Report) -> String {
 
 /// The counts that must be zero, and the mean quality of the models.
 fn guarantee_tiles(report: &Report) -> [Tile; 4] {
-    let (rows, values) = (format_count(report.rows_accepted), format_count(report.recounted_values));
+    let (rows, values) = (
+        format_count(report.rows_accepted),
+        format_count(report.recounted_values),
+    );
     let (served, vectors) = (report.served_values_compared, report.served_vectors_compared);
     [
         (
@@ -311,15 +317,19 @@ mod tests {
     #[test]
     fn page_is_self_contained_and_lists_events() {
         let mut report = report();
-        report.events = [DemoEventKind::Killed, DemoEventKind::Joined, DemoEventKind::Removed]
-            .into_iter()
-            .zip([5, 7, 8])
-            .map(|(what, month)| Event {
-                at_micros: mid_month(month),
-                what,
-                text: format!("<{what:?}>"),
-            })
-            .collect();
+        report.events = [
+            DemoEventKind::Killed,
+            DemoEventKind::Joined,
+            DemoEventKind::Removed,
+        ]
+        .into_iter()
+        .zip([5, 7, 8])
+        .map(|(what, month)| Event {
+            at_micros: mid_month(month),
+            what,
+            text: format!("<{what:?}>"),
+        })
+        .collect();
         let page = render(&report);
         for part in [
             "XGBoost",

@@ -2,36 +2,36 @@
 //!
 //! The demo uses the public API like any other client. The numbers in its report are its own counts, not the cluster's metrics.
 
+pub mod args;
 mod artifacts;
+mod chaos;
 mod chart;
 mod cluster;
 pub mod command;
+mod delay_report;
 pub mod example;
 mod failover;
-mod chaos;
+mod fixture;
 mod fleet;
 pub mod flights;
 mod frame;
 mod heatmap;
-mod imported;
 mod html;
+mod imported;
 mod period;
-mod fixture;
 mod processes;
 mod progress;
 mod recount;
 mod replay;
 mod report;
 mod rows;
-mod security;
 mod scenario;
+mod security;
+mod skew;
 mod summary;
 mod tally;
 mod timeline;
-mod delay_report;
-mod skew;
 mod training;
-pub mod args;
 mod verdict;
 
 use std::path::{Path, PathBuf};
@@ -40,12 +40,12 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 
 pub use cluster::{DemoCluster, wait_until_settled};
+pub use fixture::{FlightsFixture, Vectors};
 pub use fleet::Fleet;
 use period::Period;
-pub use fixture::{FlightsFixture, Vectors};
 pub use processes::{NodeProcess, free_port};
-pub use security::Security;
 use scenario::DemoScenario;
+pub use security::Security;
 
 /// Options of the demo.
 #[derive(Debug, Clone)]
@@ -109,6 +109,9 @@ fn prepare(dir: &Path) -> Result<PathBuf> {
         std::fs::remove_dir_all(dir)?;
     }
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    std::fs::write(dir.join(MARKER_FILE), "made by covey demo; removed by the next one\n")?;
+    std::fs::write(
+        dir.join(MARKER_FILE),
+        "made by covey demo; removed by the next one\n",
+    )?;
     Ok(dir.canonicalize()?)
 }

@@ -177,7 +177,11 @@ pub fn free_port() -> Result<u16> {
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").context("no free port on loopback")?;
         let port = listener.local_addr()?.port();
-        if ALLOCATED.lock().unwrap_or_else(PoisonError::into_inner).insert(port) {
+        if ALLOCATED
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(port)
+        {
             return Ok(port);
         }
     }

@@ -11,11 +11,11 @@ use anyhow::{Context, Result};
 use covey_proto::v1;
 use futures::future::try_join_all;
 
-use super::fleet::{RetriedResponse, Fleet};
+use super::fleet::{Fleet, RetriedResponse};
 use super::flights::Flight;
 use super::period::Period;
 use super::rows::{self, Stream};
-use super::tally::{PredictOutcome, Model, is_sampled};
+use super::tally::{Model, PredictOutcome, is_sampled};
 use super::timeline::ReplayInterval;
 
 /// Maximum rows per push, and labels per request.
@@ -79,7 +79,11 @@ impl<'y> Replay<'y> {
             batches.push(self.batch(Stream::OriginDepartures, table, reports.len()));
         }
         for reports in interval.arrivals.chunks(PUSH_ROWS_MAX) {
-            batches.push(self.batch(Stream::CarrierArrivals, rows::carrier_arrivals(reports), reports.len()));
+            batches.push(self.batch(
+                Stream::CarrierArrivals,
+                rows::carrier_arrivals(reports),
+                reports.len(),
+            ));
             batches.push(self.batch(Stream::TailArrivals, rows::tail_arrivals(reports), reports.len()));
         }
         self.landed.extend(&interval.landed);

@@ -12,8 +12,8 @@ use super::chaos::Event;
 use super::html;
 use super::period::Period;
 use super::recount::Recount;
-use super::tally::{FIRST_MONTH, Model, Tally};
 use super::skew::Comparison;
+use super::tally::{FIRST_MONTH, Model, Tally};
 
 /// The events in the cluster during the demo, and what the cluster reports about itself.
 #[derive(Debug, Default)]

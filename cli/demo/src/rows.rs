@@ -3,8 +3,8 @@
 use covey_client::TableBuilder;
 use covey_proto::v1;
 
-use super::flights::{Flight, Plane, WEATHER_COLUMNS, Weather};
 use super::delay_report::DelayReport;
+use super::flights::{Flight, Plane, WEATHER_COLUMNS, Weather};
 
 /// The views that receive rows during the replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +107,10 @@ pub(super) fn tail_arrivals(reports: &[DelayReport<'_>]) -> v1::Table {
 
 fn delays(table: TableBuilder, name: &str, reports: &[DelayReport<'_>]) -> v1::Table {
     table
-        .texts("flight_id", reports.iter().map(|reports| reports.flight.id.as_str()))
+        .texts(
+            "flight_id",
+            reports.iter().map(|reports| reports.flight.id.as_str()),
+        )
         .times("event_time", reports.iter().map(|reports| reports.at))
         .times("created_time", reports.iter().map(|reports| reports.created_at))
         .numbers(name, reports.iter().map(|reports| Some(reports.delay)))

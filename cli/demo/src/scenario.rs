@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 use covey_proto::v1;
 use futures::future::try_join;
 
+use super::chaos::{Chaos, DemoEventKind, Event, millis};
 use super::cluster::DemoCluster;
 use super::failover::Failover;
-use super::chaos::{Event, Chaos, DemoEventKind, millis};
 use super::fleet::Fleet;
 use super::flights::{DAY, HOUR, Year};
 use super::period::Period;
@@ -160,7 +160,9 @@ impl DemoScenario {
                 "  {model}: {} rows, {} steps, AUC {auc:.3}",
                 summary.rows, summary.job.step
             );
-            self.findings.model_sha256.insert(model.to_owned(), summary.sha256);
+            self.findings
+                .model_sha256
+                .insert(model.to_owned(), summary.sha256);
         }
         Ok(())
     }

@@ -49,7 +49,9 @@ impl Security {
     pub(crate) fn configure_node(&self, node: &mut NodeProcess) -> Result<()> {
         let name = format!("covey-{}", node.number);
         let holder = Holder::Node(name.clone());
-        let signed = self.authority.sign(&holder, &["127.0.0.1".to_owned()], VALIDITY)?;
+        let signed = self
+            .authority
+            .sign(&holder, &["127.0.0.1".to_owned()], VALIDITY)?;
         self.write(&name, &signed)?;
         for (option, path) in [
             ("--tls-ca", self.ca()),

@@ -128,7 +128,8 @@ fn spine(samples: &[Sample]) -> Result<Bytes> {
     let strings = |text: fn(&Flight) -> Option<String>| -> ArrayRef {
         Arc::new(flights.iter().map(|flight| text(flight)).collect::<StringArray>())
     };
-    let timestamps = TimestampMicrosecondArray::from_iter_values(flights.iter().map(|flight| flight.scheduled));
+    let timestamps =
+        TimestampMicrosecondArray::from_iter_values(flights.iter().map(|flight| flight.scheduled));
     let columns: Vec<(&str, ArrayRef)> = vec![
         ("origin", strings(|flight| Some(flight.origin.clone()))),
         ("dest", strings(|flight| Some(flight.dest.clone()))),

@@ -28,7 +28,8 @@ impl Report {
         ]);
         for (month, auc) in &self.auc_by_month {
             let cell = |by_month: &BTreeMap<u32, f64>| {
-                by_month.get(month)
+                by_month
+                    .get(month)
                     .map_or("-".to_owned(), |value| format!("{value:.4}"))
             };
             let p99 = self

@@ -212,7 +212,11 @@ impl Tally {
         ))
     }
 
-    fn by_month(&self, model: Model, measure: impl Fn(&MonthScores) -> Result<f64>) -> Result<BTreeMap<u32, f64>> {
+    fn by_month(
+        &self,
+        model: Model,
+        measure: impl Fn(&MonthScores) -> Result<f64>,
+    ) -> Result<BTreeMap<u32, f64>> {
         let months = self
             .scored
             .iter()
@@ -260,6 +264,9 @@ mod tests {
             tally.scored.insert((model, 9), september);
         }
         assert!(tally.month_line(8).unwrap().contains("AUC 1.000"));
-        assert!(tally.month_line(9).is_err(), "AUC is undefined for a single class");
+        assert!(
+            tally.month_line(9).is_err(),
+            "AUC is undefined for a single class"
+        );
     }
 }

@@ -3,8 +3,8 @@
 //! Invariant: while flights are predicted, an interval ends at the latest when the first flight that is due in it lands. So the
 //! data that is pushed before a flight is predicted never contains the outcome of that flight.
 
+use super::delay_report::{DelayReport, DelayReporter};
 use super::flights::{DAY, Flight, HOUR, Weather, Year};
-use super::delay_report::{DelayReporter, DelayReport};
 
 /// Midnight in New York on the first day of a month of 2013, in microseconds since the epoch (UTC). It ignores daylight saving
 /// time, because no flight is scheduled in the hour that would then fall into the other month.
@@ -118,7 +118,9 @@ impl<'a> Timeline<'a> {
         let departures = advance(&mut self.cursor.departures, &self.departures, |report| {
             report.created_at < until
         });
-        let arrivals = advance(&mut self.cursor.arrivals, &self.arrivals, |report| report.created_at < until);
+        let arrivals = advance(&mut self.cursor.arrivals, &self.arrivals, |report| {
+            report.created_at < until
+        });
         let landed = advance(&mut self.cursor.landed, &self.landings, |flight| {
             before(flight.landed, until)
         });

@@ -87,9 +87,7 @@ async fn dataset_rows(fleet: &Fleet, name: &str) -> Result<u64> {
         .datasets
         .into_iter()
         .max_by_key(|manifest| manifest.version);
-    Ok(newest
-        .with_context(|| format!("dataset {name} not found"))?
-        .rows)
+    Ok(newest.with_context(|| format!("dataset {name} not found"))?.rows)
 }
 
 /// Waits until there are this many deployments, and every replica of them is ready.

@@ -58,7 +58,10 @@ fn counts(report: &Report) -> Vec<String> {
     }
     if report.rows_accepted + report.rows_rejected != report.rows_offered {
         let accounted = report.rows_accepted + report.rows_rejected;
-        violations.push(format!("{accounted} of {} rows accounted for", report.rows_offered));
+        violations.push(format!(
+            "{accounted} of {} rows accounted for",
+            report.rows_offered
+        ));
     }
     violations
 }
@@ -67,7 +70,10 @@ fn counts(report: &Report) -> Vec<String> {
 fn events(report: &Report) -> Vec<String> {
     let mut violations = Vec::new();
     if report.nodes_at_end != NODES {
-        violations.push(format!("{} nodes at the end, expected {NODES}", report.nodes_at_end));
+        violations.push(format!(
+            "{} nodes at the end, expected {NODES}",
+            report.nodes_at_end
+        ));
     }
     for (label, happened) in [
         ("write after the kill", report.failover_ms > 0.0),
@@ -108,7 +114,9 @@ fn quality(report: &Report) -> Vec<String> {
     }
     let windows = mean(&report.auc_by_month_no_retrain) - mean(&report.auc_by_month_no_windows);
     if windows.is_nan() || windows < WINDOW_GAIN_MIN {
-        violations.push(format!("a window AUC gain of {windows:.4}, below {WINDOW_GAIN_MIN}"));
+        violations.push(format!(
+            "a window AUC gain of {windows:.4}, below {WINDOW_GAIN_MIN}"
+        ));
     }
     let gained = mean(&report.auc_by_month_boosted) - mean(&report.auc_by_month_no_retrain);
     if gained.is_nan() || gained <= 0.0 {
@@ -144,7 +152,10 @@ mod tests {
             "the demo found 2 lost writes"
         );
         assert!(violations_after(|report| report.duplicated_writes = 1).contains("1 duplicated writes"));
-        assert!(violations_after(|report| report.wrong_values = 3).contains("3 values that differ from the input"));
+        assert!(
+            violations_after(|report| report.wrong_values = 3)
+                .contains("3 values that differ from the input")
+        );
         assert!(violations_after(|report| report.prediction_errors = 4).contains("4 prediction errors"));
         assert!(violations_after(|report| report.served_values_different = 5).contains("5 values served"));
         assert!(violations_after(|report| report.rows_accepted -= 1).contains("rows accounted for"));
@@ -152,10 +163,16 @@ mod tests {
 
     #[test]
     fn skipped_checks_fail() {
-        assert!(violations_after(|report| report.served_vectors_compared = 0).contains("0 served vectors compared"));
+        assert!(
+            violations_after(|report| report.served_vectors_compared = 0)
+                .contains("0 served vectors compared")
+        );
         assert!(violations_after(|report| report.recounted_values = 0).contains("0 values recounted"));
         assert!(violations_after(|report| report.labels_joined = 0).contains("0 labels joined"));
-        assert!(violations_after(|report| report.auc_by_month.clear()).contains("0 months for the retrained model"));
+        assert!(
+            violations_after(|report| report.auc_by_month.clear())
+                .contains("0 months for the retrained model")
+        );
     }
 
     #[test]
@@ -192,7 +209,8 @@ mod tests {
             report.auc_by_month_no_windows = report.auc_by_month_no_retrain.clone();
         });
         assert!(windows.contains("window AUC gain of 0.0000"), "{windows}");
-        let trees = violations_after(|report| report.auc_by_month_boosted = report.auc_by_month_no_retrain.clone());
+        let trees =
+            violations_after(|report| report.auc_by_month_boosted = report.auc_by_month_no_retrain.clone());
         assert!(trees.contains("boosted trees AUC gain of 0.0000"), "{trees}");
         let retraining = violations_after(|report| {
             report.logloss_by_month = report.logloss_by_month_no_retrain.clone();

@@ -2,7 +2,7 @@
 
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, timestamp_json, print_notice};
+use covey_cli_core::output::{Listing, print_notice, timestamp_json};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::list_alert_rules_reply::Listed;
@@ -51,7 +51,10 @@ impl Alert {
                     until_micros: now().plus_micros(r#for.micros()).micros(),
                 };
                 client.alerting().silence_alert_rule(request).await?;
-                print_notice(&format!("alert rule `{rule}` is silenced for {for_}", for_ = r#for));
+                print_notice(&format!(
+                    "alert rule `{rule}` is silenced for {for_}",
+                    for_ = r#for
+                ));
             }
             Self::Remove { rule } => {
                 let request = v1::RemoveAlertRuleRequest { name: rule.clone() };

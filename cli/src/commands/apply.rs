@@ -1,9 +1,9 @@
 //! `covey apply`: applies YAML definitions. All files are read and checked before the first request.
 
-mod execute;
 mod compare;
-mod validate;
+mod execute;
 mod prune;
+mod validate;
 
 use std::path::PathBuf;
 
@@ -13,8 +13,8 @@ use covey_cli_core::output::{Listing, Output, print_notice};
 use crate::access::Access;
 use crate::definition::{self, Object};
 
-pub(crate) use execute::apply_objects;
 use covey_client::Client;
+pub(crate) use execute::apply_objects;
 
 use prune::Prunable;
 

@@ -127,9 +127,14 @@ impl Audit {
 }
 
 /// Writes the records to a file, which is complete when this returns, or to standard output.
-async fn export(client: (&Client, &Access), which: AuditFilter, file: Option<PathBuf>) -> Result<(), CliError> {
+async fn export(
+    client: (&Client, &Access),
+    which: AuditFilter,
+    file: Option<PathBuf>,
+) -> Result<(), CliError> {
     let Some(path) = file else {
-        let write_error = |error| CliError::rejected(format!("standard output: {error}"), "retry the command");
+        let write_error =
+            |error| CliError::rejected(format!("standard output: {error}"), "retry the command");
         return for_each_record(client, which, |record| {
             write(&mut stdout().lock(), record).map_err(write_error)
         })
@@ -137,8 +142,13 @@ async fn export(client: (&Client, &Access), which: AuditFilter, file: Option<Pat
     };
     let write_error = |error: std::io::Error| CliError::file(&path, &error);
     let mut file = BufWriter::new(File::create(&path).map_err(write_error)?);
-    for_each_record(client, which, |record| write(&mut file, record).map_err(write_error)).await?;
-    let file = file.into_inner().map_err(|error| write_error(error.into_error()))?;
+    for_each_record(client, which, |record| {
+        write(&mut file, record).map_err(write_error)
+    })
+    .await?;
+    let file = file
+        .into_inner()
+        .map_err(|error| write_error(error.into_error()))?;
     file.sync_all().map_err(write_error)
 }
 

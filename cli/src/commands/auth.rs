@@ -1,7 +1,7 @@
 //! `covey auth`: shows permissions, and turns authentication on and off.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, print_notice, print_line};
+use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::access::Limits;

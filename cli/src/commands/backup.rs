@@ -13,7 +13,7 @@ use covey_backup::shelf::{self, BackupBlobs};
 use covey_backup::store::Store;
 use covey_backup::{Backup, FORMAT, Group, Manifest, describe_missing};
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, timestamp_json, print_notice};
+use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json};
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_files::moment_text;
@@ -111,7 +111,9 @@ impl BackupCommand {
 /// Lists the artifacts that a backup lacks, and fails if there are any unless that is `allowed`.
 fn report_missing(backup: &Backup, allowed: bool) -> Result<(), CliError> {
     let missing = &backup.manifest.missing;
-    missing.iter().for_each(|file| print_notice(&describe_missing(file)));
+    missing
+        .iter()
+        .for_each(|file| print_notice(&describe_missing(file)));
     if missing.is_empty() || allowed {
         return Ok(());
     }
@@ -158,8 +160,8 @@ fn list(directory: &Path, output: Output) -> Result<(), CliError> {
         let previous = all
             .iter()
             .find(|previous| backup.manifest.continues.as_ref() == Some(&previous.name));
-        let [from, until] =
-            [previous.unwrap_or(backup), backup].map(|entry| timestamp_json(entry.manifest.cut_micros.unwrap_or(0)));
+        let [from, until] = [previous.unwrap_or(backup), backup]
+            .map(|entry| timestamp_json(entry.manifest.cut_micros.unwrap_or(0)));
         listing.row([
             backup.name.clone().into(),
             backup.manifest.cluster.1.clone().into(),
@@ -216,7 +218,11 @@ enum LogHistory {
 }
 
 /// Writes a backup and returns its name.
-async fn create(client: &Client, (root, keys): (&Path, &Keys), history: LogHistory) -> Result<String, CliError> {
+async fn create(
+    client: &Client,
+    (root, keys): (&Path, &Keys),
+    history: LogHistory,
+) -> Result<String, CliError> {
     let begun_at = moment_text(covey_cli_core::clock::now().micros());
     // Some file systems do not allow colons in names.
     let name = begun_at
@@ -238,7 +244,9 @@ async fn create(client: &Client, (root, keys): (&Path, &Keys), history: LogHisto
     let cut_micros = writer.cut(client).await?;
     let current = writer.artifacts.digests();
     if cut_micros.is_none() {
-        print_notice("a log could not be read to its end, so the groups in this backup are from different points in time");
+        print_notice(
+            "a log could not be read to its end, so the groups in this backup are from different points in time",
+        );
     }
     let is_predecessor = |earlier: &Backup| {
         earlier.manifest.cluster.0 == catalog.cluster_id && earlier.manifest.cut_micros.is_some()
@@ -358,5 +366,8 @@ impl<'a> BackupWriter<'a> {
 }
 
 fn truncated_stream(operation: &str) -> CliError {
-    CliError::unavailable(format!("{operation}: the node closed the stream early"), "retry the command")
+    CliError::unavailable(
+        format!("{operation}: the node closed the stream early"),
+        "retry the command",
+    )
 }

@@ -94,7 +94,9 @@ impl Cert {
             } => {
                 let signed = CertificateAuthority::create(&cluster, check_validity(life)?)?;
                 folder.write("ca", &signed)?;
-                print_notice("keep ca.key safe: anyone who has it can issue node and user certificates for this cluster");
+                print_notice(
+                    "keep ca.key safe: anyone who has it can issue node and user certificates for this cluster",
+                );
                 folder.show("ca", output)
             }
             Self::Node {
@@ -147,7 +149,10 @@ impl CertDirectory {
                 "choose another name",
             ));
         }
-        self.write(name, &self.authority()?.sign(holder, hosts, check_validity(life)?)?)?;
+        self.write(
+            name,
+            &self.authority()?.sign(holder, hosts, check_validity(life)?)?,
+        )?;
         self.show(name, output)
     }
 
@@ -167,8 +172,9 @@ impl CertDirectory {
         let read = |extension| {
             let path = self.path("ca", extension);
             fs::read_to_string(&path).map_err(|error| {
-                CliError::file(&path, &error)
-                    .with_hint("create the CA with `covey cert create-ca`, or specify its directory with --dir")
+                CliError::file(&path, &error).with_hint(
+                    "create the CA with `covey cert create-ca`, or specify its directory with --dir",
+                )
             })
         };
         Ok(CertificateAuthority::open(&read("crt")?, &read("key")?)?)

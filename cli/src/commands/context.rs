@@ -34,9 +34,9 @@ impl Login {
         }
         // Identity provider tokens (JWTs) have three parts and are validated by the cluster.
         if let Some(token) = context.token.as_ref().filter(|token| !token.contains('.')) {
-            token
-                .parse::<Secret>()
-                .map_err(|reason| CliError::usage(reason, "copy it exactly as `covey token create` printed it"))?;
+            token.parse::<Secret>().map_err(|reason| {
+                CliError::usage(reason, "copy it exactly as `covey token create` printed it")
+            })?;
         }
         let client = access.connect_to(&context).await?;
         let identity = client.access().who_am_i(v1::WhoAmIRequest {}).await?.into_inner();

@@ -5,7 +5,7 @@ mod prices;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, metric_json, number, print_notice, print_line, print_json};
+use covey_cli_core::output::{Listing, Output, metric_json, number, print_json, print_line, print_notice};
 use covey_proto::v1;
 use covey_proto::v1::get_costs_reply::Node;
 use indicatif::HumanBytes;
@@ -62,14 +62,22 @@ impl Cost {
                 print_line(&format!("\nestimate per month: {total:.2}"));
             }
         }
-        reply.nodes.iter().filter_map(missing_data_notice).for_each(|gap| print_notice(&gap));
+        reply
+            .nodes
+            .iter()
+            .filter_map(missing_data_notice)
+            .for_each(|gap| print_notice(&gap));
         Ok(())
     }
 }
 
 /// Builds a cost table. `key_columns` is a prefix of the columns kind, name and team.
 fn listing(costs: &[v1::Cost], key_columns: &[&str], prices: Option<Prices>, output: Output) -> Listing {
-    let mut titles = [key_columns, &["cpu seconds", "requests", "bytes moved", "bytes stored"]].concat();
+    let mut titles = [
+        key_columns,
+        &["cpu seconds", "requests", "bytes moved", "bytes stored"],
+    ]
+    .concat();
     titles.extend(prices.map(|_| "per month"));
     // JSON also keeps the released name of `cpu_seconds`.
     let is_json = output == Output::Json;

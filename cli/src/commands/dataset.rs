@@ -5,7 +5,7 @@ mod examples;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, timestamp_json, print_notice, warn};
+use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json, warn};
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_client::with_long_timeout;
@@ -325,7 +325,10 @@ fn card(manifest: &v1::DatasetManifest) -> Card {
     let spec = manifest.spec.clone().unwrap_or_default();
     let spine = match spec.spine.and_then(|spine| spine.kind) {
         Some(Kind::View(view)) => {
-            let (from, until) = (timestamp_json(view.from_micros), timestamp_json(view.until_micros));
+            let (from, until) = (
+                timestamp_json(view.from_micros),
+                timestamp_json(view.until_micros),
+            );
             let text = |at: &Json| at.as_str().unwrap_or("-").to_owned();
             format!("view {}, {} to {}", view.view, text(&from), text(&until))
         }
@@ -361,7 +364,10 @@ fn card(manifest: &v1::DatasetManifest) -> Card {
         .with("bytes", manifest.artifact.as_ref().map_or(0, |file| file.bytes))
         .with("sha256", manifest.content_sha256.clone())
         .with("built", timestamp_json(manifest.created_at_micros))
-        .with("erased", timestamp_json(manifest.erased_at_micros.unwrap_or_default()))
+        .with(
+            "erased",
+            timestamp_json(manifest.erased_at_micros.unwrap_or_default()),
+        )
 }
 
 #[cfg(test)]

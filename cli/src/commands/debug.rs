@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{print_notice, print_line};
+use covey_cli_core::output::{print_line, print_notice};
 use covey_client::Client;
 use covey_proto::v1;
 use serde_json::{Value as Json, json};

@@ -7,7 +7,7 @@ mod scaling;
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, print_notice, print_line};
+use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice};
 use covey_cli_core::waiting::{PollOutcome, wait_for};
 use covey_client::Client;
 use covey_proto::v1;
@@ -294,7 +294,9 @@ fn listing(deployments: &[v1::Deployment]) -> Listing {
 
 /// How long logged predictions are kept; null if the deployment does not log them.
 fn log_retention(spec: &v1::DeploymentSpec) -> Json {
-    let retention = spec.log_retention_micros.unwrap_or(PREDICTION_LOG_RETENTION_MICROS);
+    let retention = spec
+        .log_retention_micros
+        .unwrap_or(PREDICTION_LOG_RETENTION_MICROS);
     match spec.log_predictions {
         true => format_time_span(retention).into(),
         false => Json::Null,

@@ -1,7 +1,7 @@
 //! `covey doctor`: reports current and imminent cluster problems, with suggested fixes.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, print_notice, print_line};
+use covey_cli_core::output::{Listing, Output, print_line, print_notice};
 use covey_proto::v1;
 use covey_proto::v1::Severity;
 
@@ -25,7 +25,9 @@ impl Doctor {
         match access.output {
             Output::Json => listing(&findings).print(access.output),
             Output::Table if findings.is_empty() => print_line("nothing is wrong"),
-            Output::Table => findings.iter().for_each(|finding| print_line(&format_finding(finding))),
+            Output::Table => findings
+                .iter()
+                .for_each(|finding| print_line(&format_finding(finding))),
         }
         check_findings(&findings)
     }

@@ -54,7 +54,11 @@ impl Drift {
         let request_for = |deployment| v1::ListDriftRequest { deployment };
         match self {
             Self::List { deployment, features } => {
-                let reply = client.monitoring().list_drift(request_for(deployment)).await?.into_inner();
+                let reply = client
+                    .monitoring()
+                    .list_drift(request_for(deployment))
+                    .await?
+                    .into_inner();
                 let listing = if features {
                     per_feature(&reply.reports, access.output)
                 } else {

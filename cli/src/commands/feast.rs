@@ -34,13 +34,16 @@ impl Feast {
             to,
             python,
         } = self;
-        let python = python.or_else(sibling_python).unwrap_or_else(|| PathBuf::from("python3"));
+        let python = python
+            .or_else(sibling_python)
+            .unwrap_or_else(|| PathBuf::from("python3"));
         let mut import = Command::new(&python);
         import.args(["-m", MODULE, "import"]).arg(repository);
         if let Some(to) = to {
             import.arg("--to").arg(to);
         }
-        let hint = "install the packages `covey` and `feast` there, or choose another interpreter with --python";
+        let hint =
+            "install the packages `covey` and `feast` there, or choose another interpreter with --python";
         match import.status() {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => {

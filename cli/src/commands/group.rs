@@ -1,7 +1,7 @@
 //! `covey group`: shows the placement and the log positions of the groups, and moves replicas and leaders manually.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, print_notice, print_line};
+use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice};
 use covey_cli_core::waiting::{PollOutcome, wait_for};
 use covey_client::Client;
 use covey_client::with_long_timeout;

@@ -307,7 +307,10 @@ pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
     };
     // For some categorical features, the model keeps only this many of the most frequent values.
     let (truncated, metrics) = split_by_prefix(&job.metrics, VALUES_KEPT);
-    let truncated: Map<String, Json> = truncated.into_iter().map(|(name, retained)| (name, count(retained))).collect();
+    let truncated: Map<String, Json> = truncated
+        .into_iter()
+        .map(|(name, retained)| (name, count(retained)))
+        .collect();
     let (chosen, metrics) = split_by_prefix(&metrics, CHOSEN);
     let mut parameters = numbers(&spec.parameters);
     let strings = spec.text_parameters.into_iter();

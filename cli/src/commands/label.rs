@@ -6,7 +6,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
 use covey_cli_core::progress;
 use covey_client::Client;
-use covey_files::{Batch, UndeclaredColumns, RowLocation, TableFile, ColumnTypes, ColumnSelection};
+use covey_files::{Batch, ColumnSelection, ColumnTypes, RowLocation, TableFile, UndeclaredColumns};
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use covey_state::{DataType, Value};
@@ -134,7 +134,10 @@ impl Tally {
         if classes.is_empty() {
             batch.reparse(label_column, DataType::Bool);
         }
-        let reasons = batch.bad_rows.iter().map(|row| (row.location, row.reason.clone()));
+        let reasons = batch
+            .bad_rows
+            .iter()
+            .map(|row| (row.location, row.reason.clone()));
         let mut rejected: Vec<(RowLocation, String)> = reasons.collect();
         let mut labels = Vec::with_capacity(batch.rows());
         let values = |name: &str| batch.column(name).unwrap_or_default();
@@ -221,7 +224,10 @@ fn label_value(label: &Value, classes: &[String]) -> Result<Option<f64>, String>
             reason = "a model has at most a thousand classes"
         )]
         Some(position) => Ok(Some(position as f64)),
-        None => Err(format!("`{name}` is not one of the classes {}", classes.join(", "))),
+        None => Err(format!(
+            "`{name}` is not one of the classes {}",
+            classes.join(", ")
+        )),
     }
 }
 

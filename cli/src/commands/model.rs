@@ -17,7 +17,7 @@ pub(crate) use external::External;
 pub(crate) use import::{Import, ModelRegistration};
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, timestamp_json, print_notice, version};
+use covey_cli_core::output::{Card, Listing, Output, metric_json, print_notice, timestamp_json, version};
 use covey_client::Client;
 
 use super::{artifact, dataset::VersionedName};

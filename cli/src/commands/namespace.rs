@@ -99,7 +99,10 @@ impl Namespace {
             } => {
                 if list(&client).await?.iter().any(|existing| existing.name == name) {
                     let message = format!("namespace `{name}` already exists");
-                    return Err(CliError::rejected(message, "change it with `covey namespace set`"));
+                    return Err(CliError::rejected(
+                        message,
+                        "change it with `covey namespace set`",
+                    ));
                 }
                 put(&client, &name, policy, groups).await?;
                 if wait.micros() > 0 {
@@ -146,7 +149,10 @@ pub(crate) async fn wait_until_created(client: &Client, name: &str, wait: Durati
 }
 
 async fn find(client: &Client, name: &str) -> Result<v1::Namespace, CliError> {
-    let existing = list(client).await?.into_iter().find(|existing| existing.name == name);
+    let existing = list(client)
+        .await?
+        .into_iter()
+        .find(|existing| existing.name == name);
     existing.ok_or_else(|| {
         let message = format!("namespace `{name}` does not exist");
         CliError::rejected(

@@ -4,7 +4,7 @@ mod evacuation;
 mod join;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, timestamp_json, print_notice, print_line};
+use covey_cli_core::output::{Listing, print_line, print_notice, timestamp_json};
 use covey_cli_core::waiting::{PollOutcome, wait_for};
 use covey_client::Client;
 use covey_proto::v1;
@@ -246,7 +246,8 @@ async fn send_state(client: &Client, request: v1::SetNodeStateRequest) -> Result
 
 fn find<'a>(status: &'a v1::ClusterStatus, node: &str) -> Result<&'a v1::Node, CliError> {
     let existing = status.nodes.iter().find(|each| each.id == node);
-    existing.ok_or_else(|| CliError::rejected(format!("node `{node}` does not exist"), "see `covey node list`"))
+    existing
+        .ok_or_else(|| CliError::rejected(format!("node `{node}` does not exist"), "see `covey node list`"))
 }
 
 /// The command that starts one more node. It joins through every reachable node and uses ports that no node on that host has.
@@ -295,7 +296,10 @@ async fn wait_for_new_node(
             .nodes
             .into_iter()
             .find(|node| before.nodes.iter().all(|existing| existing.id != node.id));
-        Ok(new.map_or_else(|| PollOutcome::Pending("no new node yet".to_owned()), PollOutcome::Reached))
+        Ok(new.map_or_else(
+            || PollOutcome::Pending("no new node yet".to_owned()),
+            PollOutcome::Reached,
+        ))
     })
     .await?;
     print_notice(&format!("node {} has joined", joined.id));

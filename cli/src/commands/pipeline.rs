@@ -1,7 +1,7 @@
 //! `covey pipeline`: retraining, gated against the champion.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, timestamp_json, print_notice, version};
+use covey_cli_core::output::{Card, Listing, Output, metric_json, print_notice, timestamp_json, version};
 use covey_cli_core::waiting::{PollOutcome, wait_for};
 use covey_client::Client;
 use covey_proto::v1;

@@ -1,12 +1,12 @@
 //! `covey predict`: sends entity keys and prints predictions. A row that fails gets a reason and does not affect the others. With
 //! `--to`, a batch job scores a file of any size.
 
-mod results;
 mod batch;
 mod explanation;
 mod importance;
 mod inputs;
 mod into_view;
+mod results;
 
 use std::path::PathBuf;
 
@@ -23,10 +23,10 @@ use super::job;
 use crate::access::Access;
 use crate::cell;
 use crate::consistency;
-use results::PredictionResults;
 pub(crate) use batch::{BatchPrediction, RowSource};
 use covey_client::Client;
-use covey_files::{Batch, TableFile, ColumnSelection};
+use covey_files::{Batch, ColumnSelection, TableFile};
+use results::PredictionResults;
 
 use importance::Importance;
 use inputs::Inputs;

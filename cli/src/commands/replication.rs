@@ -44,20 +44,24 @@ impl Factor {
         if self.wait.micros() == 0 {
             return Ok(());
         }
-        wait_for("waiting for the new replication factor", self.wait.duration(), async || {
-            let status = client
-                .cluster()
-                .get_status(v1::GetStatusRequest {})
-                .await?
-                .into_inner();
-            // Also check the voter count, because no group is moving until the new placement is computed.
-            let voters: u64 = status.nodes.iter().map(|node| node.replicas).sum();
-            Ok(if voters == reply.voters && status.groups_moving == 0 {
-                PollOutcome::Reached(())
-            } else {
-                PollOutcome::Pending(format!("{voters} voters, target {}", reply.voters))
-            })
-        })
+        wait_for(
+            "waiting for the new replication factor",
+            self.wait.duration(),
+            async || {
+                let status = client
+                    .cluster()
+                    .get_status(v1::GetStatusRequest {})
+                    .await?
+                    .into_inner();
+                // Also check the voter count, because no group is moving until the new placement is computed.
+                let voters: u64 = status.nodes.iter().map(|node| node.replicas).sum();
+                Ok(if voters == reply.voters && status.groups_moving == 0 {
+                    PollOutcome::Reached(())
+                } else {
+                    PollOutcome::Pending(format!("{voters} voters, target {}", reply.voters))
+                })
+            },
+        )
         .await?;
         print_notice("every group has reached its desired placement");
         Ok(())

@@ -1,7 +1,7 @@
 //! `covey rollout`: monitors and controls the rollout of a new model version.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, timestamp_json, print_line, version};
+use covey_cli_core::output::{Card, Listing, Output, metric_json, print_line, timestamp_json, version};
 use covey_proto::v1;
 use covey_proto::v1::rollout_status::Evidence;
 use covey_proto::v1::steer_rollout_request::Order;
@@ -81,7 +81,10 @@ async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
     let found = find(&client, deployment).await?;
     let Some(status) = found.rollout else {
         let hint = "declare `rollout` for it: see docs/guides/rollouts.md";
-        return Err(CliError::rejected(format!("`{deployment}` has no rollouts"), hint));
+        return Err(CliError::rejected(
+            format!("`{deployment}` has no rollouts"),
+            hint,
+        ));
     };
     let (output, mut transitions) = (access.output, history());
     for transition in &status.history {
@@ -93,7 +96,12 @@ async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
         );
         let numbers = evidence_cells(&evidence, output);
         let attribution = [transition.by.clone().into(), transition.reason.clone().into()];
-        let leading = [identity.0, identity.1, identity.2, stage(&transition.to, transition.step).into()];
+        let leading = [
+            identity.0,
+            identity.1,
+            identity.2,
+            stage(&transition.to, transition.step).into(),
+        ];
         transitions.row(leading.into_iter().chain(numbers).chain(attribution));
     }
     let card = card(deployment, &status, output);

@@ -5,7 +5,7 @@ mod files;
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, timestamp_json, print_notice};
+use covey_cli_core::output::{Card, Listing, Output, metric_json, print_notice, timestamp_json};
 use covey_client::Client;
 use covey_proto::v1;
 use serde_json::Value as Json;
@@ -216,7 +216,12 @@ fn comparison(runs: &[v1::Run], all: bool, output: Output) -> Listing {
             .iter()
             .map(|(name, text)| (format!("params.{name}"), text.clone().into()));
         let points = run.metrics.iter();
-        let metrics = points.map(|point| (format!("metrics.{}", point.metric), metric_json(point.value, output)));
+        let metrics = points.map(|point| {
+            (
+                format!("metrics.{}", point.metric),
+                metric_json(point.value, output),
+            )
+        });
         let attributes = [
             ("name".to_owned(), run.name.clone().into()),
             ("status".to_owned(), status(run).into()),

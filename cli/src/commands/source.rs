@@ -1,7 +1,7 @@
 //! `covey source`: ingestion sources. They are declared with `covey apply`.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, timestamp_json, print_notice};
+use covey_cli_core::output::{Listing, print_notice, timestamp_json};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::list_sources_reply::Listed;

@@ -2,7 +2,7 @@
 
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, print_notice, print_line};
+use covey_cli_core::output::{Card, Output, print_line, print_notice};
 use covey_files::moment_text;
 use covey_proto::v1;
 use covey_state::ClusterVersion;
@@ -126,7 +126,9 @@ fn advise(status: &v1::ClusterStatus) {
         print_notice(&format!("{missing}: see `covey node add`"));
     }
     if status.groups_without_leader > 0 {
-        print_notice("some groups have no leader: writes to them wait until a majority of their nodes is back");
+        print_notice(
+            "some groups have no leader: writes to them wait until a majority of their nodes is back",
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
 use covey_client::Client;
 use covey_files::encode::DatasetWriter;
-use covey_files::{Batch, TableFile, ColumnTypes, ColumnSelection, arrow_array, arrow_type};
+use covey_files::{Batch, ColumnSelection, ColumnTypes, TableFile, arrow_array, arrow_type};
 use covey_proto::v1;
 use covey_state::{DataType, Value};
 use tempfile::TempDir;
@@ -28,7 +28,11 @@ pub(crate) struct ParquetFile {
 }
 
 /// Uploads the selected columns of a file. A column without a declared type gets the narrowest one that holds all of its values.
-pub(crate) async fn upload(client: &Client, path: &Path, selection: ColumnSelection) -> Result<v1::Artifact, CliError> {
+pub(crate) async fn upload(
+    client: &Client,
+    path: &Path,
+    selection: ColumnSelection,
+) -> Result<v1::Artifact, CliError> {
     let table = ParquetFile::open_or_convert(path, selection)?;
     artifact::upload(client, table.path()).await
 }
@@ -69,7 +73,10 @@ impl ParquetFile {
     }
 
     /// Writes a file named after `path` in a temporary directory.
-    fn write_temporary(path: &Path, write: impl FnOnce(&Path) -> Result<(), CliError>) -> Result<Self, CliError> {
+    fn write_temporary(
+        path: &Path,
+        write: impl FnOnce(&Path) -> Result<(), CliError>,
+    ) -> Result<Self, CliError> {
         let directory = tempfile::tempdir().map_err(|error| CliError::file(path, &error))?;
         let name = path.file_name().unwrap_or_default();
         let output = directory.path().join(name).with_extension("parquet");
@@ -114,7 +121,10 @@ fn wider(one: Option<DataType>, other: DataType) -> Option<DataType> {
 /// Rejects the whole file if it has a bad value: leaving out some examples would build a different training set.
 fn reject_invalid(batch: &Batch) -> Result<(), CliError> {
     let cell_error = (0..batch.rows()).find_map(|row| Some((batch.locations[row], batch.row_error(row)?)));
-    let row_error = batch.bad_rows.first().map(|row| (row.location, row.reason.clone()));
+    let row_error = batch
+        .bad_rows
+        .first()
+        .map(|row| (row.location, row.reason.clone()));
     match cell_error.or(row_error) {
         Some((position, reason)) => Err(CliError::rejected(
             format!("{position}{reason}"),

@@ -2,7 +2,7 @@
 
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, timestamp_json, print_notice};
+use covey_cli_core::output::{Card, Listing, print_notice, timestamp_json};
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::access::Secret;

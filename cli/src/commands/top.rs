@@ -1,7 +1,7 @@
 //! `covey top`: live cluster activity, refreshed every second.
 
-mod stats;
 mod screen;
+mod stats;
 mod traffic;
 
 use std::io::{IsTerminal, stdout};
@@ -14,8 +14,8 @@ use covey_proto::v1;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tonic::Status;
 
-use self::stats::IntervalStats;
 use self::screen::Screen;
+use self::stats::IntervalStats;
 use crate::access::Access;
 
 /// How often the nodes are polled.

@@ -1,7 +1,7 @@
 //! `covey upgrade`: shows the progress of an upgrade, and finishes it.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, print_notice, print_line, warn};
+use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice, warn};
 use covey_proto::v1;
 use covey_state::ClusterVersion;
 
@@ -108,8 +108,8 @@ fn print(output: Output, upgrade: &v1::Upgrade) {
             "node {} still runs release {}: start the new one there",
             behind.node, behind.binary
         )),
-        None => {
-            print_notice("every node runs the new release: `covey upgrade finalize` completes the upgrade permanently")
-        }
+        None => print_notice(
+            "every node runs the new release: `covey upgrade finalize` completes the upgrade permanently",
+        ),
     }
 }

@@ -91,7 +91,10 @@ async fn compare(client: &Client, group: u64, repair: bool) -> Result<v1::GroupV
     {
         match reply.reply {
             Some(Reply::Progress(update)) => {
-                spinner.set_message(format!("{operation}: {} keys, {} bytes", update.keys, update.bytes));
+                spinner.set_message(format!(
+                    "{operation}: {} keys, {} bytes",
+                    update.keys, update.bytes
+                ));
                 // The expected size is an estimate, which can be too small.
                 if update.bytes_expected > update.bytes {
                     progress::set_progress(&spinner, update.bytes, update.bytes_expected);
@@ -202,7 +205,8 @@ fn summary(verdict: &v1::GroupVerdict) -> String {
         .replicas
         .iter()
         .filter(|replica| replica.verdict != "equal");
-    let details = failing.map(|replica| format!("{} is {}: {}", replica.node, replica.verdict, replica.detail));
+    let details =
+        failing.map(|replica| format!("{} is {}: {}", replica.node, replica.verdict, replica.detail));
     format!(
         "group g{}: {}",
         verdict.group,
@@ -246,10 +250,7 @@ fn check_verdicts(verdicts: &[v1::GroupVerdict]) -> Result<(), CliError> {
     }
     let missed = summarize(&["missed"]);
     if !missed.is_empty() {
-        return Err(CliError::unavailable(
-            missed,
-            "bring the nodes back and retry",
-        ));
+        return Err(CliError::unavailable(missed, "bring the nodes back and retry"));
     }
     print_notice(&format!("the replicas of {} groups are the same", verdicts.len()));
     Ok(())
@@ -274,7 +275,10 @@ mod tests {
     #[test]
     fn mismatch_outranks_a_missed_replica() {
         assert_eq!(worst_verdict(&verdict(&["equal", "equal"])), "equal");
-        assert_eq!(worst_verdict(&verdict(&["equal", "missed", "different"])), "different");
+        assert_eq!(
+            worst_verdict(&verdict(&["equal", "missed", "different"])),
+            "different"
+        );
         assert!(check_verdicts(&[verdict(&["equal"])]).is_ok());
         let missed = check_verdicts(&[verdict(&["equal"]), verdict(&["missed"])]).unwrap_err();
         assert!(missed.is_unavailable());

@@ -51,13 +51,14 @@ const DEFAULT_REPEAT_INTERVAL: i64 = 4 * HOUR;
 impl AlertDefinition {
     /// Returns the threshold, checking that it matches the watched signal.
     fn limit(&self) -> Result<f64, String> {
-        let watch = AlertSignal::ALL.into_iter().find(|watch| watch.name() == self.watch);
+        let watch = AlertSignal::ALL
+            .into_iter()
+            .find(|watch| watch.name() == self.watch);
         match (watch, self.above, self.below) {
             (Some(AlertSignal::Quality), None, Some(min)) => Ok(min),
-            (Some(AlertSignal::Quality), ..) => Err(
-                "`quality` needs the field `below`, an AUC such as 0.8, and no `above`"
-                    .to_owned(),
-            ),
+            (Some(AlertSignal::Quality), ..) => {
+                Err("`quality` needs the field `below`, an AUC such as 0.8, and no `above`".to_owned())
+            }
             (Some(AlertSignal::Errors), Some(Limit::Number(rate)), None) => Ok(rate),
             (Some(AlertSignal::Errors), ..) => {
                 Err("`errors` needs the field `above`, a fraction such as 0.01, and no `below`".to_owned())
@@ -71,10 +72,7 @@ impl AlertDefinition {
             )),
             // The node validates `watch` and lists the valid values.
             (_, None, None) => Ok(0.0),
-            (..) => Err(format!(
-                "`{}` has no limit: omit `above` and `below`",
-                self.watch
-            )),
+            (..) => Err(format!("`{}` has no limit: omit `above` and `below`", self.watch)),
         }
     }
 }

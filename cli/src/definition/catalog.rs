@@ -290,7 +290,10 @@ mod tests {
         assert_eq!(view(text).unwrap().aggregates, [expected]);
         let count_of = |text| view(text).unwrap().aggregates[0].count;
         assert_eq!(count_of("{column: amount, function: top_k, k: 3, window: 1h}"), 3);
-        assert_eq!(count_of("{column: amount, function: last_n, n: 5, window: 1h}"), 5);
+        assert_eq!(
+            count_of("{column: amount, function: last_n, n: 5, window: 1h}"),
+            5
+        );
     }
 
     #[test]

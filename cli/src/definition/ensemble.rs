@@ -182,7 +182,8 @@ mod tests {
     const BASE_DEPLOYMENT: &str = "kind: Deployment\nname: fraud\nmodel: fraud\nalias: champion\n";
 
     fn parse_ensemble(text: &str) -> Result<Option<v1::Ensemble>, String> {
-        let objects = parse(Path::new("f"), &format!("{BASE_DEPLOYMENT}{text}")).map_err(|error| error.to_string())?;
+        let objects =
+            parse(Path::new("f"), &format!("{BASE_DEPLOYMENT}{text}")).map_err(|error| error.to_string())?;
         match &objects[..] {
             [Object::Deployment(spec)] => Ok(spec.ensemble.clone()),
             other => panic!("{other:?}"),

@@ -66,7 +66,10 @@ impl ModelDefinition {
             },
             service: self.service,
             inputs: self.inputs,
-            reference: self.reference.map(|path| resolve_file(directory, &path)).transpose()?,
+            reference: self
+                .reference
+                .map(|path| resolve_file(directory, &path))
+                .transpose()?,
             alias: self.alias,
         })
     }
@@ -153,18 +156,24 @@ mod tests {
     fn missing_file_is_reported_before_anything_is_applied() {
         let directory = tempfile::tempdir().unwrap();
         let model = "kind: Model\nname: fraud\nfile: model.ubj\n";
-        let error = load(&write_definitions(directory.path(), model)).unwrap_err().to_string();
+        let error = load(&write_definitions(directory.path(), model))
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains("file not found") && error.contains("model.ubj"),
             "{error}"
         );
         let both = "kind: Model\nname: fraud\nfile: model.ubj\ncommand: [serve]\n";
         for (model, field) in [("kind: Model\nname: fraud\n", "`file`"), (both, "`command`")] {
-            let error = load(&write_definitions(directory.path(), model)).unwrap_err().to_string();
+            let error = load(&write_definitions(directory.path(), model))
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(field), "{error}");
         }
         let batch = "kind: BatchPrediction\nid: a\ndeployment: live\nto: scores.parquet\n";
-        let error = load(&write_definitions(directory.path(), batch)).unwrap_err().to_string();
+        let error = load(&write_definitions(directory.path(), batch))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("`dataset` and `file`"), "{error}");
     }
 }

@@ -56,7 +56,8 @@ impl TryFrom<ServiceDefinition> for v1::FeatureService {
     fn try_from(service: ServiceDefinition) -> Result<Self, String> {
         if service.views.is_empty() && service.request.is_empty() {
             return Err(
-                "fields `views` and `request` are both empty; a service needs at least one feature".to_owned(),
+                "fields `views` and `request` are both empty; a service needs at least one feature"
+                    .to_owned(),
             );
         }
         let view = |each: SelectionDefinition| v1::ViewSelection {

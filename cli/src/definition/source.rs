@@ -56,7 +56,10 @@ impl DocumentError {
             reason,
         } = self;
         let message = format!("{file}:{line}:{column} (document {document}): {reason}");
-        CliError::rejected(message, "correct the file and apply it again; nothing has changed")
+        CliError::rejected(
+            message,
+            "correct the file and apply it again; nothing has changed",
+        )
     }
 }
 

@@ -113,7 +113,11 @@ async fn full_queue_after_indeterminate_attempt_is_retried() {
 async fn clock_skew_after_indeterminate_attempt_is_retried() {
     let indeterminate = Outcome::Unavailable("no answer".to_owned());
     let (by, limit) = (Duration::from_secs(60), Duration::from_secs(10));
-    let call = ScriptedCall::new([indeterminate, Outcome::Ahead(ClockAhead { by, limit }), Outcome::Done(7)]);
+    let call = ScriptedCall::new([
+        indeterminate,
+        Outcome::Ahead(ClockAhead { by, limit }),
+        Outcome::Done(7),
+    ]);
     assert_eq!(run_search(&call).await.unwrap(), 7);
 }
 

@@ -248,7 +248,10 @@ pub(super) fn mark_diverged(inner: &Inner, group: GroupId, reason: &str) {
 }
 
 fn lock_rebuild_history(inner: &Inner) -> MutexGuard<'_, BTreeMap<GroupId, RebuildCause>> {
-    inner.rebuild_history.lock().unwrap_or_else(PoisonError::into_inner)
+    inner
+        .rebuild_history
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn erase_log(inner: &Inner, group: GroupId) -> Result<(), Error> {

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use covey_state::GroupId;
 use covey_state::topology::Placement;
 
-use super::{MembershipAction, Membership, MembershipError, PeerCalls};
+use super::{Membership, MembershipAction, MembershipError, PeerCalls};
 use crate::error::chain;
 use crate::host::Wipe;
 use crate::probation::Probation;
@@ -26,7 +26,8 @@ impl<C: PeerCalls> Membership<C> {
             let Some(placement) = self.calls.placement(group) else {
                 continue;
             };
-            let is_pending = is_assigned(&placement) || (placement.is_created() && self.host.is_prepared(group));
+            let is_pending =
+                is_assigned(&placement) || (placement.is_created() && self.host.is_prepared(group));
             if is_pending && let Err(error) = self.create_group(group).await {
                 tracing::warn!(%group, reason = chain(&error), "the group could not be created yet");
             }
@@ -36,7 +37,8 @@ impl<C: PeerCalls> Membership<C> {
     async fn create_group(&self, group: GroupId) -> Result<(), MembershipError> {
         let local = self.node();
         let peer = self.calls.peer(local);
-        let peer = peer.ok_or_else(|| MembershipError::Unavailable(format!("the address of node {local}")))?;
+        let peer =
+            peer.ok_or_else(|| MembershipError::Unavailable(format!("the address of node {local}")))?;
         crash_point!("found::making");
         self.host.admit_group(group, Probation::UNTIL_BOOTSTRAP).await?;
         crash_point!("found::prepared");

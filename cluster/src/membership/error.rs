@@ -48,8 +48,17 @@ mod tests {
     fn leader_rejection_takes_precedence() {
         let rejected = || MembershipError::Rejected("too few are intact".to_owned());
         let unavailable = || MembershipError::Unavailable("the leader".to_owned());
-        assert!(matches!(unavailable().or(rejected()), MembershipError::Rejected(_)));
-        assert!(matches!(rejected().or(unavailable()), MembershipError::Rejected(_)));
-        assert!(matches!(unavailable().or(unavailable()), MembershipError::Unavailable(_)));
+        assert!(matches!(
+            unavailable().or(rejected()),
+            MembershipError::Rejected(_)
+        ));
+        assert!(matches!(
+            rejected().or(unavailable()),
+            MembershipError::Rejected(_)
+        ));
+        assert!(matches!(
+            unavailable().or(unavailable()),
+            MembershipError::Unavailable(_)
+        ));
     }
 }

@@ -6,7 +6,7 @@ use covey_state::{GroupId, NodeId};
 use tokio::time::{Instant, timeout_at};
 
 use super::limiter::RoundRobinLimiter;
-use super::{MembershipAction, Membership, MembershipError, PeerCalls};
+use super::{Membership, MembershipAction, MembershipError, PeerCalls};
 use crate::error::chain;
 use crate::probation::Probation;
 use crate::read::Consistency;
@@ -38,7 +38,9 @@ impl<C: PeerCalls> Membership<C> {
             let Some(change) = self.begin_change(group) else {
                 continue;
             };
-            let Some(slot) = limiter.try_acquire(group) else { return };
+            let Some(slot) = limiter.try_acquire(group) else {
+                return;
+            };
             let this = self.clone();
             tokio::spawn(async move {
                 for step in steps {
@@ -52,7 +54,9 @@ impl<C: PeerCalls> Membership<C> {
     fn steps(&self, status: &GroupStatus) -> Vec<Step> {
         let placement = self.calls.placement(status.group);
         match (status.role, placement) {
-            (Role::Leader, Some(placement)) => next_steps(&Members::from_status(self.node(), status), &placement),
+            (Role::Leader, Some(placement)) => {
+                next_steps(&Members::from_status(self.node(), status), &placement)
+            }
             _ => Vec::new(),
         }
     }
@@ -143,7 +147,9 @@ impl<C: PeerCalls> Membership<C> {
         crash_point!("move::admitting");
         self.calls.note(group, &MembershipAction::Take(Step::Admit(node)));
         let admitted = timeout_at(deadline, self.host.admit_learner(group, peer, probation)).await;
-        admitted.map_err(|_| MembershipError::Unavailable(format!("node {node}, which is joining group {group},")))??;
+        admitted.map_err(|_| {
+            MembershipError::Unavailable(format!("node {node}, which is joining group {group},"))
+        })??;
         crash_point!("move::admitted");
         Ok(())
     }
@@ -153,7 +159,8 @@ impl<C: PeerCalls> Membership<C> {
         // The log of a replaced leader may end before memberships in which the new node votes.
         let leads = |status: &GroupStatus| status.role == Role::Leader && status.term == term;
         let leader = self.host.group(group).filter(leads);
-        let leader = leader.ok_or_else(|| MembershipError::Unavailable(format!("the leader of group {group}")))?;
+        let leader =
+            leader.ok_or_else(|| MembershipError::Unavailable(format!("the leader of group {group}")))?;
         Ok(Probation {
             term: leader.term,
             index: leader.last_log_index.unwrap_or(0),

@@ -3,7 +3,7 @@
 use covey_state::GroupId;
 use tokio::time::Instant;
 
-use super::{MembershipAction, Membership, MembershipError, MemberStatus, PeerCalls};
+use super::{MemberStatus, Membership, MembershipAction, MembershipError, PeerCalls};
 use crate::error::chain;
 use crate::host::Wipe;
 

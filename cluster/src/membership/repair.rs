@@ -12,7 +12,7 @@ use covey_state::{GroupId, NodeId};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::{MembershipAction, Membership, MembershipError, PeerCalls, lock, filter_intact_voters};
+use super::{Membership, MembershipAction, MembershipError, PeerCalls, filter_intact_voters, lock};
 use crate::error::chain;
 use crate::host::Wipe;
 use crate::read::Consistency;
@@ -85,7 +85,12 @@ impl<C: PeerCalls> Membership<C> {
     /// # Errors
     /// [`MembershipError::Unavailable`] when this node does not lead the group or is changing it, [`MembershipError::NoMajority`] when the
     /// replica is needed, [`MembershipError::Host`] when the change was not committed.
-    pub async fn dismiss(&self, group: GroupId, node: NodeId, deadline: Instant) -> Result<(), MembershipError> {
+    pub async fn dismiss(
+        &self,
+        group: GroupId,
+        node: NodeId,
+        deadline: Instant,
+    ) -> Result<(), MembershipError> {
         let no_leader = || MembershipError::Unavailable(format!("the leader of group {group}"));
         if !self.leads(group) {
             return Err(no_leader());
@@ -114,14 +119,16 @@ impl<C: PeerCalls> Membership<C> {
         let others = status.voters.iter().copied().filter(|voter| *voter != node);
         let others: BTreeSet<NodeId> = others.collect();
         crash_point!("repair::dismissing");
-        self.calls.note(group, &MembershipAction::LetGo(node, others.clone()));
+        self.calls
+            .note(group, &MembershipAction::LetGo(node, others.clone()));
         Ok(leader_term.change_voters(others, RETAIN, deadline).await?)
     }
 
     /// The voters other than `except` that respond and whose replicas are intact.
     async fn intact_voters(&self, status: &GroupStatus, except: NodeId) -> BTreeSet<NodeId> {
         let requests = status.voters.iter().filter(|voter| **voter != except);
-        let requests = requests.map(async |voter| Some((*voter, self.report_of(*voter, self.report_timeout()).await?)));
+        let requests =
+            requests.map(async |voter| Some((*voter, self.report_of(*voter, self.report_timeout()).await?)));
         let reports = join_all(requests).await.into_iter().flatten().collect();
         filter_intact_voters(status, &reports)
     }

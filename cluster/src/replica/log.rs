@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 
 use super::Replica;
 use crate::error::Error;
-use crate::retention::{PurgeTarget, PurgeMode};
+use crate::retention::{PurgeMode, PurgeTarget};
 
 impl Replica {
     pub(crate) fn log(&self) -> GroupLog {

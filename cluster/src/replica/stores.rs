@@ -15,7 +15,11 @@ use crate::snapshot::SnapshotStore;
 use crate::state_store::{StateParts, StateStore};
 
 /// Rejects a state that ends before the log begins: the entries in between would be missing from it.
-pub(super) fn check_no_gap(log: &GroupLog, applied: Option<LogId>, corruption: &CorruptionTracker) -> Result<(), Error> {
+pub(super) fn check_no_gap(
+    log: &GroupLog,
+    applied: Option<LogId>,
+    corruption: &CorruptionTracker,
+) -> Result<(), Error> {
     let group = log.id();
     let bounds = log
         .bounds()

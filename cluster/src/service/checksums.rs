@@ -7,7 +7,7 @@ use covey_proto::peer::v1 as wire;
 use covey_proto::peer::v1::sum_reply::Outcome as Reply;
 use covey_proto::peer::v1::sum_request::Split as WireSplit;
 use covey_state::GroupId;
-use covey_storage::{Error as StorageError, GroupView, Position, RangeChecksum, Split, RangeChecksums};
+use covey_storage::{Error as StorageError, GroupView, Position, RangeChecksum, RangeChecksums, Split};
 use tokio::time::Instant;
 
 use super::deadline_after;
@@ -48,7 +48,10 @@ impl From<Error> for ChecksumError {
     }
 }
 
-async fn checksum_at_mark(inner: &Arc<Inner>, request: wire::SumRequest) -> Result<wire::Summed, ChecksumError> {
+async fn checksum_at_mark(
+    inner: &Arc<Inner>,
+    request: wire::SumRequest,
+) -> Result<wire::Summed, ChecksumError> {
     let group = GroupId::new(request.group);
     let position = LogPosition {
         group,
@@ -67,7 +70,9 @@ async fn checksum_at_mark(inner: &Arc<Inner>, request: wire::SumRequest) -> Resu
     let split = split_from(request.split).map_err(ChecksumError::Unavailable)?;
     let from = Position::from_bytes(&request.from);
     let Ok(Ok(permit)) = tokio::time::timeout_at(until, inner.checksum_permits.acquire()).await else {
-        return Err(ChecksumError::Unavailable("it is busy with other comparisons".to_owned()));
+        return Err(ChecksumError::Unavailable(
+            "it is busy with other comparisons".to_owned(),
+        ));
     };
     let work = blocking(move || checksum_view(&view, &from, &split)).await;
     drop(permit);

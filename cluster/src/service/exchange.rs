@@ -154,7 +154,9 @@ impl StreamHandler {
         let replica = self.inner.replica(GroupId::new(group));
         self.spawn_response(group, correlation, async move {
             let outcome = match replica {
-                Some(replica) => with_deadline(deadline_after(request.timeout_ms), replica.confirm_to_follower()).await,
+                Some(replica) => {
+                    with_deadline(deadline_after(request.timeout_ms), replica.confirm_to_follower()).await
+                }
                 None => Outcome::NotHosted,
             };
             Body::ReadIndexReply(read_index_reply(outcome))
@@ -163,7 +165,12 @@ impl StreamHandler {
 
     /// Responds to a forwarded request when `work` completes. If the peer has too many in flight, rejects it instead, provided
     /// that the peer is still reading responses.
-    fn spawn_response(&self, group: u64, correlation: u64, work: impl Future<Output = Body> + Send + 'static) {
+    fn spawn_response(
+        &self,
+        group: u64,
+        correlation: u64,
+        work: impl Future<Output = Body> + Send + 'static,
+    ) {
         let responses = self.responses.clone();
         let envelope = move |body| {
             vec![Envelope {
@@ -289,7 +296,11 @@ async fn handle(replica: Option<Arc<Replica>>, body: Body, sent_after: Option<In
     result.unwrap_or_else(|reason| Body::Refusal(Refusal { reason }))
 }
 
-async fn handle_consensus(replica: &Replica, body: Body, sent_after: Option<Instant>) -> Result<Body, String> {
+async fn handle_consensus(
+    replica: &Replica,
+    body: Body,
+    sent_after: Option<Instant>,
+) -> Result<Body, String> {
     match body {
         Body::Append(request) => append(replica, request, sent_after).await,
         Body::Vote(request) => {

@@ -90,9 +90,7 @@ async fn run(
             "a snapshot of {group} is already being received"
         )));
     };
-    let resumed = partial
-        .take()
-        .filter(|partial| partial.identity == info.identity);
+    let resumed = partial.take().filter(|partial| partial.identity == info.identity);
     let mut transfer = match resumed {
         Some(resumed) => resumed,
         None => info

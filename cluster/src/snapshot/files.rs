@@ -135,7 +135,9 @@ impl Source {
         let (next, step) = match std::mem::replace(&mut *progress, ExportProgress::Poisoned) {
             ExportProgress::Pending { state, view, path } => begin(state, view, path),
             ExportProgress::Running(export, dir) => write(export, dir),
-            ExportProgress::Complete(files) => (ExportProgress::Complete(files.clone()), Ok(Step::Complete(files))),
+            ExportProgress::Complete(files) => {
+                (ExportProgress::Complete(files.clone()), Ok(Step::Complete(files)))
+            }
             ExportProgress::Poisoned => {
                 self.invalid.store(true, Ordering::Relaxed);
                 let panicked = Error::decode("snapshot", "its files could not be written");
@@ -154,7 +156,10 @@ fn begin(state: GroupState, view: GroupView, path: PathBuf) -> (ExportProgress, 
         Ok((export, dir))
     });
     match started {
-        Ok((export, dir)) => (ExportProgress::Running(Box::new(export), dir), Ok(Step::Written(0))),
+        Ok((export, dir)) => (
+            ExportProgress::Running(Box::new(export), dir),
+            Ok(Step::Written(0)),
+        ),
         Err(error) => (ExportProgress::Pending { state, view, path }, Err(error)),
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use bytes::Bytes;
 use covey_storage::Encryption;
 
-use super::{SnapshotData, SnapshotDir, SnapshotFiles, GroupSnapshot, decode_manifest};
+use super::{GroupSnapshot, SnapshotData, SnapshotDir, SnapshotFiles, decode_manifest};
 use crate::codec;
 use crate::error::Error;
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::lane::Lane;
 use super::network::{CallResult, Network, network_error, receive, unexpected};
-use super::outbox::{ResponseHandle, OutboundMessage, Priority};
+use super::outbox::{OutboundMessage, Priority, ResponseHandle};
 use crate::codec;
 use crate::consensus::{AppendReply, AppendRequest, LeaderId, LogId, TypeConfig};
 
@@ -63,7 +63,12 @@ impl Network {
     /// Waits for the response to a message and interprets it.
     ///
     /// Invariant: the time recorded for a member's ack precedes the send.
-    pub(super) async fn await_append(&self, context: AppendContext, lane: Lane, sent: CallResult<ResponseHandle>) -> AppendResult {
+    pub(super) async fn await_append(
+        &self,
+        context: AppendContext,
+        lane: Lane,
+        sent: CallResult<ResponseHandle>,
+    ) -> AppendResult {
         let timeout = lane.response_timeout(&self.transport().config);
         let limit = self.rpc_timeout(RPCTypes::AppendEntries, timeout);
         let Body::AppendReply(reply) = receive(sent?, limit).await? else {

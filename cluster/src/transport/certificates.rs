@@ -19,7 +19,9 @@ pub(crate) struct Certificates(Arc<RwLock<BTreeMap<NodeId, String>>>);
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CertificateMismatch {
     /// The node joined with a different certificate.
-    #[error("node {node} has joined with the certificate of `{expected}`, but presented that of `{presented}`")]
+    #[error(
+        "node {node} has joined with the certificate of `{expected}`, but presented that of `{presented}`"
+    )]
     Other {
         node: NodeId,
         expected: String,
@@ -93,7 +95,10 @@ mod tests {
         known.replace([(second, "covey-2".to_owned())].into());
         assert_eq!(known.check(second, &two), Ok(()));
         let message = known.check(third, &two).unwrap_err().to_string();
-        assert_eq!(message, "the certificate of `covey-2` belongs to node n2, not to n3");
+        assert_eq!(
+            message,
+            "the certificate of `covey-2` belongs to node n2, not to n3"
+        );
         known.replace([(second, "covey-2".to_owned()), (third, "covey-3".to_owned())].into());
         let message = known.check(third, &two).unwrap_err().to_string();
         assert_eq!(

@@ -71,7 +71,8 @@ impl LinkTask {
                 }
             };
             self.log_unreachable(&mut is_down, &reason);
-            self.reject_until(Instant::now() + backoff.next_delay(), &reason).await;
+            self.reject_until(Instant::now() + backoff.next_delay(), &reason)
+                .await;
         }
     }
 

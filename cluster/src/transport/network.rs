@@ -17,7 +17,7 @@ use openraft::{OptionalSend, RPCTypes};
 use tokio::sync::watch;
 
 use super::lane::Lane;
-use super::outbox::{ResponseHandle, CallError, OutboundMessage, Priority};
+use super::outbox::{CallError, OutboundMessage, Priority, ResponseHandle};
 use super::pipeline::Pipeline;
 use super::{Link, Transport};
 use crate::codec;
@@ -90,7 +90,12 @@ impl Network {
     }
 
     /// Queues a message, or fails if the queue is full.
-    pub(super) fn push(&self, lane: Lane, priority: Priority, message: OutboundMessage) -> CallResult<ResponseHandle> {
+    pub(super) fn push(
+        &self,
+        lane: Lane,
+        priority: Priority,
+        message: OutboundMessage,
+    ) -> CallResult<ResponseHandle> {
         let pushed = self.link()?.outbox(lane).push(priority, message);
         pushed.map_err(|error| {
             if matches!(error, CallError::Full { .. }) {
@@ -117,7 +122,8 @@ impl Network {
         if request.entries.is_empty() || matched >= cut_off {
             return Ok(());
         }
-        let reason = format!("the log is being purged through entry {cut_off}, and the member is at {matched}");
+        let reason =
+            format!("the log is being purged through entry {cut_off}, and the member is at {matched}");
         Err(RPCError::Unreachable(Unreachable::from_string(reason)))
     }
 
@@ -160,9 +166,7 @@ pub(super) fn network_error(error: &Error) -> RPCError<TypeConfig> {
 }
 
 pub(super) fn unexpected() -> RPCError<TypeConfig> {
-    RPCError::Unreachable(Unreachable::from_string(
-        "unexpected response from peer",
-    ))
+    RPCError::Unreachable(Unreachable::from_string("unexpected response from peer"))
 }
 
 impl RaftNetworkV2<TypeConfig> for Network {
@@ -234,7 +238,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         option: RPCOption,
     ) -> CallResult<TransferReply> {
         let body = Body::Transfer(codec::transfer(&request));
-        let Body::TransferReply(reply) = self.call_urgent(RPCTypes::TransferLeader, body, &option).await? else {
+        let Body::TransferReply(reply) = self.call_urgent(RPCTypes::TransferLeader, body, &option).await?
+        else {
             return Err(unexpected());
         };
         codec::transfer_reply_from(reply).map_err(|error| network_error(&error))

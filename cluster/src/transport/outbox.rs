@@ -120,7 +120,10 @@ impl ResponseHandle {
             if let Ok(response) = timeout_at(until, &mut self.receiver).await {
                 return Some(response.unwrap_or_else(|_| Err(CallError::closed())));
             }
-            let last_progress = self.last_progress.as_ref().map(|last_progress| *last_progress.borrow() + timeout);
+            let last_progress = self
+                .last_progress
+                .as_ref()
+                .map(|last_progress| *last_progress.borrow() + timeout);
             until = last_progress.filter(|later| *later > until)?;
         }
     }
@@ -182,7 +185,11 @@ pub(crate) fn outbox(config: &HostConfig, lane: Lane, held: watch::Receiver<bool
 
 impl Outbox {
     /// Queues a message, or rejects it if the queue is full.
-    pub(crate) fn push(&self, priority: Priority, message: OutboundMessage) -> Result<ResponseHandle, CallError> {
+    pub(crate) fn push(
+        &self,
+        priority: Priority,
+        message: OutboundMessage,
+    ) -> Result<ResponseHandle, CallError> {
         let (queue, permit) = match priority {
             Priority::Urgent => (&self.urgent, None),
             Priority::Heartbeat => (&self.heartbeats, None),
@@ -216,7 +223,13 @@ impl Outbox {
             _permit: permit,
         };
         let last_progress = self.last_progress.clone();
-        (call, ResponseHandle { receiver, last_progress })
+        (
+            call,
+            ResponseHandle {
+                receiver,
+                last_progress,
+            },
+        )
     }
 
     /// A message's cost against the byte budget. An oversized message takes the whole budget, so it can be sent once the queue is

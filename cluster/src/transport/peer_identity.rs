@@ -150,7 +150,9 @@ mod tests {
     }
 
     fn call(from: Identity, to: u64) -> Request<()> {
-        IdentityInterceptor::new(&from, NodeId::new(to)).call(Request::new(())).unwrap()
+        IdentityInterceptor::new(&from, NodeId::new(to))
+            .call(Request::new(()))
+            .unwrap()
     }
 
     #[test]

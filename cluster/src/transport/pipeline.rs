@@ -84,7 +84,9 @@ where
                 let (cancel, canceled) = oneshot::channel();
                 self.pending_commit = Some(cancel);
                 let network = self.network.clone();
-                network.append_commit(self.lane, request, sent_commit, canceled).boxed()
+                network
+                    .append_commit(self.lane, request, sent_commit, canceled)
+                    .boxed()
             }
             _ => {
                 self.sent_commit = Some(request.leader_commit.map_or(0, |commit| commit.index));

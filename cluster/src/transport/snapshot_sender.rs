@@ -22,8 +22,8 @@ use crate::blocking::blocking;
 use crate::codec;
 use crate::consensus::{TypeConfig, Vote};
 use crate::error::Error;
-use crate::throttle::ByteThrottle;
 use crate::snapshot::{SnapshotData, SnapshotFiles, encode_manifest};
+use crate::throttle::ByteThrottle;
 
 /// Chunks buffered between the disk and the connection.
 const CHUNK_BUFFER: usize = 4;
@@ -126,7 +126,9 @@ impl Transport {
     ) -> Result<(), Error> {
         let completed: BTreeSet<&str> = progress.held.iter().map(String::as_str).collect();
         let files = &exported.manifest.files;
-        let missing = files.iter().filter(|file| !completed.contains(file.name.as_str()));
+        let missing = files
+            .iter()
+            .filter(|file| !completed.contains(file.name.as_str()));
         // The partly received file comes first, because the receiver handles one file at a time.
         let is_partial = |file: &&SnapshotFile| file.name == progress.file;
         let (first, rest): (Vec<_>, Vec<_>) = missing.partition(is_partial);

@@ -4,7 +4,7 @@ use covey_state::NodeId;
 use covey_storage::{Position, Split};
 
 use super::Comparison;
-use super::page::{PageResult, Page, fetch_page};
+use super::page::{Page, PageResult, fetch_page};
 use crate::machine::LogPosition;
 
 /// Subranges per split.
@@ -72,7 +72,11 @@ impl Search<'_> {
         end: &Position,
         reference_splits: bool,
     ) -> Option<(Position, Position)> {
-        let splitter = if reference_splits { self.majority } else { self.divergent };
+        let splitter = if reference_splits {
+            self.majority
+        } else {
+            self.divergent
+        };
         let whole = self.page(splitter, from, &Split::At(vec![end.clone()])).await?;
         let split = Split::Every {
             keys: count(&whole).div_ceil(PARTS).max(1),
@@ -85,7 +89,11 @@ impl Search<'_> {
         let mut ends: Vec<Position> = inner.filter(|part| part < end).collect();
         ends.push(end.clone());
         let (expected, actual) = self.both(from, &Split::At(ends)).await?;
-        let differs = expected.ranges.iter().zip(&actual.ranges).position(|(a, b)| a != b)?;
+        let differs = expected
+            .ranges
+            .iter()
+            .zip(&actual.ranges)
+            .position(|(a, b)| a != b)?;
         let begin = match differs.checked_sub(1) {
             Some(before) => expected.ranges.get(before)?.end.clone(),
             None => from.clone(),

@@ -79,7 +79,9 @@ pub(super) async fn fetch_page(
     };
     match tokio::time::timeout_at(until, client.sum(request)).await {
         Ok(Ok(reply)) => decode_reply(reply.into_inner()),
-        Ok(Err(status)) => PageResult::Unavailable(format!("node {node} did not respond: {}", status.message())),
+        Ok(Err(status)) => {
+            PageResult::Unavailable(format!("node {node} did not respond: {}", status.message()))
+        }
         Err(_) => PageResult::Unavailable(format!("node {node} did not respond in time")),
     }
 }

@@ -10,7 +10,7 @@ use covey_state::GroupId;
 use tokio::time::Instant;
 
 use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
-use crate::cluster::proxy::{Proxy, LinkProfile};
+use crate::cluster::proxy::{LinkProfile, Proxy};
 use crate::cluster::snapshots::write_many;
 
 /// A second, lightly loaded group.
@@ -110,15 +110,15 @@ async fn large_entries_delay_no_small_write_of_another_group_and_cut_no_connecti
         }
     };
     let (took, slowest) = write_until(&cluster, entries).await;
-    assert!(took > Duration::from_secs(2), "{took:?}: the link is not throttled");
+    assert!(
+        took > Duration::from_secs(2),
+        "{took:?}: the link is not throttled"
+    );
     assert!(slowest < took / 3, "a write waited {slowest:?} of {took:?}");
     let after = Calm::of(&cluster);
     assert_eq!(after.terms, before.terms, "a follower missed its heartbeats");
     let new = after.connections - before.connections;
-    assert_eq!(
-        new, 1,
-        "only the large lane opens a new connection"
-    );
+    assert_eq!(new, 1, "only the large lane opens a new connection");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,7 +150,10 @@ async fn a_snapshot_delays_no_small_write_and_cuts_no_connection() {
         .await;
     };
     let (took, slowest) = write_until(&cluster, arrived).await;
-    assert!(took > Duration::from_secs(1), "{took:?}: the link is not throttled");
+    assert!(
+        took > Duration::from_secs(1),
+        "{took:?}: the link is not throttled"
+    );
     assert!(slowest < took / 2, "a write waited {slowest:?} of {took:?}");
     let snapshots = learner.count("covey_raft_snapshots_received_total");
     assert!(snapshots > 0, "no snapshot was sent");

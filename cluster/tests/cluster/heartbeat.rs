@@ -42,7 +42,11 @@ fn leader_count(node: &TestNode) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_heartbeats_of_all_groups_share_a_frame() {
     let cluster = idle().await;
-    let leader = cluster.nodes.iter().max_by_key(|node| leader_count(node)).unwrap();
+    let leader = cluster
+        .nodes
+        .iter()
+        .max_by_key(|node| leader_count(node))
+        .unwrap();
     let leads = leader_count(leader);
     let sent = |name: &str| leader.count(name);
     let (rounds, frames, messages) = (
@@ -76,7 +80,10 @@ async fn heartbeat_responses_share_frames() {
     let rounds_of = |node: &TestNode| node.count("covey_raft_beats_total");
     let count = |of: &dyn Fn(&TestNode) -> u64| cluster.nodes.iter().map(of).sum::<u64>();
     let (frames, rounds) = (count(&responses), count(&rounds_of));
-    eventually("twenty heartbeat rounds", || (count(&rounds_of) >= rounds + 20).then_some(())).await;
+    eventually("twenty heartbeat rounds", || {
+        (count(&rounds_of) >= rounds + 20).then_some(())
+    })
+    .await;
     let (frames, rounds) = (count(&responses) - frames, count(&rounds_of) - rounds);
     assert!(frames > 0);
     // Two peers respond to each round.

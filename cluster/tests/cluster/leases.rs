@@ -97,10 +97,7 @@ async fn restarted_voter_withholds_vote_until_lease_expires() {
         loop {
             let late = acknowledged.load(Ordering::SeqCst);
             if can_read(&cluster.nodes[a]).await {
-                assert!(
-                    !late,
-                    "A served a stale read after C acknowledged a write"
-                );
+                assert!(!late, "A served a stale read after C acknowledged a write");
                 by_lease += 1;
             } else if late {
                 return by_lease;

@@ -8,7 +8,7 @@ use covey_cluster::{HostConfig, Peer};
 use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventually};
 use crate::cluster::proxy::Proxy;
 use crate::cluster::snapshots::{MANY, write_many};
-use crate::cluster::verify::{equal, files_below, wait_until_applied, no_auto_snapshots, rebuild, verify};
+use crate::cluster::verify::{equal, files_below, no_auto_snapshots, rebuild, verify, wait_until_applied};
 
 /// Log size limit and entry size in bytes.
 const LOG: u64 = 4 << 20;
@@ -137,7 +137,11 @@ async fn slow_follower_gets_snapshot_instead_of_blocking_purge() {
         ..learner.peer.clone()
     };
     leader.host().upsert_peer(proxied.clone()).unwrap();
-    leader.host().add_learner(GROUP, proxied, deadline()).await.unwrap();
+    leader
+        .host()
+        .add_learner(GROUP, proxied, deadline())
+        .await
+        .unwrap();
     write_past_limit(leader).await;
     eventually("a snapshot", || {
         (learner.count("covey_raft_snapshots_received_total") > 0).then_some(())
@@ -176,7 +180,10 @@ async fn startup_check_finds_bit_flip_in_unread_entry() {
     assert_eq!(flipped.count(), 1);
     cluster.nodes[broken].start().await;
     cluster.introduce();
-    let corruption = eventually("corruption is detected", || cluster.nodes[broken].status().corruption).await;
+    let corruption = eventually("corruption is detected", || {
+        cluster.nodes[broken].status().corruption
+    })
+    .await;
     assert!(corruption.contains("log entry"), "{corruption}");
     assert_eq!(
         cluster.nodes[broken].status().fault,

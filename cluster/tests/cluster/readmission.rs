@@ -122,7 +122,10 @@ async fn prepared_group_has_no_leader_until_bootstrapped() {
     };
     let bootstrap = async |node: &TestNode| {
         let members = vec![node.peer.clone()];
-        node.host().bootstrap_prepared_group(GROUP, members).await.unwrap();
+        node.host()
+            .bootstrap_prepared_group(GROUP, members)
+            .await
+            .unwrap();
     };
     prepare(&cluster.nodes[0]).await;
     let assert_no_leader = async |node: &TestNode| {

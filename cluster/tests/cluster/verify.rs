@@ -219,7 +219,9 @@ async fn bit_flip_in_state_is_reported_contained_and_repaired() {
     let result = verify(&cluster, leader).await;
     let finding = result.replicas[&cluster.nodes[broken].peer.node].clone();
     let message = match finding {
-        Finding::NotCompared { .. } => eventually("why it stopped", || cluster.nodes[broken].status().fault).await,
+        Finding::NotCompared { .. } => {
+            eventually("why it stopped", || cluster.nodes[broken].status().fault).await
+        }
         result => result.to_string(),
     };
     assert!(message.contains(".sst"), "{message}");

@@ -45,15 +45,14 @@ impl FromStr for Address {
         let (scheme, rest) = text.split_once("://").unwrap_or(("file", text));
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
         if scheme != "file" && host.contains('@') {
-            return Err(
-                "an address must not contain credentials; set them in the environment"
-                    .to_owned(),
-            );
+            return Err("an address must not contain credentials; set them in the environment".to_owned());
         }
         let path = path.trim_end_matches('/');
         let is_safe = path.is_empty() || is_safe_relative_path(path);
         match scheme {
-            "file" if rest.starts_with('/') && is_safe => Ok(Self::Directory(StorageLocation::Local(rest.into()))),
+            "file" if rest.starts_with('/') && is_safe => {
+                Ok(Self::Directory(StorageLocation::Local(rest.into())))
+            }
             "s3" if is_name(host) && is_safe => Ok(Self::Directory(StorageLocation::Bucket {
                 name: host.to_owned(),
                 prefix: path.to_owned(),
@@ -91,9 +90,10 @@ impl Address {
     /// Whether this address is `allowed` or inside it. Local symlinks are resolved first.
     pub fn is_within(&self, allowed: &Self) -> bool {
         match (self, allowed) {
-            (Self::Directory(StorageLocation::Local(path)), Self::Directory(StorageLocation::Local(root))) => {
-                resolve_symlinks(path).starts_with(resolve_symlinks(root))
-            }
+            (
+                Self::Directory(StorageLocation::Local(path)),
+                Self::Directory(StorageLocation::Local(root)),
+            ) => resolve_symlinks(path).starts_with(resolve_symlinks(root)),
             (
                 Self::Directory(StorageLocation::Bucket { name, prefix }),
                 Self::Directory(StorageLocation::Bucket {

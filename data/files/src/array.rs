@@ -240,13 +240,15 @@ pub(crate) fn read(array: &dyn Array, target: Option<DataType>) -> Result<Vec<Ce
         ArrowType::Null => vec![Ok(Value::Null); array.len()],
         ArrowType::Dictionary(_, values) => return read(&cast(array, values)?, target),
         ArrowType::Boolean => map_non_null(array.as_boolean().iter(), |flag| typed(Value::Bool(flag))),
-        ArrowType::UInt64 => map_non_null(
-            array.as_primitive::<UInt64Type>().iter(),
-            |number| match i64::try_from(number) {
-                Ok(number) => typed(Value::Int64(number)),
-                Err(_) => parse_cell(number.to_string(), target.or(Some(DataType::Int64))),
-            },
-        ),
+        ArrowType::UInt64 => {
+            map_non_null(
+                array.as_primitive::<UInt64Type>().iter(),
+                |number| match i64::try_from(number) {
+                    Ok(number) => typed(Value::Int64(number)),
+                    Err(_) => parse_cell(number.to_string(), target.or(Some(DataType::Int64))),
+                },
+            )
+        }
         kind if kind.is_integer() => {
             let array = cast(array, &ArrowType::Int64)?;
             map_non_null(array.as_primitive::<Int64Type>().iter(), |number| {

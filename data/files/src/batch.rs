@@ -72,15 +72,20 @@ impl Batch {
     }
 
     /// One row from pairs of column name and text, as typed on a command line.
-    pub fn from_pairs(pairs: &[(String, String)], selection: &ColumnSelection) -> Result<Self, FileReadError> {
+    pub fn from_pairs(
+        pairs: &[(String, String)],
+        selection: &ColumnSelection,
+    ) -> Result<Self, FileReadError> {
         let found: Vec<String> = pairs.iter().map(|(name, _)| name.clone()).collect();
         let mut batch = Self::default();
         batch.begin_row(RowLocation { row: 0, line: 0 });
         for (name, (_, text)) in selection.names(&found)?.iter().zip(pairs) {
             let Some(name) = name else { continue };
-            batch.put(name, cell::parse(text, selection.types.get(name).copied()), || {
-                text.clone()
-            });
+            batch.put(
+                name,
+                cell::parse(text, selection.types.get(name).copied()),
+                || text.clone(),
+            );
         }
         Ok(batch)
     }

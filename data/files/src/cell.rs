@@ -6,7 +6,7 @@ use covey_state::{DataType, Timestamp, Value};
 use serde_json::Value as Json;
 
 use super::missing::is_missing;
-use super::{timestamp, number, sequence, boolean};
+use super::{boolean, number, sequence, timestamp};
 
 /// Maximum number of characters of an invalid value quoted in a message.
 const QUOTED_MAX: usize = 60;
@@ -111,7 +111,9 @@ pub fn to_json(value: &Value) -> Json {
             .map(|number| to_json(&Value::Float32(number)))
             .collect(),
         Value::List(list) => list.values().map(|value| to_json(&value)).collect(),
-        Value::String(_) | Value::Timestamp(_) | Value::Bytes(_) | Value::Date(_) => format_value(value).into(),
+        Value::String(_) | Value::Timestamp(_) | Value::Bytes(_) | Value::Date(_) => {
+            format_value(value).into()
+        }
     }
 }
 

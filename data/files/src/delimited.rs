@@ -8,9 +8,9 @@ use std::io::{Cursor, Read};
 use csv::ByteRecord;
 
 use super::batch::{BadRow, Batch, RowLocation};
+use super::notes::Notes;
 use super::selection::{ColumnMapping, ColumnSelection};
 use super::text_stream::{TextStream, decode_text};
-use super::notes::Notes;
 use super::{FileReadError, cell};
 
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
@@ -60,14 +60,20 @@ struct HeaderCandidate {
 
 impl DelimitedReader {
     /// Finds the delimiter and the header line.
-    pub(super) fn open(mut stream: TextStream, selection: &ColumnSelection, notes: &mut Notes) -> Result<Self, FileReadError> {
+    pub(super) fn open(
+        mut stream: TextStream,
+        selection: &ColumnSelection,
+        notes: &mut Notes,
+    ) -> Result<Self, FileReadError> {
         let mut head = Vec::new();
         stream
             .by_ref()
             .take(HEAD_BYTES)
             .read_to_end(&mut head)
             .map_err(|error| FileReadError::corrupt(&error))?;
-        let candidates = DELIMITERS.into_iter().filter_map(|delimiter| find_header(&head, delimiter, selection));
+        let candidates = DELIMITERS
+            .into_iter()
+            .filter_map(|delimiter| find_header(&head, delimiter, selection));
         // Ties go to the first candidate.
         let best = candidates.reduce(|best, next| {
             if (next.matched, next.cells) > (best.matched, best.cells) {
@@ -93,7 +99,10 @@ impl DelimitedReader {
                 notes.add(TITLE, line);
             }
         }
-        let file_columns: Vec<String> = record.iter().map(|name| decode_text(name).0.into_owned()).collect();
+        let file_columns: Vec<String> = record
+            .iter()
+            .map(|name| decode_text(name).0.into_owned())
+            .collect();
         Ok(Self {
             records,
             delimiter: best.delimiter,
@@ -161,10 +170,16 @@ impl DelimitedReader {
             if !is_utf8 {
                 notes.add(WINDOWS, location.line);
             }
-            let text = if self.is_spaced { strip_padding(&text) } else { &text };
-            batch.put(name, cell::parse(text, selection.types.get(name).copied()), || {
-                text.to_owned()
-            });
+            let text = if self.is_spaced {
+                strip_padding(&text)
+            } else {
+                &text
+            };
+            batch.put(
+                name,
+                cell::parse(text, selection.types.get(name).copied()),
+                || text.to_owned(),
+            );
         }
     }
 
@@ -175,8 +190,10 @@ impl DelimitedReader {
             return Some(BLANK);
         };
         let first = decode_text(first).0.trim().trim_end_matches(':').to_lowercase();
-        let is_declared =
-            |name: &Option<String>| name.as_ref().is_some_and(|name| selection.types.contains_key(name));
+        let is_declared = |name: &Option<String>| {
+            name.as_ref()
+                .is_some_and(|name| selection.types.contains_key(name))
+        };
         let declared = (0..self.names.len()).filter(|position| is_declared(&self.names[*position]));
         let is_missing = |position: usize| record.get(position).is_none_or(is_empty);
         if TOTALS.contains(&first.as_str()) && declared.into_iter().any(is_missing) {
@@ -201,7 +218,10 @@ fn reader(stream: TextStream, delimiter: u8, end: u8) -> csv::Reader<TextStream>
 }
 
 /// Reads the next record. Returns its one-based starting line, or `None` at the end.
-fn next_record(records: &mut csv::Reader<TextStream>, record: &mut ByteRecord) -> Result<Option<u64>, FileReadError> {
+fn next_record(
+    records: &mut csv::Reader<TextStream>,
+    record: &mut ByteRecord,
+) -> Result<Option<u64>, FileReadError> {
     let has_record = records
         .read_byte_record(record)
         .map_err(|error| FileReadError::corrupt(&error))?;
@@ -221,7 +241,11 @@ fn next_record(records: &mut csv::Reader<TextStream>, record: &mut ByteRecord) -
     // The reader skips blank lines before a record, so the line is counted back from the record's end. The last record may have
     // no line end.
     Ok(Some(
-        records.position().line().saturating_sub(embedded_newlines + 1).max(earliest),
+        records
+            .position()
+            .line()
+            .saturating_sub(embedded_newlines + 1)
+            .max(earliest),
     ))
 }
 
@@ -230,7 +254,10 @@ fn find_header(head: &[u8], delimiter: u8, selection: &ColumnSelection) -> Optio
     let records = reader(Box::new(Cursor::new(head.to_vec())), delimiter, line_end(head)).into_byte_records();
     let mut best: Option<HeaderCandidate> = None;
     for (header_index, record) in records.map_while(Result::ok).take(HEAD_LINES).enumerate() {
-        let cells: Vec<String> = record.iter().map(|cell| decode_text(cell).0.into_owned()).collect();
+        let cells: Vec<String> = record
+            .iter()
+            .map(|cell| decode_text(cell).0.into_owned())
+            .collect();
         if cells.iter().all(|cell| cell.trim().is_empty()) {
             continue;
         }

@@ -116,8 +116,14 @@ mod tests {
             ([1, 2].as_slice(), false)
         );
         let other = copies.number(&batch(&["a"], &[&[two]]));
-        assert_eq!((other.copies.as_slice(), other.repeats_earlier), ([1].as_slice(), false));
+        assert_eq!(
+            (other.copies.as_slice(), other.repeats_earlier),
+            ([1].as_slice(), false)
+        );
         let last = copies.number(&batch(&["a"], &[&[one]]));
-        assert_eq!((last.copies.as_slice(), last.repeats_earlier), ([3].as_slice(), true));
+        assert_eq!(
+            (last.copies.as_slice(), last.repeats_earlier),
+            ([3].as_slice(), true)
+        );
     }
 }

@@ -39,7 +39,10 @@ struct RawObject {
 
 impl Batch {
     /// Builds rows from messages of one JSON object each. An invalid message affects only its own row.
-    pub fn from_messages<'a>(messages: impl Iterator<Item = (RowLocation, &'a [u8])>, selection: &ColumnSelection) -> Self {
+    pub fn from_messages<'a>(
+        messages: impl Iterator<Item = (RowLocation, &'a [u8])>,
+        selection: &ColumnSelection,
+    ) -> Self {
         let (mut batch, mut keys) = (Self::default(), Keys::default());
         for (location, message) in messages {
             let read = match serde_json::from_slice(message) {
@@ -73,7 +76,11 @@ impl JsonRowReader {
     }
 
     /// The next rows, or `None` at the end. Columns are in order of first appearance; omitted keys are null.
-    pub(super) fn next_batch(&mut self, selection: &ColumnSelection, rows_max: usize) -> Result<Option<Batch>, FileReadError> {
+    pub(super) fn next_batch(
+        &mut self,
+        selection: &ColumnSelection,
+        rows_max: usize,
+    ) -> Result<Option<Batch>, FileReadError> {
         let mut batch = Batch::with_columns(self.columns.clone());
         while batch.rows() + batch.bad_rows.len() < rows_max {
             let Some(raw) = self.next_object()? else { break };
@@ -86,7 +93,8 @@ impl JsonRowReader {
                 Ok(object) => self.keys.read(&object, selection, location, &mut batch)?,
                 Err(error) => {
                     let original = decode_text(&raw.text).0.into_owned();
-                    let reason = cell::format_error(&original, &format!("is not a JSON object ({error}); fix it"));
+                    let reason =
+                        cell::format_error(&original, &format!("is not a JSON object ({error}); fix it"));
                     batch.bad_rows.push(BadRow { location, reason });
                 }
             }
@@ -169,7 +177,11 @@ impl Keys {
         for (name, json) in self.names.iter().zip(object.values()) {
             let Some(name) = name else { continue };
             let original = || json.as_str().map_or_else(|| json.to_string(), str::to_owned);
-            batch.put(name, cell::value_from_json(json, selection.types.get(name).copied()), original);
+            batch.put(
+                name,
+                cell::value_from_json(json, selection.types.get(name).copied()),
+                original,
+            );
         }
         Ok(())
     }

@@ -17,7 +17,11 @@ pub(super) fn parse_i64(text: &str) -> Result<i64, String> {
     let (digits, decimals) = text.split_once('.').unwrap_or((&text, ""));
     let is_exponential = text.contains(['e', 'E']);
     if is_exponential {
-        return text.parse().ok().and_then(exact_integer).ok_or_else(not_an_integer);
+        return text
+            .parse()
+            .ok()
+            .and_then(exact_integer)
+            .ok_or_else(not_an_integer);
     }
     if decimals.bytes().any(|digit| digit != b'0') {
         return Err(not_an_integer());
@@ -104,7 +108,9 @@ fn normalize(text: &str, is_integer: bool) -> Result<String, String> {
     }
     let unsigned = text.trim_start_matches(['-', '+']);
     let sign = &text[..text.len() - unsigned.len()];
-    let is_known = |separator: char| separator.is_ascii_digit() || ".,".contains(separator) || GROUPING.contains(&separator);
+    let is_known = |separator: char| {
+        separator.is_ascii_digit() || ".,".contains(separator) || GROUPING.contains(&separator)
+    };
     if sign.len() > 1 || !unsigned.chars().all(is_known) {
         return Err(not_a_number());
     }
@@ -122,7 +128,10 @@ fn normalize(text: &str, is_integer: bool) -> Result<String, String> {
 
 /// Finds the decimal separator, if any.
 fn decimal_separator(text: &str, is_integer: bool) -> Result<Option<char>, String> {
-    let separators: Vec<char> = text.chars().filter(|separator| !separator.is_ascii_digit()).collect();
+    let separators: Vec<char> = text
+        .chars()
+        .filter(|separator| !separator.is_ascii_digit())
+        .collect();
     match separators.as_slice() {
         [','] => {
             let (before, after) = text.split_once(',').unwrap_or_default();

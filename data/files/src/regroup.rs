@@ -6,9 +6,9 @@ use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::errors::ParquetError;
 
+use crate::chunks::options;
 use crate::encode::EncodeError;
 use crate::read_parquet_metadata;
-use crate::chunks::options;
 
 /// Files with row groups up to this uncompressed size are left unchanged.
 const GROUP_BYTES_MAX: i64 = 24 << 20;
@@ -23,7 +23,8 @@ pub fn regroup(from: File, to: File) -> Result<bool, EncodeError> {
 }
 
 fn regroup_with_limit(limit: i64, from: File, to: File) -> Result<bool, EncodeError> {
-    let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(from.try_clone()?, read_parquet_metadata(&from)?);
+    let builder =
+        ParquetRecordBatchReaderBuilder::new_with_metadata(from.try_clone()?, read_parquet_metadata(&from)?);
     let groups = builder.metadata().row_groups();
     if groups.iter().all(|group| group.total_byte_size() <= limit) {
         return Ok(false);
@@ -64,8 +65,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (from, to) = (directory.path().join("from"), directory.path().join("to"));
         std::fs::write(&from, encode::parquet(&[batch]).unwrap()).unwrap();
-        let copy =
-            |limit| regroup_with_limit(limit, File::open(&from).unwrap(), File::create(&to).unwrap()).unwrap();
+        let copy = |limit| {
+            regroup_with_limit(limit, File::open(&from).unwrap(), File::create(&to).unwrap()).unwrap()
+        };
         assert!(!copy(GROUP_BYTES_MAX), "it is small enough");
         assert_eq!(std::fs::metadata(&to).unwrap().len(), 0);
         assert!(copy(20_000));

@@ -6,7 +6,7 @@ use covey_state::event::DELETED;
 use covey_state::{DataType, Timestamp, Value};
 
 use crate::batch::{Batch, RowLocation};
-use crate::selection::{UndeclaredColumns, ColumnSelection};
+use crate::selection::{ColumnSelection, UndeclaredColumns};
 
 /// The event time column.
 pub const EVENT_TIME: &str = "event_time";

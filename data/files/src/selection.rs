@@ -93,7 +93,9 @@ impl ColumnSelection {
             [] => Ok(()),
             [index] => {
                 // `City` matches neither column if both `city` and `CITY` are declared.
-                let is_ambiguous = |name: &String| file_columns[*index] != *from && name != from && matches_loosely(name, from);
+                let is_ambiguous = |name: &String| {
+                    file_columns[*index] != *from && name != from && matches_loosely(name, from)
+                };
                 match self.types.keys().find(|name| is_ambiguous(name)) {
                     Some(other) => Err(FileReadError::new(
                         format!(
@@ -147,7 +149,12 @@ mod tests {
             renames: vec![("at".to_owned(), "event_time".to_owned())],
             undeclared: UndeclaredColumns::Ignore,
         };
-        selection.names(&file_columns.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>())
+        selection.names(
+            &file_columns
+                .iter()
+                .map(|name| (*name).to_owned())
+                .collect::<Vec<_>>(),
+        )
     }
 
     fn some(names: &[Option<&str>]) -> ColumnMapping {
@@ -174,10 +181,7 @@ mod tests {
     #[test]
     fn ambiguous_name_is_rejected() {
         let error = names(&["visits"], &["Visits", "VISITS"]).unwrap_err().to_string();
-        assert!(
-            error.contains("columns 1 (`Visits`) and 2 (`VISITS`)"),
-            "{error}"
-        );
+        assert!(error.contains("columns 1 (`Visits`) and 2 (`VISITS`)"), "{error}");
         assert!(names(&["visits"], &["visits", "visits"]).is_err());
         assert!(names(&["city", "City"], &["CITY"]).is_err());
         assert!(names(&["city", "City"], &["City", "city"]).is_ok());

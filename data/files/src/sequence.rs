@@ -53,7 +53,10 @@ fn decode_hex(digits: &str) -> Option<Vec<u8>> {
 pub(super) fn parse(text: &str, target: DataType) -> Result<Value, String> {
     match serde_json::from_str(text) {
         Ok(Json::Array(items)) => from_json(&items, Some(target)),
-        _ => Err(cell::format_error(text, &format!("is not a {target}; write it as [1, 2]"))),
+        _ => Err(cell::format_error(
+            text,
+            &format!("is not a {target}; write it as [1, 2]"),
+        )),
     }
 }
 
@@ -63,7 +66,9 @@ pub(super) fn from_json(items: &[Json], target: Option<DataType>) -> Result<Valu
         Some(DataType::List(element)) => element.data_type(),
         _ => DataType::Float32,
     };
-    let values = items.iter().map(|item| cell::value_from_json(item, Some(element)));
+    let values = items
+        .iter()
+        .map(|item| cell::value_from_json(item, Some(element)));
     let made = build(&values.collect::<Result<Vec<_>, _>>()?, target.unwrap_or(element));
     made.map_err(|reason| cell::format_error(&Json::from(items).to_string(), &reason))
 }

@@ -11,12 +11,11 @@ use crate::text_stream;
 
 use crate::columnar::ParquetRowReader;
 use crate::delimited::DelimitedReader;
-use crate::notes::Notes;
 use crate::json_rows::JsonRowReader;
+use crate::notes::Notes;
 
 /// The hint for an unsupported file format.
-const FORMAT_HINT: &str =
-    "use a .parquet, .csv, .tsv, .json or .jsonl file; save a spreadsheet as CSV UTF-8";
+const FORMAT_HINT: &str = "use a .parquet, .csv, .tsv, .json or .jsonl file; save a spreadsheet as CSV UTF-8";
 
 enum Source {
     Parquet(Box<ParquetRowReader>),
@@ -36,15 +35,28 @@ pub struct TableFile {
 
 impl TableFile {
     /// Opens a file, detecting its format from its magic bytes and extension.
-    pub fn open(path: &Path, selection: ColumnSelection, rows_per_batch: usize) -> Result<Self, FileReadError> {
+    pub fn open(
+        path: &Path,
+        selection: ColumnSelection,
+        rows_per_batch: usize,
+    ) -> Result<Self, FileReadError> {
         let file = File::open(path).map_err(|error| FileReadError::unreadable(path, &error))?;
         Self::from_file(file, path, selection, rows_per_batch)
     }
 
     /// Like [`Self::open`], for a file that is already open.
-    pub fn from_file(mut file: File, path: &Path, selection: ColumnSelection, rows_per_batch: usize) -> Result<Self, FileReadError> {
-        let with_path =
-            |cause: FileReadError| FileReadError::new(format!("file `{}`: {}", path.display(), cause.message), cause.hint);
+    pub fn from_file(
+        mut file: File,
+        path: &Path,
+        selection: ColumnSelection,
+        rows_per_batch: usize,
+    ) -> Result<Self, FileReadError> {
+        let with_path = |cause: FileReadError| {
+            FileReadError::new(
+                format!("file `{}`: {}", path.display(), cause.message),
+                cause.hint,
+            )
+        };
         let unreadable = |error| FileReadError::unreadable(path, &error);
         let mut magic = Vec::new();
         file.by_ref()
@@ -54,9 +66,8 @@ impl TableFile {
         file.rewind().map_err(unreadable)?;
         let mut notes = Notes::default();
         let source = match detect_format(path, &magic).map_err(with_path)? {
-            FileFormat::Parquet => {
-                ParquetRowReader::open(file, &selection, rows_per_batch).map(|reader| Source::Parquet(Box::new(reader)))
-            }
+            FileFormat::Parquet => ParquetRowReader::open(file, &selection, rows_per_batch)
+                .map(|reader| Source::Parquet(Box::new(reader))),
             FileFormat::Delimited => text_stream::open(file)
                 .map_err(|error| FileReadError::corrupt(&error))
                 .and_then(|stream| DelimitedReader::open(stream, &selection, &mut notes))
@@ -103,7 +114,9 @@ impl TableFile {
     pub fn next_batch(&mut self) -> Result<Option<Batch>, FileReadError> {
         let mut next = match &mut self.source {
             Source::Parquet(source) => source.next_batch(),
-            Source::Delimited(source) => source.next_batch(&self.selection, self.rows_per_batch, &mut self.notes),
+            Source::Delimited(source) => {
+                source.next_batch(&self.selection, self.rows_per_batch, &mut self.notes)
+            }
             Source::Json(source) => source.next_batch(&self.selection, self.rows_per_batch),
         }?;
         if let Some(batch) = &mut next {
@@ -186,10 +199,14 @@ fn detect_format(path: &Path, magic: &[u8]) -> Result<FileFormat, FileReadError>
     }
     let extension = extension(path);
     match by_extension(&extension) {
-        Some(FileFormat::Parquet) if magic.starts_with(text_stream::GZIP) => {
-            Err(FileReadError::new("it is compressed with gzip", "decompress it with `gunzip`"))
-        }
+        Some(FileFormat::Parquet) if magic.starts_with(text_stream::GZIP) => Err(FileReadError::new(
+            "it is compressed with gzip",
+            "decompress it with `gunzip`",
+        )),
         Some(kind) => Ok(kind),
-        None => Err(FileReadError::new(format!("it has the extension `{extension}`"), FORMAT_HINT)),
+        None => Err(FileReadError::new(
+            format!("it has the extension `{extension}`"),
+            FORMAT_HINT,
+        )),
     }
 }

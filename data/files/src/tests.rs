@@ -139,13 +139,11 @@ fn unsupported_format_is_rejected_with_the_supported_ones() {
         let opened = TableFile::open(&path, ColumnSelection::with_undeclared(ColumnTypes::new()), 1);
         let error = opened.map(|_| ()).unwrap_err().to_string();
         assert!(error.contains(name), "{error}");
-        assert!(
-            error.contains(".parquet") || error.contains("empty"),
-            "{error}"
-        );
+        assert!(error.contains(".parquet") || error.contains("empty"), "{error}");
     }
     let columns = directory.path().join("columns.json");
     std::fs::write(&columns, "{\"shop\":{\"0\":\"a\"},\"visits\":{\"0\":1}}").unwrap();
-    let mut file = TableFile::open(&columns, ColumnSelection::with_undeclared(ColumnTypes::new()), 1).unwrap();
+    let mut file =
+        TableFile::open(&columns, ColumnSelection::with_undeclared(ColumnTypes::new()), 1).unwrap();
     assert!(file.next_batch().unwrap_err().to_string().contains("orient"));
 }

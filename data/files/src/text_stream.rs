@@ -82,7 +82,9 @@ mod tests {
         assert_eq!(read(&utf16(b"\xfe\xff", u16::to_be_bytes)), "Zürich");
         assert_eq!(read(&utf16(b"", u16::to_le_bytes)), "Zürich");
         let mut compressed = GzEncoder::new(Vec::new(), Compression::fast());
-        compressed.write_all(&utf16(b"\xff\xfe", u16::to_le_bytes)).unwrap();
+        compressed
+            .write_all(&utf16(b"\xff\xfe", u16::to_le_bytes))
+            .unwrap();
         assert_eq!(read(&compressed.finish().unwrap()), "Zürich");
         assert_eq!(read(b""), "");
     }

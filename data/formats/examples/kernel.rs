@@ -3,10 +3,7 @@
 //! `cargo run --release -p covey-formats --example kernel -- ROWS MODEL …` where `ROWS` is a column-major file of little-endian
 //! `f64`, and the models are in any format with that many columns. Each call gets different rows. `covey bench trees` writes such
 //! files.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a benchmark stops at the first error"
-)]
+#![allow(clippy::unwrap_used, reason = "a benchmark stops at the first error")]
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -58,7 +55,11 @@ fn main() {
 /// The number of trees in a LightGBM text model, or 1 for other formats.
 fn count_trees(model: &[u8]) -> usize {
     let starts_tree = |line: &&[u8]| line.starts_with(b"Tree=");
-    model.split(|byte| *byte == b'\n').filter(starts_tree).count().max(1)
+    model
+        .split(|byte| *byte == b'\n')
+        .filter(starts_tree)
+        .count()
+        .max(1)
 }
 
 /// Nanoseconds per row at batch size `rows`.

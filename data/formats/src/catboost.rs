@@ -2,12 +2,12 @@
 //!
 //! A numeric model becomes a plain forest. For categorical features, [`Scorer`] computes derived columns that feed the forest.
 
-mod output;
 mod category;
 mod city;
+mod condition;
 mod file;
 mod input;
-mod condition;
+mod output;
 mod scalar;
 mod statistic;
 mod tree;
@@ -20,11 +20,11 @@ use covey_ml::forest::{Forest, Precision};
 
 use crate::error::{ImportError, Result};
 use crate::explanation::Explanation;
-use crate::model::{self, PredictionMatrix, Format, ImportedModel, InputKind};
-use output::OutputSpec;
+use crate::model::{self, Format, ImportedModel, InputKind, PredictionMatrix};
 use category::{Categories, Cells};
 use file::File;
 use input::Inputs;
+use output::OutputSpec;
 use scalar::Numbers;
 
 /// Magic bytes of CatBoost's binary format.

@@ -18,5 +18,5 @@ mod xgboost;
 pub use error::{ExportError, ImportError, Result};
 pub use explanation::Explanation;
 pub use lightgbm::write_lightgbm;
-pub use model::{PredictionMatrix, Format, ImportedModel, Input, InputKind, OutputSemantics};
+pub use model::{Format, ImportedModel, Input, InputKind, OutputSemantics, PredictionMatrix};
 pub use onnx::write_onnx;

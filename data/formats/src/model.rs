@@ -260,9 +260,7 @@ fn category_codes(strings: &covey_ml::StringValues, categories: &[String]) -> Ve
         return strings.iter().map(|text| code(text.and_then(position))).collect();
     }
     let codes = categories.iter().enumerate().rev();
-    let index: HashMap<&str, usize> = codes
-        .map(|(code, category)| (category.as_str(), code))
-        .collect();
+    let index: HashMap<&str, usize> = codes.map(|(code, category)| (category.as_str(), code)).collect();
     let position = |text: &str| index.get(text).copied();
     strings.iter().map(|text| code(text.and_then(position))).collect()
 }

@@ -43,7 +43,7 @@ use std::sync::Arc;
 use covey_ml::Frame;
 
 use crate::error::{ImportError, Result};
-use crate::model::{PredictionMatrix, Format, ImportedModel, OutputSemantics, Scorer};
+use crate::model::{Format, ImportedModel, OutputSemantics, PredictionMatrix, Scorer};
 use message::{Model, ValueInfo};
 use plan::{Plan, with_location};
 use table::Feed;
@@ -174,11 +174,7 @@ fn are_probabilities(row: &[f64]) -> bool {
 /// Names the outputs of a model without classes.
 fn output_names(infos: &[&ValueInfo<'_>], outputs: &[Tensor], rows: usize) -> Vec<String> {
     let names = infos.iter().zip(outputs).flat_map(|(info, output)| {
-        let name = if infos.len() == 1 {
-            "prediction"
-        } else {
-            info.name
-        };
+        let name = if infos.len() == 1 { "prediction" } else { info.name };
         let width = output.values.len() / rows;
         (0..width).map(move |index| {
             if width == 1 {

@@ -41,7 +41,9 @@ pub(crate) fn detect(bytes: &[u8]) -> bool {
         let object = source.token()? == Token::Object;
         Ok(object && matches!(source.token()?, Token::Text(key) if key == "learner" || key == "version"))
     }
-    has_known_key(Json::new(bytes)).unwrap_or(false) || has_known_key(Ubjson::new(bytes)).unwrap_or(false) || is_legacy_binary(bytes)
+    has_known_key(Json::new(bytes)).unwrap_or(false)
+        || has_known_key(Ubjson::new(bytes)).unwrap_or(false)
+        || is_legacy_binary(bytes)
 }
 
 /// Detects the legacy binary format, which versions before 2.1 wrote for other file extensions. The length-prefixed objective and

@@ -94,7 +94,10 @@ fn models() -> Vec<(&'static str, Artifact)> {
 /// All outputs in row-major order, with both class probabilities for a binary model.
 fn predict_all(model: &Artifact, rows: &Frame) -> Vec<f64> {
     let is_binary = model.output == covey_ml::Output::Probability;
-    let scored = Model::new(model.clone()).unwrap().predict_with_probabilities(rows).unwrap();
+    let scored = Model::new(model.clone())
+        .unwrap()
+        .predict_with_probabilities(rows)
+        .unwrap();
     match scored.probabilities.is_empty() {
         true if is_binary => scored
             .predictions
@@ -156,7 +159,11 @@ fn exports_predict_the_same_in_the_real_libraries() {
     let (mut expected, mut margins) = (serde_json::Map::new(), serde_json::Map::new());
     let features = Frame::new(rows.columns()[..3].to_vec()).unwrap();
     for (name, model) in models() {
-        fs::write(directory.join(format!("{name}.onnx")), write_onnx(&model).unwrap()).unwrap();
+        fs::write(
+            directory.join(format!("{name}.onnx")),
+            write_onnx(&model).unwrap(),
+        )
+        .unwrap();
         if let Ok(text) = write_lightgbm(&model) {
             let read = ImportedModel::read(text.as_bytes()).unwrap().into_margins();
             margins.insert(name.to_owned(), json!(read.predict(&features).unwrap().values));

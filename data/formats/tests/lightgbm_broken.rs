@@ -79,7 +79,8 @@ fn valid_model_predicts() {
 #[test]
 fn file_truncated_anywhere_is_rejected() {
     // The library also writes files that end with the trees or the parameters, so truncation there is undetectable.
-    let section_ends = ["end of trees", "end of parameters"].map(|line| GOOD.find(line).unwrap() + line.len());
+    let section_ends =
+        ["end of trees", "end of parameters"].map(|line| GOOD.find(line).unwrap() + line.len());
     let mut accepted = Vec::new();
     for end in 5..GOOD.len() - 1 {
         match ImportedModel::read(&GOOD.as_bytes()[..end]) {

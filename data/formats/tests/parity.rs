@@ -44,7 +44,9 @@ const LIBRARIES: [(Format, &str, Compare); 5] = [
 
 /// The files in a directory with the given suffix, sorted.
 fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
-    let files = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     let mut files: Vec<PathBuf> = files
         .filter(|path| path.to_string_lossy().ends_with(suffix))
         .collect();
@@ -60,7 +62,9 @@ fn fixture_directories(format: Format) -> Vec<(String, PathBuf)> {
         return vec![("repository".to_owned(), committed.join(format.name()))];
     };
     let start = format!("{format}-");
-    let directories = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let directories = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     let mut directories: Vec<(String, PathBuf)> = directories
         .filter_map(|path| {
             let version = path.file_name()?.to_str()?.strip_prefix(&start)?.to_owned();
@@ -88,7 +92,10 @@ fn predictions_match_the_library() {
     for (format, library, compare) in LIBRARIES {
         for (version, directory) in fixture_directories(format) {
             let compared = compare(&directory);
-            assert!(compared.iter().all(|result| result.rows > 0), "{library} has rows");
+            assert!(
+                compared.iter().all(|result| result.rows > 0),
+                "{library} has rows"
+            );
             table.push(line(library, &version, &compared));
             for Comparison {
                 name,

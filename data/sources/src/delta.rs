@@ -86,9 +86,7 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, FileRe
     let first = checkpoint.map_or(0, |((version, _), _)| version.saturating_add(1));
     for ((version, path), expected) in log.commits.range(first..).zip(first..) {
         if *version != expected {
-            let reason = format!(
-                "version {expected} is missing before it, and no V1 checkpoint replaces it"
-            );
+            let reason = format!("version {expected} is missing before it, and no V1 checkpoint replaces it");
             return Err(store.corrupt_error(path, &reason));
         }
         let bytes = store.bytes(path).await?;
@@ -105,7 +103,10 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, FileRe
             "write its rows to a table without that feature, or to Parquet files",
         ));
     }
-    let files = snapshot.files.into_values().map(|file| file.into_data_file(store));
+    let files = snapshot
+        .files
+        .into_values()
+        .map(|file| file.into_data_file(store));
     files.collect::<Result<_, _>>().map(Some)
 }
 
@@ -122,7 +123,9 @@ impl<'a> Log<'a> {
         let mut log = Self::default();
         for path in paths {
             let segments: Vec<&str> = path[LOG.len() + 1..].split('.').collect();
-            let Ok(version) = segments[0].parse() else { continue };
+            let Ok(version) = segments[0].parse() else {
+                continue;
+            };
             let parts = match segments[1..] {
                 ["json"] => {
                     log.commits.insert(version, path);

@@ -99,7 +99,9 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, FileRe
         )
     };
     if let Some(name) = metadata.renamed_column() {
-        return Err(unsupported(format!("a column `{name}` that was renamed or replaced")));
+        return Err(unsupported(format!(
+            "a column `{name}` that was renamed or replaced"
+        )));
     }
     let mut snapshots = metadata.snapshots.iter();
     let Some(current) = snapshots.find(|snapshot| Some(snapshot.snapshot_id) == metadata.current_snapshot_id)
@@ -111,7 +113,9 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, FileRe
         let entries: Vec<Entry> = metadata.records(store, &manifest_path).await?;
         for Entry { data_file: file, .. } in entries.into_iter().filter(|entry| entry.status != DELETED) {
             match (file.content, file.file_format.eq_ignore_ascii_case("parquet")) {
-                _ if files.len() == FILES_MAX => return Err(unsupported(format!("more than {FILES_MAX} files"))),
+                _ if files.len() == FILES_MAX => {
+                    return Err(unsupported(format!("more than {FILES_MAX} files")));
+                }
                 (0, true) => files.push(DataFile {
                     path: metadata.relative_path(store, &file.file_path)?.to_owned(),
                     ..DataFile::default()

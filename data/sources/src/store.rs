@@ -89,9 +89,7 @@ impl Store {
         let version = match &self.kind {
             Kind::Local(root) => file_version(&root.metadata().ok().filter(Metadata::is_file)?),
             Kind::Bucket(_, prefix) if prefix.is_empty() => return None,
-            Kind::Bucket(bucket, prefix) => {
-                object_version(bucket.head(&key(prefix, "").ok()?).await.ok()?)
-            }
+            Kind::Bucket(bucket, prefix) => object_version(bucket.head(&key(prefix, "").ok()?).await.ok()?),
         };
         let path = String::new();
         Some(Entry { path, version })
@@ -231,7 +229,11 @@ fn walk(root: &Path, first: String) -> Result<Vec<Entry>, FileReadError> {
     Ok(entries)
 }
 
-async fn objects(bucket: &AmazonS3, prefix: &str, subdirectory: &str) -> Result<Vec<Entry>, object_store::Error> {
+async fn objects(
+    bucket: &AmazonS3,
+    prefix: &str,
+    subdirectory: &str,
+) -> Result<Vec<Entry>, object_store::Error> {
     let directory = key(prefix, subdirectory)?;
     let (mut listed, mut entries) = (bucket.list(Some(&directory)), Vec::new());
     while let Some(object) = listed.try_next().await?.filter(|_| entries.len() <= FILES_MAX) {

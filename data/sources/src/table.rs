@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use covey_files::{FileReadError, TableFile, ColumnSelection, is_table};
+use covey_files::{ColumnSelection, FileReadError, TableFile, is_table};
 
 use crate::store::Store;
 use crate::{delta, iceberg};
@@ -84,7 +84,8 @@ impl Table {
         rows_per_batch: usize,
     ) -> Result<TableFile, FileReadError> {
         let name = self.display_name(file);
-        TableFile::from_file(fetched, Path::new(&name), selection, rows_per_batch)?.with_constants(&file.constants)
+        TableFile::from_file(fetched, Path::new(&name), selection, rows_per_batch)?
+            .with_constants(&file.constants)
     }
 }
 
@@ -143,14 +144,24 @@ mod tests {
             let files = table.files().await?;
             table.fetch(&files[0]).await.map(drop)
         };
-        assert!(try_fetch().await.unwrap_err().message.contains("is not a file within"));
+        assert!(
+            try_fetch()
+                .await
+                .unwrap_err()
+                .message
+                .contains("is not a file within")
+        );
         std::fs::create_dir(directory.join("_delta_log")).unwrap();
         let absolute = format!("file://{}/secret.csv", outer.path().display());
         for path in ["../secret.csv", "%2E%2E/secret.csv", &absolute] {
             let commit = format!("{{\"add\": {{\"path\": \"{path}\"}}}}\n");
             std::fs::write(directory.join(format!("_delta_log/{:020}.json", 0)), commit).unwrap();
             assert!(
-                try_fetch().await.unwrap_err().message.contains("is not a file within"),
+                try_fetch()
+                    .await
+                    .unwrap_err()
+                    .message
+                    .contains("is not a file within"),
                 "{path}"
             );
         }

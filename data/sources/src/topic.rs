@@ -66,7 +66,9 @@ impl Topic {
     /// # Errors
     /// If the brokers do not respond, or have no such topic.
     pub async fn partitions(&self) -> Result<Vec<i32>, FileReadError> {
-        let mut topics = with_timeout(&self.name, self.client.list_topics()).await?.into_iter();
+        let mut topics = with_timeout(&self.name, self.client.list_topics())
+            .await?
+            .into_iter();
         let found = topics.find(|topic| topic.name == self.name).ok_or_else(|| {
             let message = format!("topic `{}` does not exist or is not readable", self.name);
             FileReadError::new(message, "check its name")
@@ -165,7 +167,10 @@ fn sasl() -> Result<Option<SaslConfig>, FileReadError> {
     }
 }
 
-async fn with_timeout<T>(topic: &str, request: impl Future<Output = Result<T, Error>>) -> Result<T, FileReadError> {
+async fn with_timeout<T>(
+    topic: &str,
+    request: impl Future<Output = Result<T, Error>>,
+) -> Result<T, FileReadError> {
     match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Ok(result) => result.map_err(|error| kafka_error(topic, &error)),
         Err(elapsed) => Err(kafka_error(topic, &elapsed)),

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Findings, response_of, linear};
-use crate::history::{OpResponse, Call, Event, Outcome};
+use super::{Findings, linear, response_of};
+use crate::history::{Call, Event, OpResponse, Outcome};
 
 /// Checks the histories of aliases.
 pub(super) fn check(events: &[&Event], findings: &mut Findings) {
@@ -45,7 +45,9 @@ pub(super) fn check(events: &[&Event], findings: &mut Findings) {
 fn check_chain(event: &Event, (items, previous): (&[u64], &[u64]), findings: &mut Findings) {
     let distinct: BTreeSet<&u64> = items.iter().collect();
     let duplicates = items.len() - distinct.len();
-    findings.report_duplicated(duplicates, || format!("{}: duplicate items in {items:?}", event.key));
+    findings.report_duplicated(duplicates, || {
+        format!("{}: duplicate items in {items:?}", event.key)
+    });
     let expected: Vec<u64> = std::iter::once(0)
         .chain(items.iter().copied())
         .take(items.len())

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, response_of, may_have_happened};
-use crate::history::{OpResponse, Call, Event, Outcome};
+use super::{Findings, may_have_happened, response_of};
+use crate::history::{Call, Event, OpResponse, Outcome};
 
 /// Checks each file separately.
 pub(super) fn check(events: &[&Event], findings: &mut Findings) {
@@ -30,15 +30,18 @@ fn check_file(name: &str, events: &[&Event], findings: &mut Findings) {
     };
     for event in events.iter().filter(|event| !event.call.is_write()) {
         if response_of(event).is_some_and(|content| *content != expected) {
-            findings.report_inconsistent(|| format!("{name} was corrupt when downloaded from node {}", event.node));
+            findings.report_inconsistent(|| {
+                format!("{name} was corrupt when downloaded from node {}", event.node)
+            });
         }
     }
     let mut finals = events.iter().filter(|event| event.call == Call::FinalDownload);
     let versions = finals.clone().filter_map(|event| response_of(event)).count();
     match finals.next_back().map(|event| &event.outcome) {
-        None => findings.report_lost(usize::from(response_of(publish) == Some(&OpResponse::Done)), || {
-            format!("{name} was acknowledged, but no version references it")
-        }),
+        None => findings.report_lost(
+            usize::from(response_of(publish) == Some(&OpResponse::Done)),
+            || format!("{name} was acknowledged, but no version references it"),
+        ),
         Some(Outcome::Failed { why } | Outcome::Unknown { why }) => {
             findings.report_lost(1, || {
                 format!("{name} is referenced but cannot be downloaded: {why}")

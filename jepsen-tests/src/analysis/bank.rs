@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, response_of, linear};
-use crate::history::{OpResponse, Call, Event, ReadConsistency, Outcome};
+use super::{Findings, linear, response_of};
+use crate::history::{Call, Event, OpResponse, Outcome, ReadConsistency};
 use crate::workload::{ACCOUNTS_PER_BANK, OPENING_BALANCE};
 
 /// The balances after each transfer; the first entry is the state before any.
@@ -58,7 +58,8 @@ fn replay(events: &[&Event]) -> Option<States> {
 }
 
 fn check_read(key: &str, read: &Event, (states, events): (&States, &[&Event]), findings: &mut Findings) {
-    let (Some(OpResponse::Accounts { balances, steps }), Call::Read { fresh }) = (response_of(read), &read.call)
+    let (Some(OpResponse::Accounts { balances, steps }), Call::Read { fresh }) =
+        (response_of(read), &read.call)
     else {
         return;
     };
@@ -66,7 +67,9 @@ fn check_read(key: &str, read: &Event, (states, events): (&States, &[&Event]), f
     let total: i64 = balances.iter().sum();
     let opening = OPENING_BALANCE * i64::try_from(ACCOUNTS_PER_BANK).unwrap_or(0);
     if total != opening {
-        findings.report_inconsistent(|| format!("{key}: {total} of {opening} in {}", linear::describe_event(read)));
+        findings.report_inconsistent(|| {
+            format!("{key}: {total} of {opening} in {}", linear::describe_event(read))
+        });
     } else if usize::try_from(step).ok().and_then(|step| states.get(step)) != Some(balances) {
         findings.report_inconsistent(|| {
             format!(

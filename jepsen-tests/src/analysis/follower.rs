@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, response_of, linear};
-use crate::history::{OpResponse, Call, Event, ReadConsistency, Outcome};
+use super::{Findings, linear, response_of};
+use crate::history::{Call, Event, OpResponse, Outcome, ReadConsistency};
 
 /// A write of an item whose values only increase.
 struct Write {
@@ -44,7 +44,10 @@ fn check_read(key: &str, read: &Event, writes: &[Write], findings: &mut Findings
         Some(OpResponse::Prediction { feature, prediction }) => {
             if *prediction != predicted(*feature) {
                 findings.report_inconsistent(|| {
-                    format!("{key}: not the prediction of {feature}: {}", linear::describe_event(read))
+                    format!(
+                        "{key}: not the prediction of {feature}: {}",
+                        linear::describe_event(read)
+                    )
                 });
             }
             (*feature, 0)
@@ -79,7 +82,12 @@ fn check_read(key: &str, read: &Event, writes: &[Write], findings: &mut Findings
         .unwrap_or(0);
     // The history does not contain a write whose outcome is still unknown to its client; its value is the one after the last.
     if value > started + 1 {
-        findings.report_inconsistent(|| format!("{key}: only writes up to {started} had started by {}", linear::describe_event(read)));
+        findings.report_inconsistent(|| {
+            format!(
+                "{key}: only writes up to {started} had started by {}",
+                linear::describe_event(read)
+            )
+        });
     }
 }
 

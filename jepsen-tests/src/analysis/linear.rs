@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Findings, response_of, may_have_happened};
+use super::{Findings, may_have_happened, response_of};
 use crate::checker::{History, Limits, Model, Operation, Verdict, check_each};
-use crate::history::{OpResponse, Call, Event, Outcome};
+use crate::history::{Call, Event, OpResponse, Outcome};
 use crate::model::{
     AppendList, CasRegister, Counter, CounterAnswer, CounterCall, ListAnswer, ListCall, RegisterAnswer,
     RegisterCall,
@@ -31,7 +31,12 @@ pub(super) fn registers(events: &[&Event], findings: &mut Findings) {
         };
         Some((call, response))
     };
-    check(&CasRegister, events, findings, (translate, CasRegister::resolve_unknown));
+    check(
+        &CasRegister,
+        events,
+        findings,
+        (translate, CasRegister::resolve_unknown),
+    );
 }
 
 /// Checks lists.
@@ -49,7 +54,12 @@ pub(super) fn lists(events: &[&Event], findings: &mut Findings) {
         };
         Some((call, response))
     };
-    check(&AppendList, events, findings, (translate, AppendList::resolve_unknown));
+    check(
+        &AppendList,
+        events,
+        findings,
+        (translate, AppendList::resolve_unknown),
+    );
 }
 
 /// Checks counters.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, response_of, may_have_happened};
-use crate::history::{OpResponse, Call, Event, Outcome};
+use super::{Findings, may_have_happened, response_of};
+use crate::history::{Call, Event, OpResponse, Outcome};
 
 /// Checks the reads at the end of the run.
 pub(super) fn check(events: &[&Event], findings: &mut Findings) {
@@ -25,7 +25,9 @@ pub(super) fn check(events: &[&Event], findings: &mut Findings) {
         findings.report_lost(usize::from(acknowledged && count == 0), || {
             format!("{key} was acknowledged but is missing")
         });
-        findings.report_duplicated(usize::from(count > 1), || format!("{key} is present {count} times"));
+        findings.report_duplicated(usize::from(count > 1), || {
+            format!("{key} is present {count} times")
+        });
         let rejected = !may_have_happened(event) && count > 0;
         findings.report_duplicated(usize::from(rejected), || {
             format!("{key} is present although its push failed")

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, response_of, linear, may_have_happened};
-use crate::history::{OpResponse, Call, Event, Outcome};
+use super::{Findings, linear, may_have_happened, response_of};
+use crate::history::{Call, Event, OpResponse, Outcome};
 
 /// Checks windows.
 pub(super) fn check(events: &[&Event], findings: &mut Findings) {
@@ -35,7 +35,9 @@ fn recount(key: &str, (read, count, sum): (&Event, u64, i64), events: &[&Event],
         }
     }
     let message = || {
-        format!("{key}: {count} rows with the sum {sum}, where {must:?} were acknowledged and {may:?} started")
+        format!(
+            "{key}: {count} rows with the sum {sum}, where {must:?} were acknowledged and {may:?} started"
+        )
     };
     findings.report_lost(
         usize::try_from(must.0.saturating_sub(count)).unwrap_or(usize::MAX),

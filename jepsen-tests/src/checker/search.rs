@@ -29,7 +29,11 @@ pub(super) struct Search<'a, M: Model> {
 
 impl<'a, M: Model> Search<'a, M> {
     /// A search that caches at most `visited_max` (set, state) pairs.
-    pub(super) fn new(model: &'a M, history: &'a [Operation<M::Call, M::Answer>], visited_max: usize) -> Self {
+    pub(super) fn new(
+        model: &'a M,
+        history: &'a [Operation<M::Call, M::Answer>],
+        visited_max: usize,
+    ) -> Self {
         Self {
             model,
             history,

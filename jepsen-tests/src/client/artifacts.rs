@@ -5,7 +5,7 @@ use covey_proto::v1::registry_client::RegistryClient;
 use futures::stream;
 use tonic::Response;
 
-use super::{Client, CallError};
+use super::{CallError, Client};
 
 /// The size of one message of an upload.
 const MESSAGE_BYTES: usize = 256 << 10;

@@ -8,7 +8,7 @@ use covey_proto::v1::registry_client::RegistryClient;
 use covey_proto::v1::value::Kind;
 use rand::Rng;
 
-use super::{Client, CallError};
+use super::{CallError, Client};
 use crate::waiting::pause;
 
 /// The event time of all rows: 2026-01-01T00:00:00Z. Of an entity's rows with equal event times, the last one in the log is
@@ -207,7 +207,10 @@ impl Features {
 /// Rows of a view, one for each item, with integer columns.
 pub(crate) fn rows(items: &[String], columns: &[(&str, Vec<i64>)]) -> v1::Table {
     let keys = column("item", items.iter().map(|item| text(item)).collect());
-    let times = column("event_time", items.iter().map(|_| timestamp(EVENT_TIME)).collect());
+    let times = column(
+        "event_time",
+        items.iter().map(|_| timestamp(EVENT_TIME)).collect(),
+    );
     let values = columns
         .iter()
         .map(|(name, numbers)| column(name, numbers.iter().map(|number| integer(*number)).collect()));

@@ -30,10 +30,18 @@ pub(crate) fn render_timeline(verdict: &Verdict, injected: &[InjectedFault], his
         ("failed-run", "failed")
     };
     let mut problems: Vec<String> = verdict.vacuous.iter().chain(&verdict.trouble).cloned().collect();
-    problems.extend(verdict.findings.iter().flat_map(|findings| findings.anomalies.clone()));
+    problems.extend(
+        verdict
+            .findings
+            .iter()
+            .flat_map(|findings| findings.anomalies.clone()),
+    );
     let problems = match problems.is_empty() {
         true => String::new(),
-        false => format!("<h2>Problems</h2><pre>{}</pre>", escape_html(&problems.join("\n"))),
+        false => format!(
+            "<h2>Problems</h2><pre>{}</pre>",
+            escape_html(&problems.join("\n"))
+        ),
     };
     format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Covey under faults, seed {seed}</title>\
@@ -238,6 +246,9 @@ mod tests {
 
     #[test]
     fn html_is_escaped() {
-        assert_eq!(escape_html("<b a=\"1\"> & c"), "&lt;b a=&quot;1&quot;&gt; &amp; c");
+        assert_eq!(
+            escape_html("<b a=\"1\"> & c"),
+            "&lt;b a=&quot;1&quot;&gt; &amp; c"
+        );
     }
 }

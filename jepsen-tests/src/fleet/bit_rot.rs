@@ -65,8 +65,9 @@ impl FileRole {
         };
         let mut files = Vec::new();
         collect_files(&data.join(directory), &mut files);
-        let fits =
-            |path: &Path| extension.is_none_or(|extension| path.extension().is_some_and(|actual| actual == extension));
+        let fits = |path: &Path| {
+            extension.is_none_or(|extension| path.extension().is_some_and(|actual| actual == extension))
+        };
         files.retain(|(path, bytes)| *bytes > 0 && fits(path));
         // The file system lists files in no particular order; the choice must depend on the seed only.
         files.sort();
@@ -140,12 +141,9 @@ pub(crate) fn flip(data: &Path, node: Node, rng: &mut Xoshiro256PlusPlus) -> Res
         .map(|role| (role, role.files(data)))
         .collect();
     roles.retain(|(_, files)| !files.is_empty());
-    let (role, files) = roles.choose(rng).with_context(|| {
-        format!(
-            "no file to corrupt under {}",
-            data.display()
-        )
-    })?;
+    let (role, files) = roles
+        .choose(rng)
+        .with_context(|| format!("no file to corrupt under {}", data.display()))?;
     let (path, _) = files
         .choose_weighted(rng, |(_, bytes)| *bytes)
         .context("no file can be chosen")?;
@@ -207,10 +205,7 @@ fn collect_files(directory: &Path, files: &mut Vec<(PathBuf, u64)>) {
 }
 
 #[cfg(test)]
-#[allow(
-    clippy::unwrap_used,
-    reason = "a failed unwrap is a failed test"
-)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use rand::SeedableRng;
 

@@ -50,7 +50,12 @@ struct DelayWorker {
 
 impl Delays {
     /// Starts to delay the packets in the queues of a node's network namespace; each queue has its own delay.
-    pub(crate) fn add(&mut self, node: usize, namespace: &Path, delays: BTreeMap<u16, Duration>) -> Result<()> {
+    pub(crate) fn add(
+        &mut self,
+        node: usize,
+        namespace: &Path,
+        delays: BTreeMap<u16, Duration>,
+    ) -> Result<()> {
         let stop = Arc::new(AtomicBool::new(false));
         let (ready_tx, ready) = std::sync::mpsc::channel();
         let (stopped, namespace) = (stop.clone(), namespace.to_owned());
@@ -58,14 +63,14 @@ impl Delays {
             .name("delay".to_owned())
             .spawn(move || {
                 let queues = Queues::open(&namespace, delays)?;
-                ready_tx.send(()).context("the caller stopped waiting for the delay thread")?;
+                ready_tx
+                    .send(())
+                    .context("the caller stopped waiting for the delay thread")?;
                 queues.run(&stopped)
             });
         let thread = thread.context("cannot spawn the delay thread")?;
         if ready.recv().is_err() {
-            let result = thread
-                .join()
-                .map_err(|_| anyhow!("the delay thread panicked"))?;
+            let result = thread.join().map_err(|_| anyhow!("the delay thread panicked"))?;
             return result.map(drop);
         }
         self.workers.push(DelayWorker {
@@ -95,9 +100,7 @@ impl DelayWorker {
     fn end(&mut self) -> Result<DelayStats> {
         self.stop.store(true, Ordering::Relaxed);
         match self.thread.take() {
-            Some(thread) => thread
-                .join()
-                .map_err(|_| anyhow!("the delay thread panicked"))?,
+            Some(thread) => thread.join().map_err(|_| anyhow!("the delay thread panicked"))?,
             None => Ok(DelayStats::default()),
         }
     }

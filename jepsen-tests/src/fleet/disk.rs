@@ -61,7 +61,11 @@ impl Disk {
             DiskKind::Directory => Ok(()),
             DiskKind::Tmpfs => {
                 let mount_point = self.mount.display().to_string();
-                run("mount", &["-t", "tmpfs", "-o", TMPFS_SIZE, "covey-jepsen", &mount_point]).await?;
+                run(
+                    "mount",
+                    &["-t", "tmpfs", "-o", TMPFS_SIZE, "covey-jepsen", &mount_point],
+                )
+                .await?;
                 Ok(())
             }
             DiskKind::Volatile => {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 use super::delay::{DelayStats, Delays};
-use super::system::{run, run_cleanup, find_executable};
+use super::system::{find_executable, run, run_cleanup};
 
 /// The port of a node's client API, with namespaces.
 const API_PORT: u16 = 7_400;
@@ -84,7 +84,9 @@ impl Network {
             NetworkKind::Auto => match Namespaces::create(count).await {
                 Ok(namespaces) => Ok(Self::Namespaces(namespaces)),
                 Err(error) => {
-                    eprintln!("network namespaces are unavailable, skipping partitions and packet loss: {error:#}");
+                    eprintln!(
+                        "network namespaces are unavailable, skipping partitions and packet loss: {error:#}"
+                    );
                     Self::loopback(count)
                 }
             },
@@ -316,7 +318,14 @@ impl Namespaces {
         self.ensure_chain(cut.to, chain).await?;
         let mut rule = vec!["-A", chain, "-s", &sender];
         if cut.probability < 1.0 {
-            rule.extend(["-m", "statistic", "--mode", "random", "--probability", &probability]);
+            rule.extend([
+                "-m",
+                "statistic",
+                "--mode",
+                "random",
+                "--probability",
+                &probability,
+            ]);
         }
         rule.extend(["-j", "DROP"]);
         self.iptables(cut.to, &rule).await.map(|_| ())

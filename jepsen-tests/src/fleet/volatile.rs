@@ -32,7 +32,8 @@ impl Volatile {
     /// Mounts an empty file system on an existing directory.
     pub(crate) fn mount(mount_point: &Path) -> Result<Self> {
         let volume = Arc::new(Mutex::new(Volume::new()));
-        let device = server::attach(mount_point).with_context(|| format!("cannot mount on {}", mount_point.display()))?;
+        let device = server::attach(mount_point)
+            .with_context(|| format!("cannot mount on {}", mount_point.display()))?;
         let served = volume.clone();
         std::thread::Builder::new()
             .name("volatile".to_owned())

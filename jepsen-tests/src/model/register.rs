@@ -79,7 +79,9 @@ fn observed_values(history: &History<CasRegister>) -> BTreeMap<u64, u64> {
     let mut worklist = Vec::new();
     for operation in history {
         match (operation.call, &operation.end) {
-            (RegisterCall::Read, Some((RegisterAnswer::Value(value), at))) => worklist.extend(observe(*value, *at)),
+            (RegisterCall::Read, Some((RegisterAnswer::Value(value), at))) => {
+                worklist.extend(observe(*value, *at))
+            }
             (RegisterCall::CompareAndSet { expected, .. }, Some((RegisterAnswer::Done, at))) => {
                 worklist.extend(observe(expected, *at));
             }
@@ -92,7 +94,11 @@ fn observed_values(history: &History<CasRegister>) -> BTreeMap<u64, u64> {
     // Follows the chain of compare-and-sets with unknown outcomes: if a new value was observed, so was the value that it
     // replaced.
     while let Some((value, at)) = worklist.pop() {
-        worklist.extend(unknown_cas.get(&value).and_then(|expected| observe(*expected, at)));
+        worklist.extend(
+            unknown_cas
+                .get(&value)
+                .and_then(|expected| observe(*expected, at)),
+        );
     }
     seen
 }

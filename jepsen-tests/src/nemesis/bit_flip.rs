@@ -97,7 +97,9 @@ async fn conclude(
 ) -> Result<&'static str> {
     let unflip = || flipped.undo().map(drop);
     Ok(match (recovery, is_reported) {
-        (RecoveryOutcome::FailedToStart, false) => bail!("the node exits without naming {}", flipped.path.display()),
+        (RecoveryOutcome::FailedToStart, false) => {
+            bail!("the node exits without naming {}", flipped.path.display())
+        }
         (RecoveryOutcome::FailedToStart, true) => {
             replace(fleet, victim).await?;
             "it failed to start, and was replaced"
@@ -152,7 +154,12 @@ async fn supervise(fleet: &Fleet, victim: usize) -> Result<RecoveryOutcome> {
 }
 
 /// The log line, after offset `log_offset`, in which the node or its database reported the corruption.
-async fn corruption_report(fleet: &Fleet, victim: usize, log_offset: usize, flipped: &BitFlip) -> Option<String> {
+async fn corruption_report(
+    fleet: &Fleet,
+    victim: usize,
+    log_offset: usize,
+    flipped: &BitFlip,
+) -> Option<String> {
     let log = fleet.node(victim).await.log();
     let new = log.get(log_offset..).unwrap_or_default();
     let in_database = database_log(&flipped.path);
@@ -168,11 +175,16 @@ fn find_corruption_line<'a>(text: &'a str, name: &str) -> Option<&'a str> {
             .iter()
             .any(|word| line.contains(word))
     };
-    text.lines().find(|line| reports_corruption(line) && line.contains(name))
+    text.lines()
+        .find(|line| reports_corruption(line) && line.contains(name))
 }
 
 /// Stops a node, calls `while_stopped`, and restarts the node until it has recovered or fails to start.
-async fn restart(fleet: &Fleet, victim: usize, while_stopped: impl FnOnce() -> Result<()>) -> Result<RecoveryOutcome> {
+async fn restart(
+    fleet: &Fleet,
+    victim: usize,
+    while_stopped: impl FnOnce() -> Result<()>,
+) -> Result<RecoveryOutcome> {
     fleet.node(victim).await.kill().await;
     let result = while_stopped();
     fleet.node(victim).await.start(None).await?;
@@ -181,7 +193,10 @@ async fn restart(fleet: &Fleet, victim: usize, while_stopped: impl FnOnce() -> R
 }
 
 fn ensure_recovered(victim: usize, recovery: RecoveryOutcome) -> Result<()> {
-    ensure!(recovery == RecoveryOutcome::Recovered, "node {victim} does not start again");
+    ensure!(
+        recovery == RecoveryOutcome::Recovered,
+        "node {victim} does not start again"
+    );
     Ok(())
 }
 

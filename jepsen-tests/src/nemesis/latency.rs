@@ -7,10 +7,10 @@ use rand::Rng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::Effect;
-use super::members::{TRANSIENT_NODE, SPARE_NODE};
+use super::members::{SPARE_NODE, TRANSIENT_NODE};
 use crate::fault::Step;
 use crate::fleet::{Fleet, LinkDelay};
-use crate::history::{WriteLatencies, Recorder};
+use crate::history::{Recorder, WriteLatencies};
 use crate::waiting::pause;
 
 /// The latency in one direction, in milliseconds; the two directions may differ.
@@ -82,7 +82,8 @@ fn random_delays(numbers: &[usize], rng: &mut Xoshiro256PlusPlus) -> Vec<LinkDel
 /// The shortest round trip between two nodes.
 fn min_round_trip(links: &[LinkDelay]) -> Duration {
     let reverse = |forward: &LinkDelay| {
-        links.iter()
+        links
+            .iter()
             .find(|link| (link.to, link.from) == (forward.from, forward.to))
     };
     let round_trips = links
@@ -122,7 +123,8 @@ mod tests {
         let links = random_delays(&[1, 2, 9], &mut rng);
         assert_eq!(links.len(), 6);
         assert!(
-            links.iter()
+            links
+                .iter()
                 .all(|link| ONE_WAY_MS.contains(&(link.delay.as_millis() as u64)))
         );
         let link = |to, from, millis| LinkDelay {
@@ -139,7 +141,11 @@ mod tests {
         let shortest = Duration::from_millis(90);
         assert!(slowed_writes(acknowledged(50, 8), acknowledged(9, 95), shortest));
         assert!(!slowed_writes(acknowledged(50, 8), acknowledged(9, 30), shortest));
-        assert!(!slowed_writes(acknowledged(50, 91), acknowledged(9, 95), shortest));
+        assert!(!slowed_writes(
+            acknowledged(50, 91),
+            acknowledged(9, 95),
+            shortest
+        ));
         assert!(!slowed_writes(acknowledged(50, 8), acknowledged(2, 95), shortest));
         assert!(!slowed_writes(acknowledged(0, 0), acknowledged(0, 0), shortest));
     }

@@ -11,9 +11,9 @@ use rand::seq::SliceRandom;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use tonic::{Response, Status};
 
-use super::{GuaranteeViolation, Effect};
+use super::{Effect, GuaranteeViolation};
 use crate::fleet::Fleet;
-use crate::waiting::{retry_request, pause, until};
+use crate::waiting::{pause, retry_request, until};
 
 /// The number of the node that joins and leaves; nodes with lower numbers stay.
 pub(super) const TRANSIENT_NODE: usize = crate::fleet::NODES_MAX;
@@ -43,7 +43,9 @@ pub(super) async fn drain(fleet: &Fleet, victim: usize, duration: Duration) -> R
     Ok(Effect {
         nodes: vec![victim],
         description: format!("drained for {} ms", duration.as_millis()),
-        evidence: format!("it was draining: {draining}, and led {leaders:?} groups before it was reactivated"),
+        evidence: format!(
+            "it was draining: {draining}, and led {leaders:?} groups before it was reactivated"
+        ),
         took_effect: draining,
     })
 }
@@ -112,7 +114,11 @@ pub(super) async fn join(fleet: &Fleet, number: usize) -> Result<u64> {
 /// Moves all replicas off a node, removes it from the cluster, and deletes its data.
 pub(super) async fn remove(fleet: &Fleet, number: usize) -> Result<()> {
     let condition = format!("all nodes report whether node {number} is a member");
-    for id in until(&condition, COMMAND_TIMEOUT, async || fleet.member_at(number).await).await? {
+    for id in until(&condition, COMMAND_TIMEOUT, async || {
+        fleet.member_at(number).await
+    })
+    .await?
+    {
         set_state(fleet, &id, v1::NodeState::Decommissioning).await?;
         let condition = format!("node {number} has no replicas");
         until(&condition, MOVE_TIMEOUT, async || {

@@ -59,7 +59,11 @@ fn partition(numbers: &[usize], victim: usize, rng: &mut Xoshiro256PlusPlus) -> 
 
 fn one_way(numbers: &[usize], victim: usize, to_others: bool) -> (String, Vec<DropRule>) {
     let others = numbers.iter().copied().filter(|number| *number != victim);
-    let rule = |(to, from)| DropRule { to, from, probability: 1.0 };
+    let rule = |(to, from)| DropRule {
+        to,
+        from,
+        probability: 1.0,
+    };
     if to_others {
         let rules = others.map(|other| rule((other, victim)));
         (format!("no packets from {victim} to the others"), rules.collect())
@@ -89,7 +93,11 @@ fn loss(numbers: &[usize], probability: f64) -> (String, Vec<DropRule>) {
             .filter(move |from| *from != to)
             .map(move |from| (*to, *from))
     });
-    let rules = pairs.map(|(to, from)| DropRule { to, from, probability });
+    let rules = pairs.map(|(to, from)| DropRule {
+        to,
+        from,
+        probability,
+    });
     (
         format!("{:.0}% packet loss", probability * 100.0),
         rules.collect(),

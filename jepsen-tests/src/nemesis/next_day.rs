@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio::time::Instant;
 
-use super::{GuaranteeViolation, Effect};
+use super::{Effect, GuaranteeViolation};
 use crate::fleet::{DAY, DAYS_MAX, Fleet};
 use crate::history::Recorder;
 use crate::waiting::{pause, until};
-use crate::workload::{date_probe, clock_probe};
+use crate::workload::{clock_probe, date_probe};
 
 /// Time limit until every node shows the new date. A node that is down or corrupt must recover first.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -55,7 +55,9 @@ pub(super) async fn begin(
     .await
     .context(GuaranteeViolation)?;
     let write_delay = agreed.elapsed();
-    let now = wait_for_write_rate(recorder, baseline, duration).await.context(GuaranteeViolation)?;
+    let now = wait_for_write_rate(recorder, baseline, duration)
+        .await
+        .context(GuaranteeViolation)?;
     Ok(Effect {
         nodes: (1..=fleet.size()).collect(),
         description: format!("all clocks advance by {DAY} s and are {} s ahead", clocks.ahead()),

@@ -127,7 +127,10 @@ fn describe_symptoms(verdict: &Verdict) -> Option<String> {
         .filter(|findings| !findings.passes())
         .map(|findings| {
             let (lost, duplicated, stale) = (findings.lost, findings.duplicated, findings.stale);
-            format!("`{}`: {lost} lost, {duplicated} duplicated, {stale} stale", findings.workload)
+            format!(
+                "`{}`: {lost} lost, {duplicated} duplicated, {stale} stale",
+                findings.workload
+            )
         })
         .collect();
     if verdict.divergent > 0 {
@@ -143,7 +146,9 @@ impl Search {
     fn line(&self, bug: PlantedBug) -> String {
         let (name, runs, minutes) = (bug.name(), self.runs, self.seconds / 60.0);
         match &self.found {
-            Some((symptoms, seed)) => format!("| `{name}` | {runs} | {minutes:.1} min | {symptoms} | {seed} |"),
+            Some((symptoms, seed)) => {
+                format!("| `{name}` | {runs} | {minutes:.1} min | {symptoms} | {seed} |")
+            }
             None => format!("| `{name}` | {runs} | not in {minutes:.1} min | | |"),
         }
     }

@@ -8,7 +8,7 @@ use rand::Rng;
 use super::versions::{MODELS, VERSIONS};
 use super::{Workload, WorkloadKind};
 use crate::client::Client;
-use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
+use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
 
 /// The lists that the clients use.
 #[derive(Default)]
@@ -67,10 +67,17 @@ async fn append(client: &mut Client, (model, key): (usize, u64), item: u64) -> b
     let alias = alias(key);
     let called_us = client.now_us();
     let outcome = match client.set_alias((MODELS[model], &alias), item, None).await {
-        Ok(()) => Outcome::Ok { answer: OpResponse::Done },
+        Ok(()) => Outcome::Ok {
+            answer: OpResponse::Done,
+        },
         Err(error) => error.into_write_outcome(),
     };
-    record(client, (model, &alias), Call::Append { item }, (called_us, outcome))
+    record(
+        client,
+        (model, &alias),
+        Call::Append { item },
+        (called_us, outcome),
+    )
 }
 
 fn record(

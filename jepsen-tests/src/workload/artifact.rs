@@ -13,8 +13,8 @@ use covey_proto::v1;
 use rand::Rng;
 
 use super::{Workload, WorkloadKind, versions};
-use crate::client::{Client, CallError};
-use crate::history::{OpResponse, Call, Outcome};
+use crate::client::{CallError, Client};
+use crate::history::{Call, OpResponse, Outcome};
 use crate::waiting::pause;
 
 /// Models per client. Their names spread them over the groups.
@@ -61,7 +61,9 @@ impl Workload for Artifacts {
         let called_us = client.now_us();
         let published = publish(client, &name, &content).await;
         let outcome = match &published {
-            Ok(_) => Outcome::Ok { answer: OpResponse::Done },
+            Ok(_) => Outcome::Ok {
+                answer: OpResponse::Done,
+            },
             Err(error) => error.clone().into_write_outcome(),
         };
         client.record((WorkloadKind::Artifact.name(), &name), call, called_us, outcome);

@@ -12,8 +12,8 @@ use rand::seq::SliceRandom;
 
 use super::catalog::{ACCOUNT_BALANCE, ACCOUNT_STEP, ACCOUNTS};
 use super::{Workload, WorkloadKind};
-use crate::client::{Client, SequencedPush, CallError, rows};
-use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
+use crate::client::{CallError, Client, SequencedPush, rows};
+use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
 use crate::waiting::pause;
 
 /// The number of accounts of a bank.
@@ -87,7 +87,9 @@ impl Banks {
         match applied {
             Some(true) => {
                 bank.apply(transfer);
-                let outcome = Outcome::Ok { answer: OpResponse::Done };
+                let outcome = Outcome::Ok {
+                    answer: OpResponse::Done,
+                };
                 record_transfer(client, (number, bank.step, transfer), (called_us, outcome));
             }
             Some(false) => bank.abandon(),
@@ -197,7 +199,13 @@ impl Workload for Banks {
         }
         for _ in 0..TRIES_MAX {
             client.switch_node();
-            if read_accounts(client, (number, &self.bank(number).accounts), ReadConsistency::Linearizable).await {
+            if read_accounts(
+                client,
+                (number, &self.bank(number).accounts),
+                ReadConsistency::Linearizable,
+            )
+            .await
+            {
                 return Ok(());
             }
             pause(RETRY_INTERVAL).await;
@@ -247,7 +255,10 @@ async fn colocated_accounts(client: &mut Client) -> Result<Vec<String>> {
 }
 
 /// Writes rows while the cluster has no faults.
-async fn push_with_retries(client: &mut Client, push: &SequencedPush) -> Result<Vec<covey_proto::v1::LogPosition>> {
+async fn push_with_retries(
+    client: &mut Client,
+    push: &SequencedPush,
+) -> Result<Vec<covey_proto::v1::LogPosition>> {
     let mut last = None;
     for _ in 0..TRIES_MAX {
         match client.push_until_known(push).await {
@@ -271,14 +282,23 @@ fn record_transfer(
         to,
         amount,
     };
-    client.record((WorkloadKind::Bank.name(), &key(number)), call, called_us, outcome);
+    client.record(
+        (WorkloadKind::Bank.name(), &key(number)),
+        call,
+        called_us,
+        outcome,
+    );
 }
 
 fn key(number: usize) -> String {
     format!("bank-{number}")
 }
 
-async fn read_accounts(client: &mut Client, (number, accounts): (usize, &[String]), fresh: ReadConsistency) -> bool {
+async fn read_accounts(
+    client: &mut Client,
+    (number, accounts): (usize, &[String]),
+    fresh: ReadConsistency,
+) -> bool {
     let kind = match fresh {
         ReadConsistency::Bounded(millis) => Kind::BoundedMs(millis),
         ReadConsistency::Local | ReadConsistency::OwnWrites => Kind::Local(Local {}),

@@ -9,7 +9,7 @@ use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 
 use super::catalog::{LADDER, LADDER_RUNG};
-use crate::client::{column, integer, integer_of, timestamp, text};
+use crate::client::{column, integer, integer_of, text, timestamp};
 use crate::fleet::{DAY, DAYS_MAX, Fleet};
 use crate::waiting::retry_request;
 
@@ -37,7 +37,10 @@ async fn write(fleet: &Fleet, ticks: RangeInclusive<i64>) -> Result<()> {
             column("item", ticks.iter().map(|_| text(LADDER)).collect()),
             column(
                 "event_time",
-                ticks.iter().map(|tick| timestamp(tick * TICK_SECONDS * 1_000_000)).collect(),
+                ticks
+                    .iter()
+                    .map(|tick| timestamp(tick * TICK_SECONDS * 1_000_000))
+                    .collect(),
             ),
             column("rung", ticks.iter().map(|tick| integer(*tick)).collect()),
         ],

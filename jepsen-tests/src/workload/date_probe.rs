@@ -9,7 +9,7 @@ use covey_proto::v1::features_client::FeaturesClient;
 
 use super::catalog::{CELLS, item};
 use super::clock_probe;
-use crate::client::{column, integer, timestamp, text};
+use crate::client::{column, integer, text, timestamp};
 use crate::fleet::Fleet;
 
 /// Rows per group; enough that every group gets some.
@@ -42,7 +42,10 @@ pub(crate) async fn write(fleet: &Fleet, number: usize) -> Result<()> {
         bail!("a row with the current date was rejected: {}", rejected.reason);
     }
     let accepted: BTreeSet<u64> = reply.positions.iter().map(|position| position.group).collect();
-    ensure!(accepted.len() as u64 == groups, "only groups {accepted:?} have rows");
+    ensure!(
+        accepted.len() as u64 == groups,
+        "only groups {accepted:?} have rows"
+    );
     // The control group has no rows. Declaring an entity that exists changes only the group's clock.
     let declared = v1::ApplyCatalogRequest {
         entities: vec![item()],

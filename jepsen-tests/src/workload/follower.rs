@@ -7,10 +7,10 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::catalog::{CELL_VALUE, CELLS};
-use super::monotonic::{MonotonicItems, TRIES_MAX, RETRY_INTERVAL};
+use super::monotonic::{MonotonicItems, RETRY_INTERVAL, TRIES_MAX};
 use super::{Workload, WorkloadKind};
 use crate::client::Client;
-use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
+use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
 use crate::waiting::pause;
 
 /// The staleness bounds, in milliseconds.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use covey_proto::v1;
 
 use super::catalog::CELLS;
-use crate::client::{Client, SequencedPush, CallError, rows};
-use crate::history::{OpResponse, Call, Outcome};
+use crate::client::{CallError, Client, SequencedPush, rows};
+use crate::history::{Call, OpResponse, Outcome};
 use crate::waiting::pause;
 
 /// Maximum attempts after all faults have been repaired.
@@ -77,7 +77,12 @@ impl MonotonicItems {
             sequence: value,
         };
         let (positions, outcome) = match client.push_until_known(&push).await {
-            Ok(positions) => (Some(positions), Outcome::Ok { answer: OpResponse::Done }),
+            Ok(positions) => (
+                Some(positions),
+                Outcome::Ok {
+                    answer: OpResponse::Done,
+                },
+            ),
             // The write can no longer take effect, so the next value may follow, whether this one took effect or not.
             Err(expired @ CallError::Forgotten(_)) => (None, expired.into_write_outcome()),
             Err(_) => return false,

@@ -9,13 +9,13 @@ use covey_proto::v1::consistency::{AtLeast, Kind};
 use covey_proto::v1::serving_client::ServingClient;
 
 use super::catalog::CELL_VALUE;
-use super::monotonic::{MonotonicItems, TRIES_MAX, RETRY_INTERVAL};
+use super::monotonic::{MonotonicItems, RETRY_INTERVAL, TRIES_MAX};
 use super::versions::MODELS;
 use super::{Workload, WorkloadKind};
-use crate::client::{Client, CallError, column, consistency, integer_of, text};
+use crate::client::{CallError, Client, column, consistency, integer_of, text};
 use crate::fleet::Fleet;
-use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
-use crate::waiting::{retry_request, pause, until};
+use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
+use crate::waiting::{pause, retry_request, until};
 
 /// The name of the deployment.
 const DEPLOYMENT: &str = "line";
@@ -101,7 +101,11 @@ impl Workload for Predictions {
     }
 }
 
-async fn request_prediction(client: &mut Client, item: &str, positions: Vec<v1::LogPosition>) -> Result<OpResponse, CallError> {
+async fn request_prediction(
+    client: &mut Client,
+    item: &str,
+    positions: Vec<v1::LogPosition>,
+) -> Result<OpResponse, CallError> {
     let request = v1::PredictRequest {
         deployment: DEPLOYMENT.to_owned(),
         rows: Some(v1::Table {

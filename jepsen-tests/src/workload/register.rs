@@ -11,7 +11,7 @@ use rand::Rng;
 use super::versions::{MODELS, VERSIONS};
 use super::{Workload, WorkloadKind};
 use crate::client::Client;
-use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
+use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
 
 /// The registers that the clients use.
 #[derive(Default)]
@@ -105,7 +105,9 @@ async fn set(client: &mut Client, (model, key): (usize, u64), call: Call) -> boo
     let called_us = client.now_us();
     let result = client.set_alias((MODELS[model], &alias), value, expected).await;
     let outcome = match result {
-        Ok(()) => Outcome::Ok { answer: OpResponse::Done },
+        Ok(()) => Outcome::Ok {
+            answer: OpResponse::Done,
+        },
         Err(error) => error.into_write_outcome(),
     };
     let succeeded = matches!(outcome, Outcome::Ok { .. });

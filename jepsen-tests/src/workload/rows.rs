@@ -10,7 +10,7 @@ use rand::Rng;
 use super::catalog::{CELL_VALUE, CELLS};
 use super::{Workload, WorkloadKind};
 use crate::client::{Client, SequencedPush, rows};
-use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
+use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
 
 /// The number of items that are written concurrently.
 const ITEMS: u64 = 4;
@@ -67,7 +67,9 @@ async fn write(client: &mut Client, issued: u64) -> bool {
     };
     let called_us = client.now_us();
     let outcome = match client.push(&push).await {
-        Ok(_) => Outcome::Ok { answer: OpResponse::Done },
+        Ok(_) => Outcome::Ok {
+            answer: OpResponse::Done,
+        },
         Err(error) => error.into_write_outcome(),
     };
     let succeeded = matches!(outcome, Outcome::Ok { .. });

@@ -13,7 +13,7 @@ use covey_proto::v1::consistency::{Kind, Linearizable};
 use super::catalog::{COUNTED, COUNTED_COUNT};
 use super::{Workload, WorkloadKind};
 use crate::client::{Client, SequencedPush, rows};
-use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
+use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
 use crate::waiting::pause;
 
 /// The number of elements in one read.
@@ -45,7 +45,9 @@ impl Workload for Elements {
         };
         let called_us = client.now_us();
         let outcome = match client.push_until_known(&push).await {
-            Ok(_) => Outcome::Ok { answer: OpResponse::Done },
+            Ok(_) => Outcome::Ok {
+                answer: OpResponse::Done,
+            },
             Err(error) => error.into_write_outcome(),
         };
         let succeeded = matches!(outcome, Outcome::Ok { .. });

@@ -11,7 +11,7 @@ use rand::Rng;
 use super::catalog::{COUNTED, COUNTED_COUNT, COUNTED_SUM};
 use super::{Workload, WorkloadKind};
 use crate::client::{Client, SequencedPush, rows};
-use crate::history::{OpResponse, Call, ReadConsistency, Outcome};
+use crate::history::{Call, OpResponse, Outcome, ReadConsistency};
 use crate::waiting::pause;
 
 /// The number of windows that get rows concurrently.
@@ -106,7 +106,9 @@ async fn add(client: &mut Client, number: u64) -> Option<Outcome> {
         sequence: number + 1,
     };
     match client.push_until_known(&push).await {
-        Ok(_) => Some(Outcome::Ok { answer: OpResponse::Done }),
+        Ok(_) => Some(Outcome::Ok {
+            answer: OpResponse::Done,
+        }),
         Err(error) if error.is_unknown() => None,
         Err(error) => Some(error.into_write_outcome()),
     }

@@ -241,12 +241,16 @@ mod tests {
             let strings = strings.iter().map(owned).collect();
             Algorithm::from_parameters("gradient_boosting", &to_map(numbers), &strings, 0)
         };
-        let objective_of = |numbers: &[(&str, f64)], word: (&str, &str)| match boosted(numbers, &[word]).unwrap() {
-            Algorithm::GrownTrees { settings, .. } => (settings.objective, settings.l1),
-            other => panic!("{other:?}"),
-        };
+        let objective_of =
+            |numbers: &[(&str, f64)], word: (&str, &str)| match boosted(numbers, &[word]).unwrap() {
+                Algorithm::GrownTrees { settings, .. } => (settings.objective, settings.l1),
+                other => panic!("{other:?}"),
+            };
         let quantile = (Objective::Quantile { share: 0.25 }, 0.0);
-        assert_eq!(objective_of(&[("alpha", 0.25)], ("objective", "quantile")), quantile);
+        assert_eq!(
+            objective_of(&[("alpha", 0.25)], ("objective", "quantile")),
+            quantile
+        );
         assert_eq!(
             objective_of(&[("quantile_alpha", 0.25)], ("app", "reg:quantileerror")),
             quantile
@@ -282,7 +286,8 @@ mod tests {
             format!("objective is 3: {names}"),
             "learning_rate is high: must be a number".to_owned(),
             "gradient_boosting has no parameter `objectiv`".to_owned(),
-            "group_column is not given: objective=lambdarank needs the column that identifies queries".to_owned(),
+            "group_column is not given: objective=lambdarank needs the column that identifies queries"
+                .to_owned(),
             "group_column is search: needs objective=lambdarank".to_owned(),
             "objective is mae: is given twice, under two of its names".to_owned(),
         ];

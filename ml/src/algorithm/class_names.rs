@@ -19,7 +19,9 @@ impl Algorithm {
     /// The algorithm without its fold and holdout wrappers, as recorded in a model.
     pub(crate) fn without_holdout(&self) -> &Algorithm {
         match self {
-            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => algorithm.without_holdout(),
+            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => {
+                algorithm.without_holdout()
+            }
             other => other,
         }
     }

@@ -127,7 +127,10 @@ impl NamedConstraints {
                     expected: "needs two classes or a string label column; otherwise name the classes, as in 0:1,1:2,2:5",
                 })?;
                 let mean_count = counts.iter().sum::<u64>() as f64 / counts.len() as f64;
-                Ok(counts.iter().map(|rows| mean_count / (*rows).max(1) as f64).collect())
+                Ok(counts
+                    .iter()
+                    .map(|rows| mean_count / (*rows).max(1) as f64)
+                    .collect())
             }
         }
     }
@@ -152,7 +155,11 @@ impl Algorithm {
     ///
     /// # Errors
     /// [`Error::Setting`] if a class does not exist, or its row count is needed but unknown.
-    pub(crate) fn resolve_constraints(self, features: &[FeatureSpec], classes: &[Class]) -> Result<Algorithm> {
+    pub(crate) fn resolve_constraints(
+        self,
+        features: &[FeatureSpec],
+        classes: &[Class],
+    ) -> Result<Algorithm> {
         match self {
             Algorithm::Tried { algorithm, fold } => Ok(Algorithm::Tried {
                 algorithm: Box::new(algorithm.resolve_constraints(features, classes)?),
@@ -300,10 +307,10 @@ mod tests {
         let balanced = constrained(&[("class_weight", "balanced")]).unwrap();
         assert!(balanced.resolve_constraints(&features(), &uncounted).is_err());
         let unknown = constrained(&[("class_weight", "fraud:2")]).unwrap();
-        let error = unknown.resolve_constraints(&features(), &uncounted).unwrap_err().to_string();
-        assert!(
-            error.contains("`fraud`") && error.contains("0, 1"),
-            "{error}"
-        );
+        let error = unknown
+            .resolve_constraints(&features(), &uncounted)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("`fraud`") && error.contains("0, 1"), "{error}");
     }
 }

@@ -82,7 +82,11 @@ impl BinMatrix {
             BinStorage::InMemory => Backing::Memory(vec![0; 2 * width * capacity]),
             BinStorage::Spilled(store) => Backing::Store(store),
         };
-        BinMatrix { width, capacity, backing }
+        BinMatrix {
+            width,
+            capacity,
+            backing,
+        }
     }
 
     /// Stores column-major bins for the rows starting at `first`.
@@ -203,7 +207,9 @@ mod tests {
                 binned.put(first, &columns).unwrap();
             }
             let mut buffer = Vec::new();
-            for (selection, width, first) in [(BinSelection::AllColumns, 3, 0), (BinSelection::Column(2), 1, 2)] {
+            for (selection, width, first) in
+                [(BinSelection::AllColumns, 3, 0), (BinSelection::Column(2), 1, 2)]
+            {
                 let mut rows = selected.as_slice();
                 while let (Some(begin), Some(last)) = (rows.first(), rows.last()) {
                     let chunk = binned.chunk(selection, (*begin, *last), &mut buffer).unwrap();

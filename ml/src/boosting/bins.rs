@@ -288,7 +288,11 @@ mod tests {
             count[usize::from(ColumnBins::numeric_bin(&cuts, value))] += 1;
         }
         let frequent_bin = usize::from(ColumnBins::numeric_bin(&cuts, 70.25));
-        assert!((5_000..5_020).contains(&count[frequent_bin]), "{}", count[frequent_bin]);
+        assert!(
+            (5_000..5_020).contains(&count[frequent_bin]),
+            "{}",
+            count[frequent_bin]
+        );
         count[frequent_bin] = 0;
         assert!(*count.iter().max().unwrap() <= 60, "{count:?}");
     }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{to_fixed, ratio};
-use super::partition::{to_sort_key, from_sort_key};
+use super::message::{ratio, to_fixed};
+use super::partition::{from_sort_key, to_sort_key};
 use crate::error::{Error, Result};
 use crate::forest::calibration::Calibration;
 use crate::logistic::probability;
@@ -57,9 +57,9 @@ impl Margins {
 
     /// Fits the calibration function.
     pub(super) fn fit(&self, method: Method) -> Result<Calibration> {
-        let sum = self
-            .points()
-            .fold((0, 0), |sum, (_, total, positive)| (sum.0 + total, sum.1 + positive));
+        let sum = self.points().fold((0, 0), |sum, (_, total, positive)| {
+            (sum.0 + total, sum.1 + positive)
+        });
         if sum.0 == 0 {
             return Err(Error::TooFew {
                 what: "rows held out to calibrate on",
@@ -82,7 +82,10 @@ impl Margins {
 
     /// Newton's method on the log loss, with smoothed targets (Lin, Lin and Weng, 2007).
     fn sigmoid(&self, (total, positive): (i128, i128)) -> Calibration {
-        let (positives, negatives) = (ratio(positive, to_fixed(1.0)), ratio(total - positive, to_fixed(1.0)));
+        let (positives, negatives) = (
+            ratio(positive, to_fixed(1.0)),
+            ratio(total - positive, to_fixed(1.0)),
+        );
         let (high, low) = ((positives + 1.0) / (positives + 2.0), 1.0 / (negatives + 2.0));
         let rows: Vec<(f64, f64, f64)> = self
             .points()

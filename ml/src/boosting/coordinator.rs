@@ -13,7 +13,7 @@ use super::forest::GrownForest;
 use super::grown::GrownTree;
 use super::growth::TreeGrower;
 use super::histogram::Scale;
-use super::message::{WorkerResponse, NodeSplit, Extent, WorkerCommand, Survey, ratio};
+use super::message::{Extent, NodeSplit, Survey, WorkerCommand, WorkerResponse, ratio};
 use super::plan::Plan;
 use super::quantile::Quantiles;
 use crate::error::{Error, Result};

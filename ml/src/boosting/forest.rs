@@ -91,9 +91,7 @@ impl GrownForest {
             }
         }
         if !self.scores.iter().all(|score| score.is_finite()) {
-            return Err(Error::NotFinite {
-                what: "a base score",
-            });
+            return Err(Error::NotFinite { what: "a base score" });
         }
         self.trees
             .iter()

@@ -3,7 +3,7 @@
 use super::histogram::{Scale, pack};
 use super::objective::{Objective, logistic, round_to_i64};
 use super::partition::Rows;
-use super::plan::{RowSampler, Plan};
+use super::plan::{Plan, RowSampler};
 use crate::forest::kernel::simd::SimdLevel;
 
 /// One word per row and output.
@@ -64,7 +64,11 @@ impl Gradients {
             Objective::Ranked => {
                 let (scale, units) = (scales[0], (scales[0].gradient_unit(), scales[0].hessian_unit()));
                 for (word, (gradient, hessian)) in words.iter_mut().zip(&self.pairwise) {
-                    *word = pack(round_to_i64(gradient * units.0), round_to_i64(hessian * units.1), scale.shift);
+                    *word = pack(
+                        round_to_i64(gradient * units.0),
+                        round_to_i64(hessian * units.1),
+                        scale.shift,
+                    );
                 }
             }
         }
@@ -120,7 +124,10 @@ fn fill_words(
     if rows.weights().is_empty() {
         for (word, (label, score)) in words.iter_mut().zip(pairs) {
             let (gradient, hessian) = derivatives(*label, *score);
-            let (gradient, hessian) = (round_to_i64(gradient * gradient_unit), round_to_i64(hessian * hessian_unit));
+            let (gradient, hessian) = (
+                round_to_i64(gradient * gradient_unit),
+                round_to_i64(hessian * hessian_unit),
+            );
             *word = pack(gradient, hessian, scale.shift);
         }
         return;
@@ -128,6 +135,10 @@ fn fill_words(
     for (word, ((label, score), weight)) in words.iter_mut().zip(pairs.zip(rows.weights())) {
         let (gradient, hessian) = derivatives(*label, *score);
         let gradient = round_to_i64(gradient * weight * gradient_unit);
-        *word = pack(gradient, round_to_i64(hessian * weight * hessian_unit), scale.shift);
+        *word = pack(
+            gradient,
+            round_to_i64(hessian * weight * hessian_unit),
+            scale.shift,
+        );
     }
 }

@@ -187,10 +187,7 @@ impl TreeGrower {
         splits: Vec<NodeSplit>,
         histograms: Vec<Histogram>,
     ) -> Result<()> {
-        let expected = splits
-            .iter()
-            .filter(|split| split.wanted.is_some())
-            .count();
+        let expected = splits.iter().filter(|split| split.wanted.is_some()).count();
         check_size("histograms", expected, histograms.len())?;
         for histogram in &histograms {
             check_size("histogram", self.layout.bins(), histogram.bins.len())?;
@@ -252,7 +249,10 @@ impl TreeGrower {
 
     /// The worker IDs of the leaves, whose values may be refitted.
     pub(super) fn leaves(&self) -> Vec<u32> {
-        let leaves = self.committed.iter().filter(|committed| committed.children.is_none());
+        let leaves = self
+            .committed
+            .iter()
+            .filter(|committed| committed.children.is_none());
         leaves.map(|committed| committed.node).collect()
     }
 
@@ -283,7 +283,10 @@ impl TreeGrower {
             output: self.output,
             nodes: self.committed.iter().map(node).collect(),
         };
-        (tree, self.committed.iter().map(|committed| committed.node).collect())
+        (
+            tree,
+            self.committed.iter().map(|committed| committed.node).collect(),
+        )
     }
 }
 

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::calibration::Margins;
-use super::grown::{GrownTree, BinCondition};
+use super::grown::{BinCondition, GrownTree};
 use super::histogram::{Histogram, Scale};
 use super::objective::Objective;
 use crate::error::{Error, Result};

@@ -1,8 +1,8 @@
 //! A shard's training rows: bins, labels and weights.
 
-use super::binned::{BinMatrix, BinStorage, BinSelection};
+use super::binned::{BinMatrix, BinSelection, BinStorage};
 use super::grown::{GrownNode, GrownTree};
-use super::message::{Rank, Survey, to_fixed, check_size};
+use super::message::{Rank, Survey, check_size, to_fixed};
 use super::objective::Objective;
 use super::plan::Plan;
 use super::ranking::Queries;
@@ -219,7 +219,9 @@ impl Rows {
             }
             let mut left = batch.as_slice();
             while let (Some(begin), Some(last)) = (left.first(), left.last()) {
-                let chunk = self.bins.chunk(BinSelection::AllColumns, (*begin, *last), &mut buffer)?;
+                let chunk = self
+                    .bins
+                    .chunk(BinSelection::AllColumns, (*begin, *last), &mut buffer)?;
                 for row in chunk.take(&mut left) {
                     let first = (row - chunk.first) as usize * self.width;
                     scores[*row as usize] += leaf(&chunk.bins[first..first + self.width]);

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::bins::ColumnBins;
-use super::hash::{REPEATS_MAX, hash, is_sampled, bootstrap_count};
+use super::hash::{REPEATS_MAX, bootstrap_count, hash, is_sampled};
 use super::histogram::Layout;
 use super::message::check_size;
 use super::objective::Objective;

@@ -83,13 +83,17 @@ impl PooledColumn {
             ColumnSummary::Numbers(_) => None,
         });
         let pooled: Vec<_> = pooled.collect();
-        let [categories_max, bytes_max] = [TOTAL_CATEGORIES_MAX, NAMES_BYTES_MAX].map(|all| all / pooled.len().max(1));
+        let [categories_max, bytes_max] =
+            [TOTAL_CATEGORIES_MAX, NAMES_BYTES_MAX].map(|all| all / pooled.len().max(1));
         let divide = |(column, names, all): (usize, Vec<&String>, usize)| {
             let ends = names.iter().scan(0, |bytes, name| {
                 *bytes += name.len();
                 Some(*bytes)
             });
-            let fitting = ends.take(categories_max).take_while(|bytes| *bytes <= bytes_max).count();
+            let fitting = ends
+                .take(categories_max)
+                .take_while(|bytes| *bytes <= bytes_max)
+                .count();
             let retained = names.into_iter().take(fitting.clamp(BINS_MAX, CATEGORIES_MAX));
             let mut frequent: Vec<String> = retained.cloned().collect();
             let others = frequent.len() < all;
@@ -112,7 +116,12 @@ impl PooledColumn {
         let mean = all.labels / all.rows.max(1) as f64;
         let smoothed_mean =
             |tally: &Tally| (tally.labels - mean * tally.rows as f64) / (tally.rows as f64 + SMOOTHING);
-        let cuts = cuts(totals.iter().map(|total| (smoothed_mean(total), total.rows)).collect());
+        let cuts = cuts(
+            totals
+                .iter()
+                .map(|total| (smoothed_mean(total), total.rows))
+                .collect(),
+        );
         let bin = |tally: &Tally| match tally.rows {
             0 => MISSING,
             _ => (1 + FREQUENT + cuts.partition_point(|cut| *cut <= smoothed_mean(tally))) as u8,
@@ -148,19 +157,28 @@ impl Tallies {
     ///
     /// # Errors
     /// If a column is missing or is not a string column.
-    pub fn of(pooled: &[PooledColumn], features: &[FeatureSpec], partition: &Partition<'_>) -> Result<Tallies> {
+    pub fn of(
+        pooled: &[PooledColumn],
+        features: &[FeatureSpec],
+        partition: &Partition<'_>,
+    ) -> Result<Tallies> {
         let tally = |pooled: &PooledColumn| {
             check_size("features", features.len().max(pooled.column + 1), features.len())?;
             let texts = partition.frame.texts(&features[pooled.column].name)?;
             let mut slots = vec![(0, 0.0); pooled.rare.len() * FOLDS];
-            for (row, (index, label)) in lookup_indices(&pooled.rare, texts).zip(partition.labels).enumerate() {
+            for (row, (index, label)) in lookup_indices(&pooled.rare, texts)
+                .zip(partition.labels)
+                .enumerate()
+            {
                 if let Some(index) = index.filter(|_| partition.held_out.get(row) != Some(&true)) {
                     let (rows, labels) = &mut slots[index * FOLDS + fold(row)];
                     (*rows, *labels) = (*rows + 1, *labels + label);
                 }
             }
             let occupied = (0..).zip(slots).filter(|(_, (rows, _))| *rows > 0);
-            let mut occupied: Vec<_> = occupied.map(|(slot, (rows, labels))| (slot, rows, labels)).collect();
+            let mut occupied: Vec<_> = occupied
+                .map(|(slot, (rows, labels))| (slot, rows, labels))
+                .collect();
             occupied.shrink_to_fit();
             Ok(occupied)
         };

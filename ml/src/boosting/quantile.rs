@@ -2,7 +2,7 @@
 //!
 //! Invariant: each digit depends only on integer sums of weights.
 
-use super::message::{WorkerResponse, Rank, check_size};
+use super::message::{Rank, WorkerResponse, check_size};
 use super::partition::from_sort_key;
 use crate::error::Result;
 

@@ -192,7 +192,10 @@ mod tests {
         queries.add(4, &[7, 7], &labels[4..], &[true, true]).unwrap();
         let mut derivatives = Vec::new();
         let extent = queries.compute_gradients((&labels, &scores), |_| 1.0, &mut derivatives);
-        assert!(derivatives[0].0 > 0.0 && derivatives[1].0 < 0.0, "{derivatives:?}");
+        assert!(
+            derivatives[0].0 > 0.0 && derivatives[1].0 < 0.0,
+            "{derivatives:?}"
+        );
         assert_eq!(
             derivatives[4..],
             [(0.0, 0.0); 2],
@@ -203,10 +206,14 @@ mod tests {
         // scikit-learn's ndcg_score with the gains 2^label - 1.
         let discount = |rank: f64| 1.0 / libm::log2(rank + 2.0);
         let train_ndcg = (discount(1.0) + 3.0 * discount(2.0)) / (3.0 + discount(1.0));
-        let close =
-            |actual: i128, expected: f64| assert!((actual as f64 / to_fixed(1.0) as f64 - expected).abs() < 1e-9);
+        let close = |actual: i128, expected: f64| {
+            assert!((actual as f64 / to_fixed(1.0) as f64 - expected).abs() < 1e-9)
+        };
         close(extent.learnt_loss, 1.0 - train_ndcg);
         close(extent.loss, 1.0 - discount(1.0));
-        assert_eq!((extent.learnt_weight, extent.weight), (to_fixed(1.0), to_fixed(1.0)));
+        assert_eq!(
+            (extent.learnt_weight, extent.weight),
+            (to_fixed(1.0), to_fixed(1.0))
+        );
     }
 }

@@ -248,7 +248,12 @@ pub(crate) fn check_positive(name: &'static str, value: f64) -> Result<()> {
 }
 
 /// Rejects a value that is out of range or not finite.
-pub(crate) fn check_range(name: &'static str, value: f64, allowed: bool, expected: &'static str) -> Result<()> {
+pub(crate) fn check_range(
+    name: &'static str,
+    value: f64,
+    allowed: bool,
+    expected: &'static str,
+) -> Result<()> {
     if allowed && value.is_finite() {
         return Ok(());
     }

@@ -7,12 +7,12 @@
 use std::ops::Range;
 
 use super::accumulator::Accumulator;
-use super::binned::{BinStorage, BinSelection};
+use super::binned::{BinSelection, BinStorage};
 use super::calibration::Margins;
 use super::gradients::Gradients;
 use super::grown::{GrownNode, GrownTree};
 use super::histogram::{Histogram, Layout, Scale};
-use super::message::{WorkerResponse, Child, NodeSplit, Extent, WorkerCommand, Rank, to_fixed, check_size};
+use super::message::{Child, Extent, NodeSplit, Rank, WorkerCommand, WorkerResponse, check_size, to_fixed};
 use super::objective::Objective;
 use super::partition::{Partition, Rows};
 use super::plan::Plan;
@@ -115,7 +115,9 @@ impl Shard {
                 // A previous coordinator may already have trained on these rows.
                 self.scores.fill(0.0);
                 self.tree.sample_all(&self.rows);
-                Ok(WorkerResponse::Survey(self.rows.survey(self.plan.settings.objective)))
+                Ok(WorkerResponse::Survey(
+                    self.rows.survey(self.plan.settings.objective),
+                ))
             }
             WorkerCommand::Start { scores, trees } => self.start(scores, trees),
             WorkerCommand::Begin { tree, output, scales } => self.begin(*tree, *output as usize, scales),
@@ -162,7 +164,8 @@ impl Shard {
         } else {
             let rows = &self.rows;
             self.gradients.resample(output, rows, &sampler);
-            self.tree.sample(rows, |row| sampler.times(rows.identity(row)) > 0);
+            self.tree
+                .sample(rows, |row| sampler.times(rows.identity(row)) > 0);
         }
         self.histograms(&[0]).map(WorkerResponse::Histograms)
     }
@@ -185,9 +188,16 @@ impl Shard {
         let words = self.gradients.words(self.tree.output);
         let shift = self.tree.scales[self.tree.output].shift;
         while let Some(begin) = remaining.iter().filter_map(|rows| rows.first()).min() {
-            let last = remaining.iter().filter_map(|rows| rows.last()).max().unwrap_or(begin);
+            let last = remaining
+                .iter()
+                .filter_map(|rows| rows.last())
+                .max()
+                .unwrap_or(begin);
             let rows = (*begin, *last);
-            let chunk = self.rows.bins().chunk(BinSelection::AllColumns, rows, &mut self.buffer)?;
+            let chunk = self
+                .rows
+                .bins()
+                .chunk(BinSelection::AllColumns, rows, &mut self.buffer)?;
             for (rows, histogram) in remaining.iter_mut().zip(&mut histograms) {
                 let node_rows = chunk.take(rows);
                 self.accumulator
@@ -233,7 +243,8 @@ impl Shard {
                 }
             }
         }
-        self.rows.add(tree, self.tree.out_of_bag.iter().copied(), scores)?;
+        self.rows
+            .add(tree, self.tree.out_of_bag.iter().copied(), scores)?;
         Ok(self.extent())
     }
 
@@ -275,7 +286,11 @@ impl Shard {
         if objective == Objective::Ranked {
             let (rows, inputs) = (&self.rows, (self.rows.labels(), self.scores.as_slice()));
             let derivatives = &mut self.gradients.pairwise;
-            return WorkerResponse::Extent(rows.queries().compute_gradients(inputs, |row| rows.weight(row), derivatives));
+            return WorkerResponse::Extent(rows.queries().compute_gradients(
+                inputs,
+                |row| rows.weight(row),
+                derivatives,
+            ));
         }
         let mut extent = Extent::default();
         let mut scores = vec![0.0; outputs];
@@ -333,7 +348,11 @@ impl NodeAssignment {
         self.out_of_bag.clear();
         for row in 0..rows.count() {
             let sampled = rows.is_training(row) && is_sampled(row);
-            let list = if sampled { &mut self.rows } else { &mut self.out_of_bag };
+            let list = if sampled {
+                &mut self.rows
+            } else {
+                &mut self.out_of_bag
+            };
             list.push(row as u32);
         }
         self.nodes.clear();

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::grown::{Left, BinCondition};
+use super::grown::{BinCondition, Left};
 use super::histogram::{BINS_MAX, Histogram, Scale, Sums};
 use super::settings::{Monotone, Settings};
 
@@ -120,7 +120,9 @@ impl Search<'_> {
             let candidate = if is_text {
                 self.categorical_split(column, bins, curvature_min)
             } else if is_unconstrained && self.settings.monotone(column) == Monotone::Free {
-                self.numeric_split(column, bins, curvature_min, |left, _| weights.gain_of_both(left, total))
+                self.numeric_split(column, bins, curvature_min, |left, _| {
+                    weights.gain_of_both(left, total)
+                })
             } else {
                 let direction = self.settings.monotone(column);
                 self.numeric_split(column, bins, curvature_min, |left, right| {

@@ -79,9 +79,7 @@ impl<'a> Centres<'a> {
         let groups = self.groups.chunks_exact(self.columns.max(1));
         for (group, (columns, squares)) in groups.zip(&self.squares).enumerate() {
             let products = products(row, columns);
-            minima.add(group as f64, |lane| {
-                squares[lane] + square - 2.0 * products[lane]
-            });
+            minima.add(group as f64, |lane| squares[lane] + square - 2.0 * products[lane]);
         }
         let (centre, min, next) = minima.nearest();
         let error = self.error(square);
@@ -127,10 +125,7 @@ impl Default for LaneMinima {
     }
 }
 
-#[allow(
-    clippy::needless_range_loop,
-    reason = "this form vectorizes across lanes"
-)]
+#[allow(clippy::needless_range_loop, reason = "this form vectorizes across lanes")]
 impl LaneMinima {
     /// Updates the minima with the distances to one group.
     #[inline(always)]

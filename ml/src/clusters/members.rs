@@ -123,7 +123,10 @@ impl Members {
             .map(|(old, new)| squared_distance(old, new).sqrt() * SAFETY_FACTOR)
             .collect();
         let farthest = |excluded: usize| {
-            let others = shifts.iter().enumerate().filter(|(centre, _)| *centre != excluded);
+            let others = shifts
+                .iter()
+                .enumerate()
+                .filter(|(centre, _)| *centre != excluded);
             others.map(|(_, shift)| *shift).fold(0.0, f64::max)
         };
         let others: Vec<f64> = (0..shifts.len()).map(farthest).collect();

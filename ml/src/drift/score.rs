@@ -131,9 +131,10 @@ pub fn score(
     let mut features = Vec::with_capacity(profile.features.len());
     for (feature, pair) in profile.features.iter().zip(pairs) {
         let mut drift = match (&feature.shape, pair) {
-            (FeatureShape::Numeric(shape), (FeatureCounts::Numeric(baseline), FeatureCounts::Numeric(window))) => {
-                numeric_drift(&feature.name, shape, baseline, window)
-            }
+            (
+                FeatureShape::Numeric(shape),
+                (FeatureCounts::Numeric(baseline), FeatureCounts::Numeric(window)),
+            ) => numeric_drift(&feature.name, shape, baseline, window),
             (_, (FeatureCounts::Categorical(baseline), FeatureCounts::Categorical(window))) => {
                 categorical_drift(&feature.name, baseline, window)?
             }
@@ -194,7 +195,13 @@ fn numeric_drift(
 ) -> FeatureDrift {
     let cells =
         |counts: &NumericCounts| [&[counts.under], &counts.bins[..], &[counts.over, counts.missing]].concat();
-    let mut drift = binned_drift(name, &cells(baseline), &cells(window), baseline.missing, window.missing);
+    let mut drift = binned_drift(
+        name,
+        &cells(baseline),
+        &cells(window),
+        baseline.missing,
+        window.missing,
+    );
     let present = |counts: &NumericCounts| counts.under + counts.over + counts.bins.iter().sum::<u64>();
     let (rows, window_rows) = (present(baseline), present(window));
     if rows == 0 || window_rows == 0 {
@@ -284,7 +291,8 @@ fn binned_drift(
     };
     let comparable = rows > 0 && window_rows > 0;
     let (left, right) = (shares(&reference), shares(&current));
-    let statistic = |distance: fn(&[f64], &[f64]) -> f64| if comparable { distance(&left, &right) } else { 0.0 };
+    let statistic =
+        |distance: fn(&[f64], &[f64]) -> f64| if comparable { distance(&left, &right) } else { 0.0 };
     let dof = reference.len().saturating_sub(1) as f64;
     let (mut psi_expected, mut psi_surplus) = (0.0, 0.0);
     if comparable {

@@ -57,16 +57,21 @@ impl Explainer<'_> {
     /// # Panics
     /// If `column_inputs` does not have one entry per column, or an index is out of range.
     pub fn with_inputs(forest: &Forest, (inputs, column_inputs): (usize, Vec<u32>)) -> Result<Explainer<'_>> {
-        assert_eq!(column_inputs.len(), forest.columns, "every column maps to an input");
+        assert_eq!(
+            column_inputs.len(),
+            forest.columns,
+            "every column maps to an input"
+        );
         assert!(
             column_inputs.iter().all(|owner| (*owner as usize) < inputs),
             "input indices are in range"
         );
         let (mut expected, mut depth) = (forest.start.clone(), 0);
         for (number, tree) in forest.trees.iter().enumerate() {
-            let tree_depth = add_expected_value(tree, &mut expected).map_err(|reason| Error::Unexplained {
-                reason: format!("tree {number} {reason}"),
-            })?;
+            let tree_depth =
+                add_expected_value(tree, &mut expected).map_err(|reason| Error::Unexplained {
+                    reason: format!("tree {number} {reason}"),
+                })?;
             depth = depth.max(tree_depth);
         }
         for (sum, offset) in expected.iter_mut().zip(&forest.offset) {
@@ -230,7 +235,10 @@ impl<'a> ShapTraversal<'a> {
         let split = match &tree.nodes[node] {
             Node::Leaf(leaf) => {
                 let value = tree.values[leaf.first() as usize + output];
-                for (subtree_sum, reached) in self.subtree_sums[level.clone()].iter_mut().zip(&self.reached[level]) {
+                for (subtree_sum, reached) in self.subtree_sums[level.clone()]
+                    .iter_mut()
+                    .zip(&self.reached[level])
+                {
                     *subtree_sum = reached.map(|reached| reached * value);
                 }
                 return;
@@ -266,7 +274,10 @@ impl<'a> ShapTraversal<'a> {
         let levels = above[depth * count..].iter().zip(&mut below[..count]);
         for (point, (reached, next)) in self.points.iter().zip(levels) {
             let known = point.on_path(before.fraction);
-            let (on_path, off_path) = (point.on_path(after.fraction) / known, point.off_path(after.fraction) / known);
+            let (on_path, off_path) = (
+                point.on_path(after.fraction) / known,
+                point.off_path(after.fraction) / known,
+            );
             for lane in 0..LANES {
                 let off_path = if before.taken[lane] { off_path } else { fraction };
                 next[lane] = reached[lane] * if after.taken[lane] { on_path } else { off_path };

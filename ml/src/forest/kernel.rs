@@ -13,14 +13,14 @@
 //! All of them sum a row's leaves in tree order and at the forest's precision.
 
 mod bits;
+mod byte_codes;
 mod conditions;
 mod cuts;
 mod leaves;
-pub(crate) mod simd;
 mod masks;
 mod number;
 mod pages;
-mod byte_codes;
+pub(crate) mod simd;
 mod walk;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,11 +31,11 @@ use bits::{BitsetKernel, Block};
 use conditions::Conditions;
 use cuts::Cuts;
 use leaves::{Leaves, NodeSpan};
-use simd::page::Bytes;
-use simd::{LargeNode, SmallNode, SimdLevel};
 use masks::MaskKernel;
 use number::{Number, Sums};
 use pages::PageKernel;
+use simd::page::Bytes;
+use simd::{LargeNode, SimdLevel, SmallNode};
 use walk::Walk;
 
 /// Batch size from which the bitset kernel is faster than all others except the page kernel.
@@ -161,7 +161,11 @@ impl Kernel {
     /// If the number of columns is wrong, they differ in length, or `predictions` is not `outputs` times as long.
     pub fn predict(&self, columns: &[&[f64]], predictions: &mut [f64]) {
         let rows = predictions.len() / self.outputs();
-        assert_eq!(predictions.len(), rows * self.outputs(), "the output buffer holds complete rows");
+        assert_eq!(
+            predictions.len(),
+            rows * self.outputs(),
+            "the output buffer holds complete rows"
+        );
         assert_eq!(columns.len(), self.forest.columns, "a batch has all its columns");
         assert!(
             columns.iter().all(|column| column.len() == rows),
@@ -202,7 +206,12 @@ impl Engine {
 
 impl SmallBatchKernel {
     /// Selects the fastest kernel that supports the forest.
-    fn select(forest: &Forest, shapes: &[Vec<NodeSpan>], conditions: &Conditions, simd: SimdLevel) -> Option<SmallBatchKernel> {
+    fn select(
+        forest: &Forest,
+        shapes: &[Vec<NodeSpan>],
+        conditions: &Conditions,
+        simd: SimdLevel,
+    ) -> Option<SmallBatchKernel> {
         if let Some(pages) = PageKernel::compile(forest, shapes, conditions, simd) {
             return Some(SmallBatchKernel::Pages(Box::new(pages)));
         }
@@ -219,7 +228,9 @@ impl SmallBatchKernel {
     fn bits_rows_min(&self) -> usize {
         match self {
             SmallBatchKernel::Pages(_) => BITS_OVER_PAGES_ROWS_MIN,
-            SmallBatchKernel::Masks(_) | SmallBatchKernel::Small(_) | SmallBatchKernel::Large(_) => BITS_ROWS_MIN,
+            SmallBatchKernel::Masks(_) | SmallBatchKernel::Small(_) | SmallBatchKernel::Large(_) => {
+                BITS_ROWS_MIN
+            }
         }
     }
 }
@@ -227,7 +238,11 @@ impl SmallBatchKernel {
 impl<N: Number> Compiled<N> {
     /// Returns `None` if no kernel supports the forest.
     fn compile(forest: &Forest, simd: SimdLevel) -> Option<Compiled<N>> {
-        let shapes: Vec<_> = forest.trees.iter().map(leaves::node_spans).collect::<Option<_>>()?;
+        let shapes: Vec<_> = forest
+            .trees
+            .iter()
+            .map(leaves::node_spans)
+            .collect::<Option<_>>()?;
         let leaves = Leaves::compile(forest, &shapes)?;
         let conditions = Conditions::compile(forest)?;
         Some(Compiled {
@@ -318,7 +333,13 @@ impl<N: Number> Compiled<N> {
         }
     }
 
-    fn add_small_batch(&self, block: Block<'_>, predictions: &mut [f64], start: &[f64], scratch: &mut Scratch) {
+    fn add_small_batch(
+        &self,
+        block: Block<'_>,
+        predictions: &mut [f64],
+        start: &[f64],
+        scratch: &mut Scratch,
+    ) {
         let sums = N::sums(&mut scratch.sums);
         sums.clear();
         for _ in 0..block.rows {
@@ -327,10 +348,18 @@ impl<N: Number> Compiled<N> {
         }
         self.bin_rows(block, &mut scratch.bins);
         match &self.small_batch {
-            SmallBatchKernel::Pages(pages) => pages.add(&self.leaves, &scratch.bins, sums, &mut scratch.registers),
-            SmallBatchKernel::Masks(masks) => masks.add(&self.leaves, &scratch.bins, sums, &mut scratch.masks),
-            SmallBatchKernel::Small(walk) => walk.add(&self.leaves, &self.cuts, &scratch.bins, sums, &mut scratch.small),
-            SmallBatchKernel::Large(walk) => walk.add(&self.leaves, &self.cuts, &scratch.bins, sums, &mut scratch.large),
+            SmallBatchKernel::Pages(pages) => {
+                pages.add(&self.leaves, &scratch.bins, sums, &mut scratch.registers)
+            }
+            SmallBatchKernel::Masks(masks) => {
+                masks.add(&self.leaves, &scratch.bins, sums, &mut scratch.masks)
+            }
+            SmallBatchKernel::Small(walk) => {
+                walk.add(&self.leaves, &self.cuts, &scratch.bins, sums, &mut scratch.small)
+            }
+            SmallBatchKernel::Large(walk) => {
+                walk.add(&self.leaves, &self.cuts, &scratch.bins, sums, &mut scratch.large)
+            }
         }
         for (prediction, sum) in predictions.iter_mut().zip(&*sums) {
             *prediction = (*sum).into();

@@ -73,7 +73,9 @@ impl Transform {
     pub(super) fn check(&self, outputs: usize) -> Result<(), String> {
         match self {
             Transform::Softmax if outputs < 2 => Err(format!("softmax over {outputs} outputs")),
-            Transform::Variance if outputs != 2 => Err(format!("mean and variance need 2 outputs, found {outputs}")),
+            Transform::Variance if outputs != 2 => {
+                Err(format!("mean and variance need 2 outputs, found {outputs}"))
+            }
             Transform::Logistic { steepness } if !steepness.is_finite() => {
                 Err(format!("logistic steepness {steepness} is not finite"))
             }

@@ -88,7 +88,8 @@ impl<T: AsRef<str>> FromIterator<Option<T>> for StringValues {
 impl From<Vec<Option<String>>> for StringValues {
     fn from(texts: Vec<Option<String>>) -> StringValues {
         let mut column = StringValues::with_capacity(texts.len());
-        column.buffer
+        column
+            .buffer
             .reserve_exact(texts.iter().flatten().map(String::len).sum());
         column.extend(texts);
         column
@@ -141,6 +142,9 @@ mod tests {
             column = Some(StringValues::from(towns.collect::<Vec<_>>()));
         });
         assert_eq!(column.map(|texts| texts.len()), Some(10_000));
-        assert_eq!((allocations.count_current, allocations.bytes_current), (2, 10_000 * (8 + 4)));
+        assert_eq!(
+            (allocations.count_current, allocations.bytes_current),
+            (2, 10_000 * (8 + 4))
+        );
     }
 }

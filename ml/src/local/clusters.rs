@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256Plus;
 
-use crate::clusters::members::{Members, squared_row_distance, squared_distance};
+use crate::clusters::members::{Members, squared_distance, squared_row_distance};
 use crate::error::{Error, Result};
 use crate::model::parameters::Parameters;
 use crate::preprocess::encode::Design;

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::model::parameters::Parameters;
 use crate::model::tree::{Node, Tree};
 
-use super::{FitProgress, BinaryDataset};
+use super::{BinaryDataset, FitProgress};
 
 /// The fraction of the rows and columns on which each tree of a forest is fitted.
 pub(super) struct ForestSampling {

@@ -33,7 +33,8 @@ impl Model {
             | Parameters::Bayes(_)
             | Parameters::Grown(_) => {
                 let algorithm = self.artifact.algorithm.info().name;
-                let reason = format!("`{algorithm}` models do not store the data needed for exact SHAP values");
+                let reason =
+                    format!("`{algorithm}` models do not store the data needed for exact SHAP values");
                 return Err(Error::Unexplained { reason });
             }
         };

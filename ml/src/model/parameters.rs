@@ -176,7 +176,9 @@ impl Parameters {
                 nearest(centres, scratch).0 as f64
             }
             Parameters::Grown(_) => unreachable!("natively trained forests use the compiled kernel"),
-            Parameters::Softmax(_) | Parameters::Bayes(_) => unreachable!("multiclass models return probabilities"),
+            Parameters::Softmax(_) | Parameters::Bayes(_) => {
+                unreachable!("multiclass models return probabilities")
+            }
         }
     }
 

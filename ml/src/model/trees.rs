@@ -42,7 +42,10 @@ impl CompiledTrees {
             *column = index;
         }
         let mut forest = Forest::new(Precision::Double, input_indices.iter().flatten().count(), 1);
-        forest.trees = trees.iter().map(|tree| convert_tree(tree, &input_indices)).collect();
+        forest.trees = trees
+            .iter()
+            .map(|tree| convert_tree(tree, &input_indices))
+            .collect();
         forest.divisor = trees.len() as f64;
         Some(CompiledTrees {
             kernel: Kernel::new(forest),
@@ -131,11 +134,7 @@ mod tests {
             let column = rng.gen_range(0..7);
             Node::Split {
                 column,
-                threshold: if column < 4 {
-                    rng.gen_range(-1.0..1.0)
-                } else {
-                    0.5
-                },
+                threshold: if column < 4 { rng.gen_range(-1.0..1.0) } else { 0.5 },
                 left: position * 2 + 1,
                 right: position * 2 + 2,
             }

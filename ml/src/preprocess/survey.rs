@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::sums::{CategoricalSums, DISTINCT_MAX, FeatureSums, NumericSums, PreprocessSums};
 use crate::boosting::bins::ColumnBins;
 use crate::boosting::message::check_size;
-use crate::boosting::summary::{CATEGORIES_MAX, ColumnSummary, Summary, points, most_frequent};
+use crate::boosting::summary::{CATEGORIES_MAX, ColumnSummary, Summary, most_frequent, points};
 use crate::dictionary::counts;
 use crate::error::{Error, Result};
 use crate::feature::{FeatureKind, FeatureSpec};
@@ -91,7 +91,8 @@ impl MergedStats {
         }
         let (mut all, mut shapes, mut bins, mut columns) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for feature in features {
-            let (mut sums, mut summary) = merge_feature(feature, partitions.iter_mut().filter_map(Iterator::next))?;
+            let (mut sums, mut summary) =
+                merge_feature(feature, partitions.iter_mut().filter_map(Iterator::next))?;
             shapes.push(FeatureProfile::of(feature, &sums, rows));
             bins.push(ColumnBins::from_summary(&summary));
             match &mut sums {
@@ -215,6 +216,9 @@ mod tests {
             let copy = all.clone();
             MergedStats::merge(&features, copy).unwrap();
         });
-        assert!(merging.bytes_max < input_bytes as u64 * 5 / 4, "{input_bytes}, {merging:?}");
+        assert!(
+            merging.bytes_max < input_bytes as u64 * 5 / 4,
+            "{input_bytes}, {merging:?}"
+        );
     }
 }

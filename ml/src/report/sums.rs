@@ -10,7 +10,7 @@ use crate::evaluation::EvaluationSums;
 use crate::frame::Frame;
 use crate::metrics;
 use crate::metrics::calibration::{CALIBRATION_BINS, CalibrationBin};
-use crate::model::{ModelOutputs, Model};
+use crate::model::{Model, ModelOutputs};
 use crate::profile::{FeatureShape, ReferenceProfile};
 use crate::training::{TrainingRows, TrainingSpec};
 
@@ -185,7 +185,11 @@ fn sum_contributions(
 }
 
 /// Bins predictions: ten equal-width bins for probabilities, and the profile's bins for regression.
-fn bins((output, profile): (Output, &ReferenceProfile), labels: &[f64], outputs: &ModelOutputs) -> Vec<Vec<Bin>> {
+fn bins(
+    (output, profile): (Output, &ReferenceProfile),
+    labels: &[f64],
+    outputs: &ModelOutputs,
+) -> Vec<Vec<Bin>> {
     let add = |bins: &mut Vec<Bin>, index: usize, (predicted, observed): (f64, f64)| {
         let bin = &mut bins[index.min(CALIBRATION_BINS - 1)];
         bin.rows += 1;
@@ -197,7 +201,10 @@ fn bins((output, profile): (Output, &ReferenceProfile), labels: &[f64], outputs:
     if output == Output::Class {
         let classes = outputs.probabilities.len() / labels.len().max(1);
         let mut bins = vec![empty_bins(); classes];
-        for (label, probabilities) in labels.iter().zip(outputs.probabilities.chunks_exact(classes.max(1))) {
+        for (label, probabilities) in labels
+            .iter()
+            .zip(outputs.probabilities.chunks_exact(classes.max(1)))
+        {
             for (class, (bins, probability)) in bins.iter_mut().zip(probabilities).enumerate() {
                 let observed = f64::from(u8::from(*label as usize == class));
                 add(bins, uniform_bin(*probability), (*probability, observed));

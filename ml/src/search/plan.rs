@@ -117,7 +117,10 @@ impl Plan {
             Some("auc") => value("auc_binned").map_or(f64::NAN, |auc| -auc),
             Some(name) if MAXIMIZED_METRICS.contains(&name) => value(name).map_or(f64::NAN, |value| -value),
             Some(name) => value(name).unwrap_or(f64::NAN),
-            None => DEFAULT_METRICS.iter().find_map(|name| value(name)).unwrap_or(f64::NAN),
+            None => DEFAULT_METRICS
+                .iter()
+                .find_map(|name| value(name))
+                .unwrap_or(f64::NAN),
         }
     }
 }

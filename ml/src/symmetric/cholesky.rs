@@ -65,7 +65,9 @@ impl CholeskyFactor {
         for row in (0..self.order).rev() {
             let (pivot, others) = self.row(row);
             let known = others.iter().zip(&solution[row + 1..]).rev();
-            let residual = known.fold(solution[row], |residual, (factor, value)| residual - factor * value);
+            let residual = known.fold(solution[row], |residual, (factor, value)| {
+                residual - factor * value
+            });
             solution[row] = if pivot == 0.0 { 0.0 } else { residual / pivot };
         }
         solution

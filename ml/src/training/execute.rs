@@ -65,7 +65,11 @@ impl PreparedTask {
     ///
     /// # Errors
     /// As [`PreparedTask::answer`].
-    pub fn execute_in(&self, (partition, span): (&Frame, &PartitionSpan), cache: &mut PartitionCache) -> Result<Partial> {
+    pub fn execute_in(
+        &self,
+        (partition, span): (&Frame, &PartitionSpan),
+        cache: &mut PartitionCache,
+    ) -> Result<Partial> {
         match &self.task {
             Task::Preprocess { spec } => preprocess(spec, partition),
             Task::Gram { spec, preprocessor } => {
@@ -143,9 +147,7 @@ impl PreparedTask {
     }
 
     fn model(&self) -> &Model {
-        self.model
-            .as_ref()
-            .expect("the task's model was loaded")
+        self.model.as_ref().expect("the task's model was loaded")
     }
 }
 

@@ -19,7 +19,7 @@ use crate::clusters::sums::ClusterSums;
 use crate::error::{Error, Result};
 use crate::feature::FeatureSpec;
 use crate::linear::GramSums;
-use crate::logistic::{NewtonSolver, StopReason, LogisticSums, classes};
+use crate::logistic::{LogisticSums, NewtonSolver, StopReason, classes};
 use crate::model::parameters::Parameters;
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::Encoder;
@@ -258,7 +258,11 @@ fn step_gram(l2: f64, partials: Vec<Partial>) -> Result<FitResult> {
 }
 
 /// `intercepts` is the number of classes if there are more than two, otherwise 1.
-fn step_descent(descent: &mut NewtonSolver, intercepts: usize, partials: Vec<Partial>) -> Result<Option<FitResult>> {
+fn step_descent(
+    descent: &mut NewtonSolver,
+    intercepts: usize,
+    partials: Vec<Partial>,
+) -> Result<Option<FitResult>> {
     let current_round = descent.iterations();
     let extract = |partial| match partial {
         Partial::Gradient { round, sums } if round == current_round => Ok(sums),
@@ -268,7 +272,9 @@ fn step_descent(descent: &mut NewtonSolver, intercepts: usize, partials: Vec<Par
         }),
         other => Err(unexpected("gradient", &other)),
     };
-    let sums = merge_in_order(partials, extract, |sums: &mut LogisticSums, next| sums.merge(&next))?;
+    let sums = merge_in_order(partials, extract, |sums: &mut LogisticSums, next| {
+        sums.merge(&next)
+    })?;
     descent.step(sums, intercepts)?;
     let Some(reason) = descent.stop_reason() else {
         return Ok(None);
@@ -328,7 +334,9 @@ fn step_clusters(clustering: &mut Clustering, partials: Vec<Partial>) -> Result<
         Partial::Cluster(sums) => Ok(sums),
         other => Err(unexpected("cluster", &other)),
     };
-    let sums = merge_in_order(partials, extract, |sums: &mut ClusterSums, next| sums.merge(&next))?;
+    let sums = merge_in_order(partials, extract, |sums: &mut ClusterSums, next| {
+        sums.merge(&next)
+    })?;
     if !clustering.step(&sums)? {
         return Ok(None);
     }
@@ -349,7 +357,9 @@ fn step_bins(plan: &Plan, partials: Vec<Partial>) -> Result<Fit> {
         Partial::Bins(summary) => Ok(summary),
         other => Err(unexpected("bins", &other)),
     };
-    let summary = merge_in_order(partials, extract, |summary: &mut Summary, next| summary.add(&next))?;
+    let summary = merge_in_order(partials, extract, |summary: &mut Summary, next| {
+        summary.add(&next)
+    })?;
     let columns = summary.bins();
     Ok(after_binning(
         Plan {

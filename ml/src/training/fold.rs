@@ -181,7 +181,10 @@ mod tests {
             seed: 1,
         };
         let roles = fold.row_roles(&rows()).unwrap();
-        let train_rows = roles[..300].iter().filter(|role| **role == RowRole::Train).count();
+        let train_rows = roles[..300]
+            .iter()
+            .filter(|role| **role == RowRole::Train)
+            .count();
         assert!(
             (120..180).contains(&train_rows),
             "expected half of the earlier rows to be sampled, got {train_rows}"

@@ -16,7 +16,7 @@ use crate::boosting::binned::BinStorage;
 use crate::boosting::coordinator::{Coordinator, Round};
 use crate::boosting::partition::Partition;
 use crate::boosting::plan::Plan;
-use crate::boosting::shard::{ShardBuilder, Shard};
+use crate::boosting::shard::{Shard, ShardBuilder};
 use crate::error::{Error, Result};
 use crate::frame::{ColumnValues, Frame};
 
@@ -108,7 +108,9 @@ pub fn load_shard<F: Borrow<Frame>>(
     let capacity = spans.iter().map(|span| span.rows).sum();
     let mut builder = ShardBuilder::new(plan.clone(), capacity, storage)?;
     for span in spans {
-        with_rows(spec, (read(span)?.borrow(), span), |rows| builder.add_partition(rows))?;
+        with_rows(spec, (read(span)?.borrow(), span), |rows| {
+            builder.add_partition(rows)
+        })?;
     }
     Ok(builder.finish())
 }

@@ -42,7 +42,11 @@ impl Algorithm {
 }
 
 /// Whether each row of a partition is held out, or `None` if the dataset has no held-out rows.
-pub(super) fn mask(algorithm: &Algorithm, partition: &Frame, span: &PartitionSpan) -> Result<Option<Vec<bool>>> {
+pub(super) fn mask(
+    algorithm: &Algorithm,
+    partition: &Frame,
+    span: &PartitionSpan,
+) -> Result<Option<Vec<bool>>> {
     let rows = span.first..span.first + partition.rows();
     let Algorithm::Dated { latest, .. } = algorithm else {
         let train_rows = count_training_rows(algorithm, span.total_rows);
@@ -69,7 +73,9 @@ mod tests {
 
     /// The held-out rows of two partitions with these timestamps.
     fn held_out(parameters: &[(&str, f64)], times: [f64; 8]) -> Option<Vec<usize>> {
-        let parameters = parameters.iter().map(|(name, value)| ((*name).to_owned(), *value));
+        let parameters = parameters
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), *value));
         let algorithm = Algorithm::from_name("gradient_boosting", &parameters.collect(), 0).unwrap();
         let algorithm = algorithm.with_timestamps("time", &times);
         let mut all = Vec::new();
@@ -88,7 +94,11 @@ mod tests {
             ([8.0, 7.0, 6.0, 5.0, 4.0, 3.0, 2.0, 1.0], [0, 1, 2]),
             ([9.0, 5.0, 1.0, 5.0, 5.0, 2.0, 5.0, 3.0], [0, 4, 6]),
         ] {
-            assert_eq!(held_out(&early_stopping, times), Some(expected.to_vec()), "{times:?}");
+            assert_eq!(
+                held_out(&early_stopping, times),
+                Some(expected.to_vec()),
+                "{times:?}"
+            );
             assert_eq!(held_out(&[], times), None);
         }
     }

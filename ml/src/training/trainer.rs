@@ -21,11 +21,11 @@ use crate::preprocess::Preprocessor;
 use crate::profile::{FeatureProfile, ReferenceProfile};
 
 use super::curve::Curve;
+use super::finalize::{after_evaluate, after_profile};
+use super::first_pass::DatasetStats;
 use super::fit::{Fit, FitResult, IterationStats};
 use super::growing::TreeTraining;
-use super::finalize::{after_evaluate, after_profile};
 use super::reduce::{merge_in_order, unexpected};
-use super::first_pass::DatasetStats;
 use super::task::{Partial, Task};
 use super::{TrainedModel, TrainingSpec};
 
@@ -202,7 +202,10 @@ impl Trainer {
             }
             Stage::Evaluate { artifact, shapes } => {
                 let state = (artifact.clone(), shapes.clone());
-                (after_evaluate(&self.spec, state, partials)?, IterationStats::default())
+                (
+                    after_evaluate(&self.spec, state, partials)?,
+                    IterationStats::default(),
+                )
             }
             Stage::Profile { artifact, profile } => {
                 let stage = after_profile(artifact.clone(), profile.clone(), partials)?;
@@ -227,11 +230,15 @@ impl Trainer {
             Partial::Classes(counts) => Ok(counts),
             other => Err(unexpected("classes", &other)),
         };
-        let counts = merge_in_order(partials, extract, |counts: &mut ClassCounts, next| counts.add(&next))?;
+        let counts = merge_in_order(partials, extract, |counts: &mut ClassCounts, next| {
+            counts.add(&next)
+        })?;
         let classes = counts.classes();
         let names = counts.names(self.spec.algorithm.info().name)?;
         let algorithm = self.spec.algorithm.clone();
-        self.spec.algorithm = algorithm.resolve_constraints(&self.spec.features, &classes)?.with_class_names(names)?;
+        self.spec.algorithm = algorithm
+            .resolve_constraints(&self.spec.features, &classes)?
+            .with_class_names(names)?;
         Ok(Progress {
             task: "classes".to_owned(),
             iterations: 0,

@@ -50,7 +50,10 @@ fn each_objective_learns_its_target_statistic() {
     };
     let close = |actual: [f64; 2], expected: [f64; 2]| {
         for (actual, expected) in actual.into_iter().zip(expected) {
-            assert!((actual / expected - 1.0).abs() < 0.05, "{actual} is not {expected}");
+            assert!(
+                (actual / expected - 1.0).abs() < 0.05,
+                "{actual} is not {expected}"
+            );
         }
     };
     // The mean of an exponential distribution is 1, its median ln 2, and its p90 is ln 10.

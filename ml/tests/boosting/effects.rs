@@ -33,7 +33,10 @@ fn leaf_values_follow_the_l1_and_l2_formula() {
         let stump = model(&parts, &[REGRESSION], &[&ONE_TREE[..], &penalties].concat());
         let rows = labels_and_predictions(&stump, &parts);
         let start = mean(rows.iter().map(|(label, _)| *label));
-        let upper: Vec<_> = rows.iter().filter(|(_, prediction)| *prediction > start).collect();
+        let upper: Vec<_> = rows
+            .iter()
+            .filter(|(_, prediction)| *prediction > start)
+            .collect();
         let residuals: f64 = upper.iter().map(|(label, _)| label - start).sum();
         let expected = start + (residuals - l1) / (upper.len() as f64 + l2);
         assert!(

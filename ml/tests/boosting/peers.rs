@@ -68,7 +68,10 @@ fn ndcg(labels: &[f64], scores: &[f64]) -> f64 {
         order.sort_by(|one, other| labels[*other].total_cmp(&labels[*one]));
         actual / dcg(labels, &order)
     };
-    let queries = labels.chunks(QUERY_ROWS).zip(scores.chunks(QUERY_ROWS)).map(query_ndcg);
+    let queries = labels
+        .chunks(QUERY_ROWS)
+        .zip(scores.chunks(QUERY_ROWS))
+        .map(query_ndcg);
     queries.sum::<f64>() / (labels.len() / QUERY_ROWS) as f64
 }
 
@@ -85,7 +88,10 @@ fn ranking_quality_matches_lightgbm() {
         "{:?}",
         model.artifact().metrics
     );
-    let actual = ndcg(test_set.floats("label").unwrap(), &model.predict(&test_set).unwrap());
+    let actual = ndcg(
+        test_set.floats("label").unwrap(),
+        &model.predict(&test_set).unwrap(),
+    );
     let reference = reference_score("/ndcg");
     assert!(
         actual > reference - 0.005,

@@ -9,7 +9,7 @@ use covey_ml::boosting::objective::Objective;
 use covey_ml::boosting::settings::Settings;
 use covey_ml::boosting::shard::ShardBuilder;
 
-use super::{Data, all_settings, train_distributed, nonlinear_label};
+use super::{Data, all_settings, nonlinear_label, train_distributed};
 
 /// An in-memory store that behaves like a file.
 #[derive(Debug, Default)]

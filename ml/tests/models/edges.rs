@@ -21,7 +21,11 @@ fn fit_predict(info: &AlgorithmInfo, x: Column, labels: &[f64]) -> Result<Vec<f6
     let rows = Frame::new(vec![x, Column::float("label", labels.to_vec())]).unwrap();
     let trained = train(&spec, std::slice::from_ref(&rows)).map_err(|error| error.to_string())?;
     let predictions = Model::new(trained.artifact).unwrap().predict(&rows).unwrap();
-    assert!(predictions.iter().all(|prediction| prediction.is_finite()), "{}", info.name);
+    assert!(
+        predictions.iter().all(|prediction| prediction.is_finite()),
+        "{}",
+        info.name
+    );
     Ok(predictions)
 }
 
@@ -108,11 +112,7 @@ fn invalid_labels_are_rejected_with_their_row_and_missing_ones_are_skipped() {
         };
         assert!(has_labels && with(f64::NAN).is_ok(), "{}", info.name);
         let error = with(if is_classifier { 2.0 } else { f64::INFINITY }).unwrap_err();
-        assert!(
-            error.contains("\"label\" row 5 holds"),
-            "{}: {error}",
-            info.name
-        );
+        assert!(error.contains("\"label\" row 5 holds"), "{}: {error}", info.name);
     }
 }
 
@@ -123,10 +123,6 @@ fn unique_id_column_predicts_the_label_mean() {
     for (info, has_labels, _) in kinds() {
         let result = fit_predict(info, Column::text("x", names.clone()), &quarters(30_000)).unwrap();
         let mean = result.iter().sum::<f64>() / result.len() as f64;
-        assert!(
-            !has_labels || (mean - 0.25).abs() < 0.02,
-            "{}: {mean}",
-            info.name
-        );
+        assert!(!has_labels || (mean - 0.25).abs() < 0.02, "{}: {mean}", info.name);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use covey_auth::{Authorizer, AuditFilter};
+use covey_auth::{AuditFilter, Authorizer};
 use covey_http::admission::{Guard, connection_info};
 use covey_proto::v1;
 use covey_proto::v1::access_server::Access;
@@ -46,7 +46,9 @@ impl Access for AccessApi {
     async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Result<Response<v1::Identity>, Status> {
         // Credentials are checked here even while authentication is off, so that they can be tested before it is turned on.
         let headers: &HeaderMap = request.metadata().as_ref();
-        let authenticated = self.authorizer.authenticate(headers, connection_info(request.extensions()));
+        let authenticated = self
+            .authorizer
+            .authenticate(headers, connection_info(request.extensions()));
         let sender = authenticated.map_or_else(|_| sender(&request), |requester| Ok(requester.principal))?;
         Ok(Response::new(covey_auth::identity(&self.context, sender)))
     }
@@ -127,7 +129,9 @@ impl Access for AccessApi {
     ) -> Result<Response<v1::ClaimCertificateReply>, Status> {
         // The token is required even while authentication is off.
         let headers: &HeaderMap = request.metadata().as_ref();
-        let requester = self.authorizer.authenticate(headers, connection_info(request.extensions()))?;
+        let requester = self
+            .authorizer
+            .authenticate(headers, connection_info(request.extensions()))?;
         let parcel = self.authorizer.claim(&requester, &Caller::of(&request)).await?;
         Ok(Response::new(v1::ClaimCertificateReply {
             parcel: parcel.into(),

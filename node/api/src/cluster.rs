@@ -1,6 +1,6 @@
 //! The `Cluster` and `Admin` services. They only convert requests and replies; other modules do the work.
 
-use covey_membership::{PeerDiscovery, activity, groups, namespaces, admin, replication, report};
+use covey_membership::{PeerDiscovery, activity, admin, groups, namespaces, replication, report};
 use covey_membership::{backup, upgrade, verify};
 use covey_ops::{cost, doctor};
 use covey_proto::v1;

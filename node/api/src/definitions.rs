@@ -80,7 +80,9 @@ fn convert_each<W, D>(definitions: Vec<W>, command: fn(D) -> Command) -> impl It
 where
     D: TryFrom<W, Error = InvalidField>,
 {
-    definitions.into_iter().map(move |wire| D::try_from(wire).map(command))
+    definitions
+        .into_iter()
+        .map(move |wire| D::try_from(wire).map(command))
 }
 
 fn namespace(request: v1::PutNamespaceRequest) -> CommandResult {

@@ -6,9 +6,9 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::output::CommandOutput;
-use covey_state::namespace::Namespace;
 use covey_state::dry_run::DryRunState;
+use covey_state::namespace::Namespace;
+use covey_state::output::CommandOutput;
 use covey_state::topology::Placement;
 use covey_state::{
     ClusterVersion, Command, Fault, GroupId, Key, Position, Rejection, Request, StateReader as _, Timestamp,

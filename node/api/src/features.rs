@@ -10,13 +10,13 @@ use covey_features::catalog::{self, Declarations};
 use covey_features::consistency::Freshness;
 use covey_features::online::{self, OnlineRead};
 use covey_features::push;
-use covey_features::scan::{ScanScope, Scan};
+use covey_features::scan::{Scan, ScanScope};
 use covey_features::{dataset, dead_letters, load, nearest, profile};
-use covey_http::arrow_table::{self, TableFormat};
 use covey_http::admission::Guard;
+use covey_http::arrow_table::{self, TableFormat};
 use covey_http::masking;
 use covey_ops::erasure;
-use covey_proto::convert::{try_convert_all, required, table};
+use covey_proto::convert::{required, table, try_convert_all};
 use covey_proto::v1;
 use covey_proto::v1::features_server::{Features, FeaturesServer};
 use covey_runtime::caller::Caller;
@@ -46,7 +46,12 @@ pub struct FeaturesApi {
 
 impl FeaturesApi {
     /// Converts an Arrow table to columns.
-    fn unpack(&self, caller: &Caller, field: &str, table: &mut Option<v1::Table>) -> Result<TableFormat, Failure> {
+    fn unpack(
+        &self,
+        caller: &Caller,
+        field: &str,
+        table: &mut Option<v1::Table>,
+    ) -> Result<TableFormat, Failure> {
         arrow_table::unpack((&self.ctx.memory.requests, caller), field, table)
     }
 
@@ -179,7 +184,13 @@ impl Features for FeaturesApi {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
         let v1::ListDeadLettersRequest { view, limit } = request.into_inner();
         let letters = dead_letters::list(&self.ctx, &caller, &view, limit as usize).await?;
-        let mask = |found| Ok::<_, Failure>(masking::dead_letter(dead_letter_to_wire(found)?, &view, &pii_policy));
+        let mask = |found| {
+            Ok::<_, Failure>(masking::dead_letter(
+                dead_letter_to_wire(found)?,
+                &view,
+                &pii_policy,
+            ))
+        };
         let letters = letters.into_iter().map(mask).collect::<Result<_, _>>()?;
         Ok(Response::new(v1::ListDeadLettersReply { letters }))
     }
@@ -319,7 +330,9 @@ pub async fn scan(
         ScanScope::Newest
     };
     let from = request.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
-    let until = request.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros);
+    let until = request
+        .until_micros
+        .map_or(Timestamp::MAX, Timestamp::from_micros);
     let is_hidden = |column: &str| pii_policy.hides_in_view(&request.view, column);
     Scan::begin(ctx, caller, (&request.view, extent, from..until), is_hidden).await
 }

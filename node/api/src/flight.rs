@@ -12,8 +12,8 @@ use bytes::Bytes;
 use covey_features::push::{self, PushSummary};
 use covey_features::scan::columns;
 use covey_features::{catalog, schema};
-use covey_http::arrow_table;
 use covey_http::admission::Guard;
+use covey_http::arrow_table;
 use covey_proto::flight::TicketRows;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
@@ -89,7 +89,9 @@ impl FlightApi {
         let memory = (&self.ctx.memory.requests, &caller);
         let batches = all.and_then(move |batch| async move {
             let (schema, view, guard, descriptor_message) = shared;
-            guard.as_ref().map_or(Ok(()), |guard| guard.check(descriptor_message))?;
+            guard
+                .as_ref()
+                .map_or(Ok(()), |guard| guard.check(descriptor_message))?;
             let mut rows = Some(v1::Table {
                 arrow: messages::join([schema, &batch]),
                 ..v1::Table::default()

@@ -15,7 +15,7 @@ use covey_state::Timestamp;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::monitor::Monitor;
 use covey_state::pipeline::Pipeline;
-use covey_training::{pipelines, custom_jobs};
+use covey_training::{custom_jobs, pipelines};
 use futures::{Stream, TryStreamExt};
 use tonic::{Request, Response, Status};
 
@@ -149,8 +149,7 @@ impl Monitoring for MonitoringApi {
         let pipeline = request.into_inner().pipeline.unwrap_or_default();
         let mut pipeline = Pipeline::try_from(pipeline).map_err(Failure::from)?;
         if let Some(program) = &mut pipeline.run {
-            let guard =
-                guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;
+            let guard = guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;
             custom_jobs::admit(
                 &self.context,
                 &guard.requester().principal,
@@ -213,6 +212,7 @@ fn parse_request_id(bytes: &[u8], caller: &Caller) -> Result<u128, Failure> {
         return Ok(caller.request_id);
     }
     let id = <[u8; 16]>::try_from(bytes);
-    let id = id.map_err(|_| Failure::invalid("request_id", format!("expected 16 bytes, got {}", bytes.len())))?;
+    let id =
+        id.map_err(|_| Failure::invalid("request_id", format!("expected 16 bytes, got {}", bytes.len())))?;
     Ok(u128::from_be_bytes(id))
 }

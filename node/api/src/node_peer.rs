@@ -284,7 +284,10 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::CondemnRequest>,
     ) -> Result<Response<node_v1::CondemnReply>, Status> {
         let node_v1::CondemnRequest { group, reason } = request.into_inner();
-        self.context.groups.host().mark_diverged(GroupId::new(group), &reason);
+        self.context
+            .groups
+            .host()
+            .mark_diverged(GroupId::new(group), &reason);
         Ok(Response::new(node_v1::CondemnReply {}))
     }
 
@@ -302,7 +305,8 @@ impl NodePeer for NodePeerApi {
     }
 
     async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<v1::LogPage>, Status> {
-        let page = backup::log::read_local(&self.context, &Caller::of(&request), request.into_inner()).await?;
+        let page =
+            backup::log::read_local(&self.context, &Caller::of(&request), request.into_inner()).await?;
         Ok(Response::new(page))
     }
 

@@ -1,7 +1,7 @@
 //! The gRPC service `covey.v1.Serving`: converts requests and replies for serving.
 
-use covey_http::arrow_table;
 use covey_http::admission::Guard;
+use covey_http::arrow_table;
 use covey_http::masking;
 use covey_proto::v1;
 use covey_proto::v1::serving_server::Serving;
@@ -89,7 +89,8 @@ impl Serving for ServingApi {
         let request = request.into_inner();
         let order = ManualAction::try_from(request.order()).map_err(Failure::from)?;
         let status =
-            covey_serving::apply_action(&self.context, &caller, &request.name, (order, request.reason)).await?;
+            covey_serving::apply_action(&self.context, &caller, &request.name, (order, request.reason))
+                .await?;
         Ok(Response::new(status))
     }
 }

@@ -102,8 +102,10 @@ fn parse_search(request: &v1::SearchRunsRequest, experiments: &[Experiment]) -> 
     Ok(Search {
         kind: RunKind::Run,
         experiments: experiments.iter().map(|experiment| experiment.id).collect(),
-        conditions: filter::parse_run_filter(&request.filter).map_err(|reason| Failure::invalid("filter", reason))?,
-        order: filter::parse_run_order(&request.order_by).map_err(|reason| Failure::invalid("order_by", reason))?,
+        conditions: filter::parse_run_filter(&request.filter)
+            .map_err(|reason| Failure::invalid("filter", reason))?,
+        order: filter::parse_run_order(&request.order_by)
+            .map_err(|reason| Failure::invalid("order_by", reason))?,
         lifecycle: if request.deleted {
             Lifecycle::Deleted
         } else {
@@ -139,7 +141,10 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::Experiment>, Status> {
         let caller = Caller::of(&request);
         let v1::CreateExperimentRequest { name, tags } = request.into_inner();
-        let metadata = covey_tracking::ExperimentOptions { tags, artifact_location: None };
+        let metadata = covey_tracking::ExperimentOptions {
+            tags,
+            artifact_location: None,
+        };
         let experiment = covey_tracking::create_experiment(&self.context, &caller, &name, metadata).await?;
         Ok(Response::new(experiment.into()))
     }
@@ -226,7 +231,8 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::LogBatchReply>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment)
+            .await?;
         let batch = batch(request.params, request.tags, request.points);
         covey_tracking::log(&self.context, &caller, &request.run, batch).await?;
         Ok(Response::new(v1::LogBatchReply {}))
@@ -262,7 +268,8 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::GetMetricHistoryReply>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment)
+            .await?;
         let page = (
             page_size(request.limit, PAGE_POINTS_MAX),
             request.page_token.as_str(),
@@ -281,7 +288,8 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::ListRunFilesReply>, Status> {
         let caller = Caller::of(&request);
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment)
+            .await?;
         let entries = covey_tracking::files(&self.context, &caller, &request.run, &request.folder).await?;
         let entries = entries.into_iter().map(v1::RunFileEntry::from).collect();
         Ok(Response::new(v1::ListRunFilesReply { entries }))
@@ -294,7 +302,8 @@ impl Tracking for TrackingApi {
         let caller = Caller::of(&request);
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment)
+            .await?;
         let content = Artifact::try_from(request.content.unwrap_or_default()).map_err(Failure::from)?;
         files.check_inputs(std::slice::from_ref(&content)).await?;
         covey_tracking::put_file(&self.context, &caller, (&request.run, &request.path), content).await?;
@@ -308,7 +317,8 @@ impl Tracking for TrackingApi {
         let caller = Caller::of(&request);
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
-        self.check_experiment(&caller, &request.run, &request.experiment).await?;
+        self.check_experiment(&caller, &request.run, &request.experiment)
+            .await?;
         let file = covey_tracking::file(&self.context, &caller, &request.run, &request.path).await?;
         files.expect_download(&Key::RunFile(request.run, request.path), &file.content);
         Ok(Response::new(file.content.into()))

@@ -35,7 +35,12 @@ impl TrainingApi {
     }
 
     /// Whether a job outputs rows of a training set with columns that are hidden from the caller.
-    async fn outputs_hidden_columns(&self, caller: &Caller, spec: &JobSpec, pii_policy: &PiiPolicy) -> Result<bool, Failure> {
+    async fn outputs_hidden_columns(
+        &self,
+        caller: &Caller,
+        spec: &JobSpec,
+        pii_policy: &PiiPolicy,
+    ) -> Result<bool, Failure> {
         if pii_policy.is_unrestricted() || spec.batch.is_none() || spec.dataset.is_empty() {
             return Ok(false);
         }
@@ -57,12 +62,22 @@ impl TrainingApi {
     }
 
     /// The job as the caller may see it.
-    async fn masked_job(&self, caller: &Caller, job: Job, pii_policy: &PiiPolicy) -> Result<v1::Job, Failure> {
+    async fn masked_job(
+        &self,
+        caller: &Caller,
+        job: Job,
+        pii_policy: &PiiPolicy,
+    ) -> Result<v1::Job, Failure> {
         let hidden = self.hidden_in(caller, &job, pii_policy).await?;
         Ok(masking::job(job.into(), hidden))
     }
 
-    async fn hidden_in(&self, caller: &Caller, job: &Job, pii_policy: &PiiPolicy) -> Result<HiddenInJob, Failure> {
+    async fn hidden_in(
+        &self,
+        caller: &Caller,
+        job: &Job,
+        pii_policy: &PiiPolicy,
+    ) -> Result<HiddenInJob, Failure> {
         if pii_policy.hides_label(&self.context, caller, &job.spec).await? {
             return Ok(HiddenInJob::Label);
         }

@@ -55,7 +55,12 @@ pub struct AuditBuffer(Arc<Mutex<PendingEvents>>);
 
 impl AuditBuffer {
     /// Records a denied request.
-    pub(super) fn record_denial(&self, requester: &Requester, permission: (Action, Object), request: RequestId) {
+    pub(super) fn record_denial(
+        &self,
+        requester: &Requester,
+        permission: (Action, Object),
+        request: RequestId,
+    ) {
         self.record(requester, permission, (Outcome::Denied, request));
     }
 
@@ -184,10 +189,7 @@ async fn flush_token_uses(context: &Context, buffer: &AuditBuffer) {
         .await
     {
         // The token's next use updates it.
-        tracing::debug!(
-            reason = chain(&failure),
-            "failed to record token last-use times"
-        );
+        tracing::debug!(reason = chain(&failure), "failed to record token last-use times");
     }
 }
 

@@ -94,7 +94,12 @@ pub async fn list(
     Ok(())
 }
 
-fn convert_if_matching(group: GroupId, filter: &AuditFilter, key: &Key, record: Record) -> Option<v1::AuditRecord> {
+fn convert_if_matching(
+    group: GroupId,
+    filter: &AuditFilter,
+    key: &Key,
+    record: Record,
+) -> Option<v1::AuditRecord> {
     match (key, record) {
         (Key::Audit(number), Record::Audit(sealed)) if filter.includes(&sealed.record) => {
             Some(audit_record(group, sealed.record, Some((*number, sealed.seal))))
@@ -153,7 +158,10 @@ async fn verify_group(
 
 async fn read_head(context: &Context, caller: &Caller, group: GroupId) -> Result<Option<AuditBook>, Failure> {
     let consistency = Consistency::Linearizable;
-    let found = context.groups.get(caller, group, Key::AuditBook, consistency).await?;
+    let found = context
+        .groups
+        .get(caller, group, Key::AuditBook, consistency)
+        .await?;
     Ok(match found {
         Some(Record::AuditBook(book)) => Some(book),
         _ => None,
@@ -177,7 +185,9 @@ async fn check(
             .map(|(key, _)| successor(key))
             .filter(|_| page.len() == PAGE_SIZE);
         let ended = page.iter().try_for_each(|(key, record)| match (key, record) {
-            (Key::Audit(number), Record::Audit(sealed)) if *number < end => check.verify_record(*number, sealed),
+            (Key::Audit(number), Record::Audit(sealed)) if *number < end => {
+                check.verify_record(*number, sealed)
+            }
             _ => ControlFlow::Break(()),
         });
         if ended.is_break() {

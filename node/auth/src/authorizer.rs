@@ -14,7 +14,7 @@ use covey_tls::{Holder, Subject};
 
 use super::credentials::{Credentials, parse_credentials};
 use super::files::OwnerCache;
-use super::{AuditBuffer, RatePermit, RateLimiter};
+use super::{AuditBuffer, RateLimiter, RatePermit};
 
 /// Authenticates and authorizes a node's requests. Clones share state.
 #[derive(Clone)]
@@ -91,7 +91,12 @@ impl Authorizer {
     }
 
     /// Identifies the sender of a request. `claimed` is its self-reported name, used only while authentication is off.
-    pub fn identify(&self, headers: &HeaderMap, claimed: &str, connection: ConnectionInfo) -> Result<Requester, Failure> {
+    pub fn identify(
+        &self,
+        headers: &HeaderMap,
+        claimed: &str,
+        connection: ConnectionInfo,
+    ) -> Result<Requester, Failure> {
         if self.is_auth_enabled() {
             return self.authenticate(headers, connection);
         }
@@ -101,7 +106,11 @@ impl Authorizer {
     }
 
     /// Authenticates a request by its headers and connection, even if authentication is off.
-    pub fn authenticate(&self, headers: &HeaderMap, connection: ConnectionInfo) -> Result<Requester, Failure> {
+    pub fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        connection: ConnectionInfo,
+    ) -> Result<Requester, Failure> {
         let ConnectionInfo { source, certificate } = connection;
         let secret = match parse_credentials(headers)? {
             Some(Credentials::Secret(secret)) => secret,
@@ -149,7 +158,8 @@ impl Authorizer {
             reason: format!("invalid JSON Web Token: {reason}"),
         };
         let issuer = self.0.context.config.issuer.as_ref();
-        let issuer = issuer.ok_or_else(|| reject("this node has no identity provider configured".to_owned()))?;
+        let issuer =
+            issuer.ok_or_else(|| reject("this node has no identity provider configured".to_owned()))?;
         let claims = issuer.verify(token).map_err(reject)?;
         Ok(Requester::from_principal(Principal {
             groups: claims.groups,
@@ -178,7 +188,12 @@ impl Authorizer {
     }
 
     /// Checks that a requester has all these permissions. Looks up the token again, because it may have been revoked mid-stream.
-    pub fn authorize(&self, requester: &Requester, id: u128, permissions: &[(Action, Object)]) -> Result<(), Failure> {
+    pub fn authorize(
+        &self,
+        requester: &Requester,
+        id: u128,
+        permissions: &[(Action, Object)],
+    ) -> Result<(), Failure> {
         if !requester.is_authenticated() {
             return Ok(());
         }
@@ -192,22 +207,28 @@ impl Authorizer {
             let verdict = control.access.rules.decide(&requester.principal, *action, object);
             if !verdict.is_allowed() {
                 let name = &requester.principal.name;
-                self.0
-                    .audit_buffer
-                    .record_denial(requester, (*action, object.clone()), RequestId::Unique(id, 0));
+                self.0.audit_buffer.record_denial(
+                    requester,
+                    (*action, object.clone()),
+                    RequestId::Unique(id, 0),
+                );
                 let reason = format!("`{name}` may not {action} {object}: {verdict}");
                 return Err(Failure::Denied { reason });
             }
         }
         if let Some(token) = token {
-            self.0.audit_buffer.record_token_use(&token.spec.name, self.0.context.clock.now());
+            self.0
+                .audit_buffer
+                .record_token_use(&token.spec.name, self.0.context.clock.now());
         }
         Ok(())
     }
 
     /// Admits a request if its sender is within its rate limits. `free` is the node's number of free request slots.
     pub fn acquire_permit(&self, requester: &Requester, free: usize) -> Result<RatePermit, Failure> {
-        self.0.rate_limiter.acquire(requester, self.limits(requester), free)
+        self.0
+            .rate_limiter
+            .acquire(requester, self.limits(requester), free)
     }
 
     /// The sender details that services receive in addition to its name.
@@ -246,7 +267,9 @@ impl Authorizer {
 
     /// Audits a denied read of a file of this object.
     pub(super) fn audit_denied_read(&self, requester: &Requester, object: Object, request: RequestId) {
-        self.0.audit_buffer.record_denial(requester, (Action::Read, object), request);
+        self.0
+            .audit_buffer
+            .record_denial(requester, (Action::Read, object), request);
     }
 
     /// Consumes a new node's join token and returns its certificate bundle.
@@ -258,7 +281,8 @@ impl Authorizer {
             .map(|secret| self.token(&control, secret))
             .transpose()?;
         let Some((token, parcel)) = token.and_then(|token| Some((token, token.spec.parcel.clone()?))) else {
-            let reason = "these credentials have no certificate to claim; create a join token with `covey node add`";
+            let reason =
+                "these credentials have no certificate to claim; create a join token with `covey node add`";
             return Err(Failure::invalid("authorization", reason));
         };
         // Deduplication would otherwise accept a retry of the first use for a day.

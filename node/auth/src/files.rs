@@ -115,13 +115,15 @@ impl FileAccess {
             return Ok(());
         }
         let needed = [(Action::Read, Object::named(ObjectKind::Model, from))];
-        self.authorizer.authorize(&self.requester, self.caller.request_id, &needed)
+        self.authorizer
+            .authorize(&self.requester, self.caller.request_id, &needed)
     }
 
     /// Audits a rejected request that would have copied the rows of a training set.
     pub fn audit_denied_dataset(&self, name: &str) {
         let dataset = Object::named(ObjectKind::Dataset, name);
-        self.authorizer.audit_denied_read(&self.requester, dataset, self.request_id());
+        self.authorizer
+            .audit_denied_read(&self.requester, dataset, self.request_id());
     }
 
     /// Caches the owner of a file that the caller is about to download.
@@ -165,12 +167,14 @@ impl FileAccess {
     }
 
     fn audit_read(&self, object: Object) {
-        self.authorizer.audit_read(&self.requester, object, self.request_id());
+        self.authorizer
+            .audit_read(&self.requester, object, self.request_id());
     }
 
     /// Audits a denial and returns its error.
     fn deny(&self, object: Object, file: &Artifact, reason: &str) -> Failure {
-        self.authorizer.audit_denied_read(&self.requester, object, self.request_id());
+        self.authorizer
+            .audit_denied_read(&self.requester, object, self.request_id());
         let (user, file) = (&self.requester.principal.name, file.name.escape_debug());
         let reason = format!("`{user}` may not read file `{file}`: {reason}");
         Failure::Denied { reason }

@@ -3,24 +3,24 @@
 //! RBAC rules are part of the control group's state. Each node uses its local copy, so authorization never waits for a Raft log.
 //! Invariant: while authentication is on, an unauthenticated request has no effect and reaches no service.
 
-mod credentials;
-mod authorizer;
-mod files;
 mod audit_buffer;
-mod pii_lineage;
-mod rules;
-mod rate_limit;
-mod pii_policy;
 mod audit_trail;
+mod authorizer;
+mod credentials;
+mod files;
+mod pii_lineage;
+mod pii_policy;
+mod rate_limit;
+mod rules;
 
-pub use authorizer::{ConnectionInfo, Authorizer, Requester};
-pub use files::FileAccess;
 pub use audit_buffer::{AuditBuffer, run_audit_flusher};
+pub use audit_trail::{AuditFilter, list as list_audit, newest as newest_audit, verify as verify_audit};
+pub use authorizer::{Authorizer, ConnectionInfo, Requester};
+pub use files::FileAccess;
 pub use pii_lineage::{HiddenInModel, spine_view};
+pub use pii_policy::PiiPolicy;
+pub use rate_limit::{ByteMeter, RateLimiter, RatePermit};
 pub use rules::{
     apply_binding, apply_role, bindings, can_i, configure, create_token, identity, remove_binding,
     remove_role, revoke_token, roles, settings, tokens,
 };
-pub use rate_limit::{ByteMeter, RatePermit, RateLimiter};
-pub use pii_policy::PiiPolicy;
-pub use audit_trail::{AuditFilter, list as list_audit, newest as newest_audit, verify as verify_audit};

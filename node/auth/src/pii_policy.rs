@@ -1,6 +1,6 @@
 //! PII policy: the only place that decides whether a caller may see a column marked `pii`.
 //!
-//! Every response that can contain stored values is checked here; `proto/src/access/personal.rs` lists those RPCs.
+//! Every response that can contain stored values is checked here; `proto/src/access/pii.rs` lists those RPCs.
 //! Invariant: while authentication is on, reading such a column requires permission and is audited.
 
 use std::collections::BTreeMap;
@@ -111,7 +111,8 @@ impl RequestScope {
                 .decide(&self.requester.principal, Action::Read, &column)
                 .is_allowed();
             if is_allowed {
-                self.authorizer.audit_read(&self.requester, column, self.request.clone());
+                self.authorizer
+                    .audit_read(&self.requester, column, self.request.clone());
             }
             !is_allowed
         });

@@ -159,7 +159,10 @@ impl Drop for RatePermit {
         if let Some(account) = accounts.get_mut(&self.key) {
             account.in_flight -= 1;
             // A caller without rate limits has no state to retain.
-            if account.in_flight == 0 && account.requests.refilled_at.is_none() && account.bytes.refilled_at.is_none() {
+            if account.in_flight == 0
+                && account.requests.refilled_at.is_none()
+                && account.bytes.refilled_at.is_none()
+            {
                 accounts.remove(&self.key);
             }
         }
@@ -179,7 +182,9 @@ impl ByteMeter {
     fn count_at(&self, bytes: usize, now: Instant) -> Duration {
         let mut accounts = self.limiter.accounts();
         let account = accounts.entry(self.key.clone()).or_default();
-        let rate = account.bytes.refill(self.bytes_per_second, (BYTE_BURST_SECONDS, now));
+        let rate = account
+            .bytes
+            .refill(self.bytes_per_second, (BYTE_BURST_SECONDS, now));
         account.bytes.tokens -= bytes as f64;
         account.bytes.time_until(rate, rate)
     }

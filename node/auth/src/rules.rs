@@ -5,9 +5,9 @@ use covey_cluster::Consistency;
 use covey_proto::convert::access::{self as convert, parse_field, token};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::context::Context;
 use covey_runtime::control::{AccessState, ControlState};
-use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{
@@ -273,7 +273,10 @@ mod tests {
             access.rules.decide(&principal, action, &object).is_allowed()
         };
         assert!(may("token:ci", Action::Describe) && !may("token:ci", Action::Alter));
-        assert!(!may("ci", Action::Describe), "a user does not inherit a token's role");
+        assert!(
+            !may("ci", Action::Describe),
+            "a user does not inherit a token's role"
+        );
         let unknown = resolve_principal(&access, "token:cd", Vec::new()).unwrap_err();
         assert_eq!(unknown.to_string(), "token `cd` does not exist");
     }

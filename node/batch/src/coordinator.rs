@@ -21,8 +21,8 @@ use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::Code;
 
-use super::scheduler::PartitionScheduler;
 use super::merge;
+use super::scheduler::PartitionScheduler;
 
 /// How often the groups are checked for unfinished jobs.
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -136,7 +136,11 @@ impl Coordinator {
             rows: self.batch.rows,
             ..v1::JobProgress::default()
         });
-        let files = self.checkpoint.partitions.values().map(|partition| partition.file.clone());
+        let files = self
+            .checkpoint
+            .partitions
+            .values()
+            .map(|partition| partition.file.clone());
         let written = tokio::select! {
             written = merge::write(&self.claim.context, &self.claim.job.id, files.collect()) => written?,
             () = self.claim.revoked() => return Ok(()),
@@ -156,7 +160,15 @@ impl Coordinator {
         while (self.checkpoint.partitions.len() as u64) < self.batch.chunk_count() {
             let nodes = nodes(&self.claim.context);
             while let Some((node, partition)) = scheduler.assign(&nodes, Instant::now()) {
-                in_flight.push(run_partition(self.claim.context.clone(), self.claim.job.id.clone(), node, partition).boxed());
+                in_flight.push(
+                    run_partition(
+                        self.claim.context.clone(),
+                        self.claim.job.id.clone(),
+                        node,
+                        partition,
+                    )
+                    .boxed(),
+                );
             }
             tokio::select! {
                 Some((node, partition, result)) = in_flight.next() => match result {
@@ -245,9 +257,12 @@ impl Coordinator {
 
 /// The backoff after this many attempts without progress.
 fn backoff_after(failed_attempts: Option<u32>) -> Duration {
-    let doubled =
-        |failed_attempts: u32| BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failed_attempts.saturating_sub(1)));
-    failed_attempts.map_or(Duration::ZERO, |failed_attempts| doubled(failed_attempts).min(BACKOFF_MAX))
+    let doubled = |failed_attempts: u32| {
+        BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failed_attempts.saturating_sub(1)))
+    };
+    failed_attempts.map_or(Duration::ZERO, |failed_attempts| {
+        doubled(failed_attempts).min(BACKOFF_MAX)
+    })
 }
 
 /// Whether every node would fail the same way, because the rows are invalid or a dependency is gone.
@@ -290,7 +305,10 @@ async fn run_partition(context: Context, job: String, node: NodeId, partition: u
         if node == context.groups.node() {
             return super::worker::run_partition(&context, &job, partition).await;
         }
-        let mut request = tonic::Request::new(node_v1::PredictPieceRequest { job, piece: partition });
+        let mut request = tonic::Request::new(node_v1::PredictPieceRequest {
+            job,
+            piece: partition,
+        });
         // Without a timeout, the other node would apply the default one for requests.
         request.set_timeout(PARTITION_TIMEOUT);
         let reply = context.peers.node_peer(node)?.predict_piece(request).await;
@@ -305,7 +323,11 @@ async fn run_partition(context: Context, job: String, node: NodeId, partition: u
     let deadline_error = |_| Failure::DeadlineExceeded {
         what: format!("a partition on {node}"),
     };
-    (node, partition, result.map_err(deadline_error).and_then(|result| result))
+    (
+        node,
+        partition,
+        result.map_err(deadline_error).and_then(|result| result),
+    )
 }
 
 #[cfg(test)]

@@ -246,8 +246,8 @@ impl RowGroup {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::registry::VersionId;
     use covey_state::prediction_log::ServedRows;
+    use covey_state::registry::VersionId;
 
     use super::*;
 

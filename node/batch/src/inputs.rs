@@ -7,7 +7,7 @@ use arrow_array::{Array, RecordBatch};
 use arrow_cast::cast;
 use arrow_schema::{DataType as ArrowType, Schema};
 use covey_features::push::EVENT_TIME;
-use covey_files::{UndeclaredColumns, ColumnTypes, ColumnSelection, cells, infer_type};
+use covey_files::{ColumnSelection, ColumnTypes, UndeclaredColumns, cells, infer_type};
 use covey_runtime::error::Failure;
 use covey_runtime::memory::STRING_COPIES;
 use covey_runtime::rows::{TableRows, quoted};
@@ -115,7 +115,8 @@ impl InputColumns {
                     Value::Timestamp(at) => at,
                     _ => {
                         if row_error.is_empty() {
-                            *row_error = format!("column `{}`: it is empty; a timestamp is required", column.name);
+                            *row_error =
+                                format!("column `{}`: it is empty; a timestamp is required", column.name);
                         }
                         Timestamp::default()
                     }
@@ -134,7 +135,10 @@ impl InputColumns {
 
 impl InputRows {
     /// The indexes, values and timestamps of the valid rows in a range.
-    pub(super) fn valid_rows(&self, range: std::ops::Range<usize>) -> (Vec<usize>, TableRows, Vec<Timestamp>) {
+    pub(super) fn valid_rows(
+        &self,
+        range: std::ops::Range<usize>,
+    ) -> (Vec<usize>, TableRows, Vec<Timestamp>) {
         let rows: Vec<usize> = range.filter(|row| self.errors[*row].is_empty()).collect();
         let at = match self.at.as_slice() {
             [one] => vec![*one],
@@ -239,7 +243,11 @@ mod tests {
         }
     }
 
-    fn parse_rows(types: &[(&str, DataType)], raw: bool, as_of: Option<RowTime>) -> Result<InputRows, Failure> {
+    fn parse_rows(
+        types: &[(&str, DataType)],
+        raw: bool,
+        as_of: Option<RowTime>,
+    ) -> Result<InputRows, Failure> {
         let types = types
             .iter()
             .map(|(name, kind)| ((*name).to_owned(), *kind))
@@ -255,7 +263,10 @@ mod tests {
         assert_eq!(parsed.rows.column("amount").unwrap(), amounts);
         assert_eq!(parsed.rows.names().len(), 1);
         assert_eq!(parsed.errors[0], "");
-        assert!(parsed.errors[1].starts_with("column `amount`: `n/a`"), "{parsed:?}");
+        assert!(
+            parsed.errors[1].starts_with("column `amount`: `n/a`"),
+            "{parsed:?}"
+        );
         assert!(parsed.errors[2].contains("`event_time`"), "{parsed:?}");
         let (rows, table, at) = parsed.valid_rows(0..3);
         assert_eq!((rows, table.len()), (vec![0], 1));
@@ -269,7 +280,11 @@ mod tests {
         let parsed = parse_rows(&[("note", DataType::Int64)], false, Some(timestamp)).unwrap();
         assert_eq!((parsed.at.clone(), parsed.valid_rows(1..3).2), (at(7), at(7)));
         let model_inputs = [("event_time", DataType::Timestamp)];
-        assert_eq!(parse_rows(&model_inputs, false, None).unwrap().at, at(99), "it is an input");
+        assert_eq!(
+            parse_rows(&model_inputs, false, None).unwrap().at,
+            at(99),
+            "it is an input"
+        );
         let missing = parse_rows(&[], false, Some(RowTime::Column("paid_at".to_owned())));
         let reason = missing.unwrap_err().to_string();
         assert!(

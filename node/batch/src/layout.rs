@@ -67,7 +67,9 @@ impl Layout {
             let reason = format!("a column cannot be written alongside the predictions: {error}");
             Failure::invalid("batch.file", reason)
         };
-        ParquetChunkWriter::new(self.schema()).map(drop).map_err(write_error)
+        ParquetChunkWriter::new(self.schema())
+            .map(drop)
+            .map_err(write_error)
     }
 
     /// Appends the predictions to the input rows.
@@ -118,7 +120,8 @@ impl RowPredictions {
 
     /// Adds the predictions for the rows at these indexes.
     pub(super) fn add(&mut self, rows: &[usize], prediction: Prediction) {
-        self.scores.put(rows, &prediction.scores, prediction.outputs.len());
+        self.scores
+            .put(rows, &prediction.scores, prediction.outputs.len());
         for (reason, to) in prediction.reasons.into_iter().zip(rows) {
             self.reasons[*to] = reason;
         }

@@ -8,14 +8,14 @@
 //! submission, so a partition can be retried on any node. Online requests have priority.
 
 mod coordinator;
-mod scheduler;
 pub mod export;
-mod layout;
-mod throttle;
-mod partition;
 mod inputs;
-mod row_file;
+mod layout;
 mod merge;
+mod partition;
+mod row_file;
+mod scheduler;
+mod throttle;
 mod worker;
 
 use covey_features::consistency::Freshness;
@@ -52,7 +52,12 @@ pub async fn spawn(context: &Context) -> Result<(), Failure> {
 
 /// Validates and submits a batch prediction. Submitting the same one again returns the existing job; another job with the same id is
 /// rejected.
-pub async fn submit(context: &Context, caller: &Caller, id: &str, requested: JobSpec) -> Result<Job, Failure> {
+pub async fn submit(
+    context: &Context,
+    caller: &Caller,
+    id: &str,
+    requested: JobSpec,
+) -> Result<Job, Failure> {
     let Some(batch) = requested.batch.clone() else {
         return Err(Failure::invalid("spec.batch", "it is missing"));
     };
@@ -87,7 +92,10 @@ pub async fn submit(context: &Context, caller: &Caller, id: &str, requested: Job
         id: id.to_owned(),
         spec,
     };
-    match groups.propose(caller, groups.group_of_name(id), part, command).await {
+    match groups
+        .propose(caller, groups.group_of_name(id), part, command)
+        .await
+    {
         // Another request has created a job with this id in the meantime, possibly the same one.
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
         Err(failure) => return Err(failure),

@@ -24,10 +24,10 @@ use covey_state::registry::VersionId;
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
-use super::layout::{RowPredictions, Layout};
 use super::inputs::{InputColumns, text_bytes};
+use super::layout::{Layout, RowPredictions};
 use super::row_file::{RowFile, unreadable};
-use super::{NAME, throttle, input_types};
+use super::{NAME, input_types, throttle};
 
 /// The purpose of the reserved memory, for error messages.
 pub(super) const READING: Purpose = Purpose {
@@ -89,7 +89,10 @@ impl LoadedJob {
         let first = number.saturating_mul(self.batch.piece_rows);
         let rows = first..(first.saturating_add(self.batch.piece_rows)).min(self.batch.rows);
         if rows.is_empty() {
-            return Err(Failure::invalid("piece", format!("there is no partition {number}")));
+            return Err(Failure::invalid(
+                "piece",
+                format!("there is no partition {number}"),
+            ));
         }
         let read_bytes = self.file.memory_bytes(&rows);
         let (budget, holder) = (&context.memory.requests, LeaseOwner::unique(NAME));
@@ -147,7 +150,8 @@ impl LoadedJob {
                 return Err(Failure::unavailable("a coordinator waiting for this partition"));
             }
             let started = Instant::now();
-            let (rows, table, at) = parsed.valid_rows(first..(first + throttle::SLICE_ROWS).min(batch.num_rows()));
+            let (rows, table, at) =
+                parsed.valid_rows(first..(first + throttle::SLICE_ROWS).min(batch.num_rows()));
             if !rows.is_empty() {
                 let (deployment, raw) = (&self.batch.deployment, self.batch.raw);
                 let query = PredictQuery::from_rows(deployment, (table, raw), at, freshness.clone());

@@ -113,7 +113,9 @@ pub(super) fn unreadable(error: &dyn std::error::Error) -> Failure {
 
 /// The number of rows in a partition of a file with this number of rows and bytes.
 fn partition_rows(rows: u64, bytes: u64) -> u64 {
-    let even = rows.div_ceil(TARGET_PARTITIONS).clamp(PARTITION_ROWS_MIN, PARTITION_ROWS_MAX);
+    let even = rows
+        .div_ceil(TARGET_PARTITIONS)
+        .clamp(PARTITION_ROWS_MIN, PARTITION_ROWS_MAX);
     even.min(rows_within(PARTITION_BYTES, rows, bytes))
 }
 

@@ -39,7 +39,8 @@ impl PartitionScheduler {
     /// Assigns a partition to an idle node, if both exist.
     pub(super) fn assign(&mut self, nodes: &[NodeId], now: Instant) -> Option<(NodeId, u64)> {
         self.backoff_until.retain(|_, until| *until > now);
-        let is_free = |node: &&NodeId| !self.assigned.contains_key(*node) && !self.backoff_until.contains_key(*node);
+        let is_free =
+            |node: &&NodeId| !self.assigned.contains_key(*node) && !self.backoff_until.contains_key(*node);
         let node = *nodes.iter().find(is_free)?;
         let partition = self.waiting.pop_first().or_else(|| self.straggler(now))?;
         self.assigned.insert(node, (partition, now));
@@ -48,13 +49,20 @@ impl PartitionScheduler {
 
     /// The oldest overdue partition that runs on only one node.
     fn straggler(&self, now: Instant) -> Option<u64> {
-        let holders = |wanted: u64| self.assigned.values().filter(|(partition, _)| *partition == wanted).count();
+        let holders = |wanted: u64| {
+            self.assigned
+                .values()
+                .filter(|(partition, _)| *partition == wanted)
+                .count()
+        };
         let slow = self
             .assigned
             .values()
             .filter(|(partition, since)| now >= *since + STRAGGLER_TIMEOUT && !self.done.contains(partition));
         let alone = slow.filter(|(partition, _)| holders(*partition) == 1);
-        alone.min_by_key(|(_, since)| *since).map(|(partition, _)| *partition)
+        alone
+            .min_by_key(|(_, since)| *since)
+            .map(|(partition, _)| *partition)
     }
 
     /// Records that a node has finished its partition.
@@ -103,7 +111,11 @@ mod tests {
         scheduler.assign(&nodes, now);
         scheduler.failed(node(1), now);
         assert_eq!(scheduler.assign(&nodes, now), Some((node(2), 0)));
-        assert_eq!(scheduler.assign(&nodes, now), None, "the first node is in backoff");
+        assert_eq!(
+            scheduler.assign(&nodes, now),
+            None,
+            "the first node is in backoff"
+        );
         let later = now + FAILURE_BACKOFF;
         assert_eq!(scheduler.assign(&nodes, later), Some((node(1), 1)));
     }
@@ -117,7 +129,11 @@ mod tests {
         assert_eq!(scheduler.assign(&nodes, now + Duration::from_secs(2)), None);
         let late = now + STRAGGLER_TIMEOUT;
         assert_eq!(scheduler.assign(&nodes, late), Some((node(3), 0)));
-        assert_eq!(scheduler.assign(&nodes, late), None, "the other one is not late yet");
+        assert_eq!(
+            scheduler.assign(&nodes, late),
+            None,
+            "the other one is not late yet"
+        );
         scheduler.finished(node(1));
         scheduler.failed(node(3), late);
         assert_eq!(scheduler.assign(&nodes[..1], late), None, "it was done already");

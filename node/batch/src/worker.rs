@@ -116,7 +116,11 @@ pub(super) fn name(context: &Context) -> String {
 }
 
 /// Runs a partition on this node's worker. Dropping this future stops the work at the next slice.
-pub(super) async fn run_partition(context: &Context, job: &str, partition: u64) -> Result<FinishedPartition, Failure> {
+pub(super) async fn run_partition(
+    context: &Context,
+    job: &str,
+    partition: u64,
+) -> Result<FinishedPartition, Failure> {
     let gone = || Failure::unavailable(format!("the batch worker of {}", context.groups.node()));
     let worker: ActorRef<Message> = ActorRef::where_is(name(context)).ok_or_else(gone)?;
     call!(worker, |reply| Message::Work(Work {

@@ -94,7 +94,10 @@ fn category_to_log(counts: &CategoricalCounts) -> LoggedCounts {
 
 fn category_from_log(counts: &LoggedCounts) -> Result<CategoricalCounts, Failure> {
     let [categories @ .., other, new] = counts.bins.as_slice() else {
-        return Err(mismatch(format!("a categorical feature has {} counters", counts.bins.len())));
+        return Err(mismatch(format!(
+            "a categorical feature has {} counters",
+            counts.bins.len()
+        )));
     };
     Ok(CategoricalCounts {
         categories: categories.to_vec(),

@@ -104,10 +104,7 @@ impl FlusherState {
 
     async fn flush_or_warn(&mut self, only: Option<&str>) {
         if let Err(error) = self.flush(only).await {
-            tracing::warn!(
-                error = chain(&error),
-                "drift counters not flushed; retrying"
-            );
+            tracing::warn!(error = chain(&error), "drift counters not flushed; retrying");
         }
     }
 

@@ -5,14 +5,14 @@
 //! rows that a node had served and not yet flushed when it was killed are in none.
 
 mod counts;
-mod window_close;
 mod flusher;
 mod outcomes;
+mod prediction_buffer;
 mod scorer;
 mod tallies;
 mod tally;
-mod prediction_buffer;
 mod verdict;
+mod window_close;
 
 use std::time::Duration;
 
@@ -20,9 +20,9 @@ use covey_cluster::Consistency;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::supervisor;
@@ -35,9 +35,9 @@ use ractor::{ActorRef, call, cast};
 use tokio::time::Instant;
 
 pub use outcomes::{newest_performance, performance, record_labels};
+pub use prediction_buffer::LoggedColumns;
 pub use tallies::Tallies;
 pub use tally::{ScoredBatch, Tally};
-pub use prediction_buffer::LoggedColumns;
 
 /// The default window length: one day.
 pub(crate) const WINDOW_MICROS_DEFAULT: i64 = covey_state::window::DAY;
@@ -220,7 +220,9 @@ pub fn window_micros_of(catalog: &ControlState, deployment: &str) -> i64 {
 
 async fn flush(context: &Context, deployment: Option<String>) -> Result<u64, Failure> {
     let flusher: ActorRef<flusher::Message> = find(flusher_name(context))?;
-    let flushed = call!(flusher, |reply| flusher::Message::FlushAndReply(deployment, reply));
+    let flushed = call!(flusher, |reply| flusher::Message::FlushAndReply(
+        deployment, reply
+    ));
     flushed.map_err(|error| Failure::internal("calling the drift flusher", error.to_string()))?
 }
 

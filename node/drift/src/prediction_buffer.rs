@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::plan::{FLUSH_DAYS_MAX, TEXT_BYTES_MAX};
-use covey_state::registry::VersionId;
 use covey_state::prediction_log::{ServedColumn, ServedRows};
+use covey_state::registry::VersionId;
 use covey_state::value::Content;
 use covey_state::window::DAY;
 use covey_state::{Timestamp, Value};
@@ -63,11 +63,15 @@ impl PredictionBuffer {
         self.bytes += bytes;
         let day = (entry.at.floor_to(DAY), entry.version.clone());
         let tables = self.days.entry(day).or_default();
-        let fitting = tables
-            .iter()
-            .rposition(|rows| same_schema(&rows.keys, &source.keys) && same_schema(&rows.features, &source.features));
+        let fitting = tables.iter().rposition(|rows| {
+            same_schema(&rows.keys, &source.keys) && same_schema(&rows.features, &source.features)
+        });
         let position = fitting.unwrap_or_else(|| {
-            tables.push(ServedRows::empty_like(entry.version.clone(), &source.keys, &source.features));
+            tables.push(ServedRows::empty_like(
+                entry.version.clone(),
+                &source.keys,
+                &source.features,
+            ));
             tables.len() - 1
         });
         let rows = &mut tables[position];

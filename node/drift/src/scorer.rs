@@ -151,7 +151,11 @@ impl ScorerState {
     }
 
     /// A page of windows with unscored rows after `last`, oldest first, and the start of the next page.
-    async fn open_windows(&self, name: &str, last: Option<Key>) -> Result<(Vec<WindowId>, Option<Key>), Failure> {
+    async fn open_windows(
+        &self,
+        name: &str,
+        last: Option<Key>,
+    ) -> Result<(Vec<WindowId>, Option<Key>), Failure> {
         let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
         let (group, oldest) = (groups.group_of_name(name), (Timestamp::MIN, VersionId::default()));
         let from = last
@@ -169,7 +173,9 @@ impl ScorerState {
             Key::DriftOpen(_, start, version) => Some((version, start)),
             _ => None,
         };
-        let windows = opened.filter(|key| last.as_ref() != Some(key)).filter_map(window_id);
+        let windows = opened
+            .filter(|key| last.as_ref() != Some(key))
+            .filter_map(window_id);
         Ok((windows.collect(), next))
     }
 

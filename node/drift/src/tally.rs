@@ -11,11 +11,11 @@ use covey_ml::frame::Frame;
 use covey_ml::{ProfileCounts, ReferenceProfile};
 use covey_state::Timestamp;
 use covey_state::monitor::{LoggedPrediction, WindowCounts};
-use covey_state::registry::VersionId;
 use covey_state::prediction_log::ServedRows;
+use covey_state::registry::VersionId;
 
 use super::counts;
-use super::prediction_buffer::{LoggedColumns, PredictionEntry, PredictionBuffer};
+use super::prediction_buffer::{LoggedColumns, PredictionBuffer, PredictionEntry};
 
 /// The maximum number of windows per flush. The rest wait for the next.
 pub(super) const WINDOWS_PER_FLUSH_MAX: usize = 100;

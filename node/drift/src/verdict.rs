@@ -144,7 +144,10 @@ mod tests {
         let both = ["prediction", "wind"].map(str::to_owned).to_vec();
         assert_eq!(alerted(&by_ks, 60, "EWR"), Some(both));
         assert_eq!(alerted(&by_ks, 100, "ORD"), None);
-        assert_eq!(alerted(&by_categories, 100, "ORD"), Some(vec!["origin".to_owned()]));
+        assert_eq!(
+            alerted(&by_categories, 100, "ORD"),
+            Some(vec!["origin".to_owned()])
+        );
         assert_eq!(alerted(&by_categories, 60, "EWR"), None);
     }
 

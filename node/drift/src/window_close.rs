@@ -112,8 +112,14 @@ mod tests {
         let before = |micros| Some(Due::Before(Timestamp::from_micros(micros)));
         let mut tracker = FlushTracker::new(started);
         assert_eq!(tracker.observe(&book(0, 0), at(0)), None, "no flush yet");
-        assert_eq!(tracker.observe(&book(1, 10), at(1)), Some(Due::Before(Timestamp::MIN)));
-        assert_eq!(tracker.observe(&book(2, 20), at(3)), Some(Due::Before(Timestamp::MIN)));
+        assert_eq!(
+            tracker.observe(&book(1, 10), at(1)),
+            Some(Due::Before(Timestamp::MIN))
+        );
+        assert_eq!(
+            tracker.observe(&book(2, 20), at(3)),
+            Some(Due::Before(Timestamp::MIN))
+        );
         assert_eq!(tracker.observe(&book(3, 30), at(6)), before(0));
         assert_eq!(tracker.observe(&book(4, 40), at(12)), before(30));
         assert_eq!(tracker.observe(&book(4, 40), at(30)), before(40));
@@ -124,6 +130,10 @@ mod tests {
         );
         tracker.suspend();
         assert_eq!(tracker.observe(&book(4, 40), at(90)), None);
-        assert_eq!(tracker.observe(&book(5, 40), at(91)), before(40), "a new flush arrived");
+        assert_eq!(
+            tracker.observe(&book(5, 40), at(91)),
+            before(40),
+            "a new flush arrived"
+        );
     }
 }

@@ -2,14 +2,14 @@
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::output::CommandOutput;
 use covey_state::catalog::{Entity, FeatureService, FeatureView, InstalledView, Phase, Removable};
+use covey_state::output::CommandOutput;
 use covey_state::{Command, GroupId, Key, Record};
 
 /// Objects that are declared together, in the order in which they are applied.
@@ -46,7 +46,11 @@ pub struct AppliedObject {
 }
 
 /// Declares the objects in order, stops at the first rejection, and waits until the views are active.
-pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Result<Vec<AppliedObject>, Failure> {
+pub async fn apply(
+    ctx: &Context,
+    caller: &Caller,
+    declared: Declarations,
+) -> Result<Vec<AppliedObject>, Failure> {
     let entities = declared
         .entities
         .into_iter()
@@ -64,7 +68,9 @@ pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Re
         let caller = caller.for_object(Object::named(kind, name.clone()));
         let kind = kind.name();
         let response = ctx.groups.propose_unique(&caller, GroupId::CONTROL, command);
-        let response = response.await.map_err(|failure| failure.with_object(kind, &name))?;
+        let response = response
+            .await
+            .map_err(|failure| failure.with_object(kind, &name))?;
         through = through.max(response.position.index);
         let version = match response.response {
             CommandOutput::View(_, version) => u64::from(version),

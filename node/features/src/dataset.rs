@@ -22,9 +22,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
-use covey_state::output::CommandOutput;
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::erasure::Erasure;
+use covey_state::output::CommandOutput;
 use covey_state::read::Cutoff;
 use covey_state::{Command, Digest, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
@@ -157,15 +157,15 @@ pub async fn rebuild(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) 
     let caller = &with_step_deadline(caller);
     let mut schemas = Schemas::new();
     let catalog = ctx.control.current();
-    let views = dataset.view_versions.keys().filter_map(|name| catalog.views.get(name));
+    let views = dataset
+        .view_versions
+        .keys()
+        .filter_map(|name| catalog.views.get(name));
     retention::check_spine(&dataset.spec.spine, views, ctx.clock.now())?;
     for (name, version) in &dataset.view_versions {
         let view = catalog.views.get(name).cloned();
         let view = view.ok_or_else(|| ctx.control.missing("view", name))?;
-        schemas.insert(
-            name.clone(),
-            schema::version(ctx, caller, &view, *version).await?,
-        );
+        schemas.insert(name.clone(), schema::version(ctx, caller, &view, *version).await?);
     }
     let service = plan::find_service(ctx, &dataset.spec.service)?;
     let plan = Arc::new(ServicePlan::resolve(&service, &schemas).map_err(|_| service_changed(dataset))?);

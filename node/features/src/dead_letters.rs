@@ -31,7 +31,12 @@ pub struct DeadLetterRow {
 }
 
 /// The newest `limit` dead letters of a view across all groups, oldest first.
-pub async fn list(ctx: &Context, caller: &Caller, view: &str, limit: usize) -> Result<Vec<DeadLetterRow>, Failure> {
+pub async fn list(
+    ctx: &Context,
+    caller: &Caller,
+    view: &str,
+    limit: usize,
+) -> Result<Vec<DeadLetterRow>, Failure> {
     let catalog = ctx.control.current();
     let view = catalog
         .views

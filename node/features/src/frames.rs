@@ -35,7 +35,10 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     /// The memory that the frames will need.
     pub fn memory_bytes(&self) -> u64 {
         let groups = self.0.metadata().row_groups().iter();
-        groups.flat_map(|group| group.columns()).map(column_memory_bytes).sum()
+        groups
+            .flat_map(|group| group.columns())
+            .map(column_memory_bytes)
+            .sum()
     }
 
     /// One frame for each logical partition, with the sizes from the manifest.

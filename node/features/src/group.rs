@@ -3,17 +3,17 @@
 //! A query is served from one consistent view of the group. Invariant: every replica returns the same result, provided that it
 //! has applied the log up to the query's bound.
 
-mod usage;
 mod bounds;
 mod current;
 mod dead_letters;
 mod hosted;
-mod scan_cache;
 mod nearest;
 #[cfg(test)]
 mod replay;
+mod scan_cache;
 mod spine;
 mod traces;
+mod usage;
 mod vectors;
 
 use std::sync::Arc;
@@ -32,9 +32,9 @@ pub use bounds::Bounds;
 pub(crate) use current::CurrentRows;
 pub(crate) use dead_letters::DeadLetterEntry;
 use hosted::LocalQuery;
-pub(crate) use nearest::{SCANNED_ROWS_MAX, Neighbours, NearestQuery as Nearest};
+pub(crate) use nearest::{NearestQuery as Nearest, Neighbours, SCANNED_ROWS_MAX};
 pub use spine::{SpinePage, SpineRow, SpineRows};
-pub use traces::{TraceMatches, Search, key_to_string};
+pub use traces::{Search, TraceMatches, key_to_string};
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 
 use covey_runtime::caller::Caller;
@@ -333,7 +333,12 @@ impl Query {
 type ReserveMemory<'a> = &'a dyn Fn(u64) -> Result<(), Fault>;
 
 /// Executes a query against a view of the group.
-fn execute_query(view: &dyn StateReader, query: &Query, through: Option<u64>, reserve: ReserveMemory<'_>) -> Result<Reply, Fault> {
+fn execute_query(
+    view: &dyn StateReader,
+    query: &Query,
+    through: Option<u64>,
+    reserve: ReserveMemory<'_>,
+) -> Result<Reply, Fault> {
     for id in query.views() {
         if RetiredState::of(view, id)? == Some(RetiredState::Cleared) {
             return Err(Failure::unavailable("a view whose rows were replaced while they were read").into());

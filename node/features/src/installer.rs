@@ -60,6 +60,8 @@ async fn install(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
         name: view.definition.name.clone(),
         schema_version: view.schema_version,
     };
-    ctx.groups.propose_unique(caller, GroupId::CONTROL, activate).await?;
+    ctx.groups
+        .propose_unique(caller, GroupId::CONTROL, activate)
+        .await?;
     Ok(())
 }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
 use covey_runtime::catalog_sync::wait_for_propagation;
+use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;
 use covey_state::load::LoadCommand;
+use covey_state::output::CommandOutput;
 use covey_state::source::SourceRecord;
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
 use futures::future::try_join_all;
@@ -24,8 +24,12 @@ use crate::group::{self, Bounds, Query};
 /// Opens a load, and returns its id once every group accepts its rows.
 pub async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId, Failure> {
     check_no_source(ctx, caller, name).await?;
-    let CommandOutput::View(load, _) = commit_step(ctx, caller, LoadCommand::Begin(name.to_owned())).await? else {
-        return Err(Failure::internal("beginning a load", "the response has no load id"));
+    let CommandOutput::View(load, _) = commit_step(ctx, caller, LoadCommand::Begin(name.to_owned())).await?
+    else {
+        return Err(Failure::internal(
+            "beginning a load",
+            "the response has no load id",
+        ));
     };
     let schema = fetch_view(ctx, caller, name).await?.staging_view(load)?;
     broadcast(ctx, &schema, &Command::InstallSchema(schema.clone())).await?;

@@ -140,7 +140,11 @@ impl GroupReads {
     /// Adds an entity of a view, and returns its index in the read.
     fn add_entity(&mut self, plan: &ViewPlan, entity: EntityKey) -> usize {
         // Views are processed sequentially, so this view's read is either the group's last one or does not exist yet.
-        if self.destinations.last().is_none_or(|destinations| destinations.first != plan.first) {
+        if self
+            .destinations
+            .last()
+            .is_none_or(|destinations| destinations.first != plan.first)
+        {
             let (view, sources) = (Arc::clone(&plan.view), Arc::clone(&plan.sources));
             self.reads.push(ViewRead::from_rows(view, sources, Vec::new()));
             self.destinations.push(ReadDestination {
@@ -358,7 +362,9 @@ mod tests {
         );
         let unrelated = TableRows::new("entities", vec!["x".to_owned()], vec![vec![Value::Null]]).unwrap();
         assert_eq!(
-            split_by_group(&plan, &unrelated, 0..1, &now).unwrap_err().to_string(),
+            split_by_group(&plan, &unrelated, 0..1, &now)
+                .unwrap_err()
+                .to_string(),
             "entities is invalid: join key `origin` (string) of view `weather` is missing; given: `x`"
         );
         assert_eq!(

@@ -12,7 +12,7 @@ use covey_state::value::vector::{Similarity, Vector};
 use covey_state::{DataType, Key, Record, Rejection, Value};
 
 use super::consistency::{Freshness, ReadPoints};
-use super::group::{self, Bounds, SCANNED_ROWS_MAX, Nearest, Neighbours, Query, Reply};
+use super::group::{self, Bounds, Nearest, Neighbours, Query, Reply, SCANNED_ROWS_MAX};
 use super::push::entity_key;
 use super::schema;
 
@@ -91,7 +91,10 @@ fn similarity(number: i32) -> Result<Similarity, Failure> {
         Ok(v1::Similarity::Unspecified | v1::Similarity::Cosine) => Ok(Similarity::Cosine),
         Ok(v1::Similarity::DotProduct) => Ok(Similarity::DotProduct),
         Ok(v1::Similarity::Euclidean) => Ok(Similarity::Euclidean),
-        Err(_) => Err(Failure::invalid("similarity", format!("unknown value `{number}`"))),
+        Err(_) => Err(Failure::invalid(
+            "similarity",
+            format!("unknown value `{number}`"),
+        )),
     }
 }
 

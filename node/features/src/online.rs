@@ -84,7 +84,10 @@ pub async fn read_planned(
             .reads
             .iter()
             .fold(Bounds::fresh(consistency.for_group(reads.group)), with_load);
-        (reads.destinations, (reads.group, bounds, Query::Vectors(reads.reads)))
+        (
+            reads.destinations,
+            (reads.group, bounds, Query::Vectors(reads.reads)),
+        )
     };
     let (destinations, queries): (Vec<_>, Vec<_>) = reads.into_iter().map(to_query).unzip();
     let replies = group::run_queries(ctx, caller, queries).await?;

@@ -72,7 +72,14 @@ impl Reader {
             let group = ctx.groups.group_of_name(&self.range.deployment);
             let page = ctx
                 .groups
-                .scan(caller, group, from, same_named, PAGE_RECORDS, Consistency::Linearizable)
+                .scan(
+                    caller,
+                    group,
+                    from,
+                    same_named,
+                    PAGE_RECORDS,
+                    Consistency::Linearizable,
+                )
                 .await?;
             self.buffer_page(page);
         }
@@ -133,7 +140,9 @@ impl Reader {
     fn label(&self, record: Option<Record>) -> Option<f64> {
         match record {
             Some(Record::Prediction(PredictionRecord::Served(prediction))) => {
-                let label = prediction.label.filter(|label| label.log_index <= self.range.through);
+                let label = prediction
+                    .label
+                    .filter(|label| label.log_index <= self.range.through);
                 label.map(|label| label.label)
             }
             _ => None,

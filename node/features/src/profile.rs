@@ -97,7 +97,11 @@ fn describe(column: &Column, values: &[(&Value, u64)]) -> v1::ColumnProfile {
         nulls: rows(&Value::is_null),
         masked: false,
         bins: if is_numeric { bins(values) } else { Vec::new() },
-        frequent: if is_categorical { top_values(values) } else { Vec::new() },
+        frequent: if is_categorical {
+            top_values(values)
+        } else {
+            Vec::new()
+        },
     }
 }
 

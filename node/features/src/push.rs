@@ -14,8 +14,8 @@ use std::fmt;
 use std::pin::pin;
 
 use covey_state::access::{Object, ObjectKind};
-use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;
+use covey_state::output::CommandOutput;
 use covey_state::slot::slot_of;
 use covey_state::{ClusterVersion, Command, DataType, GroupId, RequestId, ViewId};
 use futures::stream::{self, Stream, StreamExt};
@@ -154,7 +154,9 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary
     let in_flight_max = if sequential { 1 } else { PARTS_IN_FLIGHT_MAX };
     let mut results = pin!(
         stream::iter(parts)
-            .map(|part| async move { propose_part(ctx, caller, (view, metadata), (id.part(part.number), part)).await })
+            .map(|part| async move {
+                propose_part(ctx, caller, (view, metadata), (id.part(part.number), part)).await
+            })
             .buffer_unordered(in_flight_max)
     );
     let mut summary = PushSummary {
@@ -230,7 +232,11 @@ struct RowMetadata {
 
 /// Splits the rows into commands. In a cluster at version 1, rows cannot be marked as invalid before they reach their group, so
 /// an invalid row fails the whole request, and rows are not compared with existing ones.
-fn split_into_parts(version: ClusterVersion, view: &InstalledView, push: &Push) -> Result<(Vec<Part>, RowMetadata), Failure> {
+fn split_into_parts(
+    version: ClusterVersion,
+    view: &InstalledView,
+    push: &Push,
+) -> Result<(Vec<Part>, RowMetadata), Failure> {
     let table = &push.rows;
     let MappedRows {
         rows,

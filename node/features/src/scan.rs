@@ -121,14 +121,18 @@ impl Scan {
             Some(index) => index,
             None => {
                 let fresh = Bounds::fresh(Consistency::Linearizable);
-                group::run_query(ctx, caller, group, fresh, Query::Point).await?.1.index
+                group::run_query(ctx, caller, group, fresh, Query::Point)
+                    .await?
+                    .1
+                    .index
             }
         };
         let query = match self.scope {
             ScanScope::Newest => Query::Newest(self.page.clone()),
             ScanScope::History => Query::Spine(self.page.clone()),
         };
-        let (Reply::Spine(page), _) = group::run_query(ctx, caller, group, Bounds::through(index), query).await?
+        let (Reply::Spine(page), _) =
+            group::run_query(ctx, caller, group, Bounds::through(index), query).await?
         else {
             return Err(Failure::internal(
                 "reading rows",

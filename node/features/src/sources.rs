@@ -17,7 +17,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_sources::Address;
-use covey_state::source::{Source, SourceRecord, SourceCommand};
+use covey_state::source::{Source, SourceCommand, SourceRecord};
 use covey_state::{Command, Key, Record};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -52,7 +52,8 @@ impl From<Failure> for IngestError {
 pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
     check_allowed(context, &source.from)?;
     let view = schema::usable(context, caller, &source.view).await?;
-    let columns = covey_files::ColumnSelection::for_view((&view.join_keys, &view.definition), Vec::new()).types;
+    let columns =
+        covey_files::ColumnSelection::for_view((&view.join_keys, &view.definition), Vec::new()).types;
     if let Some(unknown) = source.rename.values().find(|name| !columns.contains_key(*name)) {
         let reason = format!("view `{}` has no column `{unknown}`", source.view);
         return Err(Failure::invalid("rename", reason));
@@ -74,7 +75,9 @@ pub async fn list(context: &Context, caller: &Caller) -> Result<Vec<SourceRecord
 
 async fn propose(context: &Context, caller: &Caller, command: SourceCommand) -> Result<(), Failure> {
     let group = context.groups.group_of_name(command.name());
-    let proposal = context.groups.propose_unique(caller, group, Command::Source(command));
+    let proposal = context
+        .groups
+        .propose_unique(caller, group, Command::Source(command));
     proposal.await.map(drop)
 }
 

@@ -3,11 +3,11 @@
 
 mod call;
 mod connect;
+mod csrf;
 mod guard;
 mod outcomes;
 mod outgoing;
 mod slot;
-mod csrf;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +114,11 @@ impl AdmissionControl {
             port: PortKind::Clients,
             slots: RequestSlots::default(),
             mlflow_error,
-            operator_budget: Budget::new("requests of operators", OPERATOR_BUDGET_BYTES, OPERATOR_BUDGET_BYTES),
+            operator_budget: Budget::new(
+                "requests of operators",
+                OPERATOR_BUDGET_BYTES,
+                OPERATOR_BUDGET_BYTES,
+            ),
             outcomes: Outcomes::default(),
         }
     }
@@ -133,7 +137,11 @@ impl AdmissionControl {
 }
 
 /// Determines the caller, runs the request in its own span until the deadline, and counts it.
-pub async fn admit(State(admission): State<Arc<AdmissionControl>>, mut request: Request, next: Next) -> Response {
+pub async fn admit(
+    State(admission): State<Arc<AdmissionControl>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let started = Instant::now();
     let call = match Call::from_request(&request) {
         Ok(call) => call,
@@ -162,10 +170,19 @@ pub async fn admit(State(admission): State<Arc<AdmissionControl>>, mut request: 
         .unzip();
     caller.trace = trace;
     let (deadline, delivery) = (caller.deadline, request.extensions().get::<Delivery>().cloned());
-    let is_allowed = id_error.map_or_else(|| csrf::check(&request, admission.authorizer.is_auth_enabled()), Err);
+    let is_allowed = id_error.map_or_else(
+        || csrf::check(&request, admission.authorizer.is_auth_enabled()),
+        Err,
+    );
     let admitted = match is_allowed.and_then(|()| admission.acquire_slot(&call)) {
         Ok(slot) => {
-            let guard = Guard::for_request((&admission.authorizer, admission.port), &call, &mut request, &mut caller).await;
+            let guard = Guard::for_request(
+                (&admission.authorizer, admission.port),
+                &call,
+                &mut request,
+                &mut caller,
+            )
+            .await;
             guard.and_then(|guard| Ok((admission.apply_rate_limit(slot, guard.as_deref())?, guard)))
         }
         Err(failure) => Err(failure),
@@ -194,7 +211,8 @@ pub async fn admit(State(admission): State<Arc<AdmissionControl>>, mut request: 
     }
     let code = code_of(&response);
     let seconds = started.elapsed().as_secs_f64();
-    admission.outcomes
+    admission
+        .outcomes
         .count(&admission.context.metrics, (&call, &code), seconds);
     if let Some(hop) = hop {
         hop.end(&code);
@@ -255,7 +273,11 @@ fn bounds(call: &Call) -> BodyLimits {
     BodyLimits {
         // A bidirectional stream may be idle between requests.
         idle_timeout: idle_timeout.filter(|_| !(call.streams.request && call.streams.reply)),
-        bytes: if call.is_public() { PUBLIC_REQUEST_BYTES_MAX } else { bytes },
+        bytes: if call.is_public() {
+            PUBLIC_REQUEST_BYTES_MAX
+        } else {
+            bytes
+        },
     }
 }
 

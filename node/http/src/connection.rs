@@ -3,10 +3,10 @@
 //! Invariant: connections, requests per connection, idle time and stalled-read time are all bounded, so resources that clients
 //! abandon are eventually released.
 
-mod driver;
 mod delivery;
-mod path;
+mod driver;
 mod limiter;
+mod path;
 
 use std::future::poll_fn;
 use std::io;
@@ -32,9 +32,9 @@ use tower_service::Service as _;
 
 use crate::admission::connection_info;
 use crate::server::{Audience, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
-use driver::{ConnectionDriver, RequestQueue};
 use delivery::DeliveryTracker;
 pub(crate) use delivery::{Delivery, STALL_TIMEOUT};
+use driver::{ConnectionDriver, RequestQueue};
 pub(crate) use limiter::ConnectionLimiter;
 
 /// The delay after a failed accept, usually caused by the open file limit.

@@ -108,10 +108,7 @@ mod tests {
             Ok(())
         };
         let error = Encoding::Gzip.inflate(&compressed, 1 << 20, reserve).unwrap_err();
-        assert!(
-            error.to_string().contains("more than 1048576 bytes"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("more than 1048576 bytes"), "{error}");
         assert!(reserved < 4 << 20, "{reserved}");
         let corrupt = Encoding::Gzip.inflate(b"no gzip", 1 << 20, |_| Ok(()));
         assert!(corrupt.is_err());

@@ -201,7 +201,12 @@ fn decompress(encoding: Encoding, message: &[u8], lease: &Lease) -> Result<Bytes
 }
 
 /// Reserves memory for receiving a message. This is a separate function because a body cannot be shared between threads.
-async fn reserve_memory(budget: &Budget, caller: &Caller, buffered: u64, wait: MemoryWait) -> Result<Lease, Failure> {
+async fn reserve_memory(
+    budget: &Budget,
+    caller: &Caller,
+    buffered: u64,
+    wait: MemoryWait,
+) -> Result<Lease, Failure> {
     let holder = caller.holder();
     match wait {
         MemoryWait::None => budget.reserve(holder, RECEIVING, buffered),
@@ -283,10 +288,7 @@ mod tests {
         let (error, _) = receive(&budget, (&caller, None), (PUSH, None), body(&sent, 4_096))
             .await
             .unwrap_err();
-        assert!(
-            error.to_string().contains("send it in smaller parts"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("send it in smaller parts"), "{error}");
         assert_eq!(budget.used(), 0);
     }
 

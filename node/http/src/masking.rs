@@ -128,7 +128,11 @@ pub fn version(mut version: ModelVersion, hidden: HiddenInModel) -> v1::ModelVer
 }
 
 /// The report of a version. Slices hold values of a feature; classes, calibration bins and slice means hold values of the label.
-pub fn report(mut report: v1::ModelReport, hidden: &HiddenInModel, pii_policy: &PiiPolicy) -> v1::ModelReport {
+pub fn report(
+    mut report: v1::ModelReport,
+    hidden: &HiddenInModel,
+    pii_policy: &PiiPolicy,
+) -> v1::ModelReport {
     report
         .slices
         .retain(|slice| !pii_policy.hides(&slice.feature) && !hidden.inputs.contains(&slice.feature));
@@ -158,7 +162,9 @@ pub async fn served_model(
         let version = registry::version(context, caller, &model.model, *number).await?;
         let hidden = pii_policy.hidden_in_model(context, caller, &version.spec).await?;
         if hidden.label.is_some() {
-            model.output_names = (0..model.output_names.len()).map(|class| class.to_string()).collect();
+            model.output_names = (0..model.output_names.len())
+                .map(|class| class.to_string())
+                .collect();
         }
     }
     Ok(model)
@@ -190,7 +196,10 @@ pub fn job(mut job: v1::Job, hidden: HiddenInJob) -> v1::Job {
 }
 
 /// Rejects a declaration that would expose PII to the caller.
-pub fn check_marks(views: &[covey_state::catalog::FeatureView], pii_policy: &PiiPolicy) -> Result<(), Failure> {
+pub fn check_marks(
+    views: &[covey_state::catalog::FeatureView],
+    pii_policy: &PiiPolicy,
+) -> Result<(), Failure> {
     for view in views {
         let unmarked = view.columns.iter().filter(|column| !column.pii);
         if let Some(column) = unmarked

@@ -20,11 +20,11 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
+use crate::admission::{self, AdmissionControl, check_page};
 use crate::body::error_response;
 use crate::connection::{self, ConnectionLimiter, STALL_TIMEOUT};
-use crate::admission::{self, AdmissionControl, check_page};
-use crate::ui::{file, page};
 use crate::tls;
+use crate::ui::{file, page};
 
 /// The content type of the metrics in Prometheus' text format.
 const METRICS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -134,8 +134,7 @@ pub async fn serve(
 #[cfg(target_os = "linux")]
 fn end_unread(listener: &TcpListener) -> anyhow::Result<()> {
     let limit = u32::try_from(STALL_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-    rustix::net::sockopt::set_tcp_user_timeout(listener, limit)
-        .context("cannot set TCP_USER_TIMEOUT")
+    rustix::net::sockopt::set_tcp_user_timeout(listener, limit).context("cannot set TCP_USER_TIMEOUT")
 }
 
 /// Other operating systems use their own timeout.
@@ -179,7 +178,11 @@ async fn openapi_page() -> Response {
 }
 
 async fn metrics_page(State(admission): State<AdmissionControl>, request: Request) -> Response {
-    if let Err(failure) = check_page(&admission.authorizer, "metrics", (request.headers(), request.extensions())) {
+    if let Err(failure) = check_page(
+        &admission.authorizer,
+        "metrics",
+        (request.headers(), request.extensions()),
+    ) {
         return error_response(&failure.into());
     }
     admission.membership.observe();

@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use covey_tls::{AcceptedConnection, TlsConnectInfo, Callers, Identity, TlsStream, accept};
+use covey_tls::{AcceptedConnection, Callers, Identity, TlsConnectInfo, TlsStream, accept};
 use futures::{Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};

@@ -53,7 +53,11 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
         groups: cluster.next_group - 1,
         replication_factor: cluster.replication_factor,
         version: cluster.version.get(),
-        nodes: catalog.nodes.values().map(|node| reports.describe(node)).collect(),
+        nodes: catalog
+            .nodes
+            .values()
+            .map(|node| reports.describe(node))
+            .collect(),
         groups_moving: (catalog.placements.len() - settled) as u64,
         groups_without_leader: leaderless as u64,
         members_wanted,
@@ -152,7 +156,8 @@ pub async fn take_snapshot(context: &Context, group: GroupId) -> Result<u64, Fai
 }
 
 fn require_cluster(catalog: &ControlState) -> Result<&Cluster, Failure> {
-    catalog.cluster
+    catalog
+        .cluster
         .as_ref()
         .ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))
 }

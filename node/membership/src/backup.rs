@@ -88,7 +88,11 @@ fn forward(mut parts: tonic::Streaming<v1::BackupPart>) -> Parts {
 }
 
 /// Exports a group from the replica on this node.
-pub async fn export_local_group(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
+pub async fn export_local_group(
+    context: &Context,
+    caller: &Caller,
+    group: GroupId,
+) -> Result<Parts, Failure> {
     let host = context.groups.host();
     let deadline = caller.deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
     let point = host.read(group, Consistency::Linearizable, deadline).await?;

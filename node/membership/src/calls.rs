@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use covey_cluster::membership::{MembershipAction, MembershipError, MemberStatus, PeerReport};
+use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
 use covey_cluster::{Peer, PeerCalls, Probation};
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::caller::Caller;
@@ -48,7 +48,10 @@ impl PeerCalls for NodeCalls {
         let node = self.context.groups.node();
         let caller = Caller::internal("founding");
         let command = Command::FoundGroup { group, node };
-        let proposal = self.context.groups.propose_unique(&caller, GroupId::CONTROL, command);
+        let proposal = self
+            .context
+            .groups
+            .propose_unique(&caller, GroupId::CONTROL, command);
         match proposal.await {
             Ok(_) => Ok(true),
             Err(Failure::Rejected(Rejection::Conflict { .. })) => Ok(false),
@@ -110,7 +113,9 @@ impl PeerCalls for NodeCalls {
         // A long copy can outlive the plan that the step was derived from.
         match planned() == before {
             true => Ok(()),
-            false => Err(MembershipError::Unavailable(format!("a stable placement of group {group}"))),
+            false => Err(MembershipError::Unavailable(format!(
+                "a stable placement of group {group}"
+            ))),
         }
     }
 
@@ -130,7 +135,12 @@ impl PeerCalls for NodeCalls {
         }
     }
 
-    async fn dismiss(&self, leader: NodeId, group: GroupId, deadline: Instant) -> Result<(), MembershipError> {
+    async fn dismiss(
+        &self,
+        leader: NodeId,
+        group: GroupId,
+        deadline: Instant,
+    ) -> Result<(), MembershipError> {
         request_dismissal(
             &self.context.peers,
             leader,
@@ -158,7 +168,8 @@ pub async fn request_dismissal(
     });
     let mut peer = peers.node_peer(leader).map_err(|failure| to_obstacle(&failure))?;
     let result = timeout_at(deadline, peer.dismiss(request)).await;
-    let result = result.map_err(|_| MembershipError::Unavailable(format!("a response from node {leader}")))?;
+    let result =
+        result.map_err(|_| MembershipError::Unavailable(format!("a response from node {leader}")))?;
     result
         .map(drop)
         .map_err(|status| to_obstacle(&Failure::from_peer(leader, status)))

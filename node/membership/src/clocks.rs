@@ -24,7 +24,11 @@ impl Membership {
     pub(super) async fn monitor_clocks(self) {
         let mut changes = self.context.control.changes();
         // There are no peers to poll until the catalog has the cluster.
-        if changes.wait_for(|catalog| catalog.cluster.is_some()).await.is_err() {
+        if changes
+            .wait_for(|catalog| catalog.cluster.is_some())
+            .await
+            .is_err()
+        {
             return;
         }
         let mut ticks = interval(POLL_INTERVAL);
@@ -38,8 +42,7 @@ impl Membership {
             let skew = clock.assessment();
             let skewed = skew.is_suspect();
             self.context.metrics.clocks.update(&clock.offsets(), skewed);
-            let (ahead_micros, differing, heard) =
-                (skew.ahead_micros, skew.differing, skew.peers);
+            let (ahead_micros, differing, heard) = (skew.ahead_micros, skew.differing, skew.peers);
             match (was_skewed, skewed) {
                 (false, true) => {
                     tracing::error!(

@@ -64,14 +64,19 @@ impl PeerDiscovery {
                 .chain(self.context.peers.discovered_addresses())
                 .chain(from_catalog);
             let all: BTreeSet<String> = all.take(ADDRESSES_MAX).collect();
-            if round.is_multiple_of(ROUNDS_PER_WARNING) && self.context.peers.discovered_addresses().is_empty() {
+            if round.is_multiple_of(ROUNDS_PER_WARNING)
+                && self.context.peers.discovered_addresses().is_empty()
+            {
                 tracing::warn!(
                     asked_at = ?all,
                     "no other node has been found; if all have new addresses, start this one with --join and the new address of another"
                 );
             }
             let probes = futures::stream::iter(all).map(|target| self.introduce_at(target));
-            probes.buffer_unordered(CONCURRENT_PROBES_MAX).collect::<()>().await;
+            probes
+                .buffer_unordered(CONCURRENT_PROBES_MAX)
+                .collect::<()>()
+                .await;
             // sleep: no event signals when another node has started.
             sleep(DISCOVERY_INTERVAL).await;
         }
@@ -100,7 +105,10 @@ impl PeerDiscovery {
         let Ok(reply) = self.probe(&target, asking).await else {
             return;
         };
-        let advertised = reply.asked.map(|responder| responder.peer_addr).unwrap_or_default();
+        let advertised = reply
+            .asked
+            .map(|responder| responder.peer_addr)
+            .unwrap_or_default();
         for address in BTreeSet::from_iter(reply.met.into_iter().take(ADDRESSES_MAX).chain([advertised])) {
             self.verify_address(address).await;
         }
@@ -165,7 +173,12 @@ impl PeerDiscovery {
 }
 
 /// Validates a reply from `address`, for the node `own` of `cluster`.
-fn validate_reply(reply: v1::MeetReply, cluster: &str, own: &str, address: &str) -> Result<DiscoveredPeer, InvalidPeer> {
+fn validate_reply(
+    reply: v1::MeetReply,
+    cluster: &str,
+    own: &str,
+    address: &str,
+) -> Result<DiscoveredPeer, InvalidPeer> {
     if reply.cluster_id != cluster {
         return Err(InvalidPeer::OtherCluster(reply.cluster_id));
     }
@@ -207,7 +220,10 @@ mod tests {
     fn only_peers_of_this_cluster_are_accepted_at_their_advertised_address() {
         let validate = |reply| validate_reply(reply, "ours", "n1", "host:1");
         let discovered = validate(reply("ours", "n2", "host:1")).unwrap();
-        assert_eq!((discovered.peer.node.to_string().as_str(), discovered.incarnation), ("n2", 3));
+        assert_eq!(
+            (discovered.peer.node.to_string().as_str(), discovered.incarnation),
+            ("n2", 3)
+        );
         let other = InvalidPeer::OtherCluster("theirs".to_owned());
         assert_eq!(validate(reply("theirs", "n2", "host:1")), Err(other));
         for name in ["n1", "", "somebody"] {
@@ -215,6 +231,9 @@ mod tests {
             assert_eq!(result, Err(InvalidPeer::InvalidId(name.to_owned())));
         }
         let mismatch = validate(reply("ours", "n2", "host:2")).unwrap_err();
-        assert!(matches!(mismatch, InvalidPeer::AddressMismatch { .. }), "{mismatch}");
+        assert!(
+            matches!(mismatch, InvalidPeer::AddressMismatch { .. }),
+            "{mismatch}"
+        );
     }
 }

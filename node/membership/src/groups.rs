@@ -13,7 +13,7 @@ use covey_state::topology::{Pins, Placement};
 use covey_state::{Command, GroupId, NodeId};
 
 use super::admin::{REPORT_TIMEOUT, fresh_catalog};
-use super::plan::{propose_placements, build_problem};
+use super::plan::{build_problem, propose_placements};
 use super::report::{Reports, is_settled};
 
 /// Describes one group: its placement and current replicas.
@@ -140,8 +140,8 @@ pub async fn rebalance(
     let observed = reports
         .observed()
         .ok_or_else(|| Failure::unavailable("the leader of the control group"))?;
-    let problem =
-        build_problem(&catalog, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
+    let problem = build_problem(&catalog, &observed)
+        .ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
     let before = catalog.placements;
     let unpin = |(group, current): (&GroupId, &Placement)| {
         let weight = problem

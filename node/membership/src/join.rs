@@ -25,7 +25,7 @@ use tokio::time::sleep;
 use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
-use super::{PeerDiscovery, Membership};
+use super::{Membership, PeerDiscovery};
 
 /// The initial backoff after all nodes were tried; it doubles up to [`BACKOFF_MAX`].
 const BACKOFF_INITIAL: Duration = Duration::from_millis(200);
@@ -60,7 +60,8 @@ pub async fn join(
         for address in split_addresses(addresses) {
             match request_join(config, (address, token), request).await {
                 Ok(reply) => {
-                    return parse_identity(reply).with_context(|| format!("{address} returned an invalid response"));
+                    return parse_identity(reply)
+                        .with_context(|| format!("{address} returned an invalid response"));
                 }
                 Err(status) if is_permanent(&status) => {
                     bail!("{address} does not let this node join: {}", status.message());
@@ -94,7 +95,9 @@ async fn request_join(
     (address, token): (&str, Option<&str>),
     id: Uuid,
 ) -> Result<v1::JoinReply, Status> {
-    let mut client = Client::builder(address).timeout(REQUEST_TIMEOUT).without_retries();
+    let mut client = Client::builder(address)
+        .timeout(REQUEST_TIMEOUT)
+        .without_retries();
     if let Some(token) = token {
         client = client.token(token);
     }
@@ -183,15 +186,14 @@ pub async fn persist_seeds(
             let (data, identity) = (Arc::clone(&data), identity.clone());
             let store = move || match former.is_empty() {
                 true => data.store(&identity),
-                false => data.record_former_addresses(former).and_then(|()| data.store(&identity)),
+                false => data
+                    .record_former_addresses(former)
+                    .and_then(|()| data.store(&identity)),
             };
             match spawn_blocking(store).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
-                    tracing::warn!(
-                        reason = format!("{error:#}"),
-                        "cannot store the peer addresses"
-                    )
+                    tracing::warn!(reason = format!("{error:#}"), "cannot store the peer addresses")
                 }
                 Err(error) => tracing::error!(%error, "the task that stores the peer addresses failed"),
             }
@@ -223,7 +225,8 @@ impl Membership {
         };
         let mut changes = self.context.control.changes();
         // An error means that the node is shutting down.
-        if node_spec(&self.context.config).certificate.is_some() && changes.wait_for(is_missing).await.is_ok() {
+        if node_spec(&self.context.config).certificate.is_some() && changes.wait_for(is_missing).await.is_ok()
+        {
             self.announce_with_retry().await;
         }
     }
@@ -233,7 +236,10 @@ impl Membership {
         while let Err(failure) = self.announce_once().await {
             let reason = chain(&failure);
             if matches!(failure, Failure::Rejected(_)) && !replace(&mut has_warned, true) {
-                tracing::warn!(reason, "the cluster rejected this node's announcement; trying again");
+                tracing::warn!(
+                    reason,
+                    "the cluster rejected this node's announcement; trying again"
+                );
             } else {
                 tracing::debug!(
                     reason,

@@ -2,17 +2,17 @@
 //! [`covey_cluster::Membership`], and the nodes exchange their addresses and state.
 
 pub mod activity;
+pub mod admin;
 pub mod backup;
 mod calls;
 mod clocks;
+mod discovery;
 mod disk;
 pub mod durability;
 pub mod groups;
 mod join;
 mod machine;
-mod discovery;
 pub mod namespaces;
-pub mod admin;
 mod plan;
 mod removal;
 pub mod replication;
@@ -32,8 +32,8 @@ use covey_state::{GroupId, NodeId};
 use tokio::time::timeout;
 
 pub use calls::request_dismissal;
-pub use join::{split_addresses, join, persist_seeds, node_spec};
 pub use discovery::PeerDiscovery;
+pub use join::{join, node_spec, persist_seeds, split_addresses};
 
 use covey_runtime::context::Context;
 use covey_runtime::error::chain;

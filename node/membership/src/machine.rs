@@ -2,9 +2,7 @@
 
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::context::Context;
-use covey_runtime::memory::{
-    total_memory, open_file_limit, open_file_count, resident_memory,
-};
+use covey_runtime::memory::{open_file_count, open_file_limit, resident_memory, total_memory};
 
 /// The machine of this node.
 pub(super) fn describe_local(context: &Context) -> node_v1::Machine {

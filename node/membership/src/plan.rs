@@ -45,7 +45,11 @@ impl Membership {
     }
 
     /// Advances the removal of each dead serve-only node: it is decommissioned, then removed once it has left the control group.
-    async fn remove_dead_serving_nodes(&self, catalog: &ControlState, observed: &LivenessSnapshot) -> Result<(), Failure> {
+    async fn remove_dead_serving_nodes(
+        &self,
+        catalog: &ControlState,
+        observed: &LivenessSnapshot,
+    ) -> Result<(), Failure> {
         let control = catalog.placements.get(&GroupId::CONTROL);
         for node in catalog.nodes.values().filter(|node| node.serves_only) {
             let follows = control.is_some_and(|placement| placement.contains(node.id));
@@ -68,7 +72,11 @@ impl Membership {
         Ok(())
     }
 
-    async fn place(&self, observed: &LivenessSnapshot, solved: &mut Option<CachedSolution>) -> Result<(), Failure> {
+    async fn place(
+        &self,
+        observed: &LivenessSnapshot,
+        solved: &mut Option<CachedSolution>,
+    ) -> Result<(), Failure> {
         let catalog = self.context.control.current();
         let Some(problem) = build_problem(&catalog, observed) else {
             return Ok(());
@@ -113,7 +121,11 @@ pub(super) async fn propose_placements(
             placement,
         };
         crash_point!("move::placing");
-        match context.groups.propose_unique(caller, GroupId::CONTROL, command).await {
+        match context
+            .groups
+            .propose_unique(caller, GroupId::CONTROL, command)
+            .await
+        {
             Ok(_) => {
                 crash_point!("move::placed");
             }
@@ -134,7 +146,8 @@ pub(super) fn build_problem(catalog: &ControlState, observed: &LivenessSnapshot)
             .find(|namespace| namespace.span.contains(group));
         let weight = observed.weights.get(&group).copied();
         let current = || {
-            catalog.placements
+            catalog
+                .placements
                 .get(&group)
                 .map(|placement| placement.weight)
                 .unwrap_or_default()

@@ -25,8 +25,8 @@ pub async fn set_factor(
     let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
     let observed = reports.observed();
     let observed = observed.ok_or_else(|| Failure::unavailable("the leader of the control group"))?;
-    let mut problem =
-        build_problem(&catalog, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
+    let mut problem = build_problem(&catalog, &observed)
+        .ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
     let previous = problem.replication_factor;
     if factor < previous {
         if factor == 1 && !request.force {
@@ -50,7 +50,10 @@ pub async fn set_factor(
         .compute
         .run_now(move || place(&problem, &catalog.placements))
         .await;
-    let voters = planned.values().map(|placement| placement.voters.len() as u64).sum();
+    let voters = planned
+        .values()
+        .map(|placement| placement.voters.len() as u64)
+        .sum();
     Ok(v1::SetReplicationFactorReply { previous, voters })
 }
 
@@ -62,8 +65,13 @@ fn check_replicas_healthy(problem: &Problem, reports: &Reports) -> Result<(), Fa
             && !problem.dead.contains(&node.id)
     });
     if let Some(node) = remaining.find(|node| !reports.has_responded(node.id)) {
-        let hint = "start it, or wait until `covey status` reports it as dead; then lower the replication factor";
-        return Err(wrong_state(("node", &node.id.to_string()), "not responding", hint));
+        let hint =
+            "start it, or wait until `covey status` reports it as dead; then lower the replication factor";
+        return Err(wrong_state(
+            ("node", &node.id.to_string()),
+            "not responding",
+            hint,
+        ));
     }
     let mut replicas = reports.replicas();
     match replicas.find(|(_, replica)| !replica.fault.is_empty() || !replica.damaged.is_empty()) {

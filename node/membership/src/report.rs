@@ -11,7 +11,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::config::Config;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::liveness::{LivenessSnapshot, HeartbeatRound};
+use covey_runtime::liveness::{HeartbeatRound, LivenessSnapshot};
 use covey_state::topology::{Node, NodeState, Placement};
 use covey_state::{GroupId, NodeId};
 use covey_tls::Identity;
@@ -46,7 +46,9 @@ impl Reports {
             observed: context.liveness.snapshot(),
         };
         for (node, mut reply) in join_all(requests).await.into_iter().flatten() {
-            reports.observed = reports.observed.or(reply.census.take().map(LivenessSnapshot::from_wire));
+            reports.observed = reports
+                .observed
+                .or(reply.census.take().map(LivenessSnapshot::from_wire));
             reports.by_node.insert(node, reply);
         }
         reports
@@ -141,7 +143,9 @@ impl Reports {
             .count();
         let leads = leaders.values().filter(|leader| leader.node == id).count();
         let observed = self.observed.as_ref();
-        let silence = observed.and_then(|current| current.since_last_response.get(&node.id)).copied();
+        let silence = observed
+            .and_then(|current| current.since_last_response.get(&node.id))
+            .copied();
         let silence = silence
             .filter(|silence| *silence >= SILENCE_MIN)
             .unwrap_or_default();

@@ -67,8 +67,9 @@ pub async fn auto_finalize(context: Context, stop: CancellationToken) {
             _ = tick.tick() => {}
         }
         let catalog = context.control.current();
-        let is_due =
-            catalog.cluster.is_some() && catalog.version() < ClusterVersion::CURRENT && find_outdated_node(&catalog).is_none();
+        let is_due = catalog.cluster.is_some()
+            && catalog.version() < ClusterVersion::CURRENT
+            && find_outdated_node(&catalog).is_none();
         if is_due && context.groups.leads(GroupId::CONTROL) {
             // The next check tries again.
             if let Err(failure) = finalize(&context, &Caller::internal("upgrade")).await {

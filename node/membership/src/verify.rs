@@ -101,7 +101,9 @@ pub async fn run_periodic(context: Context, stop: CancellationToken) {
         due.retain(|group, _| led.contains(group));
         for group in led {
             let now = Instant::now();
-            let at = *due.entry(group).or_insert_with(|| now + initial_delay(group, period));
+            let at = *due
+                .entry(group)
+                .or_insert_with(|| now + initial_delay(group, period));
             if at > now {
                 continue;
             }
@@ -140,7 +142,9 @@ async fn compare(
             Finding::NotCompared { reason } => {
                 tracing::info!(%group, %node, reason, "a replica could not be compared");
             }
-            Finding::Different { location: place } | Finding::Disputed { location: place } | Finding::Corrupt { location: place } => {
+            Finding::Different { location: place }
+            | Finding::Disputed { location: place }
+            | Finding::Corrupt { location: place } => {
                 metrics.differences.with_label_values(&[&name]).inc();
                 let verdict = kind(finding);
                 tracing::error!(%group, %node, verdict, place, index = verification.position.index, "a replica failed verification");
@@ -172,7 +176,11 @@ fn members(context: &Context, group: GroupId) -> Vec<NodeId> {
 }
 
 /// Informs the nodes whose replicas differ from the majority. Each node then rebuilds its replica.
-async fn rebuild_divergent(context: &Context, caller: &Caller, verification: &Verification) -> Result<(), Failure> {
+async fn rebuild_divergent(
+    context: &Context,
+    caller: &Caller,
+    verification: &Verification,
+) -> Result<(), Failure> {
     for (node, finding) in &verification.replicas {
         let Finding::Different { location: place } = finding else {
             continue;
@@ -196,17 +204,20 @@ async fn rebuild_divergent(context: &Context, caller: &Caller, verification: &Ve
 }
 
 fn verdict(verification: &Verification, artifacts: Option<Findings>) -> v1::GroupVerdict {
-    let replicas = verification.replicas.iter().map(|(node, finding)| v1::ReplicaVerdict {
-        node: node.to_string(),
-        verdict: kind(finding).to_owned(),
-        detail: match finding {
-            Finding::Equal => String::new(),
-            Finding::Different { location: place } | Finding::Disputed { location: place } | Finding::Corrupt { location: place } => {
-                place.clone()
-            }
-            Finding::NotCompared { reason } => reason.clone(),
-        },
-    });
+    let replicas = verification
+        .replicas
+        .iter()
+        .map(|(node, finding)| v1::ReplicaVerdict {
+            node: node.to_string(),
+            verdict: kind(finding).to_owned(),
+            detail: match finding {
+                Finding::Equal => String::new(),
+                Finding::Different { location: place }
+                | Finding::Disputed { location: place }
+                | Finding::Corrupt { location: place } => place.clone(),
+                Finding::NotCompared { reason } => reason.clone(),
+            },
+        });
     v1::GroupVerdict {
         group: verification.position.group.get(),
         term: verification.position.term,

@@ -32,8 +32,13 @@ impl Membership {
                 .values()
                 .filter(|node| node.state != NodeState::Removed);
             let present: Vec<NodeId> = present.map(|node| node.id).collect();
-            let reports =
-                Reports::gather(&self.context, &Caller::internal("liveness"), &catalog, REQUEST_TIMEOUT).await;
+            let reports = Reports::gather(
+                &self.context,
+                &Caller::internal("liveness"),
+                &catalog,
+                REQUEST_TIMEOUT,
+            )
+            .await;
             self.context.liveness.record(&reports.heartbeat_round(), &present);
         }
     }

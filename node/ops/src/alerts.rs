@@ -14,11 +14,11 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
-use covey_runtime::config::{Receiver, Receivers, AlertTransport};
+use covey_runtime::config::{AlertTransport, Receiver, Receivers};
 use covey_runtime::context::Context;
 use covey_runtime::error::{BoxError, Failure, chain};
 use covey_runtime::group_client::same_kind;
-use covey_state::alerting::{AlertRuleState, AlertCommand, AlertRule};
+use covey_state::alerting::{AlertCommand, AlertRule, AlertRuleState};
 use covey_state::{Command, GroupId, Key, Record, Timestamp};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -188,7 +188,12 @@ impl AlertLoop {
 }
 
 /// Sends an alert to one receiver, and returns whether it was delivered.
-async fn deliver(receivers: Receivers, message: Message, notification: Notification, now: Timestamp) -> (Notification, bool) {
+async fn deliver(
+    receivers: Receivers,
+    message: Message,
+    notification: Notification,
+    now: Timestamp,
+) -> (Notification, bool) {
     let Some(receiver) = receivers.get(&notification.receiver) else {
         return (notification, false);
     };

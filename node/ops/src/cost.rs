@@ -51,7 +51,10 @@ pub async fn local_costs(context: &Context) -> node_v1::NodeCosts {
     };
     let sizes = sizes.unwrap_or_default();
     let (node_activity, spending) = (activity::collect_local(context), &context.metrics.usage);
-    let active = node_activity.deployments.into_iter().filter(|each| each.requests > 0);
+    let active = node_activity
+        .deployments
+        .into_iter()
+        .filter(|each| each.requests > 0);
     let views = sizes.views.iter();
     node_v1::NodeCosts {
         counted_seconds: spending.since.elapsed().as_secs_f64(),
@@ -67,7 +70,11 @@ pub async fn local_costs(context: &Context) -> node_v1::NodeCosts {
     }
 }
 
-async fn query_node(context: &Context, caller: &Caller, node: NodeId) -> (NodeId, Option<node_v1::NodeCosts>) {
+async fn query_node(
+    context: &Context,
+    caller: &Caller,
+    node: NodeId,
+) -> (NodeId, Option<node_v1::NodeCosts>) {
     if node == context.groups.node() {
         return (node, Some(local_costs(context).await));
     }

@@ -10,8 +10,8 @@ mod settings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use covey_membership::durability::{Survey, placed_members};
 use covey_membership::admin::fresh_catalog;
+use covey_membership::durability::{Survey, placed_members};
 use covey_membership::report::Reports;
 use covey_proto::node::v1::Machine;
 use covey_proto::v1;
@@ -76,7 +76,8 @@ pub async fn examine(
     let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
     let mut facts = Facts::from_reports(&catalog, &reports, context.clock.now());
     if counts == ArtifactCounts::Fresh
-        && let Ok(Ok(health)) = timeout(RECOUNT_TIMEOUT, recount(context, &reports.unreachable(&catalog))).await
+        && let Ok(Ok(health)) =
+            timeout(RECOUNT_TIMEOUT, recount(context, &reports.unreachable(&catalog))).await
     {
         facts.artifacts = health;
     }

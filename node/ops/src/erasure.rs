@@ -8,13 +8,13 @@
 
 mod batches;
 mod chunks;
-mod purge;
 mod columns;
 mod datasets;
 mod examples;
 mod models;
-mod target;
+mod purge;
 mod records;
+mod target;
 
 use std::collections::BTreeMap;
 
@@ -25,8 +25,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::Key;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::output::CommandOutput;
 use covey_state::erasure::Erasure;
+use covey_state::output::CommandOutput;
 use covey_state::source::{Source, SourceRecord};
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
@@ -87,12 +87,15 @@ pub async fn erase(
 ) -> Result<v1::EraseEntitiesReply, Failure> {
     let catalog = ctx.control.current();
     check_cluster(catalog.version())?;
-    let target = Target::resolve(&catalog, entities).map_err(|failure| ctx.control.adjust_not_found(failure))?;
+    let target =
+        Target::resolve(&catalog, entities).map_err(|failure| ctx.control.adjust_not_found(failure))?;
     let mut report = Report {
         remaining: target.related_objects(&catalog),
         ..Report::default()
     };
-    report.remaining.extend(describe_sources(ctx, caller, &target).await?);
+    report
+        .remaining
+        .extend(describe_sources(ctx, caller, &target).await?);
     // Erase rows first, so that no later prediction or training set uses them.
     records::erase_rows(ctx, caller, &target, &mut report).await?;
     // Nodes buffer their newest predictions for a few seconds.

@@ -10,19 +10,19 @@
 
 mod container;
 mod description;
-mod workdir;
 mod guard;
 mod job;
-mod watchdog;
 mod model;
 mod output;
 mod process;
+mod watchdog;
+mod workdir;
 
 pub(crate) use description::Description;
-pub use workdir::{WorkDir, clean};
 pub use guard::{guard, own_binary};
-pub use job::{JobProcess, JobConnection, has_container_engine};
+pub use job::{JobConnection, JobProcess, has_container_engine};
 pub use model::ExternalModel;
+pub use workdir::{WorkDir, clean};
 
 /// The name under which versions with external models are registered, in place of an algorithm.
 pub(crate) const ALGORITHM: &str = "external";

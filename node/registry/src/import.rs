@@ -95,10 +95,12 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
         let plan = ServicePlan::from_catalog(&context.control.current(), service);
         let plan = plan.map_err(|failure| context.control.adjust_not_found(failure))?;
         check_service(&signature, service, &plan)?;
-        let versions = plan
-            .views
-            .iter()
-            .map(|view_plan| (view_plan.view.definition.name.clone(), view_plan.view.schema_version));
+        let versions = plan.views.iter().map(|view_plan| {
+            (
+                view_plan.view.definition.name.clone(),
+                view_plan.view.schema_version,
+            )
+        });
         lineage.view_versions = versions.collect();
     }
     let algorithm = scorer.algorithm().to_owned();

@@ -99,10 +99,12 @@ pub async fn aliases(
 ) -> Result<BTreeMap<String, u64>, Failure> {
     let from = Key::Alias(model.to_owned(), String::new());
     let records = context.groups.list(caller, from).await?;
-    let targets = records.into_iter().filter_map(|(key, record)| match (key, record) {
-        (Key::Alias(_, alias), Record::AliasMove(last)) => last.version.map(|version| (alias, version)),
-        _ => None,
-    });
+    let targets = records
+        .into_iter()
+        .filter_map(|(key, record)| match (key, record) {
+            (Key::Alias(_, alias), Record::AliasMove(last)) => last.version.map(|version| (alias, version)),
+            _ => None,
+        });
     Ok(targets.collect())
 }
 
@@ -203,7 +205,11 @@ pub async fn by_alias(
 }
 
 /// Rejects deleting an alias that deployments serve. The error lists those deployments.
-pub async fn check_alias_unused(context: &Context, caller: &Caller, change: &AliasChange) -> Result<(), Failure> {
+pub async fn check_alias_unused(
+    context: &Context,
+    caller: &Caller,
+    change: &AliasChange,
+) -> Result<(), Failure> {
     let AliasChange {
         model, alias: name, ..
     } = change;
@@ -262,7 +268,11 @@ pub async fn set_alias_with_id(
         expected,
         reason,
     };
-    context.groups.propose(caller, group, id, command).await.map(|_| ())
+    context
+        .groups
+        .propose(caller, group, id, command)
+        .await
+        .map(|_| ())
 }
 
 /// All moves of an alias, oldest first.
@@ -274,10 +284,12 @@ pub async fn alias_history(
 ) -> Result<Vec<AliasMove>, Failure> {
     let from = Key::AliasMove(model.to_owned(), alias.to_owned(), 0);
     let records = context.groups.list(caller, from).await?;
-    let moves = records.into_iter().filter_map(|(key, record)| match (key, record) {
-        (Key::AliasMove(_, name, _), Record::AliasMove(moved)) if name == alias => Some(moved),
-        _ => None,
-    });
+    let moves = records
+        .into_iter()
+        .filter_map(|(key, record)| match (key, record) {
+            (Key::AliasMove(_, name, _), Record::AliasMove(moved)) if name == alias => Some(moved),
+            _ => None,
+        });
     Ok(moves.collect())
 }
 
@@ -344,7 +356,8 @@ mod tests {
             moved(30, None),
             moved(40, Some(2)),
         ];
-        let at = |at| effective_move(moves.clone(), Timestamp::from_micros(at)).and_then(|moved| moved.version);
+        let at =
+            |at| effective_move(moves.clone(), Timestamp::from_micros(at)).and_then(|moved| moved.version);
         assert_eq!(
             [9, 10, 19, 20, 29, 30, 40].map(at),
             [None, Some(1), Some(1), Some(2), Some(2), None, Some(2)]

@@ -77,7 +77,11 @@ impl ModelScores {
 
     /// The scores for some of the rows.
     pub fn slice(&self, rows: Range<usize>) -> Self {
-        let width = self.outputs.len().checked_div(self.predictions.len()).unwrap_or(0);
+        let width = self
+            .outputs
+            .len()
+            .checked_div(self.predictions.len())
+            .unwrap_or(0);
         Self {
             outputs: self.outputs[rows.start * width..rows.end * width].to_vec(),
             predictions: self.predictions[rows].to_vec(),
@@ -233,7 +237,11 @@ impl Scorer {
 
     /// The class names; empty unless the outputs are class probabilities.
     pub fn class_names(&self) -> &[String] {
-        if self.has_class_outputs() { self.outputs() } else { &[] }
+        if self.has_class_outputs() {
+            self.outputs()
+        } else {
+            &[]
+        }
     }
 
     /// Whether the model is known to be deterministic.
@@ -312,7 +320,11 @@ impl Scorer {
     }
 
     /// Scores the rows in an external model's process, with a deadline. `None` for in-process models.
-    pub async fn predict_external(&self, inputs: &Frame, deadline: Instant) -> Option<Result<ModelScores, Failure>> {
+    pub async fn predict_external(
+        &self,
+        inputs: &Frame,
+        deadline: Instant,
+    ) -> Option<Result<ModelScores, Failure>> {
         let Self::External(model) = self else {
             return None;
         };

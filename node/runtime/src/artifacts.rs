@@ -4,11 +4,11 @@
 //! Content that is returned always matches its hash. Once a record references a file, the `durability` module keeps it on the
 //! members of that record's group.
 
-mod prefetch;
 mod copies;
-mod partitions;
-mod scrub;
 mod local_file;
+mod partitions;
+mod prefetch;
+mod scrub;
 mod upload;
 
 use std::collections::BTreeSet;
@@ -33,9 +33,9 @@ use crate::error::{Failure, MissingChunk};
 use crate::peers::Peers;
 
 pub use copies::{Check, WriteKind};
+pub use local_file::{CHUNK_CACHE_BYTES, LocalArtifact};
 pub use partitions::{BatchCheckpoint, FinishedPartition};
 pub use scrub::run_scrubber;
-pub use local_file::{CHUNK_CACHE_BYTES, LocalArtifact};
 pub use upload::Upload;
 
 /// The largest file that a node reads itself, in bytes.

@@ -13,7 +13,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use uuid::Uuid;
 
 use crate::error::Failure;
-use crate::memory::{Budget, LeaseOwner, Lease, Purpose};
+use crate::memory::{Budget, Lease, LeaseOwner, Purpose};
 use crate::trace::{PARENT, Trace};
 
 /// The timeout of requests that set no deadline of their own.

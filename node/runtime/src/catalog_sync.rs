@@ -31,7 +31,8 @@ pub async fn wait_for_propagation(
         .nodes
         .values()
         .filter(|node| node.state != NodeState::Removed && node.id != local);
-    let peer_caller = Caller::internal("catalog").with_deadline(caller.deadline.min(Instant::now() + PEER_TIMEOUT));
+    let peer_caller =
+        Caller::internal("catalog").with_deadline(caller.deadline.min(Instant::now() + PEER_TIMEOUT));
     join_all(others.map(|node| wait_for_node(context, &peer_caller, node.id, snapshot.index))).await;
     Ok(snapshot)
 }

@@ -147,7 +147,8 @@ impl Clock {
     fn offsets_at(&self, wall: Timestamp, now: Instant) -> BTreeMap<NodeId, Offset> {
         let mut sampled = self.lock();
         sampled.retain(|_, sampled| now.saturating_duration_since(sampled.at) < SAMPLE_TTL);
-        sampled.iter()
+        sampled
+            .iter()
             .map(|(node, sampled)| (*node, sampled.offset(wall, now)))
             .collect()
     }

@@ -3,12 +3,12 @@
 //! Invariant: a [`Config`] is valid. It listens on non-loopback addresses only with TLS, or with the option `--insecure`.
 
 mod certificate;
+mod cluster_wide;
+mod display;
 mod key;
 mod mail;
 mod options;
 mod receivers;
-mod cluster_wide;
-mod display;
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 pub use certificate::received_files;
 pub use key::KeySource;
 pub use options::Options;
-pub use receivers::{AlertFormat, Receiver, Receivers, AlertTransport};
+pub use receivers::{AlertFormat, AlertTransport, Receiver, Receivers};
 
 use covey_files::address::Address;
 use covey_proto::API_PORT;
@@ -201,10 +201,7 @@ impl Config {
         }
         if !DISK_FULL_AT_RANGE.contains(&self.disk_full_at) {
             let (min, max) = (DISK_FULL_AT_RANGE.start(), DISK_FULL_AT_RANGE.end());
-            let reason = format!(
-                "`{}` is not a percentage from {min} to {max}",
-                self.disk_full_at
-            );
+            let reason = format!("`{}` is not a percentage from {min} to {max}", self.disk_full_at);
             return Err(Failure::invalid("disk-full-at", reason));
         }
         if self.memory < MEMORY_MIN {
@@ -287,9 +284,7 @@ fn validate_advertised(field: &str, address: &str) -> Result<(), Failure> {
         return unusable("has no valid port");
     }
     match host {
-        "" | "0.0.0.0" | "[::]" => {
-            unusable("cannot be reached by other nodes; use a specific host")
-        }
+        "" | "0.0.0.0" | "[::]" => unusable("cannot be reached by other nodes; use a specific host"),
         _ => Ok(()),
     }
 }

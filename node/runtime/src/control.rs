@@ -6,8 +6,8 @@
 
 mod access;
 mod catch_up;
-mod updater;
 mod state;
+mod updater;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout_at};
 
 pub use access::AccessState;
 pub use catch_up::confirm_caught_up;
-pub use updater::run_updater;
 pub use state::ControlState;
+pub use updater::run_updater;
 
 use crate::error::Failure;
 

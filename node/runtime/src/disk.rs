@@ -112,7 +112,10 @@ impl Disks {
     /// Whether any peer has free space.
     pub fn any_peer_has_space(&self) -> bool {
         let state = self.lock();
-        state.peers.keys().any(|node| state.has_space(*node) == Some(true))
+        state
+            .peers
+            .keys()
+            .any(|node| state.has_space(*node) == Some(true))
     }
 
     /// Checks that this node has space for an artifact chunk.
@@ -126,7 +129,11 @@ impl Disks {
     }
 
     /// Checks that a group's voters have space for a command's data.
-    pub fn admit(&self, command: &Command, voters: impl FnOnce() -> Vec<NodeId>) -> Result<(), DiskFullError> {
+    pub fn admit(
+        &self,
+        command: &Command,
+        voters: impl FnOnce() -> Vec<NodeId>,
+    ) -> Result<(), DiskFullError> {
         let state = self.lock();
         let is_any_full = state.is_full || state.peers.values().any(|(_, is_full)| *is_full);
         if !is_any_full || !adds_data(command) {

@@ -1,12 +1,12 @@
 //! The error type for all layers above the Raft host, and its conversion to a gRPC status.
 
 mod consensus;
-mod timestamps;
 mod panics;
 mod retry;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timestamps;
 
 use std::time::Duration;
 
@@ -358,7 +358,9 @@ fn peer_name(status: &Status) -> &'static str {
         .metadata()
         .get(metadata::CODE)
         .and_then(|name| name.to_str().ok());
-    if let Some(known) = reported.and_then(|reported| FORWARDED_NAMES.iter().find(|known| **known == reported)) {
+    if let Some(known) =
+        reported.and_then(|reported| FORWARDED_NAMES.iter().find(|known| **known == reported))
+    {
         return known;
     }
     match status.code() {

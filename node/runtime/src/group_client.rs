@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use covey_cluster::{Consistency, GroupStatus, Host, ReadPoint};
 use covey_state::access::Method;
-use covey_state::output::{CommandOutput, decode_outcome};
 use covey_state::audit::Origin;
+use covey_state::output::{CommandOutput, decode_outcome};
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, slot};
 use covey_storage::{GroupView, StateDb};
@@ -199,7 +199,8 @@ impl GroupClient {
         group: GroupId,
         command: Command,
     ) -> Result<AppliedCommand, Failure> {
-        self.propose(caller, group, caller.next_request_id(), command).await
+        self.propose(caller, group, caller.next_request_id(), command)
+            .await
     }
 
     /// Waits until the replica on this node provides the consistency, and returns a consistent view of it.

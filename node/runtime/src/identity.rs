@@ -100,15 +100,21 @@ impl DataDir {
     /// Creates the directory if necessary, and locks it.
     pub fn lock(path: &Path) -> anyhow::Result<Self> {
         let display_path = path.display();
-        fs::create_dir_all(path).with_context(|| format!("cannot create the data directory `{display_path}`"))?;
-        let lock = File::create(path.join(LOCK)).with_context(|| format!("cannot write in `{display_path}`"))?;
+        fs::create_dir_all(path)
+            .with_context(|| format!("cannot create the data directory `{display_path}`"))?;
+        let lock =
+            File::create(path.join(LOCK)).with_context(|| format!("cannot write in `{display_path}`"))?;
         match lock.try_lock() {
             Ok(()) => Ok(Self {
                 path: path.to_owned(),
                 _lock: lock,
             }),
-            Err(TryLockError::WouldBlock) => bail!("data directory `{display_path}` is in use by another process"),
-            Err(TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock `{display_path}`")),
+            Err(TryLockError::WouldBlock) => {
+                bail!("data directory `{display_path}` is in use by another process")
+            }
+            Err(TryLockError::Error(error)) => {
+                Err(error).with_context(|| format!("cannot lock `{display_path}`"))
+            }
         }
     }
 
@@ -301,7 +307,8 @@ mod tests {
         let data = DataDir::lock(dir.path()).unwrap();
         assert!(data.former_addresses().unwrap().is_empty());
         for port in 0..70 {
-            data.record_former_addresses(vec![format!("host:{port}")]).unwrap();
+            data.record_former_addresses(vec![format!("host:{port}")])
+                .unwrap();
         }
         data.record_former_addresses(vec!["host:50".to_owned()]).unwrap();
         let former = data.former_addresses().unwrap();

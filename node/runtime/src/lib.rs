@@ -5,11 +5,11 @@
 pub mod artifacts;
 pub mod byte_count;
 pub mod caller;
+pub mod catalog_sync;
 pub mod clock;
 pub mod config;
 pub mod context;
 pub mod control;
-pub mod catalog_sync;
 pub mod disk;
 pub mod error;
 pub mod group_client;

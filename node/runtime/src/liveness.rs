@@ -163,7 +163,9 @@ impl Tracker {
             .map(|(node, last_response)| (*node, now.saturating_duration_since(*last_response)))
             .collect();
         let silent_for = |limit: Duration| -> BTreeSet<NodeId> {
-            let nodes = since_last_response.iter().filter(|(_, since_last_response)| **since_last_response >= limit);
+            let nodes = since_last_response
+                .iter()
+                .filter(|(_, since_last_response)| **since_last_response >= limit);
             nodes.map(|(node, _)| *node).collect()
         };
         let warm = now.saturating_duration_since(self.started_at) >= WARM_UP;
@@ -189,12 +191,15 @@ impl Tracker {
 impl LivenessSnapshot {
     /// The observations as a protocol message.
     pub fn to_wire(&self) -> node_v1::Census {
-        let nodes = self.since_last_response.iter().map(|(node, since_last_response)| node_v1::census::Heard {
-            node: node.to_string(),
-            unheard_ms: u64::try_from(since_last_response.as_millis()).unwrap_or(u64::MAX),
-            silent: self.silent.contains(node),
-            dead: self.dead.contains(node),
-        });
+        let nodes = self
+            .since_last_response
+            .iter()
+            .map(|(node, since_last_response)| node_v1::census::Heard {
+                node: node.to_string(),
+                unheard_ms: u64::try_from(since_last_response.as_millis()).unwrap_or(u64::MAX),
+                silent: self.silent.contains(node),
+                dead: self.dead.contains(node),
+            });
         let groups = self
             .weights
             .iter()

@@ -9,20 +9,17 @@
 //!   that waits for memory does not hold any, so requests cannot block each other.
 
 mod budget;
-mod pools;
-mod machine;
 mod estimate;
+mod machine;
+mod pools;
 
 use covey_state::GroupId;
 use covey_storage::{RaftDb, StateDb};
 
-pub use budget::{Budget, LeaseOwner, Lease, Purpose};
-pub use pools::{PoolSizes, MEMORY_MIN};
-pub use machine::{
-    default_memory_limit, total_memory, open_file_limit, open_file_count,
-    resident_memory,
-};
-pub use estimate::{STRING_COPIES, VALUE_BYTES, estimate_table, estimate_strings, string_bytes};
+pub use budget::{Budget, Lease, LeaseOwner, Purpose};
+pub use estimate::{STRING_COPIES, VALUE_BYTES, estimate_strings, estimate_table, string_bytes};
+pub use machine::{default_memory_limit, open_file_count, open_file_limit, resident_memory, total_memory};
+pub use pools::{MEMORY_MIN, PoolSizes};
 
 /// The memory of a running node. Clones share the budgets.
 #[derive(Clone)]
@@ -72,11 +69,15 @@ impl Memory {
             "log_queue" => Some(self.raftdb.group(GroupId::CONTROL).backlog().queued_bytes as u64),
             _ => None,
         };
-        let parts = self.pool_sizes.parts().into_iter().map(|(name, limit)| PoolUsage {
-            name,
-            used: used(name),
-            limit,
-        });
+        let parts = self
+            .pool_sizes
+            .parts()
+            .into_iter()
+            .map(|(name, limit)| PoolUsage {
+                name,
+                used: used(name),
+                limit,
+            });
         let total = PoolUsage {
             name: "total",
             used: resident_memory(),

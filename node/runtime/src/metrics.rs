@@ -22,7 +22,7 @@ use crate::memory::PoolUsage;
 pub use activity::PROBES;
 pub use artifacts::ArtifactMetrics;
 pub use disk::DiskMetrics;
-pub use inference::{InferenceGuard, InferenceStats, InferenceMetrics, Meter};
+pub use inference::{InferenceGuard, InferenceMetrics, InferenceStats, Meter};
 pub use models::{LoadedModelGuard, ModelFault, ModelMetrics};
 pub use usage::{Account, UsageAccounts};
 
@@ -181,8 +181,9 @@ impl Metrics {
 
 impl MemoryMetrics {
     fn new() -> Result<Self, Failure> {
-        let gauge =
-            |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["part"]).map_err(metrics_error);
+        let gauge = |name: &str, help: &str| {
+            IntGaugeVec::new(Opts::new(name, help), &["part"]).map_err(metrics_error)
+        };
         Ok(Self {
             used: gauge("covey_memory_used_bytes", "Memory used by each pool, in bytes.")?,
             limit: gauge("covey_memory_limit_bytes", "Memory limit of each pool, in bytes.")?,
@@ -259,12 +260,16 @@ impl VerifyMetrics {
 
     fn register(&self, registry: &Registry) -> Result<(), Failure> {
         for collector in [&self.differences, &self.replicas] {
-            registry.register(Box::new(collector.clone())).map_err(metrics_error)?;
+            registry
+                .register(Box::new(collector.clone()))
+                .map_err(metrics_error)?;
         }
         registry
             .register(Box::new(self.last_equal.clone()))
             .map_err(metrics_error)?;
-        registry.register(Box::new(self.bytes.clone())).map_err(metrics_error)
+        registry
+            .register(Box::new(self.bytes.clone()))
+            .map_err(metrics_error)
     }
 }
 
@@ -273,8 +278,9 @@ impl ServingMetrics {
         let counter = |name: &str, help: &str, labels: &[&str]| {
             IntCounterVec::new(Opts::new(name, help), labels).map_err(metrics_error)
         };
-        let gauge =
-            |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["deployment"]).map_err(metrics_error);
+        let gauge = |name: &str, help: &str| {
+            IntGaugeVec::new(Opts::new(name, help), &["deployment"]).map_err(metrics_error)
+        };
         let buckets = exponential_buckets(0.000_05, 2.0, 18).map_err(metrics_error)?;
         let seconds = HistogramOpts::new(
             "covey_prediction_duration_seconds",
@@ -348,13 +354,17 @@ impl ServingMetrics {
             &self.drift_dropped,
         ];
         for counter in counters {
-            registry.register(Box::new(counter.clone())).map_err(metrics_error)?;
+            registry
+                .register(Box::new(counter.clone()))
+                .map_err(metrics_error)?;
         }
         registry
             .register(Box::new(self.seconds.clone()))
             .map_err(metrics_error)?;
         for gauge in [&self.queue_depth, &self.desired_replicas] {
-            registry.register(Box::new(gauge.clone())).map_err(metrics_error)?;
+            registry
+                .register(Box::new(gauge.clone()))
+                .map_err(metrics_error)?;
         }
         Ok(())
     }

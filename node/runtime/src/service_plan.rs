@@ -210,11 +210,13 @@ impl ServicePlan {
     /// whose join keys are missing, and what is computed from these. `None` if there are no such parts.
     pub fn without_missing(&self, model: &[SignatureField], provided: &TableRows) -> Option<Self> {
         let transitive = LazyCell::new(|| self.transitive_inputs(model));
-        let is_read = |name: &String| model.iter().any(|field| field.name == *name) || transitive.contains(name);
+        let is_read =
+            |name: &String| model.iter().any(|field| field.name == *name) || transitive.contains(name);
         let is_provided = |name: &str| provided.column(name).is_some();
         let names_of = |view: &ViewPlan| view.first..view.first + view.sources.len();
         let keeps_view = |view: &&ViewPlan| {
-            view.keys.iter().all(|key| is_provided(&key.name)) || self.names[names_of(view)].iter().any(is_read)
+            view.keys.iter().all(|key| is_provided(&key.name))
+                || self.names[names_of(view)].iter().any(is_read)
         };
         let keeps_feature = |feature: &&RequestFeature| is_provided(&feature.name) || is_read(&feature.name);
         if self.views.iter().all(|view| keeps_view(&view))
@@ -229,16 +231,19 @@ impl ServicePlan {
         for view in self.views.iter().filter(keeps_view) {
             let first = pruned.names.len();
             pruned.names.extend_from_slice(&self.names[names_of(view)]);
-            pruned.data_types
+            pruned
+                .data_types
                 .extend_from_slice(&self.data_types[names_of(view)]);
             pruned.views.push(ViewPlan {
                 first,
                 ..view.clone()
             });
         }
-        pruned.names
+        pruned
+            .names
             .extend(pruned.request.iter().map(|feature| feature.name.clone()));
-        pruned.data_types
+        pruned
+            .data_types
             .extend(pruned.request.iter().map(|feature| feature.data_type));
         self.computed
             .iter()

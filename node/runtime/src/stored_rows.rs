@@ -57,7 +57,9 @@ impl StoredRows {
         let mut cached = account.lock().await;
         let sum = match cached.filter(|sum| sum.read_at.elapsed() < CACHE_TTL) {
             Some(sum) => sum,
-            None => RowTotal::read(groups, catalog, caller, Key::StoredRows(name, now.plus_micros(1))).await?,
+            None => {
+                RowTotal::read(groups, catalog, caller, Key::StoredRows(name, now.plus_micros(1))).await?
+            }
         };
         let sum = cached.insert(sum);
         if sum.rows.saturating_add(rows) > limit {

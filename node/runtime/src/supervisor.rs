@@ -14,7 +14,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use actors::{supervise, actor_factory};
+pub use actors::{actor_factory, supervise};
 
 use crate::error::Failure;
 

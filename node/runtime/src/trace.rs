@@ -59,7 +59,8 @@ impl Collector {
         };
         let is_plain = |address: Uri| address.scheme_str() == Some("http") && address.port().is_some();
         if endpoint.contains('@') || !endpoint.parse().is_ok_and(is_plain) {
-            let reason = "expected http://HOST:PORT; for TLS or passwords, forward traces through a local collector";
+            let reason =
+                "expected http://HOST:PORT; for TLS or passwords, forward traces through a local collector";
             return Err(Failure::invalid("otlp-endpoint", reason));
         }
         let one_in = one_in.unwrap_or(SAMPLE_ONE_IN_DEFAULT);
@@ -76,7 +77,9 @@ impl Tracer {
                 .with_endpoint(endpoint)
                 .build();
             let exporter = exporter
-                .inspect_err(|error| tracing::error!(%error, "cannot create the trace exporter; tracing is disabled"))
+                .inspect_err(
+                    |error| tracing::error!(%error, "cannot create the trace exporter; tracing is disabled"),
+                )
                 .ok()?;
             let ratio = if *one_in == 0 {
                 0.0
@@ -99,7 +102,12 @@ impl Tracer {
     }
 
     /// Starts the span of a call with this id, if it is sampled. `parent` is the value of the [`PARENT`] header.
-    pub fn start_request(&self, method: &str, id: &str, parent: Option<&str>) -> Option<(SpanGuard, Arc<Trace>)> {
+    pub fn start_request(
+        &self,
+        method: &str,
+        id: &str,
+        parent: Option<&str>,
+    ) -> Option<(SpanGuard, Arc<Trace>)> {
         let tracer = self.0.as_ref()?;
         let headers = parent.map(|parent| (PARENT.to_owned(), parent.to_owned()));
         let headers: HashMap<String, String> = headers.into_iter().collect();
@@ -151,7 +159,10 @@ mod tests {
     #[test]
     fn a_collector_has_a_plain_address_without_a_password() {
         let parse = |endpoint: &str| Collector::from_options(Some(endpoint.to_owned()), None);
-        assert_eq!(parse("http://127.0.0.1:4317").unwrap().unwrap().one_in, SAMPLE_ONE_IN_DEFAULT);
+        assert_eq!(
+            parse("http://127.0.0.1:4317").unwrap().unwrap().one_in,
+            SAMPLE_ONE_IN_DEFAULT
+        );
         for invalid in [
             "127.0.0.1:4317",
             "https://127.0.0.1:4317",

@@ -44,7 +44,9 @@ pub(super) async fn adapt_query<'a>(
         return Ok(Cow::Borrowed(query));
     }
     let inputs = inputs(context, caller, version).await?;
-    let has_timestamps = inputs.iter().any(|(_, data_type)| *data_type == DataType::Timestamp);
+    let has_timestamps = inputs
+        .iter()
+        .any(|(_, data_type)| *data_type == DataType::Timestamp);
     if !tensors.in_order && !has_timestamps {
         return Ok(Cow::Borrowed(query));
     }
@@ -68,7 +70,9 @@ pub(super) async fn adapt_query_by_name<'a>(
         return Ok(adapted);
     }
     reserve_copy(context, caller, query)?;
-    Ok(Cow::Owned(query.with_rows(name_columns(query, &model_inputs(version))?)))
+    Ok(Cow::Owned(
+        query.with_rows(name_columns(query, &model_inputs(version))?),
+    ))
 }
 
 /// Reserves the memory for a copy of the rows.
@@ -170,7 +174,9 @@ mod tests {
     fn columns_in_order_get_the_names_of_the_inputs() {
         let actual = name_columns(&query(&["input[0]", "input[1]"]), &inputs()).unwrap();
         assert_eq!(actual.names(), ["wind", "leaves"]);
-        let error = name_columns(&query(&["input"]), &inputs()).unwrap_err().to_string();
+        let error = name_columns(&query(&["input"]), &inputs())
+            .unwrap_err()
+            .to_string();
         assert!(error.ends_with("Expected [-1,2], got [1,1]"), "{error}");
     }
 

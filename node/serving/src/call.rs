@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::loaded::LoadedVersion;
 use super::timeout::CallTimeout;
-use super::{warm_up, failed_rows};
+use super::{failed_rows, warm_up};
 use part::PendingRows;
 pub(super) use part::ScoredRows;
 
@@ -39,7 +39,12 @@ pub(super) async fn score_one(
         false => Default::default(),
     };
     warm_up::observe_rows(loaded, inputs);
-    Ok(complete(loaded, (part, inputs), scores, (has_misses.into(), elapsed)))
+    Ok(complete(
+        loaded,
+        (part, inputs),
+        scores,
+        (has_misses.into(), elapsed),
+    ))
 }
 
 /// Builds a request's result from its share of a call's scores.
@@ -76,11 +81,15 @@ pub(super) async fn score(
             let started = Instant::now();
             let rows = Frame::concat(several);
             let rows = rows.map_err(|error| Failure::invalid("rows", error.to_string()))?;
-            loaded.cost_model().record_batching(several.len(), started.elapsed());
+            loaded
+                .cost_model()
+                .record_batching(several.len(), started.elapsed());
             compute(loaded, Arc::new(rows), call_timeout).await?
         }
     };
-    requests.iter().for_each(|inputs| warm_up::observe_rows(loaded, inputs));
+    requests
+        .iter()
+        .for_each(|inputs| warm_up::observe_rows(loaded, inputs));
     let (mut first, mut executions) = (0, 1);
     let scored = parts.into_iter().zip(requests).map(|(part, inputs)| {
         let rows = first..first + part.uncached().rows();
@@ -146,7 +155,9 @@ async fn score_ranges(
         let chunk = Arc::new(chunk.map_err(|error| Failure::invalid("rows", error.to_string()))?);
         match compute(loaded, Arc::clone(&chunk), call_timeout).await {
             Ok(computed) => all.append(ScoredRows::new(loaded, &chunk, computed)),
-            Err(failure) if part.len() == 1 => all.append(ScoredRows::failed_row(loaded, row_error(failure)?)),
+            Err(failure) if part.len() == 1 => {
+                all.append(ScoredRows::failed_row(loaded, row_error(failure)?))
+            }
             Err(failure) => parts.extend(split_failed(failure, part)?),
         }
         // Short calls run inline, and there may be many of them.
@@ -213,7 +224,14 @@ async fn compute(
         true if started >= call_timeout.deadline => Err(deadline_error(loaded)),
         true if loaded.is_stuck() => Err(stuck_error(loaded)),
         true => catch_panic(loaded, work),
-        false => run_in_pool(loaded, (call_timeout.deadline, call_timeout.abandoned(expected)), work).await,
+        false => {
+            run_in_pool(
+                loaded,
+                (call_timeout.deadline, call_timeout.abandoned(expected)),
+                work,
+            )
+            .await
+        }
     }
 }
 

@@ -47,14 +47,21 @@ impl CostModel {
             rows => {
                 let (mean_rows, nanos) = self.multi_row;
                 // Outliers are capped per row, because calls differ in size.
-                let expected = if mean_rows > 0.0 { nanos / mean_rows * rows as f64 } else { 0.0 };
+                let expected = if mean_rows > 0.0 {
+                    nanos / mean_rows * rows as f64
+                } else {
+                    0.0
+                };
                 let elapsed = if expected > 0.0 {
                     elapsed.min(expected * OUTLIER_FACTOR)
                 } else {
                     elapsed
                 };
                 let alpha = if mean_rows > 0.0 { EWMA_ALPHA } else { 1.0 };
-                self.multi_row = (mean_rows + (rows as f64 - mean_rows) * alpha, nanos + (elapsed - nanos) * alpha);
+                self.multi_row = (
+                    mean_rows + (rows as f64 - mean_rows) * alpha,
+                    nanos + (elapsed - nanos) * alpha,
+                );
             }
         }
     }
@@ -185,9 +192,18 @@ mod tests {
     fn request_runs_inline_only_if_batching_cannot_help() {
         let limit = Duration::from_micros(200);
         assert!(with_costs(3, 1, 1).should_inline(1, limit) && with_costs(3, 1, 1).should_inline(150, limit));
-        assert!(!with_costs(3, 1, 1).should_inline(250, limit), "it holds up others");
-        assert!(!with_costs(90, 1, 1).should_inline(1, limit), "the fixed cost is high");
-        assert!(!CostModel::default().should_inline(1, limit), "nothing was measured");
+        assert!(
+            !with_costs(3, 1, 1).should_inline(250, limit),
+            "it holds up others"
+        );
+        assert!(
+            !with_costs(90, 1, 1).should_inline(1, limit),
+            "the fixed cost is high"
+        );
+        assert!(
+            !CostModel::default().should_inline(1, limit),
+            "nothing was measured"
+        );
     }
 
     #[test]

@@ -14,7 +14,7 @@ use covey_state::NodeId;
 use covey_state::deployment::DeploymentRecord;
 
 use super::queue_slot::replica_of;
-use super::{fetch_reports, ensemble, adapt};
+use super::{adapt, ensemble, fetch_reports};
 
 /// Describes a deployment. Fails if none of its replicas is ready.
 pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<ServedModel, Failure> {
@@ -24,7 +24,11 @@ pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<
     let reports = fetch_reports(context, caller, std::slice::from_ref(record)).await;
     let served = find_ready_versions(record, &reports);
     let served = served.ok_or_else(|| Failure::unavailable(replica_of(name)))?;
-    let ReadyVersions { model, versions, newest_report } = served;
+    let ReadyVersions {
+        model,
+        versions,
+        newest_report,
+    } = served;
     let number = versions.last().copied().unwrap_or(0);
     let version = registry::version(context, caller, &model, number).await?;
     let version = ensemble::public_version(context, caller, &record.spec, version).await?;

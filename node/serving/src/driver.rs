@@ -20,7 +20,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::{Instant, timeout};
 
 use super::Reports;
-use super::placement::{self, PlacementCost, Eligible};
+use super::placement::{self, Eligible, PlacementCost};
 use super::scaling::Autoscaler;
 
 /// How often the driver checks whether the nodes respond, and whether placements must change.
@@ -51,7 +51,11 @@ impl Actor for Driver {
     type State = DriverState;
     type Arguments = Context;
 
-    async fn pre_start(&self, myself: ActorRef<CheckPlacements>, context: Context) -> Result<DriverState, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        myself: ActorRef<CheckPlacements>,
+        context: Context,
+    ) -> Result<DriverState, ActorProcessingErr> {
         cast!(myself, CheckPlacements)?;
         Ok(DriverState {
             context,
@@ -118,7 +122,10 @@ impl DriverState {
         let now = Instant::now();
         for (node, response) in &responses {
             // A node that is seen for the first time counts as having just responded.
-            let last = self.last_response.entry(*node).or_insert((now, PlacementCost::default()));
+            let last = self
+                .last_response
+                .entry(*node)
+                .or_insert((now, PlacementCost::default()));
             if let Some(report) = response {
                 *last = (now, node_load(report, &catalog.nodes[node]));
             }
@@ -256,7 +263,9 @@ mod tests {
             deployments,
             ..ControlState::default()
         };
-        let live = [1, 2].map(|node| (NodeId::new(node), PlacementCost::default())).into();
+        let live = [1, 2]
+            .map(|node| (NodeId::new(node), PlacementCost::default()))
+            .into();
         let changes = placement_changes(&catalog, &live);
         assert_eq!(changes[0], ("b".to_owned(), 3, vec![NodeId::new(2)]));
         assert_eq!((changes.len(), changes[1].0.as_str()), (2, "c"));

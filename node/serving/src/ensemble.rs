@@ -10,17 +10,17 @@
 //! - a row counts as served only by the models whose prediction was returned;
 //! - the fallback is used only if no other replica can respond in time, and never for an invalid request.
 
-mod execution;
+mod active;
 mod check;
 mod combine;
 mod entries;
+mod execution;
 mod fallback;
 mod signature;
-mod active;
 
-pub(super) use execution::execute;
+pub(super) use active::{ModelRouting, OutputSchema, ServingMode, update_routing};
 pub(super) use check::{check, public_version};
 pub(super) use combine::gather_scores;
-pub(super) use entries::{member_entry, find_deployment, deployment_of, records};
+pub(super) use entries::{deployment_of, find_deployment, member_entry, records};
+pub(super) use execution::execute;
 pub(super) use fallback::{has_fallback, predict};
-pub(super) use active::{ModelRouting, OutputSchema, ServingMode, update_routing};

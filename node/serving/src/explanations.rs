@@ -48,8 +48,9 @@ pub(super) fn check_size(query: &PredictQuery, loaded: &LoadedVersion) -> Result
     let rows = query.rows.len();
     let values = rows * width(loaded);
     if query.explains() && values > VALUES_MAX {
-        let reason =
-            format!("explaining {rows} of them takes {values} values, more than {VALUES_MAX}; send fewer rows");
+        let reason = format!(
+            "explaining {rows} of them takes {values} values, more than {VALUES_MAX}; send fewer rows"
+        );
         return Err(Failure::invalid("rows", reason));
     }
     Ok(())

@@ -76,7 +76,11 @@ impl Actor for Follower {
     type State = FollowerState;
     type Arguments = FollowerArgs;
 
-    async fn pre_start(&self, myself: ActorRef<CheckTarget>, args: FollowerArgs) -> Result<FollowerState, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        myself: ActorRef<CheckTarget>,
+        args: FollowerArgs,
+    ) -> Result<FollowerState, ActorProcessingErr> {
         cast!(myself, CheckTarget)?;
         Ok(FollowerState {
             args,
@@ -188,7 +192,11 @@ impl FollowerState {
         if let Err(failure @ (Failure::Internal { .. } | Failure::Invalid { .. } | Failure::Rejected(_))) =
             &loaded
         {
-            self.failed = Some(FailedVersion::with_backoff(self.failed.take(), id, chain(failure)));
+            self.failed = Some(FailedVersion::with_backoff(
+                self.failed.take(),
+                id,
+                chain(failure),
+            ));
         }
         match (loaded, target.previous) {
             // The failure is permanent, and after a restart no other version is loaded, so load the previous one.
@@ -222,7 +230,11 @@ impl FollowerState {
     }
 
     /// The version that a deployment should serve; `None` if the alias read was stale.
-    async fn resolve_target(&mut self, caller: &Caller, spec: &Deployment) -> Result<Option<TargetVersion>, Failure> {
+    async fn resolve_target(
+        &mut self,
+        caller: &Caller,
+        spec: &Deployment,
+    ) -> Result<Option<TargetVersion>, Failure> {
         let alias = match &spec.target {
             Target::Alias(alias) => alias,
             Target::Version(number) => {

@@ -28,10 +28,14 @@ fn build_frame<'a>(
     for (index, field) in signature.iter().enumerate() {
         let (values, SignatureField { name, kind }) = (column(index, field)?, field);
         columns.push(match kind {
-            FeatureKind::Numeric => Column::float(name, convert_all(values, |row, value| to_number(name, row, value))?),
-            FeatureKind::Categorical => {
-                Column::text(name, convert_all(values, |row, value| to_category(name, row, value))?)
-            }
+            FeatureKind::Numeric => Column::float(
+                name,
+                convert_all(values, |row, value| to_number(name, row, value))?,
+            ),
+            FeatureKind::Categorical => Column::text(
+                name,
+                convert_all(values, |row, value| to_category(name, row, value))?,
+            ),
         });
     }
     Frame::new(columns).map_err(|error| Failure::invalid("rows", error.to_string()))
@@ -76,7 +80,10 @@ pub(super) fn row_errors(
         .collect())
 }
 
-fn convert_all<T>(values: &[Value], read: impl Fn(usize, &Value) -> Result<T, Failure>) -> Result<Vec<T>, Failure> {
+fn convert_all<T>(
+    values: &[Value],
+    read: impl Fn(usize, &Value) -> Result<T, Failure>,
+) -> Result<Vec<T>, Failure> {
     let mut converted = Vec::with_capacity(values.len());
     for (row, value) in values.iter().enumerate() {
         converted.push(read(row, value)?);

@@ -7,27 +7,26 @@
 //!
 //! Invariant: requests are served as long as one replica is reachable, despite version changes, restarts and node failures.
 
+mod adapt;
 mod admission;
 mod cache;
 mod call;
+mod cost_model;
 mod description;
 mod driver;
 mod ensemble;
 mod explanations;
-mod adapt;
+mod failed_rows;
 mod follower;
-mod logged_inputs;
 mod inputs;
-mod validation;
 mod loaded;
+mod logged_inputs;
 mod outcome;
-mod cost_model;
-mod timeout;
 mod pinned;
 mod placement;
 mod preparation;
 mod query;
-mod scoring;
+mod queue_slot;
 mod reconciler;
 mod replica;
 mod replica_slot;
@@ -37,10 +36,11 @@ mod rollout;
 mod route;
 mod sample;
 mod scaling;
-mod queue_slot;
+mod scoring;
+mod timeout;
 mod traffic;
+mod validation;
 mod warm_up;
-mod failed_rows;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,9 +49,9 @@ use covey_drift::Tallies;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_runtime::supervisor;
 use covey_state::catalog::Removable;
@@ -190,7 +190,9 @@ pub async fn predict_local(
     let waiting = replica_table
         .local(&query.deployment)
         .map_or(0, |local| local.waiting());
-    reply.metadata_mut().insert(traffic::QUEUE_DEPTH_KEY, waiting.into());
+    reply
+        .metadata_mut()
+        .insert(traffic::QUEUE_DEPTH_KEY, waiting.into());
     Ok(reply)
 }
 

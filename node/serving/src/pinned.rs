@@ -18,9 +18,9 @@ use covey_state::registry::{ModelVersion, VersionId};
 use tokio::time::Instant;
 
 use super::loaded::{self, LoadedVersion};
-use super::timeout::CallTimeout;
 use super::preparation::prepare;
 use super::query::{PredictQuery, Prediction};
+use super::timeout::CallTimeout;
 use super::{call, validation};
 
 /// Time limit for one call. No client waits for it, so a slow model may take longer than for a request.

@@ -261,7 +261,9 @@ impl Prediction {
     /// Expands the result to all rows, of which only those at `indexes` were scored.
     pub(super) fn scatter(mut self, indexes: &[usize], reasons: Vec<String>) -> Self {
         self.scores = self.scores.scatter(indexes, (reasons.len(), self.outputs.len()));
-        self.features = self.features.map(|features| features.scatter(indexes, reasons.len()));
+        self.features = self
+            .features
+            .map(|features| features.scatter(indexes, reasons.len()));
         self.explanations = self
             .explanations
             .map(|explanations| explanations.scatter(indexes, reasons.len()));

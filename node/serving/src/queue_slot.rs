@@ -19,10 +19,10 @@ use super::call::INLINE_MAX;
 use super::ensemble::{deployment_of, has_fallback};
 use super::loaded::LoadedVersion;
 use super::query::PredictQuery;
-use super::scoring::{ScoreResponse, ScoreRequest, ReplicaContext, ScoreInput};
 use super::replica::{Message, Work};
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::{AdmissionError, ServedDeployment};
+use super::scoring::{ReplicaContext, ScoreInput, ScoreRequest, ScoreResponse};
 
 /// The pause before a client should retry a request because all queues were full.
 pub(super) const BUSY_RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -78,7 +78,10 @@ impl<'a> QueueSlot<'a> {
     }
 
     /// Acquires a slot for a shadow request. It leaves capacity for other requests, and a failure is not counted.
-    pub(super) fn acquire_shadow(context: &'a Context, entry: (&'a str, &'a ServedDeployment)) -> Option<Self> {
+    pub(super) fn acquire_shadow(
+        context: &'a Context,
+        entry: (&'a str, &'a ServedDeployment),
+    ) -> Option<Self> {
         let ((loaded, meter), reservation) = entry.1.try_acquire(|limit| limit.div_ceil(2)).ok()?;
         Some(Self {
             context,

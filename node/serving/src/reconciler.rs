@@ -117,8 +117,12 @@ impl Actor for Reconciler {
         state: &mut ReconcilerState,
     ) -> Result<(), ActorProcessingErr> {
         match event {
-            SupervisionEvent::ActorFailed(actor, error) => state.on_child_exit(actor.get_id(), &error.to_string()),
-            SupervisionEvent::ActorTerminated(actor, ..) => state.on_child_exit(actor.get_id(), "the replica exited"),
+            SupervisionEvent::ActorFailed(actor, error) => {
+                state.on_child_exit(actor.get_id(), &error.to_string())
+            }
+            SupervisionEvent::ActorTerminated(actor, ..) => {
+                state.on_child_exit(actor.get_id(), "the replica exited")
+            }
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {}
         }
         Ok(())
@@ -275,8 +279,9 @@ impl ReconcilerState {
 
     fn stop(&mut self, replica_slot: &Arc<ReplicaSlot>) {
         self.failures.remove(&address(replica_slot));
-        self.children
-            .retain(|_, child| !matches!(child, Child::Replica(existing) if Arc::ptr_eq(existing, replica_slot)));
+        self.children.retain(
+            |_, child| !matches!(child, Child::Replica(existing) if Arc::ptr_eq(existing, replica_slot)),
+        );
         if let SlotStatus::Running(actor) = replica_slot.status() {
             actor.stop(None);
         }

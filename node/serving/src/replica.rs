@@ -21,10 +21,10 @@ use tracing::{Instrument, Span};
 use super::admission::Permit;
 use super::call::{self, ScoredRows};
 use super::cost_model::QueuedRequest;
-use super::timeout::CallTimeout;
-use super::scoring::{ScoreResponse, ScoreRequest, ReplicaContext};
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::ServedDeployment;
+use super::scoring::{ReplicaContext, ScoreRequest, ScoreResponse};
+use super::timeout::CallTimeout;
 
 /// The actor type.
 pub(super) struct Replica;
@@ -78,7 +78,11 @@ impl Actor for Replica {
     type State = ReplicaState;
     type Arguments = ReplicaArgs;
 
-    async fn pre_start(&self, _myself: ActorRef<Message>, args: ReplicaArgs) -> Result<ReplicaState, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        _myself: ActorRef<Message>,
+        args: ReplicaArgs,
+    ) -> Result<ReplicaState, ActorProcessingErr> {
         // Create the counter before its first event.
         let metrics = &args.context.metrics.serving;
         args.local.counters.cache_hits(metrics, &args.deployment);
@@ -139,7 +143,11 @@ impl ReplicaState {
             let call_timeout = CallTimeout::while_awaited(deadline, &has_caller)
                 .with_miss_signal(&slot.missed)
                 .strict(work.request.has_fallback);
-            let scored = work.request.score(call_timeout).instrument(work.span.clone()).await;
+            let scored = work
+                .request
+                .score(call_timeout)
+                .instrument(work.span.clone())
+                .await;
             return self.respond(work, scored, started);
         }
         let loaded = Arc::clone(&batch[0].request.loaded);
@@ -192,7 +200,8 @@ impl ReplicaState {
         }
         if !self.queue.iter().all(|work| is_awaited(work, now)) {
             let all = std::mem::take(&mut self.queue).into_iter();
-            let (live, expired): (VecDeque<Work>, VecDeque<Work>) = all.partition(|work| is_awaited(work, now));
+            let (live, expired): (VecDeque<Work>, VecDeque<Work>) =
+                all.partition(|work| is_awaited(work, now));
             self.queue = live;
             expired.into_iter().for_each(expire);
         }
@@ -217,7 +226,8 @@ impl ReplicaState {
             replica_slot: &self.args.replica_slot,
         };
         let has_caller = is_awaited(&work, Instant::now());
-        let response = scored.and_then(|scored| replica.respond(&work.request, scored, (started, has_caller)));
+        let response =
+            scored.and_then(|scored| replica.respond(&work.request, scored, (started, has_caller)));
         // Releases the slot in the queue and the memory before the response, so that they are free when the caller sends its next
         // request.
         drop((work.permit, work.request, work.caller));

@@ -20,10 +20,10 @@ use tokio::time::Instant;
 
 use super::ensemble::{ModelRouting, deployment_of};
 use super::loaded::LoadedVersion;
-use super::scoring::Counters;
+use super::queue_slot::SlotReservation;
 use super::replica_slot::{ReplicaSlot, SlotStatus};
 use super::scaling;
-use super::queue_slot::SlotReservation;
+use super::scoring::Counters;
 use super::traffic::Traffic;
 
 /// How long a request that found no replica is included in reports.
@@ -309,7 +309,10 @@ impl ServedDeployment {
 
     /// Acquires a queue slot, round-robin across replicas, and returns it with the serving version. `capacity` maps the queue limit
     /// to the capacity available to this request.
-    pub(super) fn try_acquire(&self, capacity: impl Fn(u32) -> u32) -> Result<(ServingVersion, SlotReservation), AdmissionError> {
+    pub(super) fn try_acquire(
+        &self,
+        capacity: impl Fn(u32) -> u32,
+    ) -> Result<(ServingVersion, SlotReservation), AdmissionError> {
         let start = self.next.fetch_add(1, Ordering::Relaxed);
         let state = lock(&self.state);
         let not_ready = || AdmissionError::NotReady(state.error.clone());

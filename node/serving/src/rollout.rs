@@ -8,9 +8,9 @@
 //! - a request ends with the version that it began with;
 //! - the candidate's shadow predictions are compared, but never returned or counted as served.
 
+mod comparison;
 mod driver;
 mod evidence;
-mod comparison;
 mod split;
 
 use std::sync::Arc;
@@ -28,12 +28,12 @@ use covey_state::rollout::{ManualAction, RolloutChange};
 use covey_state::{Command, GroupId, Value};
 use futures::future::try_join;
 
-use super::fetch_reports;
 use super::ensemble::gather_scores;
+use super::fetch_reports;
 use super::query::{PredictQuery, Prediction};
+use super::queue_slot::QueueSlot;
 use super::replica_table::ServedDeployment;
 use super::route::validate_and_score;
-use super::queue_slot::QueueSlot;
 
 pub(super) use driver::Driver;
 pub(super) use evidence::status;
@@ -92,7 +92,10 @@ pub(super) async fn predict(
         request.predict_and_compare(Side::Candidate, &candidate_query),
     );
     let (stable_result, candidate_result) = results.await?;
-    Ok(merge_predictions(query.rows.len(), [(stable, stable_result), (candidate, candidate_result)]))
+    Ok(merge_predictions(
+        query.rows.len(),
+        [(stable, stable_result), (candidate, candidate_result)],
+    ))
 }
 
 impl RolloutRequest<'_> {
@@ -119,7 +122,9 @@ impl RolloutRequest<'_> {
 /// Merges the results of both versions, each of which scored the rows at the given indexes.
 fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Prediction {
     let width = parts[0].1.outputs.len();
-    let partial = parts.iter().map(|(indexes, part)| (indexes.as_slice(), &part.scores));
+    let partial = parts
+        .iter()
+        .map(|(indexes, part)| (indexes.as_slice(), &part.scores));
     let scores = gather_scores((rows, width), partial);
     let (mut reasons, mut row_versions) = (Vec::new(), vec![0; rows]);
     let mut read_point = ReadPoints::default();
@@ -138,7 +143,10 @@ fn merge_predictions(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Predi
         model: part.model.clone(),
         number: part.version,
     });
-    let (served_by, cached) = (versions.collect(), parts.iter().map(|(_, part)| part.cached).sum());
+    let (served_by, cached) = (
+        versions.collect(),
+        parts.iter().map(|(_, part)| part.cached).sum(),
+    );
     let features = merge_features(rows, &parts);
     let [(_, stable), _] = parts;
     Prediction {

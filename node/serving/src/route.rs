@@ -17,15 +17,15 @@ use covey_runtime::metrics::InferenceGuard;
 use covey_state::NodeId;
 use tokio::time::Instant;
 
+use super::adapt::{adapt_query, check_version};
 use super::ensemble::{self, ServingMode};
-use super::adapt::{check_version, adapt_query};
-use super::preparation::{PREDICTING, FetchedFeatures, prepare};
+use super::preparation::{FetchedFeatures, PREDICTING, prepare};
 use super::query::{PredictQuery, Prediction};
-use super::scoring::{ScoreResponse, ServingMetadata, ScoreInput};
-use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::queue_slot::{QueueSlot, replica_of};
-use super::traffic::{SelectedNode, QUEUE_DEPTH_KEY};
-use super::{explanations, logged_inputs, validation, rollout};
+use super::replica_table::{ReplicaTable, ServedDeployment};
+use super::scoring::{ScoreInput, ScoreResponse, ServingMetadata};
+use super::traffic::{QUEUE_DEPTH_KEY, SelectedNode};
+use super::{explanations, logged_inputs, rollout, validation};
 
 /// The pause after every node has been tried.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -48,7 +48,15 @@ pub(super) async fn predict(
     let mut last = None;
     if let Some(node) = less_loaded_node(context, replica_table, query) {
         // Boxed, because few requests take this path.
-        match Box::pin(predict_remote(context, replica_table, caller, (node, false), query)).await {
+        match Box::pin(predict_remote(
+            context,
+            replica_table,
+            caller,
+            (node, false),
+            query,
+        ))
+        .await
+        {
             Err(failure) if is_retryable(&failure) => {}
             result => return result,
         }
@@ -58,10 +66,10 @@ pub(super) async fn predict(
             Err(failure) if is_retryable(&failure) => keep_most_informative(&mut last, failure),
             result => return result.map(Prediction::into_wire),
         }
-        while let Some(SelectedNode { node, .. }) = replica_table
-            .traffic()
-            .choose(&query.deployment, &untried_nodes(context, &query.deployment, &tried)?)
-        {
+        while let Some(SelectedNode { node, .. }) = replica_table.traffic().choose(
+            &query.deployment,
+            &untried_nodes(context, &query.deployment, &tried)?,
+        ) {
             tried.push(node);
             let is_last = untried_nodes(context, &query.deployment, &tried)?.is_empty();
             match predict_remote(context, replica_table, caller, (node, is_last), query).await {
@@ -92,7 +100,8 @@ fn less_loaded_node(context: &Context, replica_table: &ReplicaTable, query: &Pre
     // The one request being served is not queued.
     let queued = local.waiting().checked_sub(1).filter(|queued| *queued > 0)?;
     let per_request = local.served()?.0.cost_model().estimate(query.rows.len())?;
-    let is_worthwhile = |load: u32| per_request.saturating_mul(queued.saturating_sub(load)) > FORWARD_GAIN_MIN;
+    let is_worthwhile =
+        |load: u32| per_request.saturating_mul(queued.saturating_sub(load)) > FORWARD_GAIN_MIN;
     if !is_worthwhile(0) {
         return None;
     }
@@ -192,7 +201,11 @@ async fn score(
         inputs: Arc::new(inputs),
         row_by_row: query.row_by_row,
         input_time: started.elapsed(),
-        metadata: Some(ServingMetadata { at, ids, logged_inputs }),
+        metadata: Some(ServingMetadata {
+            at,
+            ids,
+            logged_inputs,
+        }),
     };
     let ScoreResponse {
         scores,
@@ -232,7 +245,9 @@ async fn predict_remote(
         let reply = reply.map_err(|status| peer_error(node, status))?;
         let waiting = reply.metadata().get(QUEUE_DEPTH_KEY);
         if let Some(waiting) = waiting.and_then(|waiting| waiting.to_str().ok()?.parse().ok()) {
-            replica_table.traffic().record_queue_depth(node, &query.deployment, waiting);
+            replica_table
+                .traffic()
+                .record_queue_depth(node, &query.deployment, waiting);
         }
         let reply = reply.into_inner();
         // Nodes of earlier releases respond without explanations.

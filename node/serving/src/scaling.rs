@@ -103,10 +103,7 @@ pub(super) fn local_load(local: &ServedDeployment) -> Reported {
         let number = loaded.id.number;
         let stats = meter.statistics(&loaded.id.model, number).inference_stats;
         let stats = stats.unwrap_or_default();
-        let (success, queue) = (
-            stats.success.unwrap_or_default(),
-            stats.queue.unwrap_or_default(),
-        );
+        let (success, queue) = (stats.success.unwrap_or_default(), stats.queue.unwrap_or_default());
         // Both versions belong to one model and share its account.
         total.busy_micros = loaded.account.time_micros();
         total.versions.push(number);
@@ -141,7 +138,11 @@ fn miss_load() -> Load {
 impl LoadHistory {
     /// The load over the window; `None` without a comparable sample from its start.
     fn load(&mut self, now: Timestamp, counts: Counts) -> Option<Load> {
-        if self.counts.back().is_some_and(|(_, last)| last.sources != counts.sources) {
+        if self
+            .counts
+            .back()
+            .is_some_and(|(_, last)| last.sources != counts.sources)
+        {
             self.counts.clear();
         }
         self.counts.push_back((now, counts.clone()));
@@ -204,7 +205,7 @@ fn sum_counts(name: &str, reports: &Reports) -> Counts {
 #[cfg(test)]
 mod tests {
     use covey_proto::v1;
-    use covey_state::scaling::{ScalingMetric, AutoscalingState, Scaling};
+    use covey_state::scaling::{AutoscalingState, Scaling, ScalingMetric};
     use covey_state::window::SECOND;
 
     use super::*;
@@ -262,7 +263,9 @@ mod tests {
         let mut autoscaler = Autoscaler::default();
         assert_eq!(autoscaler.decide(&record(2), &report(2, 100, false), at(0)), None);
         assert_eq!(autoscaler.decide(&record(2), &report(2, 200, false), at(1)), None);
-        let change = autoscaler.decide(&record(2), &report(2, 300, false), at(2)).unwrap();
+        let change = autoscaler
+            .decide(&record(2), &report(2, 300, false), at(2))
+            .unwrap();
         assert_eq!((change.from, change.to), (2, 4));
         assert_eq!(change.reason, "3000 us in the queue, wanted are 1000");
         assert_eq!(
@@ -293,7 +296,9 @@ mod tests {
                 "{second}"
             );
         }
-        let change = autoscaler.decide(&record(1), &report(1, 7, false), at(12)).unwrap();
+        let change = autoscaler
+            .decide(&record(1), &report(1, 7, false), at(12))
+            .unwrap();
         assert_eq!((change.to, change.reason.as_str()), (0, "nobody asks"));
     }
 }

@@ -17,11 +17,11 @@ use prometheus::IntCounter;
 use tokio::time::Instant;
 
 use super::call::{self, ScoredRows};
+use super::failed_rows;
 use super::loaded::LoadedVersion;
-use super::timeout::CallTimeout;
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::ServedDeployment;
-use super::failed_rows;
+use super::timeout::CallTimeout;
 
 /// Rows for a model.
 pub(super) struct ScoreInput {
@@ -95,7 +95,9 @@ impl ScoreRequest {
     pub(super) async fn score(&self, call_timeout: CallTimeout<'_>) -> Result<ScoredRows, Failure> {
         let (loaded, inputs) = (&self.loaded, &self.input.inputs);
         match call::score_one(loaded, inputs, call_timeout).await {
-            Err(failure) if self.input.row_by_row => call::retry_separately(failure, loaded, inputs, call_timeout).await,
+            Err(failure) if self.input.row_by_row => {
+                call::retry_separately(failure, loaded, inputs, call_timeout).await
+            }
             scored => scored,
         }
     }
@@ -130,7 +132,10 @@ impl ReplicaContext<'_> {
         let inputs = predictions.len() * request.loaded.version.spec.signature.len();
         let values = inputs + predictions.len().max(scored.scores.outputs.len());
         request.loaded.account.record_request();
-        request.loaded.account.record_bytes(values as u64 * Account::NUMBER_BYTES);
+        request
+            .loaded
+            .account
+            .record_bytes(values as u64 * Account::NUMBER_BYTES);
         request.meter.record_inference(&InferenceStats {
             rows: predictions.len() as u64,
             cached: scored.cached.into(),
@@ -140,7 +145,12 @@ impl ReplicaContext<'_> {
             lookup_time: scored.lookup_time,
             compute_time: scored.compute_time,
         });
-        let Some(ServingMetadata { at, ids, logged_inputs }) = &request.input.metadata else {
+        let Some(ServingMetadata {
+            at,
+            ids,
+            logged_inputs,
+        }) = &request.input.metadata
+        else {
             return;
         };
         let rows = failed_rows::count_succeeded(predictions.len(), &scored.reasons);

@@ -84,7 +84,9 @@ impl<'a> CallTimeout<'a> {
                 None => pending().await,
             }
         });
-        let threshold = expected.map_or(FIRST_CALL_THRESHOLD, |expected| expected.saturating_mul(SLOW_FACTOR).max(SLOW_THRESHOLD_MIN));
+        let threshold = expected.map_or(FIRST_CALL_THRESHOLD, |expected| {
+            expected.saturating_mul(SLOW_FACTOR).max(SLOW_THRESHOLD_MIN)
+        });
         // sleep: a call that takes its usual time does no harm.
         sleep(threshold).await;
         while self.is_awaited() {
@@ -106,7 +108,11 @@ mod tests {
     use super::*;
 
     /// The time after which a call is abandoned, if another request misses its deadline after a second.
-    async fn time_to_abandon(call_timeout: CallTimeout<'_>, missed: &Notify, expected: Option<Duration>) -> Duration {
+    async fn time_to_abandon(
+        call_timeout: CallTimeout<'_>,
+        missed: &Notify,
+        expected: Option<Duration>,
+    ) -> Duration {
         let started = Instant::now();
         let others = async {
             timeout(Duration::from_secs(1), pending::<()>())
@@ -121,22 +127,38 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hung_first_call_is_abandoned_before_the_deadline() {
         let missed = Notify::new();
-        let call_timeout = CallTimeout::from(Instant::now() + 100 * FIRST_CALL_THRESHOLD).with_miss_signal(&missed);
+        let call_timeout =
+            CallTimeout::from(Instant::now() + 100 * FIRST_CALL_THRESHOLD).with_miss_signal(&missed);
         let first = time_to_abandon(call_timeout, &missed, None).await;
-        assert!((FIRST_CALL_THRESHOLD..2 * FIRST_CALL_THRESHOLD).contains(&first), "{first:?}");
+        assert!(
+            (FIRST_CALL_THRESHOLD..2 * FIRST_CALL_THRESHOLD).contains(&first),
+            "{first:?}"
+        );
         let measured = Duration::from_millis(500);
         let later = time_to_abandon(call_timeout, &missed, Some(measured)).await;
-        assert!((SLOW_FACTOR * measured..FIRST_CALL_THRESHOLD).contains(&later), "{later:?}");
+        assert!(
+            (SLOW_FACTOR * measured..FIRST_CALL_THRESHOLD).contains(&later),
+            "{later:?}"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn call_is_abandoned_when_no_caller_is_waiting() {
         let has_caller = AtomicBool::new(true);
         let is_awaited = || has_caller.load(Ordering::Relaxed);
-        let call_timeout = CallTimeout::while_awaited(Instant::now() + 100 * FIRST_CALL_THRESHOLD, &is_awaited);
+        let call_timeout =
+            CallTimeout::while_awaited(Instant::now() + 100 * FIRST_CALL_THRESHOLD, &is_awaited);
         let expected = Some(Duration::from_millis(1));
-        assert!(timeout(FIRST_CALL_THRESHOLD, call_timeout.abandoned(expected)).await.is_err());
+        assert!(
+            timeout(FIRST_CALL_THRESHOLD, call_timeout.abandoned(expected))
+                .await
+                .is_err()
+        );
         has_caller.store(false, Ordering::Relaxed);
-        assert!(timeout(2 * SLOW_THRESHOLD_MIN, call_timeout.abandoned(expected)).await.is_ok());
+        assert!(
+            timeout(2 * SLOW_THRESHOLD_MIN, call_timeout.abandoned(expected))
+                .await
+                .is_ok()
+        );
     }
 }

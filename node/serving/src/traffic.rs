@@ -60,9 +60,7 @@ impl Traffic {
         let (now, nodes) = (Instant::now(), self.lock());
         let chosen = |node: &NodeId| SelectedNode {
             node: *node,
-            load: nodes
-                .get(node)
-                .map_or(Some(0), |peer| peer.load(deployment, now)),
+            load: nodes.get(node).map_or(Some(0), |peer| peer.load(deployment, now)),
         };
         let mut pool: Vec<SelectedNode> = candidates.iter().map(chosen).collect();
         if pool.iter().any(|chosen| chosen.load.is_some()) {

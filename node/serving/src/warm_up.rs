@@ -15,8 +15,8 @@ use covey_runtime::error::{BoxError, chain};
 use covey_state::registry::{FeatureKind, SignatureField};
 
 use super::call::{catch_panic, predict};
-use super::loaded::LoadedVersion;
 use super::cost_model::CostModel;
+use super::loaded::LoadedVersion;
 
 /// The warm-up timeout. A model that cannot score a row within it would fail every request with the default deadline.
 pub(super) const TIMEOUT: Duration = covey_runtime::caller::DEADLINE_DEFAULT;
@@ -75,11 +75,7 @@ pub(super) fn observe_rows(loaded: &Arc<LoadedVersion>, served: &Frame) {
                 Ok(measurements) => record(loaded, &measurements),
                 Err(reason) => {
                     let (version, reason) = (loaded.name(), chain(&*reason));
-                    tracing::info!(
-                        version,
-                        reason,
-                        "the model rejects rows that it scored earlier"
-                    );
+                    tracing::info!(version, reason, "the model rejects rows that it scored earlier");
                 }
             }
             Ok(())
@@ -110,7 +106,10 @@ struct Measurements {
 }
 
 /// Scores each row alone, then all of them together.
-fn measure(rows: &Frame, predict: impl Fn(&Frame) -> Result<ModelScores, BoxError>) -> Result<Measurements, BoxError> {
+fn measure(
+    rows: &Frame,
+    predict: impl Fn(&Frame) -> Result<ModelScores, BoxError>,
+) -> Result<Measurements, BoxError> {
     let (started, mut cost_model) = (Instant::now(), CostModel::default());
     let (mut singles, mut scores) = (Vec::new(), ModelScores::default());
     let mut fastest = Duration::MAX;
@@ -133,7 +132,9 @@ fn measure(rows: &Frame, predict: impl Fn(&Frame) -> Result<ModelScores, BoxErro
     }
     let concat_started = Instant::now();
     let batch = Frame::concat(&singles)?;
-    measurements.cost_model.record_batching(singles.len(), concat_started.elapsed());
+    measurements
+        .cost_model
+        .record_batching(singles.len(), concat_started.elapsed());
     let (mut fastest, mut calls) = (Duration::MAX, 0);
     measurements.is_batchable = true;
     while calls == 0 || (calls < BATCH_CALLS && started.elapsed() < MEASUREMENT_BUDGET) {
@@ -164,9 +165,10 @@ fn warm_up_rows(signature: &[SignatureField], profile: Option<&ReferenceProfile>
                 let value = |row| value(row).unwrap_or(f64::NAN);
                 Column::float(&field.name, (0..ROWS).map(value).collect())
             }
-            (FeatureKind::Numeric, _) => {
-                Column::float(&field.name, (0..ROWS).map(|row| SYNTHETIC_VALUES[step(row)]).collect())
-            }
+            (FeatureKind::Numeric, _) => Column::float(
+                &field.name,
+                (0..ROWS).map(|row| SYNTHETIC_VALUES[step(row)]).collect(),
+            ),
             (FeatureKind::Categorical, Some(FeatureShape::Categorical(shape))) => {
                 let categories = &shape.categories;
                 let value = |row: usize| categories.get(step(row) % categories.len().max(1)).cloned();
@@ -237,10 +239,7 @@ mod tests {
             let differs = calls.get() == rows.rows() + 1;
             Ok(make_scores(if differs { vec![7.0; wind.len()] } else { wind }))
         };
-        assert!(
-            !measure(&rows, flaky).unwrap().is_batchable,
-            "one call is enough"
-        );
+        assert!(!measure(&rows, flaky).unwrap().is_batchable, "one call is enough");
     }
 
     #[test]

@@ -98,10 +98,12 @@ async fn follow(config: Config, access: &Access) -> Result<(), CliError> {
 }
 
 fn read_mirror_state(data_dir: &Path) -> Result<MirrorStatus, CliError> {
-    MirrorStatus::read(data_dir).map_err(to_cli_error)?.ok_or_else(|| {
-        let message = format!("`{}` is not a mirror", data_dir.display());
-        CliError::rejected(message, "pass the --data-dir of `covey mirror follow`")
-    })
+    MirrorStatus::read(data_dir)
+        .map_err(to_cli_error)?
+        .ok_or_else(|| {
+            let message = format!("`{}` is not a mirror", data_dir.display());
+            CliError::rejected(message, "pass the --data-dir of `covey mirror follow`")
+        })
 }
 
 fn status(data_dir: &Path, output: Output) -> Result<(), CliError> {
@@ -156,8 +158,5 @@ async fn promote(config: Config, access: &Access, accept_loss: bool) -> Result<(
 }
 
 fn to_cli_error(error: anyhow::Error) -> CliError {
-    CliError::rejected(
-        format!("{error:#}"),
-        "fix the error and repeat the command",
-    )
+    CliError::rejected(format!("{error:#}"), "fix the error and repeat the command")
 }

@@ -1,7 +1,7 @@
 //! `covey recover`: creates a cluster from one surviving node.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, print_notice, print_line, print_json};
+use covey_cli_core::output::{Card, Output, print_json, print_line, print_notice};
 use covey_files::moment_text;
 use covey_runtime::config::{Config, Options};
 use serde_json::{Value as Json, json};
@@ -30,10 +30,7 @@ impl Recover {
     pub(super) async fn run(self, output: Output) -> Result<(), CliError> {
         let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let to_cli_error = |error: anyhow::Error| {
-            CliError::rejected(
-                format!("{error:#}"),
-                "fix the error and repeat the command",
-            )
+            CliError::rejected(format!("{error:#}"), "fix the error and repeat the command")
         };
         if !self.accept_loss {
             show(&run::inspect(&config).await.map_err(to_cli_error)?, output);

@@ -4,7 +4,7 @@ use covey_cli_core::error::CliError;
 use covey_runtime::config::{Config, Options};
 use covey_tls::Invitation;
 
-use crate::run::{self, StartMode, NewCluster};
+use crate::run::{self, NewCluster, StartMode};
 
 /// Options of `covey start`.
 #[derive(Debug, clap::Args)]
@@ -46,8 +46,5 @@ impl Start {
 }
 
 fn start_error(error: anyhow::Error) -> CliError {
-    CliError::rejected(
-        format!("{error:#}"),
-        "fix the error and start the node again",
-    )
+    CliError::rejected(format!("{error:#}"), "fix the error and start the node again")
 }

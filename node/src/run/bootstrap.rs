@@ -9,7 +9,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::config::Config;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupClient;
-use covey_runtime::identity::{DataDir, BootstrapSettings, Identity};
+use covey_runtime::identity::{BootstrapSettings, DataDir, Identity};
 use covey_state::{Command, GroupId, Rejection, RequestId};
 use tokio::time::{Duration, Instant};
 

@@ -66,6 +66,9 @@ mod tests {
             end.send(()).unwrap();
             waited
         });
-        assert!(outcome.0, "the timer fires before the busy thread finishes: {outcome:?}");
+        assert!(
+            outcome.0,
+            "the timer fires before the busy thread finishes: {outcome:?}"
+        );
     }
 }

@@ -35,7 +35,10 @@ pub(crate) async fn claim_certificate(
     let [ca, certificate, key] = received_files(&options.data_dir());
     let secret = Secret::new(invitation.secret());
     // Until the node has joined, a new invitation replaces the certificate: the first may have had the wrong address.
-    let (digest_path, digest) = (certificate.with_file_name(TOKEN_DIGEST_FILE), secret.digest().to_string());
+    let (digest_path, digest) = (
+        certificate.with_file_name(TOKEN_DIGEST_FILE),
+        secret.digest().to_string(),
+    );
     if data.identity()?.is_some() || fs::read_to_string(&digest_path).is_ok_and(|stored| stored == digest) {
         return Ok(());
     }
@@ -52,8 +55,8 @@ pub(crate) async fn claim_certificate(
     let id = id.parse().expect("hexadecimal digits are ASCII");
     request.metadata_mut().insert(REQUEST_ID, id);
     let reply = client.access().claim_certificate(request).await;
-    let reply = reply
-        .map_err(|status| anyhow!("cannot get a certificate from the cluster: {}", status.message()))?;
+    let reply =
+        reply.map_err(|status| anyhow!("cannot get a certificate from the cluster: {}", status.message()))?;
     let signed = invitation.open(reply.into_inner().parcel.into())?;
     signed.write(&certificate, &key)?;
     fs::write(&digest_path, digest).with_context(|| format!("cannot write `{}`", digest_path.display()))

@@ -137,7 +137,12 @@ impl Mirror {
             // The group was copied, but the catalog has not reached its creation.
             statedb.group(group).clear()?;
         }
-        let identity = restore::reset_to_single_node(&self.config, &self.stores, &created, statedb.encryption().is_enabled())?;
+        let identity = restore::reset_to_single_node(
+            &self.config,
+            &self.stores,
+            &created,
+            statedb.encryption().is_enabled(),
+        )?;
         self.data.store(&identity)?;
         MirrorStatus::remove(&self.config.data_dir)?;
         Ok((identity, as_of))
@@ -192,7 +197,10 @@ impl Mirror {
                 .map(GroupId::new)
                 .filter(|group| *group != control);
             let requests = stream::iter(others).map(|group| self.fetch_page(source, group));
-            let mut pages: Pages = requests.buffer_unordered(CONCURRENT_GROUPS_MAX).try_collect().await?;
+            let mut pages: Pages = requests
+                .buffer_unordered(CONCURRENT_GROUPS_MAX)
+                .try_collect()
+                .await?;
             pages.insert(control, catalog);
             if pages.values().all(|page| !page.cut) {
                 return Ok(pages);
@@ -216,7 +224,11 @@ impl Mirror {
             group: group.get(),
             first: next.unwrap_or(u64::MAX),
         };
-        let page = source.cluster().read_log(request).await.map_err(copy::status_error);
+        let page = source
+            .cluster()
+            .read_log(request)
+            .await
+            .map_err(copy::status_error);
         let mut page = page
             .with_context(|| format!("cannot read the log of group {group}"))?
             .into_inner();

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use covey_auth::{Authorizer, AuditBuffer};
+use covey_auth::{AuditBuffer, Authorizer};
 use covey_cluster::{Host, HostConfig, Probation, Stores};
-use covey_http::{Audience, AdmissionControl, Health, Ports};
+use covey_http::{AdmissionControl, Audience, Health, Ports};
 use covey_membership::Membership;
 use covey_registry::external;
 use covey_registry::registry::external::EXTERNAL_DIR;
@@ -20,7 +20,7 @@ use covey_runtime::error::chain;
 use covey_runtime::group_client::{GroupClient, Parts};
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::liveness::Liveness;
-use covey_runtime::memory::{PoolSizes, Memory};
+use covey_runtime::memory::{Memory, PoolSizes};
 use covey_runtime::metrics::Metrics;
 use covey_runtime::peers::Peers;
 use covey_runtime::running_jobs::RunningJobs;
@@ -99,7 +99,8 @@ impl RunningNode {
         } else if host.group(GroupId::CONTROL).is_none() {
             // The replica may have been erased for a rebuild, and the node killed before it was admitted again. The leader that
             // admits it replaces this probation.
-            host.admit_group(GroupId::CONTROL, Probation::UNTIL_BOOTSTRAP).await?;
+            host.admit_group(GroupId::CONTROL, Probation::UNTIL_BOOTSTRAP)
+                .await?;
         }
         let (catalog_tx, catalog) = ControlWatch::channel();
         let context = build_context((config, metrics), &identity, (host, stores, catalog), clock)?;
@@ -114,7 +115,12 @@ impl RunningNode {
         let tls = context.config.tls.clone();
         let observed = AuditBuffer::default();
         let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
-        let gate = AdmissionControl::new(context.clone(), membership.clone(), authorizer, covey_mlflow::error_response);
+        let gate = AdmissionControl::new(
+            context.clone(),
+            membership.clone(),
+            authorizer,
+            covey_mlflow::error_response,
+        );
         let peer_routes = services::peer_routes(&context, &membership, gate.clone());
         listeners
             .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)
@@ -161,7 +167,10 @@ impl RunningNode {
         self.context.groups.host().clone().shutdown().await;
         self.ports.peer.cancel();
         let tasks = std::mem::take(&mut *self.ports.tasks.lock().await);
-        if tokio::time::timeout(DRAIN_TIMEOUT, join_all(tasks)).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, join_all(tasks))
+            .await
+            .is_err()
+        {
             tracing::debug!("aborted connections that did not drain in time");
         }
         if let Err(error) = self.context.groups.statedb().flush() {
@@ -178,7 +187,8 @@ async fn open_stores(
     metrics: &Metrics,
     encryption: &Encryption,
 ) -> anyhow::Result<NodeStores> {
-    external::clean(&config.store_path(EXTERNAL_DIR)).context("cannot remove the directories of external models")?;
+    external::clean(&config.store_path(EXTERNAL_DIR))
+        .context("cannot remove the directories of external models")?;
     rebuild::finish(config)?;
     let failure = match NodeStores::open(config, metrics, encryption).await {
         Err(failure) if rebuild::is_corruption(&failure) && !identity.seeds.is_empty() => failure,
@@ -295,7 +305,11 @@ fn build_context(
     }))
 }
 
-fn spawn_catalog_watch(context: &Context, root: &RootSupervisor, catalog_tx: watch::Sender<Arc<ControlState>>) {
+fn spawn_catalog_watch(
+    context: &Context,
+    root: &RootSupervisor,
+    catalog_tx: watch::Sender<Arc<ControlState>>,
+) {
     let (host, statedb) = (context.groups.host().clone(), context.groups.statedb().clone());
     root.run("catalog", move || {
         run_updater(host.clone(), statedb.clone(), catalog_tx.clone())

@@ -61,7 +61,8 @@ pub(crate) async fn restore(config: &Config, restore_point: &RestorePoint) -> an
     let encryption = encryption::unlock(config, &data).await?;
     let stores = NodeStores::open(config, &Metrics::new()?, &encryption).await?;
     let (config, restore_point) = (config.clone(), restore_point.clone());
-    let restored = tokio::task::spawn_blocking(move || restore_stores(&config, &restore_point, &stores, &encryption));
+    let restored =
+        tokio::task::spawn_blocking(move || restore_stores(&config, &restore_point, &stores, &encryption));
     let identity = restored.await??;
     data.end_restore(&identity)?;
     Ok(identity)

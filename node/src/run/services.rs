@@ -100,7 +100,9 @@ pub(super) async fn spawn(
     let ctx = context.clone();
     root.run("alerts", move || alerts::run_alerting(ctx.clone()));
     let ctx = context.clone();
-    root.run("sources", move || covey_features::sources::run_readers(ctx.clone()));
+    root.run("sources", move || {
+        covey_features::sources::run_readers(ctx.clone())
+    });
     covey_training::spawn(context).await?;
     let tallies = Tallies::default();
     covey_serving::spawn(context, tallies.clone()).await?;
@@ -121,14 +123,18 @@ pub(super) async fn spawn(
 pub(super) fn peer_routes(context: &Context, membership: &Membership, gate: AdmissionControl) -> Routes {
     let node_peer = NodePeerApi::server(context.clone(), membership.clone());
     let cluster = ClusterApi::new(context.clone()).cluster();
-    let rpc_routes = covey_http::with_admission(Routes::new(node_peer).add_service(cluster), gate.for_peers());
+    let rpc_routes =
+        covey_http::with_admission(Routes::new(node_peer).add_service(cluster), gate.for_peers());
     let consensus = Routes::new(context.groups.host().peer_service()).into_axum_router();
     // Consensus streams have no caller and no deadline, so they bypass the request middleware (`api/front.rs`).
     Routes::from(rpc_routes.into_axum_router().merge(consensus.reset_fallback()))
 }
 
 /// The routes of the client port, and its health service.
-pub(super) async fn public_routes(context: &Context, gate: AdmissionControl) -> anyhow::Result<(Health, Routes)> {
+pub(super) async fn public_routes(
+    context: &Context,
+    gate: AdmissionControl,
+) -> anyhow::Result<(Health, Routes)> {
     let cluster = ClusterApi::new(context.clone());
     let inference = InferenceApi::new(context.clone());
     let (health, health_service) = Health::serving().await;

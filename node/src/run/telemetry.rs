@@ -77,8 +77,14 @@ mod tests {
     #[test]
     fn consensus_library_logs_are_opt_in() {
         let by_default = capture_log(None);
-        assert!(by_default.contains("ready") && !by_default.contains("inner"), "{by_default}");
+        assert!(
+            by_default.contains("ready") && !by_default.contains("inner"),
+            "{by_default}"
+        );
         let verbose = capture_log(Some("info"));
-        assert!(verbose.contains("ready") && verbose.contains("inner"), "{verbose}");
+        assert!(
+            verbose.contains("ready") && verbose.contains("inner"),
+            "{verbose}"
+        );
     }
 }

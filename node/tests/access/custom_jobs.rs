@@ -7,7 +7,7 @@ use covey_client::{Client, v1};
 use covey_testkit::nodes::{Nodes, until};
 use tonic::{Code, Status};
 
-use crate::access::fixture::{client, valid_token, start_secured_with};
+use crate::access::fixture::{client, start_secured_with, valid_token};
 
 const ALLOW: &str = "--allow-job-commands";
 const COVEY: &str = env!("CARGO_BIN_EXE_covey");
@@ -47,7 +47,12 @@ fn job_request(id: &str) -> v1::GetJobRequest {
 /// Waits until a job has failed, and returns why.
 async fn failure(client: &Client, id: &str) -> String {
     until("the job has failed", || async {
-        let job = client.training().get_job(job_request(id)).await.ok()?.into_inner();
+        let job = client
+            .training()
+            .get_job(job_request(id))
+            .await
+            .ok()?
+            .into_inner();
         (job.state() == v1::JobState::Failed).then_some(job.reason)
     })
     .await
@@ -179,10 +184,7 @@ async fn assert_jobs_cannot_escalate_privileges(nodes: &Nodes, admin: Client) {
         ..shell("yes")
     };
     submit(&runner, "c", endless).await.unwrap();
-    assert_eq!(
-        failure(&admin, "b").await,
-        "its process failed: exit status: 3"
-    );
+    assert_eq!(failure(&admin, "b").await, "its process failed: exit status: 3");
     assert_eq!(
         failure(&admin, "c").await,
         "its process exceeded its `time` of 1s"

@@ -243,8 +243,8 @@ async fn assert_outsider_is_rejected(machines: &mut Machines) {
     machines.succeeds(OUTSIDER, "covey cert create-ca --cluster fraud", "");
     machines.succeeds(OUTSIDER, "covey cert create-node covey-4 --host 10.0.0.9", "");
     let directory = machines.directory(OUTSIDER);
-    let [ours, theirs] =
-        [OPERATOR, OUTSIDER].map(|name| fs::read(machines.directory(name).join("covey-certs/ca.crt")).unwrap());
+    let [ours, theirs] = [OPERATOR, OUTSIDER]
+        .map(|name| fs::read(machines.directory(name).join("covey-certs/ca.crt")).unwrap());
     fs::write(directory.join("both.crt"), [ours, theirs].concat()).unwrap();
     let start = |ca: &str, port: u16| {
         let listen = format!("--api-listen 10.0.0.9:{port} --peer-listen 10.0.0.9:{}", port + 1);
@@ -274,7 +274,9 @@ async fn assert_outsider_is_rejected(machines: &mut Machines) {
 async fn documented_commands_create_a_secured_cluster() {
     let mut machines = Machines::create(&MACHINES).expect("permission to create network namespaces");
     follow_the_manual(&mut machines).await;
-    let whoami = machines.succeeds(OPERATOR, "covey auth whoami --output json", "").0;
+    let whoami = machines
+        .succeeds(OPERATOR, "covey auth whoami --output json", "")
+        .0;
     let whoami: Json = serde_json::from_str(&whoami).unwrap();
     assert_eq!(
         (&whoami["name"], &whoami["proved_by"]),

@@ -25,7 +25,14 @@ impl Certificates {
     pub(crate) fn new(cluster: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let this = Self(directory);
-        covey(&["cert", "create-ca", "--cluster", cluster, "--dir", &this.directory()]);
+        covey(&[
+            "cert",
+            "create-ca",
+            "--cluster",
+            cluster,
+            "--dir",
+            &this.directory(),
+        ]);
         this
     }
 
@@ -156,7 +163,8 @@ async fn node_with_another_nodes_certificate_is_rejected() {
     }
     nodes.node_mut(position).start(None);
     until("the first node rejects it", || async {
-        let expected = "node n3 has joined with the certificate of `covey-3`, but presented that of `covey-2`";
+        let expected =
+            "node n3 has joined with the certificate of `covey-3`, but presented that of `covey-2`";
         nodes.node(0).log().contains(expected).then_some(())
     })
     .await;
@@ -174,7 +182,15 @@ async fn client_certificate_identifies_user_and_grants_group_roles() {
     let nodes = start_tls_cluster(&certificates).await;
     let directory = certificates.directory();
     for (name, group) in [("alice", "admins"), ("bob", "others")] {
-        covey(&["cert", "create-client", name, "--group", group, "--dir", &directory]);
+        covey(&[
+            "cert",
+            "create-client",
+            name,
+            "--group",
+            group,
+            "--dir",
+            &directory,
+        ]);
     }
     let [alice, bob] =
         ["alice", "bob"].map(|name| client(nodes.node(1).api(), certificates.identity(Some(name))));
@@ -199,7 +215,10 @@ async fn client_certificate_identifies_user_and_grants_group_roles() {
         .await
         .unwrap()
         .into_inner();
-    assert_eq!((principal.name.as_str(), principal.method.as_str()), ("alice", "certificate"));
+    assert_eq!(
+        (principal.name.as_str(), principal.method.as_str()),
+        ("alice", "certificate")
+    );
     assert_eq!(status(&alice).await.unwrap().nodes.len(), 2);
     let denied = bob
         .cluster()

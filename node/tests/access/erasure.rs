@@ -59,7 +59,10 @@ async fn erased_entity_leaves_no_bytes_on_nodes_or_in_backups() {
     let directories = (0..3).map(|at| nodes.node(at).dir().to_owned());
     let directories: Vec<PathBuf> = directories.chain([PathBuf::from(&backups)]).collect();
     until("every directory has the rows", || async {
-        directories.iter().all(|directory| any_file_contains(directory, owner)).then_some(())
+        directories
+            .iter()
+            .all(|directory| any_file_contains(directory, owner))
+            .then_some(())
     })
     .await;
     let entity = format!("card={card}");
@@ -80,7 +83,9 @@ async fn erased_entity_leaves_no_bytes_on_nodes_or_in_backups() {
     }
     until_gone(&directories, &ERASED).await;
     assert!(
-        directories.iter().all(|directory| any_file_contains(directory, KEPT)),
+        directories
+            .iter()
+            .all(|directory| any_file_contains(directory, KEPT)),
         "the search finds data that was not erased"
     );
 

@@ -6,9 +6,9 @@ use covey_client::{Client, v1};
 use serde_json::json;
 use tonic::{Code, Status};
 
+use crate::access::fixture::client;
 use crate::access::payments::{Account, start_with_definitions, start_with_model};
 use crate::access::people::run;
-use crate::access::fixture::client;
 
 pub(crate) async fn download(caller: &Client, file: &v1::Artifact) -> Result<Vec<u8>, Status> {
     let request = v1::DownloadArtifactRequest {
@@ -53,7 +53,13 @@ async fn attach(caller: &Client, experiment: &str, file: &v1::Artifact) -> Resul
         experiment: experiment.to_owned(),
         ..Default::default()
     };
-    let run = caller.tracking().create_run(request).await.unwrap().into_inner().id;
+    let run = caller
+        .tracking()
+        .create_run(request)
+        .await
+        .unwrap()
+        .into_inner()
+        .id;
     let request = v1::PutRunFileRequest {
         run: run.clone(),
         experiment: experiment.to_owned(),

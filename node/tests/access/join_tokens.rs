@@ -107,7 +107,10 @@ async fn a_join_token_issues_one_certificate_that_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_truncated_revoked_or_foreign_join_token_is_rejected() {
     let (certificates, others) = (Certificates::new("ours"), Certificates::new("ours"));
-    let ((nodes, client), (other_nodes, _)) = (start_tls_cluster(&certificates).await, start_tls_cluster(&others).await);
+    let ((nodes, client), (other_nodes, _)) = (
+        start_tls_cluster(&certificates).await,
+        start_tls_cluster(&others).await,
+    );
     let token = invitation(&nodes, &certificates);
     let error = join_error(nodes.node(0), &token[..token.len() - 9]);
     assert!(error.contains("the token is incomplete"), "{error}");

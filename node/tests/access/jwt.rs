@@ -107,7 +107,10 @@ async fn a_jwt_user_has_the_roles_of_their_group() {
     let rejected = wrong_audience.access().who_am_i(v1::WhoAmIRequest {}).await;
     let rejected = rejected.unwrap_err();
     assert_eq!(rejected.code(), Code::Unauthenticated);
-    assert!(rejected.message().ends_with("it is not for `covey`"), "{rejected}");
+    assert!(
+        rejected.message().ends_with("it is not for `covey`"),
+        "{rejected}"
+    );
 }
 
 /// Serves a JWKS over HTTPS. Returns the port and the server task.

@@ -11,8 +11,8 @@ use tonic::codegen::Service as _;
 use tonic::codegen::http::Request;
 use tonic::{Code, Status};
 
+use crate::access::fixture::{start_secured, valid_token};
 use crate::access::people::declare;
-use crate::access::fixture::{valid_token, start_secured};
 
 /// Creates a client with its own connection and no retries.
 fn client_without_retries(nodes: &Nodes, token: &str) -> Client {
@@ -166,7 +166,8 @@ async fn the_stored_rows_quota_is_enforced_across_a_restart() {
     let producer = client_without_retries(&nodes, &limited_token(&admin, "feeder", limits).await);
     assert_eq!(push(&producer, 20).await.unwrap(), 20);
     assert_eq!(push(&producer, 20).await.unwrap(), 20, "a retry uses no quota");
-    let expected = "sender `t-feeder` is at 20 rows, and its limit `stored_rows` of 30 has no room for 11 more";
+    let expected =
+        "sender `t-feeder` is at 20 rows, and its limit `stored_rows` of 30 has no room for 11 more";
     let error = push(&producer, 11).await.unwrap_err();
     assert!(error.message().starts_with(expected), "{error}");
     assert_eq!(code_of(&error), "wrong_state");
@@ -185,5 +186,9 @@ async fn the_stored_rows_quota_is_enforced_across_a_restart() {
     assert_eq!(push(&producer, 10).await.unwrap(), 10);
 
     let colleague = client_without_retries(&nodes, &valid_token(&admin, "colleague", "feeder").await);
-    assert_eq!(push(&colleague, 30).await.unwrap(), 30, "usage is counted per caller");
+    assert_eq!(
+        push(&colleague, 30).await.unwrap(),
+        30,
+        "usage is counted per caller"
+    );
 }

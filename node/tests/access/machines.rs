@@ -80,8 +80,7 @@ impl Machines {
     /// Runs a command line that must succeed, and returns its stdout and stderr.
     pub(crate) fn succeeds(&self, name: &str, line: &str, input: &str) -> (String, String) {
         let output = self.run(name, line, input);
-        let [stdout, stderr] =
-            [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         assert!(output.status.success(), "{name}$ {line}\n{stdout}{stderr}");
         (stdout, stderr)
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_client::{Client, Identity, v1};
-use covey_proto::access::{Call, AccessRequirement, calls};
+use covey_proto::access::{AccessRequirement, Call, calls};
 use covey_proto::json;
 use covey_state::access::{Method, NODE, Principal, Rules, built_in};
 use covey_testkit::nodes::{Nodes, until};
@@ -22,8 +22,8 @@ use tonic::codegen::http::Request;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::access::encryption::{Certificates, covey};
+use crate::access::fixture::{token, until_token_is, valid_token};
 use crate::access::jwt::Provider;
-use crate::access::fixture::{valid_token, token, until_token_is};
 
 /// An empty gRPC message.
 const EMPTY: &[u8] = &[0; 5];
@@ -125,7 +125,11 @@ fn request(protocol: Protocol, name: &str, token: Option<&str>) -> Request<Body>
     .unwrap()
 }
 
-async fn send_call(channel: &Channel, token: Option<&str>, (protocol, name): (Protocol, &str)) -> AuthOutcome {
+async fn send_call(
+    channel: &Channel,
+    token: Option<&str>,
+    (protocol, name): (Protocol, &str),
+) -> AuthOutcome {
     let mut channel = channel.clone();
     let pending = async {
         std::future::poll_fn(|context| channel.poll_ready(context)).await?;
@@ -154,7 +158,9 @@ fn expected(call: &Call, kind: &CallerKind) -> AuthOutcome {
     let role = match (kind, call.requirement) {
         (CallerKind::Untrusted, _) => return AuthOutcome::ConnectionFailed,
         (CallerKind::Anonymous, AccessRequirement::Public) => return AuthOutcome::Allowed,
-        (CallerKind::Anonymous, AccessRequirement::Authenticated | AccessRequirement::Permissions(_)) => return AuthOutcome::Unauthenticated,
+        (CallerKind::Anonymous, AccessRequirement::Authenticated | AccessRequirement::Permissions(_)) => {
+            return AuthOutcome::Unauthenticated;
+        }
         (CallerKind::Authenticated(role), _) => role,
     };
     let principal = Principal {
@@ -168,7 +174,11 @@ fn expected(call: &Call, kind: &CallerKind) -> AuthOutcome {
     let allowed = permissions
         .iter()
         .all(|(action, object)| rules.decide(&principal, *action, object).is_allowed());
-    if allowed { AuthOutcome::Allowed } else { AuthOutcome::Denied }
+    if allowed {
+        AuthOutcome::Allowed
+    } else {
+        AuthOutcome::Denied
+    }
 }
 
 /// A cluster with certificates, tokens and an identity provider, plus its callers.
@@ -249,14 +259,27 @@ impl Fixture {
             self.add(name, CallerKind::Anonymous, plain.clone(), token);
         }
         let known = Some(provider.token("covey", 600));
-        self.add("a user without a role", CallerKind::Authenticated(None), plain, known);
+        self.add(
+            "a user without a role",
+            CallerKind::Authenticated(None),
+            plain,
+            known,
+        );
     }
 
     /// Adds callers that present a certificate.
     async fn add_certificates(&mut self, admin: &Client) {
         let directory = self.ours.directory();
         let create = |name: &str, lifetime: &str, directory: &str| {
-            covey(&["cert", "create-client", name, "--life", lifetime, "--dir", directory]);
+            covey(&[
+                "cert",
+                "create-client",
+                name,
+                "--life",
+                lifetime,
+                "--dir",
+                directory,
+            ]);
         };
         create("ended", "1s", &directory);
         for role in built_in().iter().filter(|role| role.name != NODE) {
@@ -274,7 +297,12 @@ impl Fixture {
         }
         create("eve", "1d", &directory);
         let eve = self.ours.identity(Some("eve"));
-        self.add("a certificate without a role", CallerKind::Authenticated(None), eve, None);
+        self.add(
+            "a certificate without a role",
+            CallerKind::Authenticated(None),
+            eve,
+            None,
+        );
         self.ours.node("covey-9");
         let node = self.ours.identity(Some("covey-9"));
         let kind = CallerKind::Authenticated(Some(NODE.to_owned()));

@@ -12,7 +12,10 @@ use crate::access::payments::{Account, start_with_model};
 const PII: &str = "@example.org";
 
 fn status_and_pii(response: &HttpResponse) -> (u16, bool) {
-    (response.status, String::from_utf8_lossy(&response.body).contains(PII))
+    (
+        response.status,
+        String::from_utf8_lossy(&response.body).contains(PII),
+    )
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::codegen::http::Request;
 
-use crate::access::fixture::{client, valid_token, start_secured};
+use crate::access::fixture::{client, start_secured, valid_token};
 
 const ROLE: &str = "\
 kind: Role
@@ -111,7 +111,10 @@ async fn an_operator_secures_a_cluster_and_audits_its_users() {
     user.succeeds(&["apply", "-f", definitions]);
     assert_eq!(user.json(&["apply", "-f", definitions])[0]["change"], "unchanged");
     let decision = user.json(&["auth", "can-i", "predict", "deployment/shop-1", "--as", "alice"]);
-    assert!(decision["reason"].as_str().unwrap().contains("`shop-team`"), "{decision}");
+    assert!(
+        decision["reason"].as_str().unwrap().contains("`shop-team`"),
+        "{decision}"
+    );
     user.fails(&["auth", "can-i", "predict", "deployment/fraud", "--as", "alice"]);
 
     let created = user.json(&["token", "create", "till", "--role", "shop"]);
@@ -124,7 +127,8 @@ async fn an_operator_secures_a_cluster_and_audits_its_users() {
 
     until("the denial is in the audit log", || async {
         let records = user.json(&["audit", "list", "--by", "till"]);
-        let is_denial = |record: &&Json| record["object"] == "deployment/shop-1" && record["outcome"] == "denied";
+        let is_denial =
+            |record: &&Json| record["object"] == "deployment/shop-1" && record["outcome"] == "denied";
         records.as_array().unwrap().iter().find(is_denial).cloned()
     })
     .await;
@@ -255,6 +259,9 @@ async fn a_token_is_accepted_as_a_basic_auth_password() {
             .unwrap();
         let response = channel.call(request).await.unwrap();
         assert_eq!(response.status(), expected);
-        assert_eq!(response.headers().contains_key("www-authenticate"), expected == 401);
+        assert_eq!(
+            response.headers().contains_key("www-authenticate"),
+            expected == 401
+        );
     }
 }

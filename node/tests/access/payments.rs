@@ -6,8 +6,8 @@ use covey_client::{Client, v1};
 use covey_testkit::http::{self, HttpResponse};
 use covey_testkit::nodes::{Nodes, until};
 
+use crate::access::fixture::{client, start_secured, valid_token};
 use crate::access::operator::User;
-use crate::access::fixture::{client, valid_token, start_secured};
 
 const DEFINITIONS: &str = "\
 kind: Entity

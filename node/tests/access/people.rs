@@ -134,7 +134,12 @@ pub(crate) async fn build(client: &Client, name: &str) -> v1::DatasetManifest {
         label: "late".to_owned(),
     };
     let request = v1::BuildDatasetRequest { spec: Some(spec) };
-    let mut messages = client.features().build_dataset(request).await.unwrap().into_inner();
+    let mut messages = client
+        .features()
+        .build_dataset(request)
+        .await
+        .unwrap()
+        .into_inner();
     let mut manifest = None;
     while let Some(message) = messages.message().await.unwrap() {
         manifest = message.manifest.or(manifest);
@@ -231,7 +236,12 @@ pub(crate) async fn run(admin: &Client, request: v1::SubmitJobRequest) {
     };
     admin.training().submit_job(request).await.unwrap();
     until("the job is done", || async {
-        let job = admin.training().get_job(get_request.clone()).await.ok()?.into_inner();
+        let job = admin
+            .training()
+            .get_job(get_request.clone())
+            .await
+            .ok()?
+            .into_inner();
         assert_ne!(job.state(), v1::JobState::Failed, "{}", job.reason);
         (job.state() == v1::JobState::Succeeded).then_some(())
     })

@@ -9,8 +9,8 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use tonic::Code;
 
 use crate::access::cascading_erasure;
-use crate::access::people::{INCOME, TRADE, build, prediction, start_with_people, scores, view};
 use crate::access::fixture::{client, valid_token};
+use crate::access::people::{INCOME, TRADE, build, prediction, scores, start_with_people, view};
 
 /// Whether the PII column has any value. The column itself is always present.
 fn has_values(table: Option<v1::Table>, name: &str) -> bool {
@@ -85,7 +85,10 @@ async fn features_expose_pii(caller: &Client, call: &str) -> bool {
         }
         "covey.v1.Features/ProfileView" => {
             let view = "people".to_owned();
-            let profile = caller.features().profile_view(v1::ProfileViewRequest { view }).await;
+            let profile = caller
+                .features()
+                .profile_view(v1::ProfileViewRequest { view })
+                .await;
             let columns = profile.unwrap().into_inner().columns;
             let income = columns.iter().find(|column| column.column == "income").unwrap();
             assert_eq!(income.masked, income.bins.is_empty());

@@ -3,7 +3,7 @@
 use covey_client::v1;
 use tonic::Code;
 
-use crate::access::fixture::{client, valid_token, start_secured};
+use crate::access::fixture::{client, start_secured, valid_token};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn registering_a_version_requires_read_permission_on_its_feature_service() {

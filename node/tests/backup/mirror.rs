@@ -6,8 +6,8 @@ use covey_testkit::nodes::{Node, Nodes, until};
 use tokio::process::{Child, Command};
 
 use crate::backup::writer::{Writer, row};
-use crate::backup::{covey, populate, json, combined_output, succeeds, any_file_contains};
-use crate::features::definitions::{NOON, integer, timestamp, push, table, text};
+use crate::backup::{any_file_contains, combined_output, covey, json, populate, succeeds};
+use crate::features::definitions::{NOON, integer, push, table, text, timestamp};
 
 /// A value that is erased.
 const SECRET: &str = "Q7ZK4W9XJ2";
@@ -69,7 +69,11 @@ async fn promoting_a_mirror_under_load_keeps_acknowledged_rows_and_fences_the_so
     caught_up(&first).await;
     follower.kill().await.unwrap();
     let started = first.command("start").output().unwrap();
-    assert!(combined_output(&started).contains("is a mirror"), "{}", combined_output(&started));
+    assert!(
+        combined_output(&started).contains("is a mirror"),
+        "{}",
+        combined_output(&started)
+    );
 
     let other = Nodes::start(1, 1).await;
     let rejected = covey(&mirror_args("promote", &first, &endpoint(other.node(0))));

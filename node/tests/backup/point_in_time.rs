@@ -7,7 +7,7 @@ use covey_proto::v1::features_client::FeaturesClient;
 use covey_testkit::nodes::{Nodes, until};
 
 use crate::backup::writer::Writer;
-use crate::backup::{populate, json, combined_output, restore, succeeds};
+use crate::backup::{combined_output, json, populate, restore, succeeds};
 
 /// Restores a single-node cluster.
 async fn restore_cluster(backups: &Path, options: &[&str]) -> Nodes {
@@ -58,7 +58,10 @@ async fn a_restore_contains_exactly_the_rows_written_before_the_restore_point() 
         "{found}"
     );
     let cluster = restore_cluster(backups.path(), &["--as-of", &moment_text(restore_point)]).await;
-    let (found, written) = (writer.stored_rows(cluster.node(0)).await, writer.acknowledged_before(restore_point));
+    let (found, written) = (
+        writer.stored_rows(cluster.node(0)).await,
+        writer.acknowledged_before(restore_point),
+    );
     assert!((written..=written + 1).contains(&found), "{found} of {written}");
     let endpoint = format!("http://{}", cluster.node(0).api());
     succeeds(&["--endpoint", &endpoint, "dataset", "verify", "late_flights"]);

@@ -67,7 +67,9 @@ impl Writer {
     /// Waits until a row is rejected, and returns the number of acknowledged rows.
     pub(crate) async fn wait_for_rejection(&self) -> usize {
         until("a row is rejected", || async {
-            self.task.is_finished().then(|| self.acknowledged_before(i64::MAX))
+            self.task
+                .is_finished()
+                .then(|| self.acknowledged_before(i64::MAX))
         })
         .await
     }
@@ -86,7 +88,9 @@ impl Writer {
                     ("hour", vec![integer(12); numbers.len()]),
                 ])),
                 as_of_micros: vec![NOON + 1],
-                consistency: Some(v1::Consistency { kind: Some(linearizable) }),
+                consistency: Some(v1::Consistency {
+                    kind: Some(linearizable),
+                }),
                 packed: false,
             };
             let read = || async {

@@ -7,15 +7,7 @@ pub(super) fn another_file_from_the_same_producer_is_not_a_duplicate(session: &S
         "march.csv",
         "shop,event_time,amount,sold_out\ns0,2024-03-01T12:00:00Z,50,false\n",
     );
-    let next = session.json(&[
-        "feature",
-        "push",
-        "sales",
-        "--file",
-        &march,
-        "--producer",
-        "till",
-    ]);
+    let next = session.json(&["feature", "push", "sales", "--file", &march, "--producer", "till"]);
     assert_eq!(next["accepted"], 1);
     let row = session.json(&[
         "feature",

@@ -5,7 +5,9 @@ use std::process::{Command, Stdio};
 
 use covey_proto::v1;
 
-use crate::clients::external::{WIND_EXIT, SERVER_SCRIPT, predict_wind, import, program, replica, assert_success};
+use crate::clients::external::{
+    SERVER_SCRIPT, WIND_EXIT, assert_success, import, predict_wind, program, replica,
+};
 use crate::clients::python::Python;
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, trips};
@@ -125,7 +127,9 @@ async fn an_image_serves_from_an_unprivileged_container_that_stops_with_its_node
         ..v1::PredictRequest::default()
     };
     let reply = cluster.serving(0).predict(request).await.unwrap().into_inner();
-    let expected = sample.iter().map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
+    let expected = sample
+        .iter()
+        .map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
     assert_eq!(reply.predictions, expected.collect::<Vec<_>>());
     let privileges = "{{.HostConfig.Privileged}} {{.HostConfig.ReadonlyRootfs}} {{.HostConfig.NetworkMode}}";
     // The container started by the import may still be shutting down.
@@ -136,7 +140,10 @@ async fn an_image_serves_from_an_unprivileged_container_that_stops_with_its_node
 
     let error = predict_wind(&cluster, WIND_EXIT).await.unwrap_err();
     assert!(error.message().contains("this wind ends me"), "{error}");
-    until("another container", async || predict_wind(&cluster, 1.0).await.ok()).await;
+    until("another container", async || {
+        predict_wind(&cluster, 1.0).await.ok()
+    })
+    .await;
     until("its restart to be counted", async || {
         let replica = replica(&cluster).await;
         (replica.state == "ready" && replica.restarts == 1).then_some(())

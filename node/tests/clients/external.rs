@@ -84,7 +84,10 @@ fn parent(pid: &str) -> String {
 }
 
 async fn wait_for_exit(pid: &str) {
-    until("the model server to exit", async || (!is_running(pid)).then_some(())).await;
+    until("the model server to exit", async || {
+        (!is_running(pid)).then_some(())
+    })
+    .await;
 }
 
 #[cfg(target_os = "linux")]
@@ -108,7 +111,9 @@ async fn an_external_model_receives_features_and_runs_while_its_version_is_serve
         ..v1::PredictRequest::default()
     };
     let reply = cluster.serving(0).predict(request).await.unwrap().into_inner();
-    let expected = sample.iter().map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
+    let expected = sample
+        .iter()
+        .map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
     assert_eq!(reply.predictions, expected.collect::<Vec<_>>());
     let rejected = predict_wind(&cluster, WIND_REJECT).await.unwrap_err();
     assert_eq!(rejected.code(), tonic::Code::InvalidArgument);

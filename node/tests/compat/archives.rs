@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use covey_testkit::nodes::{Node, until};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::compat::responses::assert_compatible;
 use crate::compat::release::{self, QuerySet, Release};
+use crate::compat::responses::assert_compatible;
 use crate::compat::terminal::Terminal;
 
 const BACKUP: &str = "backup.tar.zst";

@@ -53,7 +53,10 @@ fn help(covey: &Path, command_path: &str) -> Option<String> {
 fn run(covey: &Path, command_path: &str, words: &[&str]) -> Output {
     let mut command = Command::new(covey);
     // The help text would include the values of environment variables.
-    command.env_clear().args(command_path.split(' ').skip(1)).args(words);
+    command
+        .env_clear()
+        .args(command_path.split(' ').skip(1))
+        .args(words);
     command.arg("--help").output().unwrap()
 }
 
@@ -159,14 +162,23 @@ fn breaking_changes(released: &Record, covey: &Path) -> Vec<String> {
             continue;
         };
         let current = words(&help);
-        for word in previous.difference(&current).filter(|word| !word.ends_with(REQUIRED)) {
+        for word in previous
+            .difference(&current)
+            .filter(|word| !word.ends_with(REQUIRED))
+        {
             let is_shown = current.iter().any(|other| option_of(other) == option_of(word));
             if is_shown || !parses(covey, command_path, word) {
                 lost.push(format!("`{command_path}` no longer accepts `{word}`"));
             }
         }
-        for word in current.difference(previous).filter(|word| word.ends_with(REQUIRED)) {
-            lost.push(format!("`{command_path}` now requires `{}`", word.trim_end_matches(REQUIRED)));
+        for word in current
+            .difference(previous)
+            .filter(|word| word.ends_with(REQUIRED))
+        {
+            lost.push(format!(
+                "`{command_path}` now requires `{}`",
+                word.trim_end_matches(REQUIRED)
+            ));
         }
     }
     lost
@@ -273,10 +285,14 @@ Examples:
     fn removed_commands_removed_options_and_new_required_arguments_are_reported() {
         let covey = Path::new(env!("CARGO_BIN_EXE_covey"));
         let built = words(&help(covey, "covey apply").unwrap());
-        let lost =
-            |command_path: &str, words: BTreeSet<String>| breaking_changes(&Record::from([(command_path.to_owned(), words)]), covey);
+        let lost = |command_path: &str, words: BTreeSet<String>| {
+            breaking_changes(&Record::from([(command_path.to_owned(), words)]), covey)
+        };
         assert!(lost("covey apply", built.clone()).is_empty());
-        assert_eq!(lost("covey conquer", built.clone()), ["`covey conquer` was removed"]);
+        assert_eq!(
+            lost("covey conquer", built.clone()),
+            ["`covey conquer` was removed"]
+        );
         for word in ["--fast", "--dry-run=", "$COVEY_FILE", "--output=xml", "1="] {
             let mut released = built.clone();
             released.insert(word.to_owned());

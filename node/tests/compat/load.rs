@@ -110,7 +110,10 @@ impl Fleet {
                 is_retryable(&status, replaced),
                 "being replaced: {replaced}; {status:?}"
             );
-            assert!(started.elapsed() < REQUEST_TIMEOUT, "request timed out: {status:?}");
+            assert!(
+                started.elapsed() < REQUEST_TIMEOUT,
+                "request timed out: {status:?}"
+            );
             self.retries.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -144,10 +147,7 @@ impl Load {
             .iter()
             .chain(&self.predictors)
             .any(JoinHandle::is_finished);
-        assert!(
-            !ended,
-            "a client failed; see its panic above"
-        );
+        assert!(!ended, "a client failed; see its panic above");
     }
 
     /// Stops the clients after their current requests.

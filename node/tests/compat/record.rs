@@ -23,14 +23,17 @@ pub(crate) fn all(list: &str) -> Vec<(String, Record)> {
         let commit = directory.file_name().unwrap().to_str().unwrap().to_owned();
         (commit, read(&directory.join(list)))
     };
-    let all: Vec<_> = directories.map(|directory| read(directory.unwrap().path())).collect();
+    let all: Vec<_> = directories
+        .map(|directory| read(directory.unwrap().path()))
+        .collect();
     assert!(!all.is_empty(), "no release is recorded in {RECORDS_DIR}");
     all
 }
 
 fn read(path: &Path) -> Record {
     let text = std::fs::read_to_string(path);
-    let text = text.unwrap_or_else(|error| panic!("{}: {error}; {}", path.display(), record_hint("<commit>")));
+    let text =
+        text.unwrap_or_else(|error| panic!("{}: {error}; {}", path.display(), record_hint("<commit>")));
     let line = |line: &str| {
         let (name, words) = line.split_once(':').unwrap();
         let words = words.trim().split(", ").filter(|word| !word.is_empty());

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use jiff::Timestamp;
 
-use crate::compat::responses::{self, CliResponse};
 use crate::compat::record;
+use crate::compat::responses::{self, CliResponse};
 use crate::compat::terminal::Terminal;
 
 /// The directory of the releases, relative to the package.
@@ -61,7 +61,8 @@ pub(crate) fn all() -> Vec<Release> {
         ARCHITECTURE,
         "the released binaries cannot run here"
     );
-    let directories = std::fs::read_dir(RELEASES_DIR).unwrap_or_else(|error| panic!("{RELEASES_DIR}: {error}"));
+    let directories =
+        std::fs::read_dir(RELEASES_DIR).unwrap_or_else(|error| panic!("{RELEASES_DIR}: {error}"));
     let mut releases: Vec<Release> = directories
         .map(|directory| directory.unwrap().path())
         .filter(|directory| directory.is_dir())

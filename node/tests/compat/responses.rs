@@ -81,7 +81,11 @@ pub(crate) fn read(text: &str) -> Vec<CliResponse> {
 }
 
 /// Fails the test unless the current responses contain everything from the earlier ones.
-pub(crate) fn assert_compatible(release: &str, earlier: &[CliResponse], run_queries: impl Fn() -> Vec<CliResponse>) {
+pub(crate) fn assert_compatible(
+    release: &str,
+    earlier: &[CliResponse],
+    run_queries: impl Fn() -> Vec<CliResponse>,
+) {
     let mut lost = find_regressions(release, earlier, &run_queries());
     if !lost.is_empty() && lost.iter().all(Difference::is_drift_query) {
         // Predictions may have been scored between two queries. A second run returns consistent responses.
@@ -246,8 +250,14 @@ exit 1
             ["covey model show nobody: status was exit 1, is exit 2"]
         );
         assert_eq!(regressions_after_replacing("}]", "}, {}]").len(), 1);
-        assert_eq!(regressions_after_replacing("covey model list", "covey model lost").len(), 1);
-        assert_eq!(regressions_after_replacing("[{\"model\": \"fraud\"", "no JSON [{").len(), 1);
+        assert_eq!(
+            regressions_after_replacing("covey model list", "covey model lost").len(),
+            1
+        );
+        assert_eq!(
+            regressions_after_replacing("[{\"model\": \"fraud\"", "no JSON [{").len(),
+            1
+        );
     }
 
     #[test]

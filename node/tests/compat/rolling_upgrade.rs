@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use covey_testkit::nodes::{Nodes, until};
 
-use crate::compat::responses::{CliResponse, assert_compatible};
+use crate::compat::fixture;
 use crate::compat::load::{Fleet, Load};
 use crate::compat::release::{self, QuerySet, Release};
+use crate::compat::responses::{CliResponse, assert_compatible};
 use crate::compat::terminal::Terminal;
-use crate::compat::fixture;
 
 /// The number of nodes.
 const NODES: usize = 3;
@@ -173,7 +173,10 @@ async fn assert_release_is_rejected(cluster: &mut Nodes, released: &Path, versio
     .await;
     restart_with(cluster, LAST, released).await;
     let node = cluster.node_mut(LAST);
-    assert!(!node.wait_for_exit().await, "the old release must not start after finalization");
+    assert!(
+        !node.wait_for_exit().await,
+        "the old release must not start after finalization"
+    );
     // Release 0.1 rejects the field as unknown; later releases report its value.
     let reasons = [
         "unknown field `cluster_version`".to_owned(),

@@ -157,7 +157,11 @@ async fn a_cluster_tolerates_one_full_disk_rejects_writes_at_two_and_alerts_with
     let detected_at = Instant::now();
     let subject = format!("node/{}", third.id);
     let first = receiver.wait_for(&subject, "raised", 1).await;
-    assert!(detected_at.elapsed() < Duration::from_secs(10), "{:?}", detected_at.elapsed());
+    assert!(
+        detected_at.elapsed() < Duration::from_secs(10),
+        "{:?}",
+        detected_at.elapsed()
+    );
     assert!(first[0].is_signed, "{first:?}");
     for position in 0..3 {
         let name = format!("one-{position}");
@@ -199,5 +203,7 @@ async fn a_cluster_tolerates_one_full_disk_rejects_writes_at_two_and_alerts_with
             "{name} is missing from {models:?}"
         );
     }
-    receiver.wait_for(&format!("node/{}", second.id), "ended", 1).await;
+    receiver
+        .wait_for(&format!("node/{}", second.id), "ended", 1)
+        .await;
 }

@@ -53,13 +53,23 @@ impl Receiver {
     }
 
     /// Waits for `count` notifications with this subject and state, and returns them.
-    pub(crate) async fn wait_for(&self, subject: &str, state: &str, count: usize) -> Vec<WebhookNotification> {
-        let is_match = |notification: &&WebhookNotification| notification.body["subject"] == subject && notification.body["state"] == state;
-        until(&format!("{count} notifications report that {subject} is {state}"), || {
-            let received = self.received.lock().unwrap();
-            let matching: Vec<WebhookNotification> = received.iter().filter(is_match).cloned().collect();
-            std::future::ready((matching.len() >= count).then_some(matching))
-        })
+    pub(crate) async fn wait_for(
+        &self,
+        subject: &str,
+        state: &str,
+        count: usize,
+    ) -> Vec<WebhookNotification> {
+        let is_match = |notification: &&WebhookNotification| {
+            notification.body["subject"] == subject && notification.body["state"] == state
+        };
+        until(
+            &format!("{count} notifications report that {subject} is {state}"),
+            || {
+                let received = self.received.lock().unwrap();
+                let matching: Vec<WebhookNotification> = received.iter().filter(is_match).cloned().collect();
+                std::future::ready((matching.len() >= count).then_some(matching))
+            },
+        )
         .await
     }
 }

@@ -6,10 +6,10 @@ use covey_proto::v1;
 use tonic::Code;
 
 use crate::features::definitions::{
-    HOUR, NOON, flag, float, integer, timestamp, null, push, table, text, winds,
+    HOUR, NOON, flag, float, integer, null, push, table, text, timestamp, winds,
 };
 use crate::features::training_sets::{build, flights, training_set};
-use crate::features::{column, dead_letters, read, start_with_catalog, code_and_message};
+use crate::features::{code_and_message, column, dead_letters, read, start_with_catalog};
 
 /// Returns the files under `directory` that contain `bytes`.
 fn files_with(bytes: &[u8], directory: &Path) -> Vec<PathBuf> {
@@ -164,5 +164,8 @@ async fn an_erasure_without_valid_join_keys_is_rejected() {
         .erase_entities(v1::EraseEntitiesRequest::default())
         .await
         .unwrap_err();
-    assert_eq!(code_and_message(&empty).1, "entities is invalid: it names no entity");
+    assert_eq!(
+        code_and_message(&empty).1,
+        "entities is invalid: it names no entity"
+    );
 }

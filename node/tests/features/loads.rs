@@ -9,7 +9,7 @@ use tonic::Status;
 use crate::features::definitions::{NOON, catalog, float, integer, null, push, table, text, winds};
 use crate::features::erasure::erase;
 use crate::features::training_sets::{build, flights, training_set};
-use crate::features::{Features, column, read, start_with_catalog, code_and_message};
+use crate::features::{Features, code_and_message, column, read, start_with_catalog};
 
 const AIRPORTS: [&str; 3] = ["JFK", "LGA", "EWR"];
 
@@ -71,7 +71,9 @@ async fn a_load_is_invisible_until_it_ends_and_then_replaces_all_rows() {
         current_values(&mut features, "weather__wind_count_3h").await,
         [2, 0, 1].map(integer)
     );
-    let late = push_rows(&mut features, load, &[("LGA", -1, 1.0)]).await.unwrap_err();
+    let late = push_rows(&mut features, load, &[("LGA", -1, 1.0)])
+        .await
+        .unwrap_err();
     assert!(code_and_message(&late).1.contains("not open"), "{late:?}");
 
     let verify = |version| v1::VerifyDatasetRequest {
@@ -80,7 +82,9 @@ async fn a_load_is_invisible_until_it_ends_and_then_replaces_all_rows() {
     };
     let error = features.verify_dataset(verify(1)).await.unwrap_err();
     assert!(
-        code_and_message(&error).1.contains("replaced by those of version 2"),
+        code_and_message(&error)
+            .1
+            .contains("replaced by those of version 2"),
         "{error:?}"
     );
     assert_eq!(
@@ -101,9 +105,13 @@ async fn a_load_is_invisible_until_it_ends_and_then_replaces_all_rows() {
 async fn only_the_later_of_two_loads_can_complete() {
     let (_server, mut features) = start_with_catalog().await;
     let first = begin(&mut features).await;
-    push_rows(&mut features, first, &[("JFK", -1, 1.0)]).await.unwrap();
+    push_rows(&mut features, first, &[("JFK", -1, 1.0)])
+        .await
+        .unwrap();
     let second = begin(&mut features).await;
-    push_rows(&mut features, second, &[("LGA", -1, 2.0)]).await.unwrap();
+    push_rows(&mut features, second, &[("LGA", -1, 2.0)])
+        .await
+        .unwrap();
     assert_eq!(
         code_and_message(&end(&mut features, first).await.unwrap_err()).0,
         "wrong_state"
@@ -139,7 +147,10 @@ async fn a_load_rejects_pushes_with_a_producer() {
         sequence: 1,
         ..push("weather", winds(&[("JFK", -1, 1.0)]))
     };
-    assert_eq!(code_and_message(&features.push(request).await.unwrap_err()).0, "invalid");
+    assert_eq!(
+        code_and_message(&features.push(request).await.unwrap_err()).0,
+        "invalid"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -55,9 +55,7 @@ async fn reads_beyond_retention_are_rejected_instead_of_reported_as_missing() {
     assert!(read(0).await.is_ok());
     let error = read(-7).await.unwrap_err();
     assert!(
-        error
-            .message()
-            .contains("`weather` has limited retention"),
+        error.message().contains("`weather` has limited retention"),
         "{error:?}"
     );
 
@@ -73,7 +71,10 @@ async fn reads_beyond_retention_are_rejected_instead_of_reported_as_missing() {
     assert!(error.message().contains("`weather`"), "{error:?}");
     let built = build(&mut features, from(0)).await.unwrap();
     assert_eq!(built.rows, 3);
-    assert!((NOON - 6 * HOUR..NOON).contains(&spine_start(&built)), "{built:?}");
+    assert!(
+        (NOON - 6 * HOUR..NOON).contains(&spine_start(&built)),
+        "{built:?}"
+    );
 
     // The same training set cannot be built again after the view's retention was shortened.
     let mut shorter = catalog();

@@ -15,7 +15,7 @@ use covey_proto::v1::training_client::TrainingClient;
 use covey_testkit::nodes::until;
 
 use crate::features::Features;
-use crate::features::definitions::{HOUR, NOON, column, entity, flag, float, timestamp, push, table, text};
+use crate::features::definitions::{HOUR, NOON, column, entity, flag, float, push, table, text, timestamp};
 use crate::features::server::Server;
 use crate::features::training_sets::{build, download};
 
@@ -142,7 +142,11 @@ fn every_trade() -> ViewSpine {
 }
 
 /// Builds the training set `trades` from these examples, and reads it.
-async fn build_and_read(server: &Server, features: &mut Features, (spine, label): (Kind, &str)) -> RecordBatch {
+async fn build_and_read(
+    server: &Server,
+    features: &mut Features,
+    (spine, label): (Kind, &str),
+) -> RecordBatch {
     let spec = v1::DatasetSpec {
         name: "trades".to_owned(),
         service: "risk".to_owned(),
@@ -253,7 +257,12 @@ async fn predictions_take_and_log_the_keys_of_each_role() {
         name: "live".to_owned(),
         version: String::new(),
     };
-    let inputs = inference.model_metadata(metadata_request).await.unwrap().into_inner().inputs;
+    let inputs = inference
+        .model_metadata(metadata_request)
+        .await
+        .unwrap()
+        .into_inner()
+        .inputs;
     let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
     assert_eq!(names, ["buyer_id", "seller_id"]);
 

@@ -18,9 +18,9 @@ use tonic::{Response, Status};
 
 use crate::features::Features;
 use crate::features::definitions::{
-    HOUR, NOON, aggregate, catalog, flag, float, integer, timestamp, null, push, table, text, winds,
+    HOUR, NOON, aggregate, catalog, flag, float, integer, null, push, table, text, timestamp, winds,
 };
-use crate::features::training_sets::{read_request, build, download, training_set};
+use crate::features::training_sets::{build, download, read_request, training_set};
 
 const MINUTE: i64 = HOUR / 60;
 const FEATURES: [&str; 8] = [

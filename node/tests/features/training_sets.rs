@@ -6,7 +6,7 @@ use covey_proto::v1::spine::{Kind, ViewSpine};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::features::definitions::{HOUR, NOON, flag, integer, timestamp, null, push, table, text, winds};
+use crate::features::definitions::{HOUR, NOON, flag, integer, null, push, table, text, timestamp, winds};
 use crate::features::{Features, column, start_with_catalog};
 
 /// Flights from JFK and LGA around noon, the last one without an outcome.
@@ -23,7 +23,9 @@ pub(crate) fn flights() -> v1::Table {
         ),
         (
             "departure",
-            departures.map(|minutes| timestamp(NOON + minutes * minute)).to_vec(),
+            departures
+                .map(|minutes| timestamp(NOON + minutes * minute))
+                .to_vec(),
         ),
         ("origin", ["JFK", "LGA", "JFK", "EWR"].map(text).to_vec()),
         ("hour", vec![integer(12); 4]),

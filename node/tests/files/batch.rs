@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use covey_files::{TableFile, ColumnTypes, ColumnSelection};
+use covey_files::{ColumnSelection, ColumnTypes, TableFile};
 use covey_state::Value as Cell;
 use serde_json::Value;
 
@@ -36,7 +36,12 @@ async fn with_model() -> Terminal {
 
 /// Reads a column from a Parquet file.
 fn column(file: &str, name: &str) -> Vec<Cell> {
-    let mut table = TableFile::open(Path::new(file), ColumnSelection::with_undeclared(ColumnTypes::new()), 10_000).unwrap();
+    let mut table = TableFile::open(
+        Path::new(file),
+        ColumnSelection::with_undeclared(ColumnTypes::new()),
+        10_000,
+    )
+    .unwrap();
     let mut values = Vec::new();
     while let Some(batch) = table.next_batch().unwrap() {
         values.extend_from_slice(batch.column(name).unwrap());
@@ -90,7 +95,10 @@ async fn batch_predictions_match_online_ones_and_a_repeated_command_reuses_its_j
     let marker = terminal.file("other.parquet.job", b"night");
     let (_, stderr) = terminal.json_and_stderr(&["predict", "comes-back", "--file", &rows, "--to", &other]);
     assert!(stderr.contains("job night was submitted before"), "{stderr}");
-    assert!(!Path::new(&marker).exists(), "the marker is removed when the output is complete");
+    assert!(
+        !Path::new(&marker).exists(),
+        "the marker is removed when the output is complete"
+    );
     let (_, stderr) = terminal.json_and_stderr(&["predict", "comes-back", "--file", &rows, "--to", &other]);
     assert!(
         !stderr.contains("submitted before"),
@@ -123,10 +131,7 @@ async fn predictions_are_written_to_a_view_once_with_their_row_timestamps() {
     let online = ["predict", "comes-back", "--file", &rows, "--as-of", "asked"];
     let into = |view| [&online[..], &["--to-view", view, "--id", "night"]].concat();
     let error = terminal.fails(&into("visits"));
-    assert!(
-        error.contains("`visits` has no column `prediction`"),
-        "{error}"
-    );
+    assert!(error.contains("`visits` has no column `prediction`"), "{error}");
     let (_, stderr) = terminal.json_and_stderr(&into("scores"));
     assert!(
         stderr.contains("2 rows accepted, 0 present") && !stderr.contains("submitted before"),

@@ -134,7 +134,8 @@ async fn an_invalid_timestamp_rejects_only_its_row_and_the_rest_count_once() {
             .clone()
     };
     let file = input("cases/01_bad_time_late.csv");
-    let (pushed, output) = terminal.json_and_stderr(&["feature", "push", "counted", "--file", &file, "--batch-size", "2"]);
+    let (pushed, output) =
+        terminal.json_and_stderr(&["feature", "push", "counted", "--file", &file, "--batch-size", "2"]);
     assert_eq!((&pushed["accepted"], &pushed["refused"]), (&json!(10), &json!(1)));
     assert_eq!(pushed["reasons"][0]["first_line"], 12);
     let reason = pushed["reasons"][0]["reason"].as_str().unwrap();

@@ -156,7 +156,10 @@ fn train_and_serve(terminal: &Terminal) {
         features.find(|found| found["feature"] == feature).unwrap()
     };
     assert_eq!(
-        (&usage_of("weight")["deployments"], &usage_of("embedding")["models"]),
+        (
+            &usage_of("weight")["deployments"],
+            &usage_of("embedding")["models"]
+        ),
         (&json!("returns"), &json!("")),
         "{usage}"
     );

@@ -76,7 +76,9 @@ fn notations() -> Vec<(&'static str, &'static str, Option<Value>)> {
 
 /// A text file with one row for each notation, in which `delimiter` separates the cells.
 fn delimited(cases: &[(&str, &str, Option<Value>)], delimiter: char) -> String {
-    let mut text = format!("id{delimiter}event_time{delimiter}flag{delimiter}count{delimiter}amount{delimiter}code{delimiter}seen\n");
+    let mut text = format!(
+        "id{delimiter}event_time{delimiter}flag{delimiter}count{delimiter}amount{delimiter}code{delimiter}seen\n"
+    );
     for (id, (column, notation, _)) in cases.iter().enumerate() {
         write!(text, "{id}{delimiter}2024-06-01").unwrap();
         for name in ["flag", "count", "amount", "code", "seen"] {

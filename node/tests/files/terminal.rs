@@ -85,7 +85,12 @@ impl Terminal {
             stderr,
         } = self.run(arguments);
         let output = [stdout, stderr].map(|output| String::from_utf8_lossy(&output).into_owned());
-        assert_eq!(status.code(), Some(1), "covey {}: {output:?}", arguments.join(" "));
+        assert_eq!(
+            status.code(),
+            Some(1),
+            "covey {}: {output:?}",
+            arguments.join(" ")
+        );
         output.concat()
     }
 

@@ -36,13 +36,13 @@ async fn boosted_trees_predict_the_same_after_a_lightgbm_round_trip() {
         "expensive orders are returned"
     );
     for amount in [10, 60, 110, 190] {
-        assert_eq!(predict(&terminal, "returns", amount), predict(&terminal, "copy", amount));
+        assert_eq!(
+            predict(&terminal, "returns", amount),
+            predict(&terminal, "copy", amount)
+        );
     }
     let error = terminal.fails("model export copy --to nowhere.txt");
-    assert!(
-        error.contains("only models trained by Covey"),
-        "{error}"
-    );
+    assert!(error.contains("only models trained by Covey"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,7 +67,10 @@ async fn calibrated_trees_predict_the_same_after_an_onnx_round_trip_and_invalid_
         terminal.json(&format!("deploy {model} --model {model} --alias champion"));
     }
     for amount in [10, 60, 110, 190] {
-        let (original, copied) = (predict(&terminal, "returns", amount), predict(&terminal, "copy", amount));
+        let (original, copied) = (
+            predict(&terminal, "returns", amount),
+            predict(&terminal, "copy", amount),
+        );
         assert!((original - copied).abs() < 1e-5, "{original} {copied}");
     }
     let error = terminal.fails("model export returns --format lightgbm --to nowhere.txt");

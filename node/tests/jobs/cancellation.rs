@@ -57,7 +57,10 @@ async fn a_cancelled_forest_stops_training() {
     let mut terminal = with_slow_training().await;
     let pid = terminal.node().pid().unwrap();
     start_job(&terminal, FOREST, "endless").await;
-    until("training threads start", || async { (training_threads(pid) > 0).then_some(()) }).await;
+    until("training threads start", || async {
+        (training_threads(pid) > 0).then_some(())
+    })
+    .await;
     let started = Instant::now();
     assert_eq!(terminal.json("job cancel endless")["state"], "cancelled");
     until("training threads exit", || async {

@@ -106,7 +106,11 @@ async fn high_cardinality_ids_are_truncated_to_frequent_values_and_the_job_repor
         assert_eq!(trained["state"], "succeeded", "{trained}");
         let cut = trained["cut_features"].as_object().unwrap();
         let retained = |feature: &str| cut[feature].as_u64().unwrap();
-        assert_eq!(["merchant", "device", "postcode"].map(retained), expected, "{cut:?}");
+        assert_eq!(
+            ["merchant", "device", "postcode"].map(retained),
+            expected,
+            "{cut:?}"
+        );
     }
     terminal.json("deploy returns --model logistic_regression --alias champion");
     let predict = |merchant: &str| {

@@ -9,8 +9,7 @@ use crate::jobs::alias::{PREDICT, with_deployment};
 use crate::jobs::merchant_ids::with_orders;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_skips_an_erased_training_set_and_the_restored_model_predicts_identically()
- {
+async fn a_backup_skips_an_erased_training_set_and_the_restored_model_predicts_identically() {
     let mut terminal = with_deployment().await;
     let before = terminal.json(PREDICT);
     terminal.json("feature erase --entity order_id=7");
@@ -69,6 +68,9 @@ async fn a_schedule_starts_a_run_an_alert_can_be_silenced_and_a_bundle_holds_no_
     assert!(text.contains("covey_requests_total") && text.contains("dead-after") && !text.contains("m1499"));
 
     terminal
-        .eventually("pipeline runs often", mentions("schedule * * * * * Europe/Berlin"))
+        .eventually(
+            "pipeline runs often",
+            mentions("schedule * * * * * Europe/Berlin"),
+        )
         .await;
 }

@@ -130,7 +130,9 @@ async fn a_single_class_week_is_reported_changes_nothing_and_starts_no_cooldown(
     let runs = terminal
         .eventually("run list", |runs| pipeline_statuses(runs).len() == 5)
         .await;
-    let failed = pipeline_statuses(&runs).into_iter().filter(|status| status == "failed");
+    let failed = pipeline_statuses(&runs)
+        .into_iter()
+        .filter(|status| status == "failed");
     assert_eq!(failed.count(), 3, "{runs}");
 }
 

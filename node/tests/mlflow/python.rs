@@ -39,7 +39,10 @@ impl Python {
             mlflow_2: directory.join("former"),
             bytecode: directory.join("bytecode"),
         };
-        let (installed, expected) = (directory.join("installed.txt"), format!("{REQUIREMENTS}{MLFLOW_2}\n"));
+        let (installed, expected) = (
+            directory.join("installed.txt"),
+            format!("{REQUIREMENTS}{MLFLOW_2}\n"),
+        );
         if fs::read_to_string(&installed).is_ok_and(|installed| installed == expected) {
             return python;
         }
@@ -47,7 +50,8 @@ impl Python {
         fs::write(&requirements, REQUIREMENTS).unwrap();
         let mut create_venv = Command::new("python3");
         succeed(
-            create_venv.args(["-m", "venv", "--clear"])
+            create_venv
+                .args(["-m", "venv", "--clear"])
                 .arg(directory.join("environment")),
         );
         succeed(python.install().arg("-r").arg(&requirements));

@@ -112,7 +112,10 @@ async fn unreplicated_pair() -> (Nodes, User) {
     cluster.join();
     cluster.settled(2).await;
     if !crate::moves::settled(cluster.node(0), 1).await.0.contains("n1") {
-        crate::moves::retry_while_unavailable(|| crate::moves::move_replica(cluster.node(0).channel(), 1, "n2", "n1")).await;
+        crate::moves::retry_while_unavailable(|| {
+            crate::moves::move_replica(cluster.node(0).channel(), 1, "n2", "n1")
+        })
+        .await;
         cluster.settled(2).await;
     }
     (cluster, user)

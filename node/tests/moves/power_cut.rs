@@ -60,11 +60,16 @@ impl StepTrigger {
                         }
                         // A node that has just started may not have reported its replica yet.
                         false => {
-                            let is_member = placement.voters.contains(node) || placement.learners.contains(node);
+                            let is_member =
+                                placement.voters.contains(node) || placement.learners.contains(node);
                             !is_member && detail.replicas.iter().all(|replica| replica.node != *node)
                         }
                     })?;
-                Some(Self { transfers_leader, from, to })
+                Some(Self {
+                    transfers_leader,
+                    from,
+                    to,
+                })
             },
         )
         .await
@@ -108,7 +113,12 @@ const QUIET_POLLS: u32 = 30;
 
 /// Requests the move and waits until it is complete. Returns whether a node was stopped at the step. None is stopped if the
 /// target happened to be elected leader after the restart.
-async fn crashes_at_step(cluster: &mut Nodes, step: &str, trigger: &StepTrigger, crashes: &mut usize) -> bool {
+async fn crashes_at_step(
+    cluster: &mut Nodes,
+    step: &str,
+    trigger: &StepTrigger,
+    crashes: &mut usize,
+) -> bool {
     // After a restart, leadership returns to the preferred nodes. So a node may stop at the step before the move is requested,
     // and must be restarted to accept the request.
     until(&format!("the trigger for {step} is accepted"), || {
@@ -130,7 +140,11 @@ async fn crashes_at_step(cluster: &mut Nodes, step: &str, trigger: &StepTrigger,
     let quiet_polls = Cell::new(0);
     until(&format!("the move that leads to {step} is done"), || {
         *crashes += cluster.restart_exited();
-        let (done, has_crashed, quiet_polls) = (trigger.is_done(cluster.node(0).channel()), *crashes > 0, &quiet_polls);
+        let (done, has_crashed, quiet_polls) = (
+            trigger.is_done(cluster.node(0).channel()),
+            *crashes > 0,
+            &quiet_polls,
+        );
         async move {
             done.await?;
             quiet_polls.set(quiet_polls.get() + 1);

@@ -8,7 +8,11 @@ async fn an_early_label_waits_for_its_prediction_and_a_duplicate_is_not_unmatche
     let user = |visit| format!("u{}", user_of(visit));
     let counts = shop.label(&[("early-0", true), ("early-1", false), ("nobody", true)]);
     assert_eq!(
-        (&counts["joined"], &counts["without_prediction"], &counts["waiting"]),
+        (
+            &counts["joined"],
+            &counts["without_prediction"],
+            &counts["waiting"]
+        ),
         (&0.into(), &3.into(), &3.into())
     );
     shop.visit(("early", 3), Some("2024-07-01"), user);
@@ -18,7 +22,11 @@ async fn an_early_label_waits_for_its_prediction_and_a_duplicate_is_not_unmatche
 
     let counts = shop.label(&[("early-0", true), ("early-2", true), ("nobody", true)]);
     assert_eq!(
-        (&counts["joined"], &counts["without_prediction"], &counts["came_before"]),
+        (
+            &counts["joined"],
+            &counts["without_prediction"],
+            &counts["came_before"]
+        ),
         (&1.into(), &0.into(), &2.into())
     );
     assert_eq!(labels(), 3);

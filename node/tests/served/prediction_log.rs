@@ -81,7 +81,10 @@ async fn training_on_the_prediction_log_uses_served_features_not_corrected_ones(
     shop.run(&["dataset", "download", "lived", "--to", &file]);
     let training_set = read(&file);
     assert_eq!(numbers(&training_set, "spending__monthly"), served[..3]);
-    assert_eq!(numbers(&training_set, "bought"), [Some(1.0), Some(0.0), Some(1.0)]);
+    assert_eq!(
+        numbers(&training_set, "bought"),
+        [Some(1.0), Some(0.0), Some(1.0)]
+    );
     a_new_label_does_not_change_an_existing_training_set(&shop);
 }
 

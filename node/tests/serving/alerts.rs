@@ -8,10 +8,10 @@ use covey_proto::v1::alerting_client::AlertingClient;
 use covey_proto::v1::cluster_client::ClusterClient;
 use tokio::time::Instant;
 
-use crate::durability::receiver::{self, WebhookNotification, Receiver};
+use crate::durability::receiver::{self, Receiver, WebhookNotification};
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, DAY, Trip, inputs, keys, trips};
-use crate::serving::{train_and_deploy, request};
+use crate::serving::{request, train_and_deploy};
 
 const LIVE: &str = "deployment/live";
 const VIEW: &str = "view/trips";
@@ -42,7 +42,10 @@ async fn apply_rule(cluster: &Cluster, node: usize, name: &str, (watch, of, limi
 }
 
 /// Returns the notifications received so far for a rule.
-async fn received(receiver: &Receiver, (rule, subject, state): (&str, &str, &str)) -> Vec<WebhookNotification> {
+async fn received(
+    receiver: &Receiver,
+    (rule, subject, state): (&str, &str, &str),
+) -> Vec<WebhookNotification> {
     let mut notifications = receiver.wait_for(subject, state, 0).await;
     notifications.retain(|notification| notification.body["rule"] == rule);
     notifications
@@ -103,7 +106,11 @@ async fn send_failing_pushes(cluster: &Cluster, node: usize) {
 async fn predict(cluster: &Cluster, node: usize) {
     let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
     for _ in 0..5 {
-        cluster.serving(node).predict(predict_request.clone()).await.unwrap();
+        cluster
+            .serving(node)
+            .predict(predict_request.clone())
+            .await
+            .unwrap();
     }
 }
 
@@ -114,7 +121,9 @@ pub(crate) async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) ->
     let predict_request = v1::PredictRequest {
         as_of_micros: day.iter().map(|trip| trip.at + 1).collect(),
         ids: day.iter().map(|trip| trip.id.clone()).collect(),
-        consistency: Some(v1::Consistency { kind: Some(linearizable) }),
+        consistency: Some(v1::Consistency {
+            kind: Some(linearizable),
+        }),
         ..request(keys(day), false)
     };
     cluster.serving(1).predict(predict_request).await.unwrap();
@@ -156,7 +165,10 @@ async fn drift_quality_and_freshness_alerts_fire_and_resolve() {
     let mut raised = Vec::new();
     for (rule, subject, part) in alerts {
         let notification = wait_for_notification(&receiver, (rule, subject, "raised")).await;
-        assert!(notification.body["what"].as_str().unwrap().contains(part), "{notification:?}");
+        assert!(
+            notification.body["what"].as_str().unwrap().contains(part),
+            "{notification:?}"
+        );
         assert!(notification.is_signed);
         raised.push(notification.id);
     }
@@ -189,7 +201,10 @@ async fn latency_and_error_alerts_keep_their_ids_across_leader_failure_and_resol
     let (slow, failing) = (("slow", LIVE, "raised"), ("failing", PUSHES, "raised"));
     let first = [
         repeat_until_notified(&receiver, slow, 1, async || predict(&cluster, 1).await).await,
-        repeat_until_notified(&receiver, failing, 1, async || send_failing_pushes(&cluster, 2).await).await,
+        repeat_until_notified(&receiver, failing, 1, async || {
+            send_failing_pushes(&cluster, 2).await
+        })
+        .await,
     ];
 
     // The next leader has seen none of these requests.

@@ -15,8 +15,8 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use tonic::Code;
 
 use crate::serving::cluster::{Cluster, EVERY_NODE, until};
-use crate::serving::world::{self, START, DAY, Trip, inputs, keys, trips};
-use crate::serving::{train_and_deploy, start_with_model, request};
+use crate::serving::world::{self, DAY, START, Trip, inputs, keys, trips};
+use crate::serving::{request, start_with_model, train_and_deploy};
 
 /// Enough rows for twelve chunks.
 const ROWS: usize = 12 * 1_024;
@@ -76,7 +76,12 @@ async fn submit(
 }
 
 /// Polls a node until the job satisfies a condition.
-async fn wait_for_job(cluster: &Cluster, node: usize, id: &str, condition: impl Fn(&v1::Job) -> bool) -> v1::Job {
+async fn wait_for_job(
+    cluster: &Cluster,
+    node: usize,
+    id: &str,
+    condition: impl Fn(&v1::Job) -> bool,
+) -> v1::Job {
     let get = v1::GetJobRequest { id: id.to_owned() };
     until("the job to reach the expected state", async || {
         let job = cluster
@@ -136,7 +141,11 @@ async fn every_row_matches_its_online_prediction_after_the_coordinator_is_killed
     let uploaded = upload(&cluster, rows).await;
     submit(&cluster, "night", uploaded, |_| ()).await.unwrap();
     let running = wait_for_job(&cluster, 0, "night", |job| job.step > 0).await;
-    assert_eq!(running.state(), v1::JobState::Running, "the job is still in progress");
+    assert_eq!(
+        running.state(),
+        v1::JobState::Running,
+        "the job is still in progress"
+    );
     let batch = running.spec.unwrap().batch.unwrap();
     assert_eq!(
         (batch.rows, batch.piece_rows, batch.version),

@@ -135,7 +135,11 @@ impl Cluster {
             .open(directory.with_extension("log"))
             .unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
-        command.arg(subcommand).arg("--data-dir").arg(directory).kill_on_drop(true);
+        command
+            .arg(subcommand)
+            .arg("--data-dir")
+            .arg(directory)
+            .kill_on_drop(true);
         if [number, EVERY_NODE].contains(&self.faults.0) {
             command.env("FAILPOINTS", self.faults.1);
         }

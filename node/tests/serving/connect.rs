@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 use crate::serving::cluster::Cluster;
 use crate::serving::world::{START, keys, trips};
-use crate::serving::{start_with_model, request};
+use crate::serving::{request, start_with_model};
 
 const PREDICT: &str = "covey.v1.Serving/Predict";
 
@@ -50,7 +50,11 @@ async fn predictions_match_grpc(cluster: &Cluster) {
     });
     let response = call(&cluster.address(0), PREDICT, &body).await;
     let reply = response.json();
-    assert_eq!((response.status, &reply["version"]), (200, &json!("1")), "{reply}");
+    assert_eq!(
+        (response.status, &reply["version"]),
+        (200, &json!("1")),
+        "{reply}"
+    );
     assert_eq!(reply["predictions"], json!(expected.predictions));
     assert_eq!(
         reply["features"]["columns"][1]["values"][0]["stringValue"],
@@ -62,7 +66,13 @@ async fn predictions_match_grpc(cluster: &Cluster) {
         format!("POST /{PREDICT}"),
         "Content-Type: application/proto\nConnect-Protocol-Version: 1",
     );
-    let response = send(&cluster.address(0), &request, headers, &predict_request.encode_to_vec()).await;
+    let response = send(
+        &cluster.address(0),
+        &request,
+        headers,
+        &predict_request.encode_to_vec(),
+    )
+    .await;
     assert_eq!(response.header("content-type"), "application/proto");
     let reply = v1::PredictReply::decode(response.body.as_slice()).unwrap();
     assert_eq!(reply.predictions, expected.predictions);
@@ -89,9 +99,13 @@ async fn pushed_rows_can_be_read(cluster: &Cluster) {
         "entities": { "columns": [column("trip", json!({ "stringValue": "by-hand" }))] },
         "consistency": { "atLeast": { "positions": pushed["positions"] } },
     });
-    let read = call(&cluster.address(0), "covey.v1.Features/GetOnlineFeatures", &read_request)
-        .await
-        .json();
+    let read = call(
+        &cluster.address(0),
+        "covey.v1.Features/GetOnlineFeatures",
+        &read_request,
+    )
+    .await
+    .json();
     assert_eq!(
         read["features"]["columns"][0]["values"],
         json!([{ "float64Value": 2.5 }]),
@@ -104,7 +118,10 @@ async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Cluster) 
     let address = cluster.address(0);
     let response = call(&address, PREDICT, &json!({ "deploymnt": "live" })).await;
     let error = response.json();
-    assert_eq!((response.status, &error["code"]), (400, &json!("invalid_argument")));
+    assert_eq!(
+        (response.status, &error["code"]),
+        (400, &json!("invalid_argument"))
+    );
     let message = error["message"].as_str().unwrap();
     assert!(
         message.contains("`deploymnt` is not a field of PredictRequest"),
@@ -147,7 +164,10 @@ async fn an_error_names_its_field_and_matches_the_grpc_error(cluster: &Cluster) 
         let headers = format!("Content-Type: application/json\n{header}");
         let response = send(&address, &format!("POST /{method}"), &headers, b"{}").await;
         let message = response.json()["message"].to_string();
-        assert!(response.status == 400 && message.contains(expected), "{response:?}");
+        assert!(
+            response.status == 400 && message.contains(expected),
+            "{response:?}"
+        );
     }
 }
 

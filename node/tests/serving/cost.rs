@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, keys, trips};
-use crate::serving::{start_with_model, request};
+use crate::serving::{request, start_with_model};
 
 const MANUAL: &str = include_str!("../../../docs/operations/cost.md");
 
@@ -99,7 +99,10 @@ async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_l
     assert_eq!(idle(&after), ["deployment/spare", "view/unused"]);
 
     let model = line(&after, "model", "delay");
-    let moved = (integer_field(model, "requests"), integer_field(model, "bytes_moved"));
+    let moved = (
+        integer_field(model, "requests"),
+        integer_field(model, "bytes_moved"),
+    );
     assert_eq!(moved, (10, 200 * 3 * 8), "two inputs and one output for each row");
     let (earlier, view) = (line(&before, "view", "trips"), line(&after, "view", "trips"));
     let delta = |field| integer_field(view, field) - integer_field(earlier, field);
@@ -108,7 +111,10 @@ async fn costs_are_attributed_once_by_model_view_and_team_and_idle_objects_are_l
         (delta("requests"), delta("bytes_moved")),
         (10 + 1, 200 * (8 + 3) + pushed)
     );
-    assert!(delta("bytes_stored") > 2 * pushed, "a quorum has the rows: {view}");
+    assert!(
+        delta("bytes_stored") > 2 * pushed,
+        "a quorum has the rows: {view}"
+    );
     for usage in [model, view, line(&after, "rest", "")] {
         assert!(usage["processor_seconds"].as_f64().unwrap() > 0.0, "{usage}");
         assert!(integer_field(usage, "bytes_stored") > 0, "{usage}");

@@ -3,8 +3,8 @@
 use covey_proto::v1;
 
 use crate::serving::cluster::{Cluster, until};
-use crate::serving::world::{self, START, DAY, Trip, keys, trips};
-use crate::serving::{start_with_model, request};
+use crate::serving::world::{self, DAY, START, Trip, keys, trips};
+use crate::serving::{request, start_with_model};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drift_is_counted_once_and_leads_to_a_better_champion() {

@@ -15,7 +15,7 @@ use tonic::Code;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, keys, trips};
-use crate::serving::{start_with_model, request};
+use crate::serving::{request, start_with_model};
 
 /// Trains a second model whose predictions differ from those of `delay`.
 pub(crate) async fn train_other(cluster: &Cluster) {
@@ -67,13 +67,22 @@ pub(crate) async fn deploy(cluster: &Cluster, spec: v1::DeploymentSpec) {
 }
 
 /// Requests a deployment's predictions for these trips by join key.
-async fn predict_by_key(cluster: &Cluster, (node, deployment): (usize, &str), trips: &[Trip]) -> v1::PredictReply {
+async fn predict_by_key(
+    cluster: &Cluster,
+    (node, deployment): (usize, &str),
+    trips: &[Trip],
+) -> v1::PredictReply {
     let predict_request = v1::PredictRequest {
         deployment: deployment.to_owned(),
         return_features: true,
         ..request(keys(trips), false)
     };
-    cluster.serving(node).predict(predict_request).await.unwrap().into_inner()
+    cluster
+        .serving(node)
+        .predict(predict_request)
+        .await
+        .unwrap()
+        .into_inner()
 }
 
 fn switch(value: &str) -> v1::Ensemble {
@@ -139,7 +148,11 @@ async fn models_are_switched_between_and_averaged_over_one_read() {
             assert!((mean.predictions[row] - expected).abs() < 1e-12, "row {row}");
         }
     }
-    let from_jfk: Vec<Trip> = sample.iter().filter(|trip| trip.origin == "JFK").cloned().collect();
+    let from_jfk: Vec<Trip> = sample
+        .iter()
+        .filter(|trip| trip.origin == "JFK")
+        .cloned()
+        .collect();
     let only = predict_by_key(&cluster, (0, "by-origin"), &from_jfk).await;
     assert_eq!((only.model.as_str(), only.version), ("other", 1));
     assert!(only.answered_by.is_empty() && only.answered.is_empty());

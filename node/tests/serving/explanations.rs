@@ -12,7 +12,7 @@ use tonic::Code;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, inputs, keys, trips};
-use crate::serving::{start_with_model, request};
+use crate::serving::{request, start_with_model};
 
 /// A model with a categorical feature, plus rows and reference values from its library.
 const SAMPLE: &str = "../data/formats/tests/data/explained/lightgbm-categories";
@@ -29,12 +29,21 @@ async fn every_node_explains_its_predictions() {
     the_cli_prints_explanations(&cluster, &reference).await;
 }
 
-async fn predict_explained(cluster: &Cluster, node: usize, predict_request: v1::PredictRequest) -> v1::PredictReply {
+async fn predict_explained(
+    cluster: &Cluster,
+    node: usize,
+    predict_request: v1::PredictRequest,
+) -> v1::PredictReply {
     let predict_request = v1::PredictRequest {
         explain: true,
         ..predict_request
     };
-    cluster.serving(node).predict(predict_request).await.unwrap().into_inner()
+    cluster
+        .serving(node)
+        .predict(predict_request)
+        .await
+        .unwrap()
+        .into_inner()
 }
 
 /// Only one of the two nodes has the replica, so the other one forwards the request.
@@ -122,11 +131,7 @@ async fn too_many_rows_are_rejected(cluster: &Cluster) {
     };
     let error = cluster.serving(0).predict(predict_request).await.unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
-    assert!(
-        error.message().contains("give 1 to 1000"),
-        "{}",
-        error.message()
-    );
+    assert!(error.message().contains("give 1 to 1000"), "{}", error.message());
 }
 
 /// Runs the CLI and returns its stdout.
@@ -204,7 +209,10 @@ async fn imported_model_explanations_match_its_library(cluster: &Cluster, refere
         )
     };
     let reply = predict_explained(cluster, 1, predict_request).await;
-    assert_close(&reply.explanations.unwrap().values, &numbers(&reference["values"]));
+    assert_close(
+        &reply.explanations.unwrap().values,
+        &numbers(&reference["values"]),
+    );
 }
 
 async fn kserve_returns_the_same_values(cluster: &Cluster, reference: &Json) {

@@ -8,8 +8,8 @@ use tonic::Code;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::ensembles::{deploy, spec};
-use crate::serving::world::{START, DAY, inputs, keys, trips};
-use crate::serving::{train_and_deploy, request};
+use crate::serving::world::{DAY, START, inputs, keys, trips};
+use crate::serving::{request, train_and_deploy};
 
 const HOUR: i64 = DAY / 24;
 
@@ -62,20 +62,40 @@ async fn the_fallback_responds_when_the_model_fails_or_times_out() {
         deployment: "careful".to_owned(),
         ..request(inputs(sample), true)
     };
-    let first = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+    let first = cluster
+        .serving(0)
+        .predict(predict_request())
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!((first.model.as_str(), first.fallback), ("delay", false));
-    let second = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+    let second = cluster
+        .serving(0)
+        .predict(predict_request())
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!((second.model.as_str(), second.fallback), ("", true));
     assert_eq!(second.predictions, [0.25; 3]);
     let again = until("the model to respond again", async || {
-        let reply = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+        let reply = cluster
+            .serving(0)
+            .predict(predict_request())
+            .await
+            .unwrap()
+            .into_inner();
         (!reply.fallback).then_some(reply)
     })
     .await;
     assert_eq!(again.predictions, first.predictions);
     let mut short_deadline = tonic::Request::new(predict_request());
     short_deadline.set_timeout(Duration::from_millis(500));
-    let late = cluster.serving(0).predict(short_deadline).await.unwrap().into_inner();
+    let late = cluster
+        .serving(0)
+        .predict(short_deadline)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!((late.fallback, late.predictions), (true, vec![0.25; 3]));
     let invalid = v1::PredictRequest {
         deployment: "careful".to_owned(),
@@ -128,7 +148,12 @@ async fn fallback_rows_count_in_the_monitors_windows() {
         as_of_micros: vec![START + 5 * HOUR + HOUR / 2],
         ..request(inputs(&trips(0..1, 0.0)[..3]), true)
     };
-    let reply = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
+    let reply = cluster
+        .serving(0)
+        .predict(predict_request)
+        .await
+        .unwrap()
+        .into_inner();
     assert!(reply.fallback && reply.version == 1, "{reply:?}");
     let deployment = "careful".to_owned();
     let flush = v1::FlushDriftRequest {

@@ -13,7 +13,7 @@ use tonic::{Code, Request};
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, inputs, trips};
-use crate::serving::{train_and_deploy, start_with_model, request};
+use crate::serving::{request, start_with_model, train_and_deploy};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_model_panic_fails_one_request_and_the_replica_keeps_serving() {
@@ -26,7 +26,12 @@ async fn a_model_panic_fails_one_request_and_the_replica_keeps_serving() {
     assert_eq!(failed.code(), Code::Internal);
     let expected = "version 1 of model `delay` failed: it panicked";
     assert!(failed.message().contains(expected), "{}", failed.message());
-    let served = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+    let served = cluster
+        .serving(0)
+        .predict(predict_request())
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(served.predictions.len(), 1);
     assert_eq!(replicas(&cluster).await[0].restarts, 0);
     let per_row = v1::PredictRequest {
@@ -35,7 +40,11 @@ async fn a_model_panic_fails_one_request_and_the_replica_keeps_serving() {
     };
     let per_row = cluster.serving(0).predict(per_row).await.unwrap().into_inner();
     assert!(per_row.reasons[1].starts_with(expected), "{:?}", per_row.reasons);
-    let served: Vec<bool> = per_row.predictions.iter().map(|prediction| !prediction.is_nan()).collect();
+    let served: Vec<bool> = per_row
+        .predictions
+        .iter()
+        .map(|prediction| !prediction.is_nan())
+        .collect();
     assert_eq!(served, [true, false, true]);
     let explain = || v1::PredictRequest {
         explain: true,
@@ -71,7 +80,14 @@ async fn queued_requests_are_batched_with_bit_identical_results() {
         let mut predict_request = request(inputs(std::slice::from_ref(trip)), true);
         predict_request.deployment = deployment.to_owned();
         let mut client = cluster.serving(0);
-        async move { client.predict(predict_request).await.unwrap().into_inner().predictions[0] }
+        async move {
+            client
+                .predict(predict_request)
+                .await
+                .unwrap()
+                .into_inner()
+                .predictions[0]
+        }
     };
     let mut alone = Vec::new();
     for trip in sample {
@@ -99,7 +115,13 @@ async fn a_request_stays_at_its_node_until_a_queue_forms_there() {
     train_and_deploy(&cluster, 2).await;
     let predict = async |trip: &Trip| {
         let predict_request = request(inputs(std::slice::from_ref(trip)), true);
-        cluster.serving(0).predict(predict_request).await.unwrap().into_inner().node
+        cluster
+            .serving(0)
+            .predict(predict_request)
+            .await
+            .unwrap()
+            .into_inner()
+            .node
     };
     let sample = trips(1..2, 0.0);
     for trip in &sample[..10] {
@@ -143,7 +165,11 @@ async fn expired_requests_are_never_scored() {
     first.await.unwrap().unwrap();
     let faults = "covey_model_faults_total{fault=\"panic\",model=\"delay\",version=\"1\"}";
     assert_eq!(metric(&cluster, faults), None);
-    let last = cluster.serving(0).predict(predict_request(&sample[1])).await.unwrap_err();
+    let last = cluster
+        .serving(0)
+        .predict(predict_request(&sample[1]))
+        .await
+        .unwrap_err();
     assert_eq!(
         (last.code(), metric(&cluster, faults)),
         (Code::Internal, Some(1.0))
@@ -196,7 +222,12 @@ async fn a_version_that_fails_its_trial_is_reported_and_the_previous_one_serves(
     let expected = "warming up version 2 of model `delay` failed";
     assert!(replica.error.contains(expected), "{}", replica.error);
     let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
-    let served = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
+    let served = cluster
+        .serving(0)
+        .predict(predict_request)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(served.version, 1);
 }
 
@@ -223,7 +254,12 @@ async fn a_version_rolled_back_while_loading_never_serves() {
     cluster.registry(0).set_alias(rollback).await.unwrap();
     let predict_request = || request(inputs(&trips(0..1, 0.0)[..1]), true);
     while loaded() > Some(1.0) {
-        let served = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+        let served = cluster
+            .serving(0)
+            .predict(predict_request())
+            .await
+            .unwrap()
+            .into_inner();
         assert_eq!(served.version, 1);
     }
 }
@@ -263,7 +299,11 @@ async fn unscored_rows_have_a_reason_and_removing_a_deployment_unloads_its_model
         row_by_row,
         ..request(rows(), true)
     };
-    let error = cluster.serving(0).predict(predict_request(false)).await.unwrap_err();
+    let error = cluster
+        .serving(0)
+        .predict(predict_request(false))
+        .await
+        .unwrap_err();
     let expected = "version 1 of model `linear` returns NaN without `x2`";
     assert_eq!(error.code(), Code::InvalidArgument);
     assert!(error.message().contains(expected), "{}", error.message());

@@ -9,8 +9,8 @@ use covey_proto::v1::value::Kind;
 use tonic::Code;
 
 use crate::serving::cluster::{Cluster, until};
-use crate::serving::world::{self, START, DAY, inputs, keys, trips};
-use crate::serving::{train_and_deploy, start_with_model, request};
+use crate::serving::world::{self, DAY, START, inputs, keys, trips};
+use crate::serving::{request, start_with_model, train_and_deploy};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn predictions_survive_a_version_switch_and_a_node_failure() {
@@ -28,7 +28,12 @@ async fn a_replica_that_panics_is_restarted_and_its_request_is_served() {
     let cluster = Cluster::start_with_faults(1, (0, "serving::in_place=return;serving::score=2*panic")).await;
     train_and_deploy(&cluster, 1).await;
     let predict_request = request(inputs(&trips(0..1, 0.0)[..1]), true);
-    let reply = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
+    let reply = cluster
+        .serving(0)
+        .predict(predict_request)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(reply.predictions.len(), 1);
     let deployments = cluster
         .serving(0)
@@ -80,7 +85,12 @@ async fn switching_a_deployments_model_separates_predictions_and_drift_counts() 
         as_of_micros: vec![START],
         ..request(inputs(&trips(0..1, 0.0)[..1]), true)
     };
-    let before = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+    let before = cluster
+        .serving(0)
+        .predict(predict_request())
+        .await
+        .unwrap()
+        .into_inner();
     let version = world::train_model(&cluster, "other", "other", (0.000_1, "champion")).await;
     assert_eq!(
         (before.version, version),
@@ -97,7 +107,12 @@ async fn switching_a_deployments_model_separates_predictions_and_drift_counts() 
 
     world::deploy_model(&cluster, "live", "other", (1, 1)).await;
     let after = until("the other model to serve", async || {
-        let reply = cluster.serving(0).predict(predict_request()).await.unwrap().into_inner();
+        let reply = cluster
+            .serving(0)
+            .predict(predict_request())
+            .await
+            .unwrap()
+            .into_inner();
         (reply.model == "other").then_some(reply)
     })
     .await;
@@ -128,7 +143,12 @@ async fn an_unserved_version_is_rejected_even_if_no_row_can_be_scored() {
         row_by_row: true,
         ..request(rows.clone(), true)
     };
-    let served = cluster.serving(0).predict(predict_request(1)).await.unwrap().into_inner();
+    let served = cluster
+        .serving(0)
+        .predict(predict_request(1))
+        .await
+        .unwrap()
+        .into_inner();
     assert!(
         served.reasons[0].contains("must be a number"),
         "{:?}",

@@ -7,9 +7,9 @@ use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceC
 use covey_proto::v1;
 
 use crate::serving::cluster::Cluster;
-use crate::serving::ensembles::{average, declare, train_other, spec};
+use crate::serving::ensembles::{average, declare, spec, train_other};
 use crate::serving::world::{keys, trips};
-use crate::serving::{train_and_deploy, request};
+use crate::serving::{request, train_and_deploy};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn loading_an_ensemble_waits_for_all_of_its_models() {
@@ -36,6 +36,11 @@ async fn loading_an_ensemble_waits_for_all_of_its_models() {
         ..request(keys(&trips(1..2, 0.0)[..1]), false)
     });
     predict_request.set_timeout(Duration::from_secs(1));
-    let reply = cluster.serving(0).predict(predict_request).await.unwrap().into_inner();
+    let reply = cluster
+        .serving(0)
+        .predict(predict_request)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(reply.answered_by.len(), 2);
 }

@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{self, Trip, keys, trips};
-use crate::serving::{alerts, start_with_model, request};
+use crate::serving::{alerts, request, start_with_model};
 
 /// A shadow step and a canary step of one second each. The versions' predictions may differ by 0.05.
 fn stepwise() -> v1::Rollout {
@@ -95,7 +95,9 @@ async fn with_rollout(rollout: v1::Rollout) -> Cluster {
     let declared = v1::ApplyDeploymentRequest { spec: Some(spec) };
     cluster.serving(0).apply_deployment(declared).await.unwrap();
     until("the first version to be known", async || {
-        rollout_status(&cluster, 0).await.filter(|status| status.stable == 1)
+        rollout_status(&cluster, 0)
+            .await
+            .filter(|status| status.stable == 1)
     })
     .await;
     cluster
@@ -106,7 +108,9 @@ async fn a_worse_version_rolls_back_after_the_node_that_started_the_rollout_dies
     let mut cluster = with_rollout(stepwise()).await;
     let worse = world::train(&cluster, "worse", 0.000_01, "champion").await;
     until("the first step to begin", async || {
-        rollout_status(&cluster, 0).await.filter(|status| status.step == 1)
+        rollout_status(&cluster, 0)
+            .await
+            .filter(|status| status.step == 1)
     })
     .await;
     let leader = control_leader(&cluster).await;
@@ -135,7 +139,9 @@ async fn a_worse_version_rolls_back_and_a_good_one_is_promoted_despite_leader_fa
     let worse = world::train(&cluster, "worse", 0.000_01, "champion").await;
     let status = until("the worse version to roll back", async || {
         send_traffic(&cluster, &[0, 1, 2], sample, &served).await;
-        rollout_status(&cluster, 1).await.filter(|status| status.refused == worse)
+        rollout_status(&cluster, 1)
+            .await
+            .filter(|status| status.refused == worse)
     })
     .await;
     assert!(
@@ -149,7 +155,9 @@ async fn a_worse_version_rolls_back_and_a_good_one_is_promoted_despite_leader_fa
     let better = world::train(&cluster, "better", 2.0, "champion").await;
     until("the canary to begin", async || {
         send_traffic(&cluster, &[0, 1, 2], sample, &served).await;
-        rollout_status(&cluster, 0).await.filter(|status| status.step == 2)
+        rollout_status(&cluster, 0)
+            .await
+            .filter(|status| status.step == 2)
     })
     .await;
     let leader = control_leader(&cluster).await;
@@ -174,10 +182,7 @@ async fn a_worse_version_rolls_back_and_a_good_one_is_promoted_despite_leader_fa
     let violation = moved
         .iter()
         .find(|(_, versions)| ![&[1][..], &[1, better], &[better]].contains(&&versions[..]));
-    assert_eq!(
-        violation, None,
-        "an entity routed to the new version stays on it"
-    );
+    assert_eq!(violation, None, "an entity routed to the new version stays on it");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -198,7 +203,9 @@ async fn a_version_that_exceeds_the_latency_limit_rolls_back() {
             &ServedVersions::default(),
         )
         .await;
-        rollout_status(&cluster, 0).await.filter(|status| status.refused == slow)
+        rollout_status(&cluster, 0)
+            .await
+            .filter(|status| status.refused == slow)
     })
     .await;
     assert_eq!(
@@ -246,7 +253,9 @@ async fn a_version_with_worse_auc_on_labels_rolls_back() {
     .await;
     alerts::serve(&cluster, &trips(4..5, 0.0), |trip| trip.late).await;
     let status = until("the blind version to roll back", async || {
-        rollout_status(&cluster, 0).await.filter(|status| status.refused == blind)
+        rollout_status(&cluster, 0)
+            .await
+            .filter(|status| status.refused == blind)
     })
     .await;
     let last = status.history.last().unwrap();
@@ -297,7 +306,9 @@ async fn a_version_that_fails_requests_the_stable_one_serves_rolls_back() {
     let served = ServedVersions::default();
     let status = until("the failing version to roll back", async || {
         send_traffic(&cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], &served).await;
-        rollout_status(&cluster, 0).await.filter(|status| status.refused == 2)
+        rollout_status(&cluster, 0)
+            .await
+            .filter(|status| status.refused == 2)
     })
     .await;
     assert!(

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::models::metric;
 use crate::serving::world::{inputs, trips};
-use crate::serving::{train_and_deploy, request};
+use crate::serving::{request, train_and_deploy};
 
 async fn scaling_status(cluster: &Cluster) -> Option<v1::Scaled> {
     let name = "live".to_owned();
@@ -49,7 +49,9 @@ async fn replicas_scale_out_under_load_to_zero_when_idle_and_up_on_demand() {
     };
     let scaled = until("the deployment to scale out", async || {
         join_all((0..32).map(&predict)).await;
-        scaling_status(&cluster).await.filter(|scaled| scaled.replicas == 4)
+        scaling_status(&cluster)
+            .await
+            .filter(|scaled| scaled.replicas == 4)
     })
     .await;
     let last = scaled.history.last().unwrap();

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 
 use crate::serving::cluster::{Cluster, until};
 use crate::serving::world::{inputs, trips};
-use crate::serving::{train_and_deploy, request};
+use crate::serving::{request, train_and_deploy};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CLIENT: &str = "00f067aa0ba902b7";
@@ -52,8 +52,7 @@ fn traced<T>(message: T) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_traced()
- {
+async fn forwarded_predictions_and_commits_are_child_spans_and_nothing_else_is_traced() {
     let (collector, listener) = (
         Collector::default(),
         TcpListener::bind("127.0.0.1:0").await.unwrap(),

@@ -147,7 +147,10 @@ impl TrainingFixture {
             id: String::new(),
             spec: Some(spec),
         };
-        let submitted = self.training().submit_job(with_request_id(request, request_id)).await;
+        let submitted = self
+            .training()
+            .submit_job(with_request_id(request, request_id))
+            .await;
         submitted.unwrap().into_inner()
     }
 

@@ -8,7 +8,7 @@ use covey_proto::v1::get_version_request::Which;
 use covey_testkit::nodes::Nodes;
 use parquet::arrow::ArrowWriter;
 
-use crate::training::fixture::{START, DAY, TrainingFixture};
+use crate::training::fixture::{DAY, START, TrainingFixture};
 
 /// Enough for two partitions.
 const EXAMPLES: i64 = 20_000;

@@ -41,7 +41,9 @@ async fn a_search_gives_the_same_result_on_one_node_and_on_three_with_a_failure(
     let version = fixture.version(job.version).await;
     let files = version.spec.expect("a specification").artifacts;
     let trials = files.iter().find(|file| file.name == "trials.json");
-    let trials = fixture.download(trials.expect("the trials artifact").clone()).await;
+    let trials = fixture
+        .download(trials.expect("the trials artifact").clone())
+        .await;
     let trials: serde_json::Value = serde_json::from_slice(&trials).unwrap();
     assert_eq!(trials["trials"].as_array().map(Vec::len), Some(6));
     assert!(trials["trials"][0]["rungs"][0][1]["metrics"]["log_loss"].as_f64() > Some(0.0));
@@ -61,7 +63,11 @@ async fn a_search_gives_the_same_result_on_one_node_and_on_three_with_a_failure(
         let victim = coordinator(&three, &running).await;
         three.node_mut(victim).kill();
         let fixture = TrainingFixture::connect(&three, (victim + 1) % 3);
-        assert_eq!(fixture.wait_for_model(&id).await, expected, "the model of job {id}");
+        assert_eq!(
+            fixture.wait_for_model(&id).await,
+            expected,
+            "the model of job {id}"
+        );
         interrupted = fixture.job(&id).await.expect("the job").epoch > 1;
         three.node_mut(victim).start(None);
         three.settled(3).await;
@@ -69,7 +75,10 @@ async fn a_search_gives_the_same_result_on_one_node_and_on_three_with_a_failure(
             break;
         }
     }
-    assert!(interrupted, "no search was interrupted in {ATTEMPTS_MAX} attempts");
+    assert!(
+        interrupted,
+        "no search was interrupted in {ATTEMPTS_MAX} attempts"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -103,7 +103,10 @@ pub async fn create_experiment(
     context: &Context,
     caller: &Caller,
     name: &str,
-    ExperimentOptions { tags, artifact_location: files_at }: ExperimentOptions,
+    ExperimentOptions {
+        tags,
+        artifact_location: files_at,
+    }: ExperimentOptions,
 ) -> Result<Experiment, Failure> {
     let name = name.to_owned();
     let command = Command::Track(TrackingCommand::CreateExperiment { name, tags, files_at });

@@ -68,7 +68,12 @@ where
             let (view, _) = context.groups.view(group, consistency, caller.deadline).await?;
             let result = match size {
                 QuerySize::Small => local_query(&view.session()),
-                QuerySize::Large => context.compute.run_now(move || local_query(&view.session())).await,
+                QuerySize::Large => {
+                    context
+                        .compute
+                        .run_now(move || local_query(&view.session()))
+                        .await
+                }
             };
             result.map_err(Failure::from)
         };

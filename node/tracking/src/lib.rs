@@ -22,7 +22,7 @@ pub use experiments::{
     ExperimentOptions, change_experiment, create_experiment, experiment, experiment_named, experiments,
 };
 pub use files::{file, files, put_file, remove_file};
-pub use notes::{update_notes, notes};
+pub use notes::{notes, update_notes};
 pub use query::{PAGE_POINTS_MAX, PAGE_RUNS_MAX, history, search};
 
 use covey_runtime::caller::Caller;
@@ -118,8 +118,15 @@ async fn change(context: &Context, caller: &Caller, run: &str, change: RunChange
 }
 
 /// Sends a command to the group of a run.
-async fn propose(context: &Context, caller: &Caller, run: &str, command: TrackingCommand) -> Result<(), Failure> {
+async fn propose(
+    context: &Context,
+    caller: &Caller,
+    run: &str,
+    command: TrackingCommand,
+) -> Result<(), Failure> {
     let group = context.groups.group_of_name(run);
-    let proposal = context.groups.propose_unique(caller, group, Command::Track(command));
+    let proposal = context
+        .groups
+        .propose_unique(caller, group, Command::Track(command));
     proposal.await.map(drop)
 }

@@ -6,7 +6,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::tracking::{
-    PageMerger, Lifecycle, RunSortKey, Point, PointKey, RunContent, RunPart, Search, content, find,
+    Lifecycle, PageMerger, Point, PointKey, RunContent, RunPart, RunSortKey, Search, content, find,
 };
 use covey_state::{GroupId, Key, Timestamp};
 use futures::future::try_join_all;
@@ -109,7 +109,11 @@ async fn gather(
 }
 
 /// Reads the matched runs in order, omitting any that have since been removed.
-async fn read_runs(context: &Context, caller: &Caller, hits: &[RunSortKey]) -> Result<Vec<RunContent>, Failure> {
+async fn read_runs(
+    context: &Context,
+    caller: &Caller,
+    hits: &[RunSortKey],
+) -> Result<Vec<RunContent>, Failure> {
     let mut by_group: BTreeMap<GroupId, Vec<(usize, String)>> = BTreeMap::new();
     for (position, hit) in hits.iter().enumerate() {
         let group = context.groups.group_of_name(&hit.run);

@@ -7,7 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::GroupId;
-use covey_state::tracking::{Experiment, Lifecycle, RunKind, Search, find, experiments_with_runs};
+use covey_state::tracking::{Experiment, Lifecycle, RunKind, Search, experiments_with_runs, find};
 use tokio_util::sync::CancellationToken;
 
 use super::{delete_run, experiments, group};
@@ -35,7 +35,10 @@ pub async fn run(context: Context, stop: CancellationToken) {
 
 async fn sweep_group(context: &Context, group: GroupId, kind: RunKind) -> Result<(), Failure> {
     let caller = Caller::internal("runs of deleted experiments");
-    let inhabited = group::read(context, &caller, group, move |view| experiments_with_runs(view, kind)).await?;
+    let inhabited = group::read(context, &caller, group, move |view| {
+        experiments_with_runs(view, kind)
+    })
+    .await?;
     if inhabited.is_empty() {
         return Ok(());
     }
@@ -49,8 +52,9 @@ async fn sweep_group(context: &Context, group: GroupId, kind: RunKind) -> Result
                 kind,
                 ..Search::default()
             };
-            let query =
-                move |view: &dyn covey_state::StateReader| find(view, &search, &scope, (None, RUN_BATCH_SIZE));
+            let query = move |view: &dyn covey_state::StateReader| {
+                find(view, &search, &scope, (None, RUN_BATCH_SIZE))
+            };
             let hits = group::read(context, &caller, group, query).await?;
             if hits.is_empty() {
                 break;
@@ -66,7 +70,10 @@ async fn sweep_group(context: &Context, group: GroupId, kind: RunKind) -> Result
 /// The experiments that have runs but no longer exist, even as deleted.
 fn find_purged(with_runs: Vec<u64>, existing: &[Experiment]) -> Vec<u64> {
     let existing: BTreeSet<u64> = existing.iter().map(|experiment| experiment.id).collect();
-    with_runs.into_iter().filter(|id| !existing.contains(id)).collect()
+    with_runs
+        .into_iter()
+        .filter(|id| !existing.contains(id))
+        .collect()
 }
 
 #[cfg(test)]

@@ -23,7 +23,8 @@ pub(super) fn decode<P: DeserializeOwned>(
     match decoded {
         Some((hash, position)) if hash == fingerprint(query) => Ok(Some(position)),
         Some(_) | None => {
-            let reason = "it does not belong to this search; use the same filter and order, or omit the token";
+            let reason =
+                "it does not belong to this search; use the same filter and order, or omit the token";
             Err(Failure::invalid("page_token", reason))
         }
     }
@@ -63,10 +64,7 @@ mod tests {
         assert_eq!(decode::<(u64, String)>(&"any", "").unwrap(), None);
         for (query, token) in [(4, token.as_str()), (3, "xyz"), (3, "é"), (3, "00")] {
             let error = decode::<(u64, String)>(&("auc > 1", query), token).unwrap_err();
-            assert!(
-                error.to_string().starts_with("page_token is invalid"),
-                "{error}"
-            );
+            assert!(error.to_string().starts_with("page_token is invalid"), "{error}");
         }
     }
 }

@@ -72,7 +72,9 @@ async fn sync_group(
         .await?;
     let mut experiment = None;
     for record in records.into_iter().flatten() {
-        let Some(tracked) = TrackedRun::from_record(&record) else { continue };
+        let Some(tracked) = TrackedRun::from_record(&record) else {
+            continue;
+        };
         let existing = tracked.fetch_run(context, &caller).await?;
         if tracked.is_synced(existing.as_ref()) {
             continue;

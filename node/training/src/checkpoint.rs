@@ -226,13 +226,19 @@ mod tests {
             encoded.extend(encode_outcome(found).unwrap());
         }
         let decoded = read(&encoded).unwrap();
-        assert_eq!((decoded.search, decoded.search_bytes), (Some(expected.clone()), 0));
+        assert_eq!(
+            (decoded.search, decoded.search_bytes),
+            (Some(expected.clone()), 0)
+        );
         assert!(decoded.trainer.is_none());
         encoded.extend(encode_search_end().unwrap());
         let (search_bytes, (trainer, _)) = (encoded.len(), growing());
         encoded.extend(write(&trainer, ClusterVersion::V2).unwrap());
         let decoded = read(&encoded).unwrap();
-        assert_eq!((decoded.search, decoded.search_bytes), (Some(expected), search_bytes));
+        assert_eq!(
+            (decoded.search, decoded.search_bytes),
+            (Some(expected), search_bytes)
+        );
         assert_eq!(decoded.trainer, Some(trainer));
     }
 }

@@ -9,8 +9,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
-use covey_state::output::CommandOutput;
 use covey_state::job::Job;
+use covey_state::output::CommandOutput;
 use covey_state::{Command, GroupId, Key, Record, Rejection};
 
 /// How often a running job checks whether it should stop.

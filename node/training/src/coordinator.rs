@@ -16,7 +16,9 @@ use super::checkpoint::DecodedCheckpoint;
 use super::claim::Claim;
 use super::finish::TrainingMetadata;
 use super::order::WorkerTask;
-use super::{checkpoint, columns, time_split, fan_out, finish, growth, progress, reporting, tuning, settings};
+use super::{
+    checkpoint, columns, fan_out, finish, growth, progress, reporting, settings, time_split, tuning,
+};
 
 /// The actor type.
 pub(super) struct Coordinator;
@@ -122,7 +124,10 @@ impl ClaimedJob {
         } = checkpoint::read(&job.checkpoint)?;
         let trainer = match trainer {
             Some(trainer) => trainer,
-            None => time_split::with_time_split(context, &dataset, Self::new_trainer(context, job, &dataset)?).await?,
+            None => {
+                time_split::with_time_split(context, &dataset, Self::new_trainer(context, job, &dataset)?)
+                    .await?
+            }
         };
         Ok((dataset, search, search_bytes, trainer))
     }
@@ -161,7 +166,9 @@ impl ClaimedJob {
         let Some(search) = &mut self.search else {
             let spec = &self.claim.job.spec;
             let started = tuning::begin(&self.claim.context, (spec, &search_spec), &self.dataset).await?;
-            self.claim.advance(checkpoint::encode_search(&started)?, 0.0).await?;
+            self.claim
+                .advance(checkpoint::encode_search(&started)?, 0.0)
+                .await?;
             self.search = Some(started);
             return Ok(true);
         };
@@ -234,7 +241,9 @@ impl ClaimedJob {
             .map_err(|failure| Failure::invalid("label", failure.to_string()))?;
         let checkpoint = checkpoint::write(&trainer, version)?;
         let loss = progress.objective.unwrap_or(0.0);
-        self.claim.advance_after(self.search_bytes, checkpoint, loss).await?;
+        self.claim
+            .advance_after(self.search_bytes, checkpoint, loss)
+            .await?;
         self.trainer = trainer;
         Ok(true)
     }

@@ -19,8 +19,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{Action, Object, ObjectKind, Principal, Rules, Verdict};
-use covey_state::job::{Job, JobSpec};
 use covey_state::custom_job::{Network, Program, is_claimable};
+use covey_state::job::{Job, JobSpec};
 use covey_state::{Command, Key, Record, Rejection};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -49,9 +49,19 @@ pub async fn submit(
 }
 
 /// Checks that this node would run `custom_job` for `principal`, as this job or any job, and assigns its role.
-pub fn admit(context: &Context, principal: &Principal, job: &Object, program: &mut Program) -> Result<(), Failure> {
+pub fn admit(
+    context: &Context,
+    principal: &Principal,
+    job: &Object,
+    program: &mut Program,
+) -> Result<(), Failure> {
     check_node(context, program)?;
-    program.role = resolve_role(&context.control.current().access.rules, principal, job, &program.role)?;
+    program.role = resolve_role(
+        &context.control.current().access.rules,
+        principal,
+        job,
+        &program.role,
+    )?;
     Ok(())
 }
 
@@ -67,7 +77,10 @@ pub(crate) async fn submit_admitted(
         spec: spec.clone(),
     };
     let groups = &context.groups;
-    match groups.propose_unique(caller, groups.group_of_name(id), command).await {
+    match groups
+        .propose_unique(caller, groups.group_of_name(id), command)
+        .await
+    {
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
         Err(failure) => return Err(failure),
     }
@@ -83,7 +96,12 @@ pub(crate) async fn submit_admitted(
 }
 
 /// The role of a job's token: the requested one, or else the one that lets `principal` run the job.
-fn resolve_role(rules: &Rules, principal: &Principal, job: &Object, requested: &str) -> Result<String, Failure> {
+fn resolve_role(
+    rules: &Rules,
+    principal: &Principal,
+    job: &Object,
+    requested: &str,
+) -> Result<String, Failure> {
     let name = &principal.name;
     let Verdict::Allowed { role, .. } = rules.decide(principal, Action::Run, job) else {
         let reason = format!("`{name}` may not run {job}");
@@ -92,7 +110,10 @@ fn resolve_role(rules: &Rules, principal: &Principal, job: &Object, requested: &
     if requested.is_empty() {
         return Ok(role);
     }
-    let has_role = rules.roles_of(principal).iter().any(|(role, _)| *role == requested);
+    let has_role = rules
+        .roles_of(principal)
+        .iter()
+        .any(|(role, _)| *role == requested);
     let can_create_tokens = rules.decide(principal, Action::Alter, &Object::all(ObjectKind::Access));
     if has_role || can_create_tokens.is_allowed() {
         return Ok(requested.to_owned());

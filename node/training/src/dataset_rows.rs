@@ -13,7 +13,7 @@ use covey_ml::training::task::Task;
 use covey_runtime::artifacts::{CHUNK_CACHE_BYTES, LocalArtifact};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{Budget, LeaseOwner, Lease, Purpose};
+use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
 use covey_state::dataset::DatasetManifest;
 
 use super::worker::NAME;
@@ -146,7 +146,12 @@ impl TrainingRows {
             return Arc::clone(cached);
         }
         let new: PartitionCaches = Arc::new(self.ranges.iter().map(|_| Mutex::default()).collect());
-        let reserve = || context.memory.jobs.reserve(LeaseOwner::unique(NAME), CLUSTERING, bytes);
+        let reserve = || {
+            context
+                .memory
+                .jobs
+                .reserve(LeaseOwner::unique(NAME), CLUSTERING, bytes)
+        };
         *cache = match bytes {
             0 => None,
             _ => reserve().ok().map(|lease| (Arc::clone(&new), lease)),

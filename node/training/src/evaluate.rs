@@ -14,7 +14,7 @@ use covey_registry::scorer::{ModelScores, READ_TIMEOUT, Scorer};
 use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{LeaseOwner, Lease};
+use covey_runtime::memory::{Lease, LeaseOwner};
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::registry::ModelVersion;
 use tokio::time::Instant;
@@ -49,7 +49,10 @@ pub async fn evaluate(
     let (frame, _memory) = read(context, (file, dataset), rows).await?;
     let inputs = inputs(&frame, version)?;
     let labels = labels(&frame, &label, &scorer)?;
-    if let Some(scores) = scorer.predict_external(&inputs, Instant::now() + WAIT_TIMEOUT).await {
+    if let Some(scores) = scorer
+        .predict_external(&inputs, Instant::now() + WAIT_TIMEOUT)
+        .await
+    {
         return measure(&scorer, &labels, scores?);
     }
     context
@@ -115,9 +118,7 @@ fn labels(frame: &Frame, label: &str, scorer: &Scorer) -> Result<Vec<f64>, Failu
     let column = frame.column(label).map(|column| &column.values);
     match column {
         Some(ColumnValues::Text(_)) if names.is_empty() => {
-            let reason = format!(
-                "`{label}` holds strings, but the model has no class names"
-            );
+            let reason = format!("`{label}` holds strings, but the model has no class names");
             Err(Failure::invalid("dataset.label", reason))
         }
         Some(ColumnValues::Text(strings)) => {
@@ -208,7 +209,12 @@ async fn read(
     let bytes = data.memory_bytes() / dataset.rows.max(1) * (rows.end.saturating_sub(rows.start));
     let budget = &context.memory.requests;
     let memory = budget
-        .reserve_or_wait(LeaseOwner::unique(NAME), DECODING, bytes, Instant::now() + WAIT_TIMEOUT)
+        .reserve_or_wait(
+            LeaseOwner::unique(NAME),
+            DECODING,
+            bytes,
+            Instant::now() + WAIT_TIMEOUT,
+        )
         .await?;
     let frame = context.compute.run(move || data.range(rows)).await?;
     Ok((frame, memory))

@@ -53,9 +53,9 @@ pub(super) async fn gather(
         }
         let assignments = assign_partitions(&workers(context, &excluded), &missing);
         let mut progressed = false;
-        let requests = assignments
-            .into_iter()
-            .map(|(node, assigned)| run_on_node(context, node, assigned, response_timeout(order), request.clone()));
+        let requests = assignments.into_iter().map(|(node, assigned)| {
+            run_on_node(context, node, assigned, response_timeout(order), request.clone())
+        });
         for (node, assigned, result) in join_all(requests).await {
             match result {
                 Ok(partials) => {
@@ -202,6 +202,10 @@ mod tests {
         let mut all: Vec<usize> = assignments.values().flatten().copied().collect();
         all.sort_unstable();
         assert_eq!(all, [0, 1, 2, 3, 5, 8, 9]);
-        assert!(assignments.values().all(|assigned| (2..=3).contains(&assigned.len())));
+        assert!(
+            assignments
+                .values()
+                .all(|assigned| (2..=3).contains(&assigned.len()))
+        );
     }
 }

@@ -12,7 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 
-use covey_ml::local::{LocalFitInput, FitProgress, LocalFit};
+use covey_ml::local::{FitProgress, LocalFit, LocalFitInput};
 use covey_registry::external::own_binary;
 use covey_runtime::context::ComputePool;
 use covey_runtime::error::Failure;
@@ -85,16 +85,12 @@ fn exit_error(status: ExitStatus) -> Failure {
     match status.signal() {
         // Only the operating system kills this process alone.
         Some(libc::SIGKILL) => {
-            let reason =
-                "the operating system killed the training process, most likely for lack of memory; train on fewer rows or features";
+            let reason = "the operating system killed the training process, most likely for lack of memory; train on fewer rows or features";
             Failure::invalid("task", reason)
         }
         // The whole node is being stopped. Another node, or this one after its next start, continues the job.
         Some(libc::SIGTERM | libc::SIGINT | libc::SIGHUP) => Failure::unavailable("the training process"),
-        Some(_) | None => Failure::invalid(
-            "task",
-            format!("the fit failed ({status}); see the node's log"),
-        ),
+        Some(_) | None => Failure::invalid("task", format!("the fit failed ({status}); see the node's log")),
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use covey_ml::boosting::binned::BinStorage;
-use covey_ml::boosting::message::{WorkerResponse, WorkerCommand as TreeOrder};
+use covey_ml::boosting::message::{WorkerCommand as TreeOrder, WorkerResponse};
 use covey_ml::boosting::plan::RowBytes;
 use covey_ml::boosting::shard::Shard;
 use covey_ml::training::growing::{PartitionSpan, load_shard};
@@ -22,7 +22,7 @@ use tonic::{Status, Streaming};
 
 use super::order::WorkerTask;
 use super::spill;
-use super::worker::{training_error, rows_with_memory};
+use super::worker::{rows_with_memory, training_error};
 
 /// The purpose of the reserved memory, for error messages.
 const GROWING: Purpose = Purpose {
@@ -41,7 +41,11 @@ pub(super) struct Grower {
 
 impl Grower {
     /// Loads the rows of some partitions.
-    pub(super) async fn open(context: &Context, order: &WorkerTask, partitions: &[u32]) -> Result<Self, Failure> {
+    pub(super) async fn open(
+        context: &Context,
+        order: &WorkerTask,
+        partitions: &[u32],
+    ) -> Result<Self, Failure> {
         let Task::Grow { spec, plan } = &order.task else {
             return Err(Failure::invalid("task", "it is not a tree-growing task"));
         };
@@ -74,7 +78,9 @@ impl Grower {
                 let read = |range: &PartitionSpan| dataset.partition(range).map_err(store_error);
                 load_shard(&spec, &plan, (&ranges, storage), read)
             };
-            context.background.spawn_worker("trees", move || serve(shard(), &requests))?;
+            context
+                .background
+                .spawn_worker("trees", move || serve(shard(), &requests))?;
             Ok(commands)
         });
         Ok(Self {
@@ -108,7 +114,9 @@ fn store_error(failure: Failure) -> covey_ml::Error {
 }
 
 /// Sums results for the same command, in any grouping.
-pub(super) fn sum(results: impl IntoIterator<Item = WorkerResponse>) -> Result<Option<WorkerResponse>, Failure> {
+pub(super) fn sum(
+    results: impl IntoIterator<Item = WorkerResponse>,
+) -> Result<Option<WorkerResponse>, Failure> {
     let mut results = results.into_iter();
     let Some(mut sum) = results.next() else {
         return Ok(None);

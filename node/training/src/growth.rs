@@ -11,8 +11,8 @@ use covey_state::dataset::DatasetManifest;
 use tokio::sync::mpsc;
 
 use super::claim::Claim;
-use super::worker_pool::TreeWorkerPool;
 use super::order::WorkerTask;
+use super::worker_pool::TreeWorkerPool;
 use super::{checkpoint, progress};
 
 /// The maximum number of uncommitted rounds. If the log is slower than training, several rounds share one entry.
@@ -47,7 +47,8 @@ pub(super) async fn grow(
     let context = claim.context.clone();
     let (job, epoch) = (claim.job.id.clone(), claim.job.epoch);
     let guard = context.jobs.begin(&job, progress::for_trees(dataset.rows));
-    let on_progress = |rounds: usize| guard.set_stage("trees", (u32::try_from(rounds).unwrap_or(u32::MAX), rounds_max));
+    let on_progress =
+        |rounds: usize| guard.set_stage("trees", (u32::try_from(rounds).unwrap_or(u32::MAX), rounds_max));
     let pool = TreeWorkerPool::new(&context, (&job, epoch), &order)?;
     let (finished, uncommitted) = mpsc::channel(UNCOMMITTED_ROUNDS_MAX);
     let (coordinator, ()) = tokio::try_join!(
@@ -107,7 +108,11 @@ async fn grow_rounds(
     on_progress(rounds);
     while coordinator.next_command().is_some() {
         let sums = pool.execute(&coordinator).await?;
-        coordinator.set_lookahead(if pool.is_local_only() { LOOKAHEAD_LOCAL } else { lookahead });
+        coordinator.set_lookahead(if pool.is_local_only() {
+            LOOKAHEAD_LOCAL
+        } else {
+            lookahead
+        });
         let advance = move || coordinator.advance(sums).map(|()| coordinator);
         coordinator = context.compute.run(advance).await.map_err(data_error)?;
         if let Some(round) = coordinator.rounds().get(rounds) {

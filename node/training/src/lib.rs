@@ -11,25 +11,25 @@ mod checkpoint;
 mod claim;
 mod columns;
 mod coordinator;
-mod worker_pool;
-mod time_split;
+pub mod custom_jobs;
+mod dataset_rows;
 mod evaluate;
 mod fan_out;
 mod finish;
 mod fitting;
 mod grower;
 mod growth;
-mod dataset_rows;
 mod order;
 pub mod pipelines;
-pub mod custom_jobs;
 mod progress;
 mod reporting;
-mod tuning;
 mod settings;
 mod spill;
 mod supervisor;
+mod time_split;
+mod tuning;
 mod worker;
+mod worker_pool;
 
 use covey_cluster::Consistency;
 use covey_registry::registry;
@@ -84,7 +84,10 @@ pub async fn submit(context: &Context, caller: &Caller, id: &str, mut spec: JobS
         spec,
     };
     let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
-    match groups.propose(caller, groups.group_of_name(id), part, command).await {
+    match groups
+        .propose(caller, groups.group_of_name(id), part, command)
+        .await
+    {
         // Another request has created a job with this id in the meantime, possibly the same one.
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
         Err(failure) => return Err(failure),

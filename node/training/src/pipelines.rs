@@ -3,18 +3,18 @@
 //!
 //! Invariant: every stage is idempotent, so that after a change of leader the new leader continues the run with the same result.
 
-mod schedule;
 mod driver;
 mod gate;
+mod leakage;
 mod ranges;
 mod run;
-mod leakage;
+mod schedule;
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
 use covey_runtime::supervisor;

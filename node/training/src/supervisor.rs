@@ -13,7 +13,7 @@ use covey_state::Record;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 
 use super::claim::unfinished;
-use super::coordinator::{Coordinator, AdvanceJob, CoordinatorArgs};
+use super::coordinator::{AdvanceJob, Coordinator, CoordinatorArgs};
 use super::worker::{self, Worker};
 
 /// How often the groups are checked for unfinished trainings.
@@ -47,7 +47,11 @@ impl Actor for Supervisor {
     type State = State;
     type Arguments = Context;
 
-    async fn pre_start(&self, myself: ActorRef<PollJobs>, context: Context) -> Result<State, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        myself: ActorRef<PollJobs>,
+        context: Context,
+    ) -> Result<State, ActorProcessingErr> {
         cast!(myself, PollJobs)?;
         Ok(State {
             groups: LedGroups::new(context.groups.clone()),

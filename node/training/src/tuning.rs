@@ -72,13 +72,15 @@ fn is_unset(spec: &JobSpec, name: &str) -> bool {
 }
 
 /// Rejects a search that cannot run on this dataset.
-pub(super) fn check(spec: &JobSpec, search_spec: &SearchSpec, dataset: &DatasetManifest) -> Result<(), Failure> {
-    let is_clustering = algorithm(spec, &BTreeMap::new()).is_ok_and(|known| known.output() == Output::Cluster);
+pub(super) fn check(
+    spec: &JobSpec,
+    search_spec: &SearchSpec,
+    dataset: &DatasetManifest,
+) -> Result<(), Failure> {
+    let is_clustering =
+        algorithm(spec, &BTreeMap::new()).is_ok_and(|known| known.output() == Output::Cluster);
     if is_clustering {
-        let reason = format!(
-            "`{}` uses no label, so trials cannot be scored",
-            spec.algorithm
-        );
+        let reason = format!("`{}` uses no label, so trials cannot be scored", spec.algorithm);
         return Err(Failure::invalid("search", reason));
     }
     plan(spec, search_spec)?;
@@ -219,7 +221,11 @@ mod tests {
     fn explicit_parameters_are_searched_only_on_request() {
         let defaults = plan(&spec(), &make_search(&[])).unwrap();
         assert!(defaults.ranges.contains_key("learning_rate") && !defaults.ranges.contains_key("num_leaves"));
-        let explicit = plan(&spec(), &make_search(&[("num_leaves", "7..31"), ("eta", "0.1..0.2")])).unwrap();
+        let explicit = plan(
+            &spec(),
+            &make_search(&[("num_leaves", "7..31"), ("eta", "0.1..0.2")]),
+        )
+        .unwrap();
         assert!(explicit.ranges["num_leaves"].whole && !explicit.ranges["eta"].whole);
         assert_eq!(explicit.ranges.len(), 2);
     }

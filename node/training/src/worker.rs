@@ -15,15 +15,15 @@ use covey_proto::node::v1 as node_v1;
 use covey_runtime::artifacts::LocalArtifact;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::{Budget, LeaseOwner, Lease, Purpose};
+use covey_runtime::memory::{Budget, Lease, LeaseOwner, Purpose};
 use covey_state::Digest;
 use covey_state::dataset::DatasetManifest;
 use futures::future::try_join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};
 
-use super::fitting;
 use super::dataset_rows::TrainingRows;
+use super::fitting;
 use super::order::WorkerTask;
 
 /// The maximum number of cached datasets.
@@ -77,7 +77,11 @@ impl Actor for Worker {
     type State = WorkerState;
     type Arguments = Context;
 
-    async fn pre_start(&self, _myself: ActorRef<RowsRequest>, context: Context) -> Result<WorkerState, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        _myself: ActorRef<RowsRequest>,
+        context: Context,
+    ) -> Result<WorkerState, ActorProcessingErr> {
         Ok(WorkerState {
             context,
             datasets: Vec::new(),
@@ -187,10 +191,17 @@ impl WorkerState {
         let memory = self.reserve_evicting(|| jobs.reserve(owner, DECODING, cached.decoded_bytes))?;
         let file = cached.file.clone();
         let frames = move || DatasetFile::open(file)?.partitions(&sizes);
-        Ok(TrainingRows::decoded(self.context.compute.run(frames).await?, memory))
+        Ok(TrainingRows::decoded(
+            self.context.compute.run(frames).await?,
+            memory,
+        ))
     }
 
-    fn on_disk(&mut self, cached: &mut CachedDataset, dataset: &DatasetManifest) -> Result<Arc<TrainingRows>, Failure> {
+    fn on_disk(
+        &mut self,
+        cached: &mut CachedDataset,
+        dataset: &DatasetManifest,
+    ) -> Result<Arc<TrainingRows>, Failure> {
         let jobs = self.context.memory.jobs.clone();
         let open = || TrainingRows::on_disk(&jobs, cached.file.clone(), (dataset, cached.decoded_bytes));
         let rows = self.reserve_evicting(open)?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use covey_ml::boosting::coordinator::Coordinator;
-use covey_ml::boosting::message::{WorkerResponse, WorkerCommand as TreeOrder};
+use covey_ml::boosting::message::{WorkerCommand as TreeOrder, WorkerResponse};
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::fan_out::{ROUNDS_MAX, worker_error, assign_partitions, workers};
+use super::fan_out::{ROUNDS_MAX, assign_partitions, worker_error, workers};
 use super::grower::{Grower, sum};
 use super::order::WorkerTask;
 
@@ -131,7 +131,10 @@ impl<'a> TreeWorkerPool<'a> {
             let mut commands = coordinator.replay_commands();
             commands.push(order.clone());
             let workers = self.workers.len();
-            last_error = self.start_workers(&mut results, commands, &missing).await?.or(last_error);
+            last_error = self
+                .start_workers(&mut results, commands, &missing)
+                .await?
+                .or(last_error);
             if self.workers.len() == workers {
                 // sleep: no node could start a worker; gives the nodes time to recover before the next round.
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -139,7 +142,9 @@ impl<'a> TreeWorkerPool<'a> {
         }
         if !self.missing().is_empty() {
             let job = &self.initial_request.job;
-            return Err(last_error.unwrap_or_else(|| Failure::unavailable(format!("a worker for job `{job}`"))));
+            return Err(
+                last_error.unwrap_or_else(|| Failure::unavailable(format!("a worker for job `{job}`")))
+            );
         }
         sum(results)?.ok_or_else(|| Failure::invalid("dataset", "it has no partitions"))
     }
@@ -191,14 +196,17 @@ impl<'a> TreeWorkerPool<'a> {
         let is_local_only = nodes.iter().all(|node| *node == self.context.groups.node());
         let commands = TreeCommands::new(commands, is_local_only)?;
         let this = &*self;
-        let started = assign_partitions(&nodes, partitions).into_iter().map(|(node, assigned)| {
-            let commands = commands.clone();
-            async move {
-                let started = timeout(RESPONSE_TIMEOUT, this.start_worker(node, &assigned, commands)).await;
-                let started = started.unwrap_or_else(|_| Err(timeout_error(node)));
-                (node, assigned, started)
-            }
-        });
+        let started = assign_partitions(&nodes, partitions)
+            .into_iter()
+            .map(|(node, assigned)| {
+                let commands = commands.clone();
+                async move {
+                    let started =
+                        timeout(RESPONSE_TIMEOUT, this.start_worker(node, &assigned, commands)).await;
+                    let started = started.unwrap_or_else(|_| Err(timeout_error(node)));
+                    (node, assigned, started)
+                }
+            });
         let started = join_all(started).await;
         let mut last_error = None;
         for (node, partitions, started) in started {
@@ -286,8 +294,14 @@ impl Worker {
 }
 
 /// Receives the next result from a remote worker.
-async fn receive(node: NodeId, replies: &mut Streaming<node_v1::GrowReply>) -> Result<WorkerResponse, Failure> {
-    let reply = replies.message().await.map_err(|status| worker_error(node, status))?;
+async fn receive(
+    node: NodeId,
+    replies: &mut Streaming<node_v1::GrowReply>,
+) -> Result<WorkerResponse, Failure> {
+    let reply = replies
+        .message()
+        .await
+        .map_err(|status| worker_error(node, status))?;
     let reply = reply.ok_or_else(|| Failure::unavailable(format!("the worker on {node}")))?;
     postcard::from_bytes(&reply.answer).map_err(|error| Failure::internal("decoding sums", error))
 }

@@ -31,7 +31,8 @@ pub(super) struct Messages {
 impl Messages {
     /// Loads the embedded descriptor set.
     pub(super) fn load() -> Self {
-        let set = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).expect("the build script encodes a valid descriptor set");
+        let set = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET)
+            .expect("the build script encodes a valid descriptor set");
         let (mut messages, mut input_types) = (BTreeMap::new(), BTreeMap::new());
         for file in set.file {
             let package = file.package().to_owned();
@@ -43,7 +44,10 @@ impl Messages {
             }
             collect(&format!(".{package}"), file.message_type, &mut messages);
         }
-        Self { messages, input_types }
+        Self {
+            messages,
+            input_types,
+        }
     }
 
     /// The names of the calls.

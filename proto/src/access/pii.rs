@@ -90,7 +90,11 @@ mod tests {
     ];
 
     /// Whether a message holds any of them, or bytes.
-    fn exposes_values(name: &str, messages: &BTreeMap<String, DescriptorProto>, seen: &mut BTreeSet<String>) -> bool {
+    fn exposes_values(
+        name: &str,
+        messages: &BTreeMap<String, DescriptorProto>,
+        seen: &mut BTreeSet<String>,
+    ) -> bool {
         if SENSITIVE_MESSAGES.contains(&name) {
             return true;
         }

@@ -46,14 +46,25 @@ fn every_path_resolves_to_a_message_field_or_route_parameter() {
         let AccessRequirement::Permissions(permissions) = row.requirement else {
             continue;
         };
-        assert!(!permissions.is_empty(), "{} has an empty permission list", row.call);
-        for path in permissions.iter().flat_map(|permission| [permission.name, permission.when]) {
+        assert!(
+            !permissions.is_empty(),
+            "{} has an empty permission list",
+            row.call
+        );
+        for path in permissions
+            .iter()
+            .flat_map(|permission| [permission.name, permission.when])
+        {
             let is_route = !row.call.split('/').next().unwrap_or_default().contains('.');
             let resolves = match is_route {
                 true => row.call.contains(&format!("{{{path}}}")),
                 false => messages.numbers(row.call, path).is_some(),
             };
-            assert!(path.is_empty() || resolves, "{}: `{path}` does not resolve", row.call);
+            assert!(
+                path.is_empty() || resolves,
+                "{}: `{path}` does not resolve",
+                row.call
+            );
         }
     }
 }
@@ -66,7 +77,10 @@ fn request_requires_permission_on_named_object_or_on_all_if_unnamed() {
         ..v1::PredictRequest::default()
     };
     let name = "covey.v1.Serving/Predict";
-    assert_eq!(required_permissions(name, &predict("fraud")), ["predict deployment/fraud"]);
+    assert_eq!(
+        required_permissions(name, &predict("fraud")),
+        ["predict deployment/fraud"]
+    );
     assert_eq!(required_permissions(name, &predict("")), ["predict deployment/*"]);
 
     let mut job = v1::SubmitJobRequest {
@@ -107,7 +121,10 @@ fn catalog_requires_permission_on_each_object() {
         "alter entity/shop",
         "alter view/payments",
     ];
-    assert_eq!(required_permissions("covey.v1.Features/ApplyCatalog", &catalog), expected);
+    assert_eq!(
+        required_permissions("covey.v1.Features/ApplyCatalog", &catalog),
+        expected
+    );
 }
 
 #[test]
@@ -132,7 +149,10 @@ fn duplicate_field_requires_permission_on_both_values() {
         .map(|(_, object)| object.to_string())
         .collect();
     assert_eq!(objects, ["deployment/*", "deployment/mine", "deployment/theirs"]);
-    assert!(call.permissions(&twice[..3]).is_err(), "the message is truncated mid-field");
+    assert!(
+        call.permissions(&twice[..3]).is_err(),
+        "the message is truncated mid-field"
+    );
 }
 
 #[test]

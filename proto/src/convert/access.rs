@@ -7,10 +7,10 @@ use covey_state::access::{
     AccessSettings, ApiToken, Grant, Limits, Principal, Role, RoleBinding, Rules, TokenSpec, Verdict,
     built_in,
 };
-use covey_state::audit::{AUDIT_RETENTION_MICROS, AuditBook, AuditRecord, AuditIntegrity, Outcome};
+use covey_state::audit::{AUDIT_RETENTION_MICROS, AuditBook, AuditIntegrity, AuditRecord, Outcome};
 use covey_state::{Digest, GroupId, Timestamp};
 
-use super::{InvalidField, digest, try_convert_all, required};
+use super::{InvalidField, digest, required, try_convert_all};
 use crate::v1;
 
 /// Parses the action, object or subject in `field`.

@@ -1,6 +1,6 @@
 //! Alert rules and their alerts.
 
-use covey_state::alerting::{AlertRuleState, AlertRule, Urgency, AlertSignal};
+use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal, Urgency};
 
 use super::InvalidField;
 use crate::v1;
@@ -10,7 +10,9 @@ impl TryFrom<v1::AlertRule> for AlertRule {
     type Error = InvalidField;
 
     fn try_from(rule: v1::AlertRule) -> Result<Self, InvalidField> {
-        let watch = AlertSignal::ALL.into_iter().find(|watch| watch.name() == rule.watch);
+        let watch = AlertSignal::ALL
+            .into_iter()
+            .find(|watch| watch.name() == rule.watch);
         let watch = watch.ok_or_else(|| {
             let names = AlertSignal::ALL.map(AlertSignal::name).join(", ");
             InvalidField::new("watch", format!("`{}` is not one of {names}", rule.watch))

@@ -81,8 +81,7 @@ pub fn policy(home: String, survive: i32) -> Result<Policy, InvalidField> {
     match (v1::Survival::try_from(survive), home.is_empty()) {
         (Ok(v1::Survival::Unspecified), true) => Ok(Policy::Anywhere),
         (Ok(v1::Survival::Unspecified), false) => {
-            let reason =
-                format!("missing: specify zone or region survival for home `{home}`");
+            let reason = format!("missing: specify zone or region survival for home `{home}`");
             Err(InvalidField::new("survive", reason))
         }
         (Ok(v1::Survival::Zone), false) => Ok(Policy::SurviveZone { home }),

@@ -254,7 +254,11 @@ fn convert_function_call(function: &ast::Function, depth: usize) -> ParseResult 
     });
     match function.name.to_string().as_str() {
         "now" if list.args.is_empty() => Ok(Expression::Now),
-        name => call(resolve_function(name)?, arguments.collect::<Result<Vec<_>, _>>()?, depth),
+        name => call(
+            resolve_function(name)?,
+            arguments.collect::<Result<Vec<_>, _>>()?,
+            depth,
+        ),
     }
 }
 
@@ -269,7 +273,10 @@ fn resolve_function(name: &str) -> Result<Function, String> {
         .find(|(word, _)| word.eq_ignore_ascii_case(name));
     found.map(|(_, function)| function).ok_or_else(|| {
         let known: Vec<&str> = built_in().map(|(word, _)| word).collect();
-        format!("unknown function `{name}`; supported functions: now, {}", known.join(", "))
+        format!(
+            "unknown function `{name}`; supported functions: now, {}",
+            known.join(", ")
+        )
     })
 }
 

@@ -3,15 +3,15 @@
 mod aggregate;
 
 use covey_state::DataType;
-use covey_state::output::RefusedRow;
 use covey_state::catalog::{
     Annotations, Column, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, RequestFeature,
     Rule, ViewSelection,
 };
 use covey_state::namespace::DEFAULT_NAMESPACE;
+use covey_state::output::RefusedRow;
 use covey_state::value::list::Element;
 
-use super::{InvalidField, convert_all, data_type, try_convert_all, required};
+use super::{InvalidField, convert_all, data_type, required, try_convert_all};
 use crate::v1;
 
 impl TryFrom<v1::JoinKey> for JoinKey {
@@ -93,7 +93,9 @@ impl From<Rule> for v1::Rule {
         let kind = match rule {
             Rule::Min(bound) => v1::rule::Kind::Min(bound),
             Rule::Max(bound) => v1::rule::Kind::Max(bound),
-            Rule::OneOf(values) => v1::rule::Kind::OneOf(v1::ValueList { values: convert_all(values) }),
+            Rule::OneOf(values) => v1::rule::Kind::OneOf(v1::ValueList {
+                values: convert_all(values),
+            }),
         };
         Self { kind: Some(kind) }
     }
@@ -104,7 +106,8 @@ fn column_type(column: &v1::Column) -> Result<DataType, InvalidField> {
     match v1::DataType::try_from(column.data_type) {
         Ok(v1::DataType::Vector) => {
             let dimension = u16::try_from(column.dimension);
-            let too_large = |_| InvalidField::new("dimension", format!("`{}` is too large", column.dimension));
+            let too_large =
+                |_| InvalidField::new("dimension", format!("`{}` is too large", column.dimension));
             dimension.map(DataType::Vector).map_err(too_large)
         }
         Ok(v1::DataType::List) => {

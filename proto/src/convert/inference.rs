@@ -2,7 +2,6 @@
 //!
 //! The same types serve gRPC ([`crate::inference`]) and HTTP ([`json`]).
 
-pub mod response;
 pub mod client;
 pub mod datatype;
 mod elements;
@@ -13,4 +12,5 @@ pub mod outputs;
 pub mod parameters;
 pub mod repository;
 pub mod request;
+pub mod response;
 mod tensor;

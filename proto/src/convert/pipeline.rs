@@ -1,8 +1,8 @@
 //! Retraining pipelines and their runs.
 
 use covey_state::Timestamp;
-use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
 use covey_state::custom_job::Program;
+use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
 use covey_state::schedule::Schedule;
 
 use super::InvalidField;

@@ -5,7 +5,7 @@ use covey_state::registry::{
     AliasMove, Artifact, FeatureKind, Lineage, Model, ModelVersion, SignatureField, VersionSpec,
 };
 
-use super::{InvalidField, convert_all, digest, try_convert_all, non_empty, required};
+use super::{InvalidField, convert_all, digest, non_empty, required, try_convert_all};
 use crate::v1;
 
 impl TryFrom<v1::Artifact> for Artifact {

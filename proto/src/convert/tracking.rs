@@ -103,7 +103,11 @@ impl From<RunContent> for v1::Run {
             metrics: convert_all(content.metrics),
             datasets: convert_all(content.datasets),
             models_read: content.input_models,
-            models_written: content.output_models.into_iter().map(|(model, _)| model).collect(),
+            models_written: content
+                .output_models
+                .into_iter()
+                .map(|(model, _)| model)
+                .collect(),
         }
     }
 }

@@ -189,7 +189,10 @@ mod tests {
     #[test]
     fn every_type_round_trips() {
         for scalar in DataType::SCALARS {
-            assert_eq!(data_type(v1::DataType::from(scalar).into(), "data_type"), Ok(scalar));
+            assert_eq!(
+                data_type(v1::DataType::from(scalar).into(), "data_type"),
+                Ok(scalar)
+            );
         }
         assert_eq!(
             data_type(99, "columns[1].data_type").unwrap_err().field,

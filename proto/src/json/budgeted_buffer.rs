@@ -4,7 +4,7 @@ use std::io;
 
 use prost::encoding::{encode_varint, encoded_len_varint};
 
-use super::{ReserveFn, ReserveError};
+use super::{ReserveError, ReserveFn};
 
 /// Size of the first allocation.
 const INITIAL_CAPACITY: usize = 256;
@@ -78,7 +78,8 @@ impl<'p> BudgetedBuffer<'p> {
     }
 
     pub(super) fn extend(&mut self, additional: &[u8]) -> Result<(), ReserveError> {
-        self.ensure_capacity(additional.len())?.extend_from_slice(additional);
+        self.ensure_capacity(additional.len())?
+            .extend_from_slice(additional);
         Ok(())
     }
 

@@ -7,9 +7,9 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 
 use super::budgeted_buffer::{BudgetedBuffer, scratch_bytes};
-use super::scalar::{JsonScalar, encode_scalar, truncate, describe_expected};
+use super::scalar::{JsonScalar, describe_expected, encode_scalar, truncate};
 use super::wire::WireValue;
-use super::{Error, ReserveFn, ReserveError};
+use super::{Error, ReserveError, ReserveFn};
 use crate::convert::InvalidField;
 
 /// Maximum encoded size of a field key.
@@ -25,14 +25,19 @@ pub(super) fn message<'p>(
     reserve: &'p mut ReserveFn<'p>,
 ) -> Result<Vec<u8>, Error> {
     let mut message = BudgetedBuffer::new(reserve);
-    message.reserve_scratch(scratch_bytes(json)).map_err(Error::OutOfMemory)?;
+    message
+        .reserve_scratch(scratch_bytes(json))
+        .map_err(Error::OutOfMemory)?;
     let mut encoder = MessageEncoder {
         message,
         path: Vec::new(),
         reserve_error: None,
     };
     let mut text = serde_json::Deserializer::from_slice(json);
-    let object = Object { descriptor, encoder: &mut encoder };
+    let object = Object {
+        descriptor,
+        encoder: &mut encoder,
+    };
     let read = object.deserialize(&mut text).and_then(|()| text.end());
     match read {
         Ok(()) => Ok(encoder.message.into_bytes()),
@@ -143,11 +148,7 @@ impl<'de> Visitor<'de> for Object<'_, '_> {
             if let Some(other) = seen.iter().find(conflicts) {
                 let reason = match *other == field {
                     true => format!("duplicate field `{}`", field.name()),
-                    false => format!(
-                        "only one of `{}` and `{}` may be set",
-                        other.name(),
-                        field.name()
-                    ),
+                    false => format!("only one of `{}` and `{}` may be set", other.name(), field.name()),
                 };
                 return Err(M::Error::custom(reason));
             }
@@ -234,7 +235,12 @@ impl<'de> Visitor<'de> for Field<'_, '_> {
             json.deserialize_seq(Items { field, kind, encoder })?;
         } else {
             let number = Some(field.number());
-            Item { number, kind, encoder }.deserialize(json)?;
+            Item {
+                number,
+                kind,
+                encoder,
+            }
+            .deserialize(json)?;
         }
         Ok(true)
     }
@@ -307,7 +313,9 @@ impl<'de> Visitor<'de> for Entries<'_, '_> {
         while let Some(name) = entries.next_key::<String>()? {
             let write = |encoder: &mut MessageEncoder<'_>| {
                 let key = WireValue::Bytes(name.as_bytes().into());
-                let written = encoder.key(KEY, WireType::LengthDelimited).and_then(|()| encoder.put(&key));
+                let written = encoder
+                    .key(KEY, WireType::LengthDelimited)
+                    .and_then(|()| encoder.put(&key));
                 written.map_err(M::Error::custom)?;
                 let number = Some(VALUE);
                 let value = entries.next_value_seed(Item {
@@ -346,7 +354,10 @@ impl<'de> DeserializeSeed<'de> for Item<'_, '_> {
 impl Item<'_, '_> {
     fn put<E: serde::de::Error>(self, scalar: JsonScalar<'_>) -> Result<(), E> {
         let Some(content) = encode_scalar(self.kind, scalar) else {
-            return Err(E::custom(format!("{scalar} is not {}", describe_expected(self.kind))));
+            return Err(E::custom(format!(
+                "{scalar} is not {}",
+                describe_expected(self.kind)
+            )));
         };
         let (kind, encoder) = (self.kind, self.encoder);
         let key = self

@@ -63,7 +63,9 @@ pub(super) fn describe_expected(kind: &Kind) -> Cow<'static, str> {
         Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => "a 64-bit integer",
         Kind::Uint32 | Kind::Fixed32 => "an unsigned 32-bit integer",
         Kind::Uint64 | Kind::Fixed64 => "an unsigned 64-bit integer",
-        Kind::Message(descriptor) => return format!("an object with the fields of {}", descriptor.name()).into(),
+        Kind::Message(descriptor) => {
+            return format!("an object with the fields of {}", descriptor.name()).into();
+        }
         Kind::Enum(values) => {
             let names = values.values().map(|value| value.name().to_owned());
             return format!("one of {}", names.collect::<Vec<_>>().join(", ")).into();
@@ -144,7 +146,11 @@ const fn unzigzag(number: u64) -> i64 {
 }
 
 /// Writes a value as JSON. 32-bit types use the low half of the varint, like every protobuf decoder.
-pub(super) fn write(kind: &Kind, content: &WireValue<'_>, json: &mut BudgetedBuffer<'_>) -> Result<(), Error> {
+pub(super) fn write(
+    kind: &Kind,
+    content: &WireValue<'_>,
+    json: &mut BudgetedBuffer<'_>,
+) -> Result<(), Error> {
     match (kind, content) {
         (Kind::Bool, WireValue::Varint(flag)) => put(json, &(*flag != 0)),
         (Kind::String, WireValue::Bytes(text)) => {
@@ -177,7 +183,10 @@ pub(super) fn write(kind: &Kind, content: &WireValue<'_>, json: &mut BudgetedBuf
         (Kind::Sint64, WireValue::Varint(number)) => put(json, &unzigzag(*number).to_string()),
         (Kind::Fixed64, WireValue::Fixed64(number)) => put(json, &number.to_string()),
         (Kind::Sfixed64, WireValue::Fixed64(number)) => put(json, &number.cast_signed().to_string()),
-        (kind, content) => Err(Error::Malformed(format!("{content:?} is not {}", describe_expected(kind)))),
+        (kind, content) => Err(Error::Malformed(format!(
+            "{content:?} is not {}",
+            describe_expected(kind)
+        ))),
     }
 }
 

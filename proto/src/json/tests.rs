@@ -209,10 +209,14 @@ fn error_names_the_field_and_the_problem() {
 fn every_allocation_is_reserved_first() {
     let body = format!(r#"{{"copies": [{}1]}}"#, "1,".repeat(100_000));
     let mut reserved = 0;
-    let message = to_message(&find_descriptor("covey.v1.PushRequest"), body.as_bytes(), |bytes| {
-        reserved += bytes;
-        Ok(())
-    });
+    let message = to_message(
+        &find_descriptor("covey.v1.PushRequest"),
+        body.as_bytes(),
+        |bytes| {
+            reserved += bytes;
+            Ok(())
+        },
+    );
     let message = message.unwrap();
     assert!(
         (message.len() as u64..3 * message.len() as u64).contains(&reserved),
@@ -226,7 +230,11 @@ fn every_allocation_is_reserved_first() {
         }
         false => Err("no more".into()),
     };
-    let result = to_message(&find_descriptor("covey.v1.PushRequest"), body.as_bytes(), &mut reserve);
+    let result = to_message(
+        &find_descriptor("covey.v1.PushRequest"),
+        body.as_bytes(),
+        &mut reserve,
+    );
     assert!(matches!(result, Err(Error::OutOfMemory(reason)) if reason.to_string() == "no more"));
     let result = to_json(&find_descriptor("covey.v1.PushRequest"), &message, &mut reserve);
     assert!(matches!(result, Err(Error::OutOfMemory(reason)) if reason.to_string() == "no more"));
@@ -239,10 +247,14 @@ fn long_string_reserves_memory_for_each_copy() {
         let body = format!(r#"{{"{field}": "{text}"}}"#);
         let mut reserved = 0;
         // Invalid base64 has already been unescaped when it is rejected.
-        let _ = to_message(&find_descriptor("covey.v1.PushRequest"), body.as_bytes(), |bytes| {
-            reserved += bytes;
-            Ok(())
-        });
+        let _ = to_message(
+            &find_descriptor("covey.v1.PushRequest"),
+            body.as_bytes(),
+            |bytes| {
+                reserved += bytes;
+                Ok(())
+            },
+        );
         assert!(reserved >= 2 * text.len() as u64, "{field}: {reserved}");
     }
 }
@@ -273,8 +285,15 @@ fn malformed_message_is_an_error_and_never_a_partial_response() {
 #[test]
 fn only_public_methods_are_found() {
     let predict = Method::from_name("covey.v1.Serving/Predict").unwrap();
-    assert!(predict.is_unary() && !Method::from_name("covey.v1.Features/PushStream").unwrap().is_unary());
-    let request = predict.request_from_json(br#"{"deployment": "fraud"}"#, unlimited).unwrap();
+    assert!(
+        predict.is_unary()
+            && !Method::from_name("covey.v1.Features/PushStream")
+                .unwrap()
+                .is_unary()
+    );
+    let request = predict
+        .request_from_json(br#"{"deployment": "fraud"}"#, unlimited)
+        .unwrap();
     assert_eq!(
         v1::PredictRequest::decode(request.as_slice()).unwrap().deployment,
         "fraud"
@@ -283,7 +302,9 @@ fn only_public_methods_are_found() {
         version: 3,
         ..v1::PredictReply::default()
     };
-    let response = predict.response_to_json(&reply.encode_to_vec(), unlimited).unwrap();
+    let response = predict
+        .response_to_json(&reply.encode_to_vec(), unlimited)
+        .unwrap();
     assert_eq!(response, br#"{"version":"3"}"#);
     for name in [
         "covey.v1.Serving/Made",

@@ -37,15 +37,23 @@ impl<'m> WireValue<'m> {
         let truncated = || Error::Malformed("truncated field".to_owned());
         match wire_type {
             WireType::Varint => Ok(Self::Varint(decode_varint(message)?)),
-            WireType::SixtyFourBit => message.try_get_u64_le().map(Self::Fixed64).map_err(|_| truncated()),
-            WireType::ThirtyTwoBit => message.try_get_u32_le().map(Self::Fixed32).map_err(|_| truncated()),
+            WireType::SixtyFourBit => message
+                .try_get_u64_le()
+                .map(Self::Fixed64)
+                .map_err(|_| truncated()),
+            WireType::ThirtyTwoBit => message
+                .try_get_u32_le()
+                .map(Self::Fixed32)
+                .map_err(|_| truncated()),
             WireType::LengthDelimited => {
                 let length = usize::try_from(decode_varint(message)?).unwrap_or(usize::MAX);
                 let (content, rest) = message.split_at_checked(length).ok_or_else(truncated)?;
                 *message = rest;
                 Ok(Self::Bytes(Cow::Borrowed(content)))
             }
-            WireType::StartGroup | WireType::EndGroup => Err(Error::Malformed("groups are not supported".to_owned())),
+            WireType::StartGroup | WireType::EndGroup => {
+                Err(Error::Malformed("groups are not supported".to_owned()))
+            }
         }
     }
 

@@ -33,7 +33,11 @@ fn next_field<'m>(
     Ok(None)
 }
 
-fn write_object(descriptor: &MessageDescriptor, mut message: &[u8], json: &mut BudgetedBuffer<'_>) -> Result<(), Error> {
+fn write_object(
+    descriptor: &MessageDescriptor,
+    mut message: &[u8],
+    json: &mut BudgetedBuffer<'_>,
+) -> Result<(), Error> {
     write_raw(json, "{")?;
     let mut seen = Vec::new();
     let mut last: Option<FieldDescriptor> = None;
@@ -77,10 +81,16 @@ fn brackets(field: &FieldDescriptor) -> (&'static str, &'static str) {
 }
 
 /// Writes one value, map entry or packed run of values.
-fn write_element(field: &FieldDescriptor, content: WireValue<'_>, json: &mut BudgetedBuffer<'_>) -> Result<(), Error> {
+fn write_element(
+    field: &FieldDescriptor,
+    content: WireValue<'_>,
+    json: &mut BudgetedBuffer<'_>,
+) -> Result<(), Error> {
     let kind = field.kind();
     match (&kind, &content) {
-        (Kind::Message(descriptor), WireValue::Bytes(message)) if field.is_map() => write_entry(descriptor, message, json),
+        (Kind::Message(descriptor), WireValue::Bytes(message)) if field.is_map() => {
+            write_entry(descriptor, message, json)
+        }
         (_, WireValue::Bytes(packed)) if kind.wire_type() != WireType::LengthDelimited => {
             let mut packed: &[u8] = packed;
             let mut separator = "";
@@ -97,8 +107,15 @@ fn write_element(field: &FieldDescriptor, content: WireValue<'_>, json: &mut Bud
 }
 
 /// Writes a map entry with a string key.
-fn write_entry(descriptor: &MessageDescriptor, mut message: &[u8], json: &mut BudgetedBuffer<'_>) -> Result<(), Error> {
-    let fields = [descriptor.map_entry_key_field(), descriptor.map_entry_value_field()];
+fn write_entry(
+    descriptor: &MessageDescriptor,
+    mut message: &[u8],
+    json: &mut BudgetedBuffer<'_>,
+) -> Result<(), Error> {
+    let fields = [
+        descriptor.map_entry_key_field(),
+        descriptor.map_entry_value_field(),
+    ];
     let mut contents = fields
         .each_ref()
         .map(|field| WireValue::default_of(field.kind().wire_type()));

@@ -82,7 +82,12 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// When a name or an address is not valid in a certificate.
-    pub fn sign(&self, holder: &Holder, hosts: &[String], validity: Duration) -> Result<IssuedCertificate, Error> {
+    pub fn sign(
+        &self,
+        holder: &Holder,
+        hosts: &[String],
+        validity: Duration,
+    ) -> Result<IssuedCertificate, Error> {
         let (kind, name, groups) = match holder {
             Holder::Node(name) => ("node", name, &[][..]),
             Holder::User { name, groups } => ("user", name, &groups[..]),

@@ -45,7 +45,10 @@ impl Connector {
 
     /// Adds a check of the server certificate's subject. If it fails, the connection is closed before any data is sent.
     #[must_use]
-    pub fn with_subject_check(self, check: impl Fn(&Subject) -> Result<(), BoxError> + Send + Sync + 'static) -> Self {
+    pub fn with_subject_check(
+        self,
+        check: impl Fn(&Subject) -> Result<(), BoxError> + Send + Sync + 'static,
+    ) -> Self {
         Self {
             check: Some(Arc::new(check)),
             ..self
@@ -73,7 +76,9 @@ impl Service<Uri> for Connector {
             let stream = TlsConnector::from(config).connect(name, stream).await?;
             if let Some(check) = check {
                 let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                check(&Subject::from_certificate(presented.ok_or("the server presented no certificate")?)?)?;
+                check(&Subject::from_certificate(
+                    presented.ok_or("the server presented no certificate")?,
+                )?)?;
             }
             Ok(TokioIo::new(stream))
         })
@@ -102,7 +107,7 @@ mod tests {
     use tokio_stream::StreamExt as _;
 
     use super::*;
-    use crate::{CertificateAuthority, Callers, Files, Holder, accept};
+    use crate::{Callers, CertificateAuthority, Files, Holder, accept};
 
     /// A node of a new cluster, with its files in this directory.
     fn node(directory: &Path) -> Identity {
@@ -110,7 +115,9 @@ mod tests {
         let ca = CertificateAuthority::create("ours", validity).unwrap();
         let authority = CertificateAuthority::open(&ca.certificate, &ca.key).unwrap();
         let holder = Holder::Node("covey-2".to_owned());
-        let own = authority.sign(&holder, &["127.0.0.1".to_owned()], validity).unwrap();
+        let own = authority
+            .sign(&holder, &["127.0.0.1".to_owned()], validity)
+            .unwrap();
         let [ca_path, certificate, key] = ["ca", "crt", "key"].map(|name| directory.join(name));
         fs::write(&ca_path, ca.certificate).unwrap();
         fs::write(&certificate, own.certificate).unwrap();

@@ -20,8 +20,15 @@ const SYSTEM_CA_BUNDLES: [&str; 3] = [
 /// # Errors
 /// When the CA certificates cannot be read.
 pub fn client(ca: Option<&Path>) -> Result<ClientConfig, Error> {
-    let system_bundle = || SYSTEM_CA_BUNDLES.into_iter().map(Path::new).find(|path| path.exists());
-    let path = ca.or_else(system_bundle).unwrap_or(Path::new(SYSTEM_CA_BUNDLES[0]));
+    let system_bundle = || {
+        SYSTEM_CA_BUNDLES
+            .into_iter()
+            .map(Path::new)
+            .find(|path| path.exists())
+    };
+    let path = ca
+        .or_else(system_bundle)
+        .unwrap_or(Path::new(SYSTEM_CA_BUNDLES[0]));
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(path)?);
     let config = ClientConfig::builder_with_provider(provider())

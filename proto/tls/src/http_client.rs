@@ -19,8 +19,8 @@ use reqwest::{Client, ClientBuilder, Url};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::error::Error;
-use crate::identity::provider;
 use crate::external;
+use crate::identity::provider;
 
 pub use webhook::Webhook;
 

@@ -139,11 +139,7 @@ impl FromStr for Invitation {
             let key = parts.next()??.try_into().ok()?;
             let cas: Vec<Vec<u8>> = parts.collect::<Option<_>>()?;
             let is_valid = |der: &Vec<u8>| x509_parser::parse_x509_certificate(der).is_ok();
-            (!cas.is_empty() && cas.iter().all(is_valid)).then_some(Self {
-                secret,
-                key,
-                cas,
-            })
+            (!cas.is_empty() && cas.iter().all(is_valid)).then_some(Self { secret, key, cas })
         };
         read().ok_or(Error::Invitation)
     }
@@ -160,7 +156,8 @@ mod tests {
     fn invite(directory: &Path) -> (Invitation, Vec<u8>) {
         let validity = Duration::from_secs(60);
         let ca = CertificateAuthority::create("test", validity).unwrap();
-        ca.write(&directory.join("ca.crt"), &directory.join("ca.key")).unwrap();
+        ca.write(&directory.join("ca.crt"), &directory.join("ca.key"))
+            .unwrap();
         let authority = CertificateAuthority::open(&ca.certificate, &ca.key).unwrap();
         let signed = authority.sign(&Holder::Node("n2".to_owned()), &["10.0.0.2".to_owned()], validity);
         Invitation::create(&directory.join("ca.crt"), &signed.unwrap()).unwrap()
@@ -172,7 +169,8 @@ mod tests {
         let (created, bundle) = invite(directory.path());
         assert!(!String::from_utf8_lossy(&bundle).contains("PRIVATE KEY"));
         let invitation: Invitation = created.reveal().parse().unwrap();
-        let [ca, certificate, key] = ["ca", "crt", "key"].map(|name| directory.path().join("node").join(name));
+        let [ca, certificate, key] =
+            ["ca", "crt", "key"].map(|name| directory.path().join("node").join(name));
         invitation.write_ca_bundle(&ca).unwrap();
         invitation
             .open(bundle)

@@ -7,11 +7,11 @@
 mod authority;
 mod connector;
 mod error;
+pub mod external;
 mod http_client;
 mod identity;
 mod invitation;
 mod listener;
-pub mod external;
 mod pem_file;
 mod subject;
 
@@ -21,5 +21,5 @@ pub use error::Error;
 pub use http_client::{HttpsResource, Webhook};
 pub use identity::{Files, Identity, MinTlsVersion};
 pub use invitation::Invitation;
-pub use listener::{AcceptedConnection, TlsConnectInfo, Callers, TlsStream, accept};
+pub use listener::{AcceptedConnection, Callers, TlsConnectInfo, TlsStream, accept};
 pub use subject::{Holder, Subject};

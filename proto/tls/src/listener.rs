@@ -62,7 +62,10 @@ pub fn accept(
         loop {
             let next = async {
                 let permit = Arc::clone(&handshakes).acquire_owned().await;
-                (permit.expect("the semaphore is never closed"), listener.accept().await)
+                (
+                    permit.expect("the semaphore is never closed"),
+                    listener.accept().await,
+                )
             };
             let (permit, connection) = tokio::select! {
                 next = next => next,

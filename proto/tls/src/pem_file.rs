@@ -23,7 +23,9 @@ pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
 }
 
 fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+    let directory = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty());
     let directory = directory.unwrap_or(Path::new("."));
     fs::create_dir_all(directory)?;
     let new = path.with_extension("new");

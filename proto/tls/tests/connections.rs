@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_tls::{
-    AcceptedConnection, CertificateAuthority, Callers, Connector, Files, Holder, Identity, MinTlsVersion, IssuedCertificate, Subject, accept,
+    AcceptedConnection, Callers, CertificateAuthority, Connector, Files, Holder, Identity, IssuedCertificate,
+    MinTlsVersion, Subject, accept,
 };
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -77,7 +78,10 @@ fn user(name: &str) -> Holder {
     }
 }
 
-async fn listen(identity: Identity, callers: Callers) -> (Uri, ReceiverStream<std::io::Result<AcceptedConnection>>) {
+async fn listen(
+    identity: Identity,
+    callers: Callers,
+) -> (Uri, ReceiverStream<std::io::Result<AcceptedConnection>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     (address.parse().unwrap(), accept(listener, identity, callers))
@@ -192,10 +196,7 @@ async fn untrusted_certificate_fails_to_load_but_expired_one_loads() {
     let own = Some(theirs.sign(&node("n-1")));
     let ca = ours.path("ca.crt");
     let error = Identity::open(Files { ca, own }).unwrap_err().to_string();
-    assert!(
-        error.contains("own.crt") && error.contains("ca.crt"),
-        "{error}"
-    );
+    assert!(error.contains("own.crt") && error.contains("ca.crt"), "{error}");
 
     let files = (ours.path("own.crt"), ours.path("own.key"));
     let expired = ours.authority.sign(&node("n-1"), &[], Duration::ZERO);
@@ -218,7 +219,10 @@ fn certificate_is_valid_only_for_its_hosts() {
     let ours = Cluster::new("ours");
     let hosts = ["10.0.0.1", "::1", "covey-1.example.org"].map(str::to_owned);
     let files = (ours.path("own.crt"), ours.path("own.key"));
-    write(&files, &ours.authority.sign(&node("n-1"), &hosts, VALIDITY).unwrap());
+    write(
+        &files,
+        &ours.authority.sign(&node("n-1"), &hosts, VALIDITY).unwrap(),
+    );
     let identity = open(&ours.path("ca.crt"), Some(files));
     for (host, is_valid) in [
         ("10.0.0.1", true),

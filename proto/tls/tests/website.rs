@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use covey_tls::{CertificateAuthority, Callers, Files, Holder, HttpsResource, Identity, accept};
+use covey_tls::{Callers, CertificateAuthority, Files, Holder, HttpsResource, Identity, accept};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -25,7 +25,9 @@ impl Server {
         let ca = CertificateAuthority::create("provider", VALIDITY).unwrap();
         let authority = CertificateAuthority::open(&ca.certificate, &ca.key).unwrap();
         let holder = Holder::Node("provider".to_owned());
-        let own = authority.sign(&holder, &["127.0.0.1".to_owned()], VALIDITY).unwrap();
+        let own = authority
+            .sign(&holder, &["127.0.0.1".to_owned()], VALIDITY)
+            .unwrap();
         let [ca_path, certificate, key] = ["ca.crt", "crt", "key"].map(|name| directory.path().join(name));
         fs::write(&ca_path, ca.certificate).unwrap();
         fs::write(&certificate, own.certificate).unwrap();

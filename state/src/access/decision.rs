@@ -129,7 +129,10 @@ impl fmt::Display for Verdict {
                 write!(f, "role `{role}` allows it, through binding `{binding}`")
             }
             Self::NotForJobs => f.write_str("a job token never allows it"),
-            Self::Denied { assigned_roles, sufficient_roles } => {
+            Self::Denied {
+                assigned_roles,
+                sufficient_roles,
+            } => {
                 match assigned_roles.is_empty() {
                     true => f.write_str("no role is bound to it")?,
                     false => write!(f, "its roles do not allow it: {}", list(assigned_roles))?,
@@ -201,7 +204,10 @@ impl Rules {
         }
         let sufficient_roles = self.roles.values().filter(|role| allows(role));
         Verdict::Denied {
-            assigned_roles: assigned_roles.iter().map(|(role, _)| (*role).to_owned()).collect(),
+            assigned_roles: assigned_roles
+                .iter()
+                .map(|(role, _)| (*role).to_owned())
+                .collect(),
             sufficient_roles: sufficient_roles.map(|role| role.name.clone()).collect(),
         }
     }

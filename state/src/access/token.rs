@@ -93,7 +93,8 @@ impl ApiToken {
     pub fn ended(&self, now: Timestamp) -> Option<(Timestamp, TokenEndReason)> {
         let revoked = self.revoked_at.map(|at| (at, TokenEndReason::Revoked));
         let spent = self.used_at.filter(|_| self.spec.once);
-        let expired = (self.spec.expires_at <= now).then_some((self.spec.expires_at, TokenEndReason::Expired));
+        let expired =
+            (self.spec.expires_at <= now).then_some((self.spec.expires_at, TokenEndReason::Expired));
         let ends = [revoked, spent.map(|at| (at, TokenEndReason::Spent)), expired];
         ends.into_iter().flatten().min_by_key(|(at, _)| *at)
     }

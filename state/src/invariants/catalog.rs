@@ -66,7 +66,10 @@ pub(super) fn services_list_features_that_exist(view: &MemoryState) -> Result<()
                 .iter()
                 .find(|feature| !available.iter().flatten().any(|name| name == *feature));
             ensure(available.is_some() && missing.is_none(), || {
-                format!("`{}` lists {missing:?} of view `{}`", service.name, selection.view)
+                format!(
+                    "`{}` lists {missing:?} of view `{}`",
+                    service.name, selection.view
+                )
             })?;
         }
     }

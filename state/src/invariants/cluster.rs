@@ -108,7 +108,9 @@ pub(super) fn deployments_respect_replica_count(view: &MemoryState) -> Result<()
                 format!("{name} has {placed} replicas")
             })?;
             let missing = deployment.placement.iter().find(|node| !nodes.contains_key(node));
-            ensure(missing.is_none(), || format!("{name} has a replica on {missing:?}"))?;
+            ensure(missing.is_none(), || {
+                format!("{name} has a replica on {missing:?}")
+            })?;
         }
     }
     Ok(())

@@ -81,7 +81,8 @@ pub(super) fn drift_counts_match_stored_records(view: &MemoryState) -> Result<()
         }
     }
     for deployment in summaries.keys().chain(counted.keys()) {
-        let [summary, counted] = [&summaries, &counted].map(|all| all.get(deployment).copied().unwrap_or_default());
+        let [summary, counted] =
+            [&summaries, &counted].map(|all| all.get(deployment).copied().unwrap_or_default());
         let same = (summary.windows, summary.predictions, summary.outcomes)
             == (counted.windows, counted.predictions, counted.outcomes);
         ensure(same, || {
@@ -117,7 +118,9 @@ pub(super) fn predictions_are_indexed_by_age(view: &MemoryState) -> Result<(), S
             })?;
         }
     }
-    ensure(stored == indexed, || format!("stored {stored:?}, indexed {indexed:?}"))
+    ensure(stored == indexed, || {
+        format!("stored {stored:?}, indexed {indexed:?}")
+    })
 }
 
 /// Every logged prediction is stored once by id and once by flush. Logged predictions and pending labels are scheduled for

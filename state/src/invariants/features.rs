@@ -68,7 +68,8 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
         let has_versions = heads
             .get(&tile_key.1)
             .is_some_and(|head| !head.definition.event_key.is_empty());
-        let is_up_to_date = expected.through == stored.through || has_versions && expected.through < stored.through;
+        let is_up_to_date =
+            expected.through == stored.through || has_versions && expected.through < stored.through;
         ensure(is_up_to_date && tiles_match(expected, stored), || {
             format!("tile {tile_key:?} holds {stored:?}, not {expected:?}")
         })?;

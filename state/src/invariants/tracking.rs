@@ -121,7 +121,10 @@ pub(super) fn metrics_show_their_newest_point(view: &MemoryState) -> Result<(), 
             .filter(|((run_id, _), _)| *run_id == &run.id)
             .try_for_each(|(metric_key, point)| {
                 ensure(reported.get(metric_key) == Some(point), || {
-                    format!("{metric_key:?} shows {:?}, not {point:?}", reported.get(metric_key))
+                    format!(
+                        "{metric_key:?} shows {:?}, not {point:?}",
+                        reported.get(metric_key)
+                    )
                 })
             })?;
     }

@@ -22,7 +22,9 @@ pub(super) fn job_epochs(view: &MemoryState) -> Result<(), String> {
             JobState::Running | JobState::Succeeded { .. } | JobState::Failed { .. } => job.epoch > 0,
             JobState::Cancelled => true,
         };
-        ensure(is_valid, || format!("{id}: {:?} in epoch {}", job.state, job.epoch))?;
+        ensure(is_valid, || {
+            format!("{id}: {:?} in epoch {}", job.state, job.epoch)
+        })?;
         let losses = if job.spec.is_training() { job.step } else { 0 };
         ensure(job.losses.len() as u64 == losses, || {
             format!("{id}: {} losses after {} steps", job.losses.len(), job.step)

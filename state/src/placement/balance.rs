@@ -1,7 +1,7 @@
 //! Balances replica cost across nodes by moving single replicas or, if that does not help, swapping pairs.
 
-use super::voters::Assignment;
 use super::cost::BASE;
+use super::voters::Assignment;
 use crate::id::NodeId;
 
 /// How many of a node's heaviest or lightest groups are considered for a swap.
@@ -45,7 +45,8 @@ fn step(assignment: &mut Assignment<'_>) -> bool {
 /// Moves the group that closes the gap best.
 fn move_one(assignment: &mut Assignment<'_>, source: NodeId, target: NodeId, gap: u64) -> bool {
     let candidates = (0..assignment.groups.len()).filter(|group| {
-        is_worth_moving(gap, assignment.groups[*group].replica_cost) && assignment.may_move(*group, source, target)
+        is_worth_moving(gap, assignment.groups[*group].replica_cost)
+            && assignment.may_move(*group, source, target)
     });
     let gain = |group: &usize| peak_reduction(gap, assignment.groups[*group].replica_cost);
     let Some(group) = candidates.max_by_key(|group| (gain(group), std::cmp::Reverse(*group))) else {
@@ -72,14 +73,19 @@ fn swap_pair(assignment: &mut Assignment<'_>, source: NodeId, target: NodeId, ga
     };
     let heavy = movable(source, target);
     let light = movable(target, source);
-    let pairs = heavy
-        .iter()
-        .rev()
-        .take(SWAP_CANDIDATES_MAX)
-        .flat_map(|give| light.iter().take(SWAP_CANDIDATES_MAX).map(move |take| (*give, *take)));
+    let pairs = heavy.iter().rev().take(SWAP_CANDIDATES_MAX).flat_map(|give| {
+        light
+            .iter()
+            .take(SWAP_CANDIDATES_MAX)
+            .map(move |take| (*give, *take))
+    });
     let candidates = pairs.filter_map(|(give, take)| {
         let difference = weight(&give).checked_sub(weight(&take))?;
-        (difference >= BASE && is_worth_moving(gap, difference)).then_some((peak_reduction(gap, difference), give, take))
+        (difference >= BASE && is_worth_moving(gap, difference)).then_some((
+            peak_reduction(gap, difference),
+            give,
+            take,
+        ))
     });
     let best = candidates.max_by_key(|(closes, give, take)| (*closes, std::cmp::Reverse((*give, *take))));
     let Some((_, give, take)) = best else {

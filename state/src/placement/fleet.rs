@@ -33,13 +33,16 @@ impl<'a> Fleet<'a> {
                 NodeState::Removed => continue,
                 NodeState::Active | NodeState::Draining if node.serves_only => Eligibility::Leaving,
                 NodeState::Decommissioning => Eligibility::Leaving,
-                NodeState::Active | NodeState::Draining if problem.dead.contains(&node.id) => Eligibility::Leaving,
+                NodeState::Active | NodeState::Draining if problem.dead.contains(&node.id) => {
+                    Eligibility::Leaving
+                }
                 NodeState::Active if !is_unresponsive => Eligibility::Open,
                 NodeState::Active | NodeState::Draining => Eligibility::Holding,
             };
             nodes.insert(node.id, (node, eligibility));
         }
-        let is_open = |(_, (_, eligibility)): &(&NodeId, &(&Node, Eligibility))| *eligibility == Eligibility::Open;
+        let is_open =
+            |(_, (_, eligibility)): &(&NodeId, &(&Node, Eligibility))| *eligibility == Eligibility::Open;
         let open = nodes.iter().filter(is_open).map(|(id, _)| *id).collect();
         Self { nodes, open }
     }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Group;
 use super::balance::is_worth_moving;
-use super::fleet::{Fleet, Eligibility};
 use super::cost::BASE;
+use super::fleet::{Eligibility, Fleet};
 use crate::id::NodeId;
 
 /// The leader chosen for a group.
@@ -30,7 +30,11 @@ struct Leadership<'a> {
 }
 
 /// The leader of every group.
-pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], voters: &[BTreeSet<NodeId>]) -> Vec<LeaderChoice> {
+pub(super) fn assign(
+    fleet: &Fleet<'_>,
+    groups: &[Group<'_>],
+    voters: &[BTreeSet<NodeId>],
+) -> Vec<LeaderChoice> {
     let eligible: Vec<BTreeSet<NodeId>> = groups
         .iter()
         .zip(voters)
@@ -61,7 +65,8 @@ pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], voters: &[BTreeSet
     leadership.fill();
     while leadership.transfer_one() || leadership.transfer_along_chain() {}
     let choices = leadership.leaders.into_iter().zip(leadership.pinned);
-    choices.zip(chosen)
+    choices
+        .zip(chosen)
         .zip(voters)
         .map(|(((by, is_pinned), chosen), voters)| LeaderChoice {
             node: by,
@@ -132,8 +137,12 @@ impl Leadership<'_> {
             };
             let eligible = self.eligible[group].iter().copied();
             let least_loaded = eligible.min_by_key(|node| (self.cost(*node), *node));
-            let gap = least_loaded.map_or(0, |least_loaded| self.cost(leader).saturating_sub(self.cost(least_loaded)));
-            if let Some(least_loaded) = least_loaded.filter(|_| is_worth_moving(gap, self.groups[group].leader_cost)) {
+            let gap = least_loaded.map_or(0, |least_loaded| {
+                self.cost(leader).saturating_sub(self.cost(least_loaded))
+            });
+            if let Some(least_loaded) =
+                least_loaded.filter(|_| is_worth_moving(gap, self.groups[group].leader_cost))
+            {
                 self.transfer(group, least_loaded);
                 return true;
             }

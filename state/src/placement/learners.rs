@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Group;
 use super::balance::is_worth_moving;
-use super::fleet::{Fleet, Eligibility};
+use super::fleet::{Eligibility, Fleet};
 use crate::id::{GroupId, NodeId};
 use crate::topology::NodeState;
 
@@ -94,7 +94,9 @@ fn rebalance_one(
             let Some(target) = same_region.min_by_key(|node| (cost(*node), *node)) else {
                 continue;
             };
-            if is_worth_moving(cost(source).saturating_sub(cost(target)), group.replica_cost) && !learners.contains(&target) {
+            if is_worth_moving(cost(source).saturating_sub(cost(target)), group.replica_cost)
+                && !learners.contains(&target)
+            {
                 learners.remove(&source);
                 learners.insert(target);
                 *costs.entry(source).or_default() -= group.replica_cost;
@@ -108,7 +110,11 @@ fn rebalance_one(
 
 /// The learners of the control group: every other participating node. A decommissioning node remains one while it holds
 /// replicas, so that it receives the decisions about them.
-fn control_learners(fleet: &Fleet<'_>, voters: &BTreeSet<NodeId>, holders: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+fn control_learners(
+    fleet: &Fleet<'_>,
+    voters: &BTreeSet<NodeId>,
+    holders: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
     let participates = |state: NodeState, id: &NodeId| match state {
         NodeState::Active | NodeState::Draining => true,
         NodeState::Decommissioning => holders.contains(id),

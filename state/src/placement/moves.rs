@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::spread::{with_swap, score};
+use super::spread::{score, with_swap};
 use super::{Fleet, Problem, fleet::Eligibility};
 use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
@@ -118,7 +118,10 @@ pub fn moves(
 fn pairs(current: &BTreeSet<NodeId>, planned: &BTreeSet<NodeId>) -> Vec<(Option<NodeId>, Option<NodeId>)> {
     let mut out = current.difference(planned).copied();
     let mut into = planned.difference(current).copied();
-    let count = current.difference(planned).count().max(planned.difference(current).count());
+    let count = current
+        .difference(planned)
+        .count()
+        .max(planned.difference(current).count());
     (0..count).map(|_| (out.next(), into.next())).collect()
 }
 

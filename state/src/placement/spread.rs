@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::NodeId;
-use crate::namespace::{Policy, VOTERS_PER_REGION_MAX, REGION_VOTERS, ZONE_VOTERS};
+use crate::namespace::{Policy, REGION_VOTERS, VOTERS_PER_REGION_MAX, ZONE_VOTERS};
 use crate::topology::Node;
 
 /// How well voters satisfy a policy; larger is better. Only scores for the same number of voters can be compared.
@@ -25,8 +25,16 @@ pub fn score<'a>(policy: &Policy, voters: impl Iterator<Item = &'a Node>) -> Sco
             [voters_in(home), home_zones, zones.len(), 0]
         }
         Policy::SurviveRegion { home } => {
-            let within = regions.values().map(|count| VOTERS_PER_REGION_MAX.min(*count)).sum();
-            [voters_in(home).min(VOTERS_PER_REGION_MAX), within, regions.len(), zones.len()]
+            let within = regions
+                .values()
+                .map(|count| VOTERS_PER_REGION_MAX.min(*count))
+                .sum();
+            [
+                voters_in(home).min(VOTERS_PER_REGION_MAX),
+                within,
+                regions.len(),
+                zones.len(),
+            ]
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fleet::{Fleet, Eligibility};
+use super::fleet::{Eligibility, Fleet};
 use super::spread::{self, Score, with_swap};
 use super::{Group, balance, largest_odd};
 use crate::id::NodeId;

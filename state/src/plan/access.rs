@@ -9,12 +9,12 @@ use crate::access::{
     ADMIN, AccessCommand, AccessSettings, ApiToken, Grant, NODE, Role, RoleBinding, Subject, TokenSpec,
     built_in,
 };
-use crate::output::CommandOutput;
 use crate::expiry::{Expiry, INVALID_TOKEN_RETENTION_MICROS};
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
-use crate::plan::field::{check_label, check_name, check_text, ensure, check_limit, wrong_state};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{check_label, check_limit, check_name, check_text, ensure, wrong_state};
 use crate::plan::topology;
 use crate::record::{Record, WrongKind};
 use crate::rejection::Rejection;
@@ -160,7 +160,9 @@ fn put_binding(draft: &mut Draft<'_>, binding: &RoleBinding) -> PlanResult {
 fn remove_binding(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     let key = Key::RoleBinding(name.to_owned());
     draft.require::<RoleBinding>(&key, "binding", name)?;
-    let others = bindings(draft)?.into_iter().filter(|existing| existing.name != name);
+    let others = bindings(draft)?
+        .into_iter()
+        .filter(|existing| existing.name != name);
     let others: Vec<RoleBinding> = others.collect();
     check_admin_remains(draft, &others, &tokens(draft)?)?;
     draft.delete(key);
@@ -171,10 +173,14 @@ fn create_token(draft: &mut Draft<'_>, spec: &TokenSpec) -> PlanResult {
     check_name("name", &spec.name)?;
     check_role(draft, &spec.role)?;
     let lifetime = spec.expires_at.micros().saturating_sub(draft.now.micros());
-    ensure((1..=TOKEN_LIFETIME_MICROS_MAX).contains(&lifetime), "expires_at", || {
-        let longest = format_time_span(TOKEN_LIFETIME_MICROS_MAX);
-        format!("a token ends after the moment at which it is made, and within {longest}")
-    })?;
+    ensure(
+        (1..=TOKEN_LIFETIME_MICROS_MAX).contains(&lifetime),
+        "expires_at",
+        || {
+            let longest = format_time_span(TOKEN_LIFETIME_MICROS_MAX);
+            format!("a token ends after the moment at which it is made, and within {longest}")
+        },
+    )?;
     if let Some(parcel) = &spec.parcel {
         check_limit(parcel.len(), PARCEL_BYTES_MAX, "bytes of a parcel")?;
         ensure(spec.once && spec.role == NODE, "parcel", || {
@@ -283,7 +289,10 @@ fn configure(draft: &mut Draft<'_>, settings: AccessSettings) -> PlanResult {
     let range = AUDIT_RETENTION_MICROS_MIN..=AUDIT_RETENTION_MICROS_MAX;
     ensure(range.contains(&retention), "audit_kept_micros", || {
         let (min, max) = (format_time_span(*range.start()), format_time_span(*range.end()));
-        format!("{} is not a time from {min} to {max}", format_time_span(retention))
+        format!(
+            "{} is not a time from {min} to {max}",
+            format_time_span(retention)
+        )
     })?;
     if settings.authentication && !has_admin(draft.now, &bindings(draft)?, &tokens(draft)?) {
         let hint = "bind it to a user or a group, or make a token with it, so that you are not locked out";
@@ -294,7 +303,11 @@ fn configure(draft: &mut Draft<'_>, settings: AccessSettings) -> PlanResult {
 }
 
 /// Rejects a change that would remove the last admin.
-fn check_admin_remains(draft: &Draft<'_>, bindings: &[RoleBinding], tokens: &[ApiToken]) -> Result<(), PlanError> {
+fn check_admin_remains(
+    draft: &Draft<'_>,
+    bindings: &[RoleBinding],
+    tokens: &[ApiToken],
+) -> Result<(), PlanError> {
     let settings: AccessSettings = draft.get(&Key::AccessSettings)?.unwrap_or_default();
     if !settings.authentication || has_admin(draft.now, bindings, tokens) {
         return Ok(());

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::alerting::{AlertRuleState, AlertCommand, AlertRule, ACTIVE_ALERTS_MAX, RECEIVERS_MAX, AlertInstance};
-use crate::output::CommandOutput;
+use crate::alerting::{
+    ACTIVE_ALERTS_MAX, AlertCommand, AlertInstance, AlertRule, AlertRuleState, RECEIVERS_MAX,
+};
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
-use crate::plan::field::{check_label, check_name, check_text, ensure, check_limit};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{check_label, check_limit, check_name, check_text, ensure};
 use crate::rejection::Rejection;
 use crate::window::{DAY, MINUTE};
 
@@ -30,7 +32,11 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &AlertCommand) -> PlanResul
             };
             draft.put(Key::AlertRule(name.clone()), silenced);
         }
-        AlertCommand::Raise { rule, subject, what: finding } => raise(draft, rule, (subject, finding))?,
+        AlertCommand::Raise {
+            rule,
+            subject,
+            what: finding,
+        } => raise(draft, rule, (subject, finding))?,
         AlertCommand::End(rule, subject) => update_alert(draft, rule, subject, |raised| {
             let ended = raised.ended.or(Some(now));
             Some(AlertInstance { ended, ..raised })
@@ -79,9 +85,11 @@ fn check(rule: &AlertRule) -> Result<(), Rejection> {
     ensure(limit.is_finite() && limit >= 0.0, "limit", || {
         format!("{limit} is no number from zero on")
     })?;
-    ensure((0..=PENDING_MICROS_MAX).contains(&pending), "lasts_micros", || {
-        format!("{pending} is not from 0 to {PENDING_MICROS_MAX}, a day")
-    })?;
+    ensure(
+        (0..=PENDING_MICROS_MAX).contains(&pending),
+        "lasts_micros",
+        || format!("{pending} is not from 0 to {PENDING_MICROS_MAX}, a day"),
+    )?;
     ensure(repeat >= MINUTE, "repeat_micros", || {
         format!("{repeat} is less than {MINUTE}, a minute")
     })

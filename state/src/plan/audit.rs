@@ -6,16 +6,18 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::access::AccessCommand;
-use crate::output::CommandOutput;
-use crate::audit::{AuditBook, AuditRecord, AGGREGATION_WINDOW_MICROS, Observation, Origin, Outcome, SealedRecord};
+use crate::audit::{
+    AGGREGATION_WINDOW_MICROS, AuditBook, AuditRecord, Observation, Origin, Outcome, SealedRecord,
+};
 use crate::catalog::Removable;
 use crate::command::Command;
-use crate::expiry::Expiry;
 use crate::erasure::Erasure;
+use crate::expiry::Expiry;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
+use crate::output::CommandOutput;
 use crate::plan::draft::Draft;
-use crate::plan::field::{check_label, ensure, check_limit};
+use crate::plan::field::{check_label, check_limit, ensure};
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::request::Request;
@@ -221,7 +223,9 @@ impl AuditWriter {
             let ends = bucket.plus_micros(AGGREGATION_WINDOW_MICROS);
             draft.schedule_deletion(ends.micros() - draft.now.micros(), Expiry::AuditCounts(bucket));
         }
-        let times = existing.map_or(0, |existing| existing.times).saturating_add(record.times);
+        let times = existing
+            .map_or(0, |existing| existing.times)
+            .saturating_add(record.times);
         self.counts.insert(key, AuditRecord { times, ..record });
         Ok(())
     }
@@ -253,7 +257,8 @@ fn digests(
     let Some(key) = target_key(command, output) else {
         return Ok((None, None));
     };
-    let digest = |record: &Record| Digest::of(&minicbor::to_vec(record).expect("writing to a Vec cannot fail"));
+    let digest =
+        |record: &Record| Digest::of(&minicbor::to_vec(record).expect("writing to a Vec cannot fail"));
     let before = draft.view().get(&key)?.as_ref().map(digest);
     let after = match draft.pending_change(&key) {
         Some(record) => record.map(digest),

@@ -9,15 +9,15 @@ mod transformations;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::catalog::{
     Annotations, Entity, FeatureService, FeatureView, InstalledView, JoinKey, Phase, ViewSelection,
 };
 use crate::id::ViewId;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
-    check_column_name, check_label, check_name, check_text, conflict, ensure, invalid, check_limit,
+    check_column_name, check_label, check_limit, check_name, check_text, conflict, ensure, invalid,
 };
 use crate::plan::{namespace, topology};
 use crate::record::Record;
@@ -68,7 +68,10 @@ pub(super) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
     }
     let entity_key = Key::Entity(entity.name.clone());
     let existing = draft.get::<Entity>(&entity_key)?;
-    if let Some(existing) = existing.as_ref().filter(|existing| existing.join_keys != entity.join_keys) {
+    if let Some(existing) = existing
+        .as_ref()
+        .filter(|existing| existing.join_keys != entity.join_keys)
+    {
         let reason = format!(
             "entity `{}` has join keys {}, which cannot change",
             existing.name,
@@ -106,7 +109,9 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
     check_annotations(&definition.annotations)?;
     let key = Key::View(definition.name.clone());
     let existing = draft.get::<InstalledView>(&key)?;
-    let kept_since = existing.as_ref().and_then(|existing| existing.retained_since(draft.now));
+    let kept_since = existing
+        .as_ref()
+        .and_then(|existing| existing.retained_since(draft.now));
     let mut loads = existing
         .as_ref()
         .map(|existing| existing.loads.clone())

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::output::CommandOutput;
 use crate::dataset::DatasetManifest;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft};
-use crate::plan::field::{check_name, check_text, ensure, check_limit};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanResult};
+use crate::plan::field::{check_limit, check_name, check_text, ensure};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
 

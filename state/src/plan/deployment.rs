@@ -8,13 +8,13 @@ mod scaling;
 
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::deployment::{Deployment, DeploymentRecord, Target};
 use crate::id::NodeId;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::drift::check_retention;
-use crate::plan::field::{check_name, conflict, ensure, check_limit, wrong_state};
+use crate::plan::field::{check_limit, check_name, conflict, ensure, wrong_state};
 use crate::plan::topology;
 use crate::record::Record;
 use crate::rejection::Rejection;

@@ -4,12 +4,12 @@
 
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::change::Change;
 use crate::clock::GroupClock;
 use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
+use crate::output::CommandOutput;
 use crate::plan::Position;
 use crate::record::{Record, WrongKind};
 use crate::rejection::Rejection;

@@ -4,14 +4,13 @@
 //! open window index; storage per deployment is bounded, and the oldest data is evicted first.
 
 mod labels;
-mod predictions;
 mod prediction_log;
+mod predictions;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::deployment::DeploymentRecord;
 use crate::id::Timestamp;
 use crate::key::Key;
@@ -19,21 +18,22 @@ use crate::monitor::{
     Alert, DriftBook, DriftReport, DriftWindow, FlushMark, FlushSource, LoggedPrediction, Monitor,
     STATISTICS, WindowCounts,
 };
+use crate::output::CommandOutput;
 use crate::pipeline::Pipeline;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
-use crate::plan::field::{check_name, check_text, ensure, invalid, check_limit};
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{check_limit, check_name, check_text, ensure, invalid};
+use crate::prediction_log::ServedBatch;
 use crate::record::Record;
 use crate::registry::VersionId;
 use crate::rejection::Rejection;
-use crate::prediction_log::ServedBatch;
 use crate::version::ClusterVersion;
 use crate::window::{MINUTE, WINDOW_MICROS_MAX, format_time_span};
 
 pub(super) use self::labels::record_labels;
 pub use self::labels::{EARLY_LABELS_MAX, LABELS_MAX, RETAINED_OUTCOMES_MAX};
-pub use self::predictions::RETAINED_PREDICTIONS_MAX;
 pub use self::prediction_log::FLUSH_DAYS_MAX;
 pub(super) use self::prediction_log::check_retention;
+pub use self::predictions::RETAINED_PREDICTIONS_MAX;
 
 /// Maximum number of windows per flush.
 pub const WINDOWS_MAX: usize = 1_000;

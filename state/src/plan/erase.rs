@@ -6,19 +6,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::output::CommandOutput;
 use crate::dataset::DatasetManifest;
 use crate::entity::EntityKey;
-use crate::erasure::{Erasure, PredictionLogPosition, ERASURE_BATCH_MAX};
+use crate::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
 use crate::id::{Timestamp, ViewId};
 use crate::job::Job;
 use crate::key::Key;
 use crate::monitor::{DriftBook, Outcome};
-use crate::plan::draft::{PlanResult, Draft, PlanError};
-use crate::plan::field::{ensure, check_limit, wrong_state};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{check_limit, ensure, wrong_state};
+use crate::prediction_log::ServedRows;
 use crate::record::{DeadLetter, Record};
 use crate::row::RowVersion;
-use crate::prediction_log::ServedRows;
 use crate::window::Hop;
 
 /// Erases the listed records, and returns how many existed.
@@ -67,16 +67,32 @@ pub(super) fn ranges(view: ViewId, entity: &EntityKey) -> [(Key, Key); 4] {
     start_keys.map(|first| (first(view), first(next)))
 }
 
-fn dead_letters(draft: &mut Draft<'_>, view: ViewId, letters: &BTreeSet<(u64, u32)>) -> Result<usize, PlanError> {
-    check_limit(letters.len(), ERASURE_BATCH_MAX, "dead letters that are erased at once")?;
+fn dead_letters(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    letters: &BTreeSet<(u64, u32)>,
+) -> Result<usize, PlanError> {
+    check_limit(
+        letters.len(),
+        ERASURE_BATCH_MAX,
+        "dead letters that are erased at once",
+    )?;
     let keys = letters
         .iter()
         .map(|(index, ordinal)| Key::DeadLetter(view, *index, *ordinal));
     delete_existing::<DeadLetter>(draft, keys.collect())
 }
 
-fn predictions(draft: &mut Draft<'_>, position: &PredictionLogPosition, ids: &BTreeSet<String>) -> Result<usize, PlanError> {
-    check_limit(ids.len(), ERASURE_BATCH_MAX, "predictions that are erased at once")?;
+fn predictions(
+    draft: &mut Draft<'_>,
+    position: &PredictionLogPosition,
+    ids: &BTreeSet<String>,
+) -> Result<usize, PlanError> {
+    check_limit(
+        ids.len(),
+        ERASURE_BATCH_MAX,
+        "predictions that are erased at once",
+    )?;
     let Some(mut rows) = draft.get::<ServedRows>(&position.key())? else {
         return Ok(0);
     };
@@ -100,7 +116,11 @@ fn outcomes(
     deployment: &str,
     outcomes: &BTreeSet<(Timestamp, String)>,
 ) -> Result<usize, PlanError> {
-    check_limit(outcomes.len(), ERASURE_BATCH_MAX, "outcomes that are erased at once")?;
+    check_limit(
+        outcomes.len(),
+        ERASURE_BATCH_MAX,
+        "outcomes that are erased at once",
+    )?;
     let keys = outcomes
         .iter()
         .map(|(start, id)| Key::Outcome(deployment.to_owned(), *start, id.clone()));
@@ -154,10 +174,7 @@ where
     T: TryFrom<Record, Error = crate::record::WrongKind>,
 {
     let found = draft.get_many::<T>(&keys)?;
-    let found = keys
-        .into_iter()
-        .zip(found)
-        .filter(|(_, record)| record.is_some());
+    let found = keys.into_iter().zip(found).filter(|(_, record)| record.is_some());
     let found: Vec<Key> = found.map(|(key, _)| key).collect();
     let count = found.len();
     found.into_iter().for_each(|key| draft.delete(key));

@@ -92,7 +92,12 @@ fn expire_pipeline_run(draft: &mut Draft<'_>, name: String, number: u64) -> Resu
 }
 
 /// Deletes one day's predictions from one flush, and their id records.
-fn expire_predictions(draft: &mut Draft<'_>, deployment: &str, day: Timestamp, index: u64) -> Result<(), Fault> {
+fn expire_predictions(
+    draft: &mut Draft<'_>,
+    deployment: &str,
+    day: Timestamp,
+    index: u64,
+) -> Result<(), Fault> {
     let mut expired = Vec::new();
     let first = Key::Served(deployment.to_owned(), day, index, 0);
     draft.scan(&first, &mut |key, record| match (key, record) {

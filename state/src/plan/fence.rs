@@ -2,10 +2,10 @@
 //!
 //! Invariant: a fenced-off request is not recorded, so it is still new to the mirror, and to this group once the fence is lifted.
 
-use crate::output::CommandOutput;
 use crate::command::Command;
+use crate::output::CommandOutput;
 use crate::plan::Decision;
-use crate::plan::draft::{PlanResult, Draft};
+use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::wrong_state;
 
 /// Sets or lifts the fence.

@@ -9,23 +9,23 @@ mod custom;
 use std::collections::BTreeMap;
 
 pub(super) use self::custom::check_program;
-use crate::output::CommandOutput;
+use crate::custom_job::{LOG_BYTES_MAX, is_claimable};
 use crate::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use crate::id::NodeId;
 use crate::job::{Job, JobSpec, JobState};
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
-    check_finite, check_name, check_text, check_token, conflict, ensure, check_limit, wrong_state,
+    check_finite, check_limit, check_name, check_text, check_token, conflict, ensure, wrong_state,
 };
 use crate::plan::registry::{check_artifact, check_numbers, check_strings};
-use crate::custom_job::{LOG_BYTES_MAX, is_claimable};
 use crate::record::Record;
 use crate::registry::Artifact;
 use crate::rejection::Rejection;
 use crate::version::ClusterVersion;
 
-pub use self::batch::{FILE_PARTS_MAX, BATCH_CHUNKS_MAX};
+pub use self::batch::{BATCH_CHUNKS_MAX, FILE_PARTS_MAX};
 
 /// Maximum checkpoint size, in bytes. An entry has at most 16 MiB, so this leaves room for its other fields.
 pub const CHECKPOINT_BYTES_MAX: usize = 15 << 20;
@@ -116,7 +116,10 @@ pub(super) fn advance(
     }
     let prefix_len = usize::try_from(prefix_len).unwrap_or(usize::MAX);
     ensure(prefix_len <= job.checkpoint.len(), "kept", || {
-        format!("the checkpoint has {} bytes, not {prefix_len}", job.checkpoint.len())
+        format!(
+            "the checkpoint has {} bytes, not {prefix_len}",
+            job.checkpoint.len()
+        )
     })?;
     check_limit(
         prefix_len + checkpoint.len(),

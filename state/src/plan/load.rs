@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::catalog::{InstalledView, Phase};
 use crate::entity::EntityKey;
 use crate::id::{GroupId, ViewId};
 use crate::key::Key;
 use crate::load::{CLEAR_BATCH_MAX, LoadCommand, Loads, RETIRED_MAX, RetiredState};
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, wrong_state};
 use crate::plan::{erase, topology};
 
@@ -80,7 +80,12 @@ fn begin(draft: &mut Draft<'_>, name: &str) -> PlanResult {
     Ok(output)
 }
 
-fn switch(draft: &mut Draft<'_>, name: &str, load: ViewId, whole_from: &BTreeMap<GroupId, u64>) -> PlanResult {
+fn switch(
+    draft: &mut Draft<'_>,
+    name: &str,
+    load: ViewId,
+    whole_from: &BTreeMap<GroupId, u64>,
+) -> PlanResult {
     let previous = require_view(draft, name)?;
     if previous.id == load {
         return Ok(CommandOutput::View(load, previous.loads.since_version));

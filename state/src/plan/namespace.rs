@@ -5,12 +5,12 @@
 
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::id::{GroupId, NodeId};
 use crate::key::Key;
 use crate::namespace::{DEFAULT_NAMESPACE, Namespace, Policy};
+use crate::output::CommandOutput;
 use crate::placement::feasible;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_name, ensure, invalid, wrong_state};
 use crate::plan::{placement, topology};
 use crate::record::Record;
@@ -46,7 +46,10 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Op
         );
         return Err(invalid("groups", reason).into());
     }
-    if existing.as_ref().is_none_or(|existing| existing.policy != *policy) {
+    if existing
+        .as_ref()
+        .is_none_or(|existing| existing.policy != *policy)
+    {
         let nodes = topology::nodes(draft)?;
         feasible(policy, nodes.iter()).map_err(|reason| invalid("policy", reason))?;
     }
@@ -72,7 +75,12 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Op
 }
 
 /// Allocates the next groups and spreads them over the nodes that will create them.
-fn allocate_groups(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, groups: u64) -> Result<Span, PlanError> {
+fn allocate_groups(
+    draft: &mut Draft<'_>,
+    cluster: Cluster,
+    policy: &Policy,
+    groups: u64,
+) -> Result<Span, PlanError> {
     let span = Span {
         first: cluster.next_group,
         groups,
@@ -92,7 +100,9 @@ fn allocate_groups(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, gro
     }
     let is_eligible = |region: &str| policy.home().is_none_or(|home| home == region);
     let nodes = topology::nodes(draft)?;
-    let creators = nodes.iter().filter(|node| node.accepts_data() && is_eligible(&node.region));
+    let creators = nodes
+        .iter()
+        .filter(|node| node.accepts_data() && is_eligible(&node.region));
     let creators: Vec<NodeId> = creators.map(|node| node.id).collect();
     if creators.is_empty() {
         return Err(wrong_state(

@@ -1,9 +1,9 @@
 //! Handles notes on models and their versions.
 
-use crate::output::CommandOutput;
 use crate::key::Key;
 use crate::notes::{NOTE_CHARS_MAX, NOTES_MAX, Notes, NotesChange};
-use crate::plan::draft::{PlanResult, Draft};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::{check_label, check_limit};
 use crate::plan::tracking::check_length;
 use crate::registry::{Model, ModelVersion};

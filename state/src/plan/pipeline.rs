@@ -4,18 +4,18 @@
 
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
+use crate::custom_job::Network;
 use crate::expiry::{Expiry, FINISHED_WORK_RETENTION_MICROS};
 use crate::id::Timestamp;
 use crate::key::Key;
+use crate::output::CommandOutput;
 use crate::pipeline::{GATE_METRICS, Pipeline, PipelineRun, Stage};
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
-    check_finite, check_name, check_text, check_token, conflict, ensure, invalid, check_limit, wrong_state,
+    check_finite, check_limit, check_name, check_text, check_token, conflict, ensure, invalid, wrong_state,
 };
 use crate::plan::registry::{check_numbers, check_strings};
 use crate::plan::{job, topology};
-use crate::custom_job::Network;
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::schedule::Cron;
@@ -61,7 +61,12 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> PlanResult {
 }
 
 /// Starts a run, unless one is open or the last one is too recent.
-pub(super) fn start(draft: &mut Draft<'_>, pipeline: &Pipeline, trigger: &str, as_of: Timestamp) -> PlanResult {
+pub(super) fn start(
+    draft: &mut Draft<'_>,
+    pipeline: &Pipeline,
+    trigger: &str,
+    as_of: Timestamp,
+) -> PlanResult {
     check(pipeline)?;
     check_text("trigger", trigger)?;
     let name = &pipeline.name;

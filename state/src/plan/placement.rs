@@ -6,12 +6,12 @@
 
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::id::{GroupId, NodeId};
 use crate::key::Key;
 use crate::namespace::Policy;
+use crate::output::CommandOutput;
 use crate::placement::score;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{conflict, ensure, invalid, wrong_state};
 use crate::plan::{namespace, topology};
 use crate::record::Record;
@@ -155,9 +155,11 @@ fn check_policy_not_weakened(
         let voters = nodes.iter().filter(|node| members.voters.contains(&node.id));
         score(policy, voters)
     };
-    ensure(score_of(placement) >= score_of(current), "placement.voters", || {
-        format!("the voters would keep the group's policy ({policy}) worse than they do now")
-    })?;
+    ensure(
+        score_of(placement) >= score_of(current),
+        "placement.voters",
+        || format!("the voters would keep the group's policy ({policy}) worse than they do now"),
+    )?;
     Ok(())
 }
 

@@ -3,10 +3,10 @@
 //! Invariant: a protected alias moves only to an approved target, at the request of someone other than the approver, once per
 //! approval.
 
-use crate::output::CommandOutput;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
-use crate::plan::field::{check_name, check_limit, wrong_state};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{check_limit, check_name, wrong_state};
 use crate::registry::{Approval, Model, ModelVersion, Protection, ProtectionCommand, ProtectionStep};
 
 /// Maximum number of protected aliases per model.
@@ -54,7 +54,8 @@ pub(super) fn consume_approval(
         return Ok(None);
     };
     // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
-    let is_valid = |pending: &Approval| pending.version == version && pending.by != draft.by && draft.is_from_client;
+    let is_valid =
+        |pending: &Approval| pending.version == version && pending.by != draft.by && draft.is_from_client;
     let Some(approval) = approval.take().filter(is_valid) else {
         let (name, target) = (
             &model.name,

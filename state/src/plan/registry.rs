@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::output::CommandOutput;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::{
-    check_finite, check_name, check_text, check_token, conflict, ensure, invalid, check_limit,
+    check_finite, check_limit, check_name, check_text, check_token, conflict, ensure, invalid,
 };
 use crate::plan::protection;
 use crate::registry::{AliasMove, Artifact, Model, ModelVersion, VersionSpec};
@@ -79,12 +79,16 @@ pub(super) fn set_alias(
         draft.require::<ModelVersion>(&key, "version", &format!("{model}/{number}"))?;
     }
     let key = Key::Alias(model.to_owned(), alias.to_owned());
-    let current = draft
-        .get::<AliasMove>(&key)?
-        .and_then(|current| current.version);
+    let current = draft.get::<AliasMove>(&key)?.and_then(|current| current.version);
     let name = format!("{model}@{alias}");
     if let Some(expected) = expected.filter(|expected| *expected != current) {
-        return Err(conflict("alias", &name, describe_version(expected), describe_version(current)).into());
+        return Err(conflict(
+            "alias",
+            &name,
+            describe_version(expected),
+            describe_version(current),
+        )
+        .into());
     }
     if version == current {
         return match version {

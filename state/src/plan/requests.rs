@@ -8,12 +8,12 @@
 mod legacy;
 mod producers;
 
-use crate::output::CommandOutput;
 use crate::clock::GroupClock;
 use crate::command::Command;
-use crate::expiry::{RESPONSE_BUCKET_MICROS, Expiry, response_bucket};
+use crate::expiry::{Expiry, RESPONSE_BUCKET_MICROS, response_bucket};
 use crate::id::Timestamp;
 use crate::key::Key;
+use crate::output::CommandOutput;
 use crate::plan::audit::AuditWriter;
 use crate::plan::draft::{Draft, read};
 use crate::plan::expire;
@@ -54,13 +54,19 @@ pub(super) fn admit(view: &dyn StateReader, request: &Request) -> Result<Admissi
         }
     };
     if too_old {
-        return Ok(Admission::Resolved(Err(Rejection::TooOld(request.id.to_string()))));
+        return Ok(Admission::Resolved(Err(Rejection::TooOld(
+            request.id.to_string(),
+        ))));
     }
     Ok(Admission::New(clock))
 }
 
 /// A request's cached response, if any.
-fn cached_outcome(view: &dyn StateReader, clock: &GroupClock, id: &RequestId) -> Result<Option<Outcome>, Fault> {
+fn cached_outcome(
+    view: &dyn StateReader,
+    clock: &GroupClock,
+    id: &RequestId,
+) -> Result<Option<Outcome>, Fault> {
     let legacy_key = Key::Request(id.clone());
     if clock.version < ClusterVersion::V2 {
         return view.get(&legacy_key)?.map(outcome).transpose();

@@ -6,21 +6,21 @@
 //! Invariants: the current row is the newest of history by [`crate::row::RowVersion`]; a tile counts each row of its hop once.
 
 mod check;
-mod events;
 mod dedup;
+mod events;
 mod tiles;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use crate::output::{CommandOutput, RefusedRow};
 use crate::catalog::InstalledView;
-use crate::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use crate::entity::EntityKey;
+use crate::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::output::{CommandOutput, RefusedRow};
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::check_limit;
 use crate::plan::load;
 use crate::producer::ProducerId;
@@ -174,7 +174,9 @@ fn put_current(
     for (entity, (key, mut remaining)) in keys.into_iter().zip(current).enumerate() {
         let removed = event_changes.removed.get(&entity);
         let was_removed = |removed: &&BTreeSet<RowVersion>| {
-            remaining.as_ref().is_some_and(|row| removed.contains(&row.version()))
+            remaining
+                .as_ref()
+                .is_some_and(|row| removed.contains(&row.version()))
         };
         let removed = removed.filter(was_removed);
         if let Some(removed) = removed {
@@ -186,7 +188,11 @@ fn put_current(
             })?;
         }
         let was_removed = removed.is_some();
-        let wins = |row: &&Row| remaining.as_ref().is_none_or(|remaining| remaining.version() < row.version());
+        let wins = |row: &&Row| {
+            remaining
+                .as_ref()
+                .is_none_or(|remaining| remaining.version() < row.version())
+        };
         match (winners[entity].filter(wins), remaining) {
             (Some(row), _) => draft.put(key, row.clone()),
             (None, Some(remaining)) if was_removed => draft.put(key, remaining),
@@ -213,7 +219,11 @@ fn require_schema(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Resul
 }
 
 /// The newest installed schema, which determines the tiles to maintain; `None` if it is `schema_version` itself.
-fn newer_schema(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<Option<InstalledView>, PlanError> {
+fn newer_schema(
+    draft: &Draft<'_>,
+    view: ViewId,
+    schema_version: u32,
+) -> Result<Option<InstalledView>, PlanError> {
     let head = draft
         .get::<u64>(&Key::SchemaHead(view))?
         .unwrap_or(u64::from(schema_version));

@@ -2,12 +2,12 @@
 //!
 //! Invariant: if two readers start from the same revision, only one report is accepted.
 
-use crate::output::CommandOutput;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft};
-use crate::plan::field::{check_name, check_text, conflict, ensure, check_limit};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanResult};
+use crate::plan::field::{check_limit, check_name, check_text, conflict, ensure};
 use crate::rejection::Rejection;
-use crate::source::{MARKS_MAX, Source, SourceRecord, SourceCommand, SourceReport};
+use crate::source::{MARKS_MAX, Source, SourceCommand, SourceRecord, SourceReport};
 use crate::window::DAY;
 
 use super::catalog::COLUMNS_MAX;

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::output::CommandOutput;
 use crate::catalog::InstalledView;
 use crate::command::Command;
 use crate::expiry::{DEAD_LETTER_RETENTION_MICROS, Expiry};
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
+use crate::output::CommandOutput;
 use crate::plan::draft::Draft;
 use crate::request::Request;
 use crate::state_reader::Fault;
@@ -23,7 +23,9 @@ pub(super) fn count(draft: &mut Draft<'_>, request: &Request, output: &CommandOu
             view, schema_version, ..
         },
         CommandOutput::Rows {
-            accepted, refused: rejected, ..
+            accepted,
+            refused: rejected,
+            ..
         },
     ) = (&request.command, output)
     else {

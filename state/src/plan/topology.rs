@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::id::{GroupId, NodeId};
 use crate::key::Key;
+use crate::output::CommandOutput;
 use crate::placement::{feasible, largest_odd};
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_text, check_token, ensure, wrong_state};
 use crate::plan::{namespace, placement};
 use crate::record::Record;

@@ -5,13 +5,13 @@
 mod edit;
 mod experiment;
 mod files;
-mod purge;
 mod links;
 mod log;
+mod purge;
 mod run;
 
-use crate::plan::draft::{PlanResult, Draft};
-use crate::plan::field::{ensure, abbreviate};
+use crate::plan::draft::{Draft, PlanResult};
+use crate::plan::field::{abbreviate, ensure};
 use crate::rejection::Rejection;
 use crate::tracking::{NAME_CHARS_MAX, TAG_CHARS_MAX, TITLE_CHARS_MAX, TrackingCommand};
 

@@ -75,10 +75,15 @@ impl<'a> History<'a> {
         let mut replaced = self.replaced.borrow_mut();
         let replaced = replaced.get_or_insert_with(|| ReplacedCursor::new(self.view, installed));
         let replaced = Some(replaced.seek(&from));
-        visit_all(self.view, &from, (replaced, &visibility), &mut |key, row| match key {
-            Key::History(scope, view_id, _) if scope == entity && *view_id == installed.id => visit(row),
-            _ => ControlFlow::Break(()),
-        })?;
+        visit_all(
+            self.view,
+            &from,
+            (replaced, &visibility),
+            &mut |key, row| match key {
+                Key::History(scope, view_id, _) if scope == entity && *view_id == installed.id => visit(row),
+                _ => ControlFlow::Break(()),
+            },
+        )?;
         Ok(visibility.validity())
     }
 

@@ -66,7 +66,10 @@ impl WindowSums {
 
     /// The cached sums for each part of a cover, excluding its head, if available.
     pub(super) fn parts(&self, plan: &WindowPlan<'_>, cover: &Cover) -> Option<&[Tile]> {
-        let found = self.selections.iter().find(|selection| selection.is_for(plan, cover))?;
+        let found = self
+            .selections
+            .iter()
+            .find(|selection| selection.is_for(plan, cover))?;
         let is_valid = self.until == cover.head_from() && cover.read_time.knows(found.known_at);
         is_valid.then_some(&found.parts)
     }

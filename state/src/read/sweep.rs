@@ -87,7 +87,11 @@ impl<'a> Sweep<'a> {
             }
         })?;
         rows.reverse();
-        Ok(is_within_budget(scanned, bytes).then_some(Self { plan, read_times, rows }))
+        Ok(is_within_budget(scanned, bytes).then_some(Self {
+            plan,
+            read_times,
+            rows,
+        }))
     }
 
     /// Visits the read times in order, stopping at the first error.
@@ -102,10 +106,18 @@ impl<'a> Sweep<'a> {
             }
             queues.iter_mut().for_each(|queue| queue.advance(self, index));
             values.clear();
-            values.extend(self.plan.requested.iter().zip(&queue_indexes).map(|requested| match requested {
-                (Some(aggregate), Some(queue)) => self.plan.layout.value(aggregate, &queues[*queue].sum),
-                _ => Value::Null,
-            }));
+            values.extend(
+                self.plan
+                    .requested
+                    .iter()
+                    .zip(&queue_indexes)
+                    .map(|requested| match requested {
+                        (Some(aggregate), Some(queue)) => {
+                            self.plan.layout.value(aggregate, &queues[*queue].sum)
+                        }
+                        _ => Value::Null,
+                    }),
+            );
             visit(index, newest.map(|row| &self.rows[row]), &mut values)?;
         }
         Ok(())

@@ -15,9 +15,9 @@ use crate::id::Timestamp;
 use crate::key::Key;
 use crate::read::cover::{Cover, Segment};
 use crate::read::history::{History, typed};
-use crate::read::visibility::{RowVisibility, ValidityRange};
-use crate::read::sums::{WindowSums, known_at};
 use crate::read::row_scan::RowScan;
+use crate::read::sums::{WindowSums, known_at};
+use crate::read::visibility::{RowVisibility, ValidityRange};
 use crate::read::window_plan::WindowPlan;
 use crate::read::{AsOf, ReadTime, recompute_tile};
 use crate::row::{Columns, Row};
@@ -148,7 +148,8 @@ impl<'a> Windows<'a> {
     /// Whether this read can share cached sums: it has a single read time and sees only current rows.
     fn shares_sums(&self, cover: &Cover) -> Result<bool, Fault> {
         let (read_time, through) = (cover.read_time, self.history.through);
-        let is_online = through.is_none() && matches!(read_time, ReadTime::Before(_)) && self.uses_shared_cache;
+        let is_online =
+            through.is_none() && matches!(read_time, ReadTime::Before(_)) && self.uses_shared_cache;
         let visibility = RowVisibility::new(AsOf { read_time, through });
         Ok(is_online && !cover.starts.is_empty() && self.history.sees_all_replacements(&visibility)?)
     }
@@ -235,7 +236,8 @@ impl<'a> Windows<'a> {
                 }
                 remaining = older;
             }
-            row_scan.as_mut()
+            row_scan
+                .as_mut()
                 .map_or(ControlFlow::Break(()), |row_scan| row_scan.observe(row))
         })?;
         Ok(validity.is_unbounded())
@@ -254,20 +256,21 @@ impl<'a> Windows<'a> {
         let scope = (self.entity, self.plan.installed.id, hop);
         let mut remaining = scan;
         let mut changed = Vec::new();
-        self.view.tiles(scope, first.from..last.until, &mut |start, tile| {
-            while let [passed, rest @ ..] = remaining
-                && passed.until <= start
-            {
-                remaining = rest;
-            }
-            if let Some(segment) = remaining.first().filter(|segment| segment.from <= start) {
-                match self.is_tile_valid(read_time, &tile)? {
-                    true => tile.add_to(&mut parts[segment.part])?,
-                    false => changed.push((start, segment.part)),
+        self.view
+            .tiles(scope, first.from..last.until, &mut |start, tile| {
+                while let [passed, rest @ ..] = remaining
+                    && passed.until <= start
+                {
+                    remaining = rest;
                 }
-            }
-            Ok(())
-        })?;
+                if let Some(segment) = remaining.first().filter(|segment| segment.from <= start) {
+                    match self.is_tile_valid(read_time, &tile)? {
+                        true => tile.add_to(&mut parts[segment.part])?,
+                        false => changed.push((start, segment.part)),
+                    }
+                }
+                Ok(())
+            })?;
         // A tile with rows that the read must not see, or without a column that was added later, is replaced by the narrower ones in
         // it, and the narrowest are computed from their rows.
         let narrower = self.plan.hops.iter().rev().find(|other| **other < hop);
@@ -308,8 +311,8 @@ impl<'a> Windows<'a> {
     /// Whether a tile is unchanged since the read time and has everything the view needs.
     fn is_tile_valid(&self, read_time: ReadTime, tile: &StoredTile<'_>) -> Result<bool, Fault> {
         let through = self.history.through;
-        let was_complete =
-            through.is_none_or(|through| tile.through() <= through) && tile.is_complete_for(&self.plan.layout);
+        let was_complete = through.is_none_or(|through| tile.through() <= through)
+            && tile.is_complete_for(&self.plan.layout);
         Ok(match read_time {
             ReadTime::Now(_) | ReadTime::AsOf(_) => was_complete,
             ReadTime::Before(_) if !was_complete => false,

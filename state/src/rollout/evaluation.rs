@@ -1,6 +1,6 @@
 //! Evaluates a rollout against its evidence. Pure, with integer arithmetic only.
 
-use super::{ActiveRollout, Evidence, Limits, Step, PPM_SCALE};
+use super::{ActiveRollout, Evidence, Limits, PPM_SCALE, Step};
 use crate::id::Timestamp;
 use crate::window::{MINUTE, format_time_span};
 
@@ -204,7 +204,10 @@ mod tests {
 
     #[test]
     fn healthy_step_advances_after_its_hold_time() {
-        assert!(matches!(verdict_for(&canary(50_000), &good()), Verdict::Advance(_)));
+        assert!(matches!(
+            verdict_for(&canary(50_000), &good()),
+            Verdict::Advance(_)
+        ));
         let early = evaluate(&canary(50_000), &good(), Timestamp::from_micros(SECOND));
         assert_eq!(early, Verdict::Wait("the step lasts 30s".to_owned()));
     }
@@ -299,7 +302,10 @@ mod tests {
             failed: 200,
             ..good()
         };
-        assert_eq!(verdict_for(&paused, &bad), Verdict::Wait("it is paused".to_owned()));
+        assert_eq!(
+            verdict_for(&paused, &bad),
+            Verdict::Wait("it is paused".to_owned())
+        );
     }
 
     #[test]
@@ -311,7 +317,11 @@ mod tests {
             ..Evidence::default()
         };
         assert_eq!(verdict_for(&loading, &evidence), Verdict::Wait(fault));
-        let later = evaluate(&loading, &evidence, Timestamp::from_micros(LOADING_TIMEOUT_MICROS));
+        let later = evaluate(
+            &loading,
+            &evidence,
+            Timestamp::from_micros(LOADING_TIMEOUT_MICROS),
+        );
         assert_eq!(
             later,
             Verdict::RollBack("after 10m: its file is damaged".to_owned())

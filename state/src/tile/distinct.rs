@@ -93,7 +93,10 @@ mod tests {
     fn count_is_exact_up_to_the_limit_and_approximate_beyond() {
         let exact = DISTINCT_EXACT_MAX as i64;
         for number in [0, 1, 2, 1_000, exact] {
-            assert_eq!(sketch_of((0..number).chain(0..number)).count(), number.unsigned_abs());
+            assert_eq!(
+                sketch_of((0..number).chain(0..number)).count(),
+                number.unsigned_abs()
+            );
         }
         for number in [exact + 1, 5_000, 100_000] {
             let found = sketch_of(0..number).count() as f64;

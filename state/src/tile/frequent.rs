@@ -84,7 +84,9 @@ impl Frequent {
 fn sort_key(value: &Value) -> (u64, &[u8]) {
     let integer = |number: i64| (number.cast_unsigned() ^ SIGN, [].as_slice());
     match (value, value.content()) {
-        (Value::Float64(_) | Value::Float32(_), _) => (sortable_bits(value.as_number().unwrap_or_default()), &[]),
+        (Value::Float64(_) | Value::Float32(_), _) => {
+            (sortable_bits(value.as_number().unwrap_or_default()), &[])
+        }
         (Value::Int32(number) | Value::Date(number), _) => integer((*number).into()),
         (_, Content::Bits(bits)) => integer(bits.cast_signed()),
         (_, Content::Text(text)) => (0, text.as_bytes()),
@@ -113,7 +115,10 @@ mod tests {
     #[test]
     fn overflow_is_independent_of_tiling() {
         let limit = FREQUENT_MAX as i64;
-        assert_eq!(counts_of((0..limit).chain(0..limit)).top(1), Some(vec![Value::Int64(0)]));
+        assert_eq!(
+            counts_of((0..limit).chain(0..limit)).top(1),
+            Some(vec![Value::Int64(0)])
+        );
         let all = counts_of(0..=limit);
         assert_eq!(all.top(1), None);
         let mut merged = counts_of(10..=limit);

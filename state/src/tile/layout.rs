@@ -111,7 +111,13 @@ impl<'a> Layout<'a> {
     /// The positions of the aggregated and filter columns.
     pub(crate) fn positions(&self) -> impl Iterator<Item = usize> {
         let sources = self.details().into_iter().chain([&self.columns]).flatten();
-        sources.flat_map(|source| source.condition_positions.iter().copied().chain([source.position]))
+        sources.flat_map(|source| {
+            source
+                .condition_positions
+                .iter()
+                .copied()
+                .chain([source.position])
+        })
     }
 
     /// The name and contents of the first list of parts that `next` does not preserve.
@@ -127,7 +133,8 @@ impl<'a> Layout<'a> {
         let mut incompatible = parts
             .into_iter()
             .filter(|(_, previous, next)| !next.starts_with(previous));
-        incompatible.next()
+        incompatible
+            .next()
             .map(|(name, previous, _)| (name, previous.iter().map(Source::describe).collect()))
     }
 
@@ -137,7 +144,12 @@ impl<'a> Layout<'a> {
         let count = |count: u64| Value::Int64(i64::try_from(count).unwrap_or(i64::MAX));
         let column = || merged.columns.get(part_index(&self.columns, aggregate)?);
         let squares = || merged.details.squares.get(part_index(&self.squares, aggregate)?);
-        let distinct = || merged.details.distinct.get(part_index(&self.distinct, aggregate)?);
+        let distinct = || {
+            merged
+                .details
+                .distinct
+                .get(part_index(&self.distinct, aggregate)?)
+        };
         let ranked = || merged.details.ranked.get(part_index(&self.ranked, aggregate)?);
         match aggregate.function {
             Function::Count => count(column().map_or(0, |column| column.count)),
@@ -195,7 +207,8 @@ impl<'a> Source<'a> {
     /// `None` if the view has no such column.
     fn of(view: &FeatureView, aggregate: &'a Aggregate) -> Option<Self> {
         let condition_positions = aggregate.conditions.iter();
-        let condition_positions = condition_positions.map(|condition| view.column_position(&condition.column));
+        let condition_positions =
+            condition_positions.map(|condition| view.column_position(&condition.column));
         let position = view.column_position(&aggregate.column)?;
         Some(Self {
             column: &aggregate.column,

@@ -76,7 +76,10 @@ mod tests {
             Some(0.0),
             "equal values do not vary at all"
         );
-        assert_eq!((squares_of(&[]).variance(), squares_of(&[3.0]).variance()), (None, None));
+        assert_eq!(
+            (squares_of(&[]).variance(), squares_of(&[3.0]).variance()),
+            (None, None)
+        );
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::exact_sum::ExactSum;
 use crate::id::Timestamp;
 use crate::row::RowVersion;
 use crate::state_reader::Fault;
-use crate::tile::{ColumnTile, Layout, Tile, optional_min, optional_max};
+use crate::tile::{ColumnTile, Layout, Tile, optional_max, optional_min};
 
 /// Payload bits per varint byte; the top bit is the continuation flag.
 const VARINT_BITS: u32 = 7;
@@ -150,7 +150,10 @@ impl ByteCursor<'_> {
         Ok(f64::from_le_bytes(*first))
     }
 
-    fn optional<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, MalformedTile>) -> Result<Option<T>, MalformedTile> {
+    fn optional<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, MalformedTile>,
+    ) -> Result<Option<T>, MalformedTile> {
         match self.byte()? {
             0 => Ok(None),
             1 => read(self).map(Some),

@@ -5,10 +5,10 @@
 //! first to finish wins. A search therefore costs a small multiple of the best path, however many runs there are. A finished
 //! condition scan also lets the other paths skip runs that cannot match.
 
+mod access_path;
 mod matcher;
 mod prefilter;
 mod source;
-mod access_path;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,13 +17,13 @@ use std::ops::Range;
 use crate::id::Timestamp;
 use crate::state_reader::{Fault, StateReader};
 use crate::tracking::{
-    Attribute, Column, Comparison, Condition, DatasetField, IndexValue, Lifecycle, MetricValue, Order, RunSortKey,
-    Search, ValuePredicate, TextField,
+    Attribute, Column, Comparison, Condition, DatasetField, IndexValue, Lifecycle, MetricValue, Order,
+    RunSortKey, Search, TextField, ValuePredicate,
 };
 
+use self::access_path::{AccessPath, Page};
 use self::matcher::RunMatcher;
 use self::prefilter::Prefilter;
-use self::access_path::{Page, AccessPath};
 
 /// The sort keys of the first `limit` matching runs after `after` in this group. Each experiment has its own lifecycle filter.
 pub fn find(
@@ -56,7 +56,9 @@ fn in_experiment(
 ) -> Result<BTreeSet<RunSortKey>, Fault> {
     let scope = (search.kind, experiment);
     let ranges = search.conditions.iter().filter_map(range_of);
-    let mut paths: Vec<AccessPath> = ranges.map(|range| AccessPath::condition_scan(scope, range)).collect();
+    let mut paths: Vec<AccessPath> = ranges
+        .map(|range| AccessPath::condition_scan(scope, range))
+        .collect();
     let listed = search.conditions.iter().find_map(ids_in);
     paths.extend(listed.map(|runs| AccessPath::id_lookup(scope, runs)));
     if search.is_newest_first() {
@@ -99,7 +101,10 @@ fn all_runs() -> Range<IndexValue> {
 
 /// An index range that contains every run that may match a condition; `None` if no index applies.
 fn range_of(condition: &Condition) -> Option<Range<IndexValue>> {
-    let Condition { column, test: predicate } = condition;
+    let Condition {
+        column,
+        test: predicate,
+    } = condition;
     if *predicate == ValuePredicate::Missing {
         return None;
     }
@@ -121,7 +126,9 @@ fn range_of(condition: &Condition) -> Option<Range<IndexValue>> {
         ) => None,
         Column::Dataset(DatasetField::Name) => Some(string_range(TextField::Dataset, "name", predicate)),
         Column::Dataset(DatasetField::Digest) => Some(string_range(TextField::Dataset, "digest", predicate)),
-        Column::Dataset(DatasetField::Context) => Some(string_range(TextField::Dataset, "context", predicate)),
+        Column::Dataset(DatasetField::Context) => {
+            Some(string_range(TextField::Dataset, "context", predicate))
+        }
     }
 }
 

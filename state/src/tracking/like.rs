@@ -17,7 +17,9 @@ pub(super) fn like(pattern: &str, text: &str) -> bool {
                 from += 1;
             }
             Some(_) | None => {
-                let Some((percent, end)) = backtrack else { return false };
+                let Some((percent, end)) = backtrack else {
+                    return false;
+                };
                 backtrack = Some((percent, end + 1));
                 at = percent + 1;
                 from = end + 1;
@@ -42,7 +44,10 @@ mod tests {
             ("%ab", vec!["ab", "aab", "abab"], vec!["aba"]),
             ("", vec![""], vec!["a"]),
         ] {
-            assert!(matching.iter().all(|text| like(pattern, text)), "{pattern}: {matching:?}");
+            assert!(
+                matching.iter().all(|text| like(pattern, text)),
+                "{pattern}: {matching:?}"
+            );
             assert!(
                 !non_matching.iter().any(|text| like(pattern, text)),
                 "{pattern}: {non_matching:?}"

@@ -77,8 +77,9 @@ impl PageMerger {
             .limit
             .checked_sub(1)
             .and_then(|last| self.found.iter().nth(last));
-        let may_have =
-            |after: &Option<RunSortKey>| last.is_none_or(|last| after.as_ref().is_none_or(|after| after < last));
+        let may_have = |after: &Option<RunSortKey>| {
+            last.is_none_or(|last| after.as_ref().is_none_or(|after| after < last))
+        };
         let open = self
             .open
             .iter()

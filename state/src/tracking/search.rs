@@ -125,7 +125,10 @@ impl ValuePredicate {
         match self {
             Self::Is(expected) => text == expected,
             Self::IsNot(other) => text != other,
-            Self::Like { pattern, any_case: ignore_case } => match ignore_case {
+            Self::Like {
+                pattern,
+                any_case: ignore_case,
+            } => match ignore_case {
                 true => like(&pattern.to_lowercase(), &text.to_lowercase()),
                 false => like(pattern, text),
             },

@@ -156,7 +156,10 @@ fn eval_unary(function: Function, value: &Value) -> Option<Value> {
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "the number is an integer and in range")]
+#[allow(
+    clippy::cast_possible_truncation,
+    reason = "the number is an integer and in range"
+)]
 fn float_to_integer(number: f64) -> Option<i64> {
     let end = -(i64::MIN as f64);
     (-end..end).contains(&number).then_some(number as i64)
@@ -222,7 +225,12 @@ fn eval_binary(function: Function, left: &Value, right: &Value) -> Option<Value>
     }
 }
 
-fn eval_ternary(function: Function, first_arg: &Value, second_arg: &Value, third_arg: &Value) -> Option<Value> {
+fn eval_ternary(
+    function: Function,
+    first_arg: &Value,
+    second_arg: &Value,
+    third_arg: &Value,
+) -> Option<Value> {
     match (function, first_arg, second_arg, third_arg) {
         (F::Substring, Text(text), Int64(first), Int64(length)) => substring(text, *first, *length),
         (F::SplitPart, Text(text), Text(delimiter), Int64(number)) if !delimiter.is_empty() => {
@@ -256,5 +264,7 @@ fn substring(text: &str, first: i64, length: i64) -> Option<Value> {
 
 fn dot(left: &Vector, right: &Vector) -> f64 {
     let pairs = left.numbers().zip(right.numbers());
-    pairs.map(|(left, right)| f64::from(left) * f64::from(right)).sum()
+    pairs
+        .map(|(left, right)| f64::from(left) * f64::from(right))
+        .sum()
 }

@@ -147,7 +147,9 @@ impl Checker<'_> {
             let actual: Vec<String> = actual.iter().map(name).collect();
             format!("`{}` does not take ({})", function.word(), actual.join(", "))
         })?;
-        let converted = terms.into_iter().zip(actual.into_iter().zip(signature.parameters));
+        let converted = terms
+            .into_iter()
+            .zip(actual.into_iter().zip(signature.parameters));
         let converted = converted.map(|(term, types)| match types {
             (Some(DataType::Int64), Some(DataType::Float64)) => Term::Call(Function::ToFloat, vec![term]),
             (_, _) => term,

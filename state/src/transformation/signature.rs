@@ -85,7 +85,9 @@ fn common<'a>(actual: impl Iterator<Item = &'a Type>) -> Option<Type> {
         .try_fold(None, |current, next| match (current, *next) {
             (_, next) if !next.is_legacy() => None,
             (Some(Int64), Float64) | (Some(Float64), Int64) => Some(Some(Float64)),
-            (current, next) => current.is_none_or(|current| current == next).then_some(Some(next)),
+            (current, next) => current
+                .is_none_or(|current| current == next)
+                .then_some(Some(next)),
         })
 }
 

@@ -100,7 +100,10 @@ impl Value {
 }
 
 /// The nearest 32-bit float, if the number is in range.
-#[allow(clippy::cast_possible_truncation, reason = "rounding to the nearest float is intended")]
+#[allow(
+    clippy::cast_possible_truncation,
+    reason = "rounding to the nearest float is intended"
+)]
 fn nearest_f32(number: f64) -> Option<f32> {
     Some(number as f32 + 0.0).filter(|single| single.is_finite())
 }

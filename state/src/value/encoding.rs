@@ -35,7 +35,9 @@ impl fmt::Display for DataType {
 pub struct UnknownType(String);
 
 fn scalar_type_names() -> String {
-    DataType::SCALARS.map(|data_type| data_type.to_string()).join(", ")
+    DataType::SCALARS
+        .map(|data_type| data_type.to_string())
+        .join(", ")
 }
 
 impl FromStr for DataType {
@@ -48,7 +50,11 @@ impl FromStr for DataType {
                 .strip_suffix(')')
                 .map(str::trim)
         };
-        let scalar = |name: &str| Self::SCALARS.into_iter().find(|scalar| scalar.to_string() == name);
+        let scalar = |name: &str| {
+            Self::SCALARS
+                .into_iter()
+                .find(|scalar| scalar.to_string() == name)
+        };
         let vector = || inner("vector")?.parse().ok().map(Self::Vector);
         let list = || Element::new(scalar(inner("list")?)?).map(Self::List);
         let found = scalar(text).or_else(vector).or_else(list);
@@ -79,7 +85,9 @@ impl<'b, C> Decode<'b, C> for DataType {
         let found = match (is_pair, number) {
             (false, number) => Self::from_tag(number),
             (true, VECTOR) => Some(Self::Vector(decoder.u16()?)),
-            (true, LIST) => Self::from_tag(decoder.u8()?).and_then(Element::new).map(Self::List),
+            (true, LIST) => Self::from_tag(decoder.u8()?)
+                .and_then(Element::new)
+                .map(Self::List),
             (true, _) => None,
         };
         found.ok_or_else(|| decode::Error::message(format!("unknown type tag {number}")))

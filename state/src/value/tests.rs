@@ -20,10 +20,7 @@ fn stored_type_tags_are_stable() {
     let legacy = ["bool", "int64", "float64", "string", "timestamp"];
     let names = legacy.into_iter().chain(["int32", "float32", "bytes", "date"]);
     for (data_type, (number, name)) in DataType::SCALARS.into_iter().zip((1..).zip(names)) {
-        assert_eq!(
-            (data_type.tag(), data_type.to_string().as_str()),
-            (number, name)
-        );
+        assert_eq!((data_type.tag(), data_type.to_string().as_str()), (number, name));
         assert_eq!(DataType::from_tag(number), Some(data_type));
         assert_eq!(data_type.is_legacy(), legacy.contains(&name), "{name}");
     }

@@ -114,7 +114,10 @@ mod tests {
         assert_eq!(Similarity::Cosine.compute(&left, &vector(&[0.0, 0.0])), 0.0);
         let long: Vec<f32> = (0..100_u8).map(f32::from).collect();
         let squares: f64 = (0..100).map(|number| f64::from(number * number)).sum();
-        assert_eq!(Similarity::DotProduct.compute(&vector(&long), &vector(&long)), squares);
+        assert_eq!(
+            Similarity::DotProduct.compute(&vector(&long), &vector(&long)),
+            squares
+        );
         assert!(Similarity::Euclidean.ranking_score(1.0) > Similarity::Euclidean.ranking_score(2.0));
     }
 

@@ -121,7 +121,12 @@ impl fmt::Display for Condition {
         let mut operators = Comparison::OPERATORS.iter();
         let operator = operators.find(|(_, comparison)| *comparison == self.comparison);
         let operator = operator.map_or("?", |(operator, _)| operator);
-        write!(f, "{} {operator} {}", self.column, format_constant(&self.constant))
+        write!(
+            f,
+            "{} {operator} {}",
+            self.column,
+            format_constant(&self.constant)
+        )
     }
 }
 
@@ -157,7 +162,8 @@ fn parse_comparison(text: &str) -> Result<(Condition, &str), String> {
     }
     let rest = rest.trim_start();
     let mut operators = Comparison::OPERATORS.iter();
-    let found = operators.find_map(|(operator, comparison)| Some((*comparison, rest.strip_prefix(operator)?)));
+    let found =
+        operators.find_map(|(operator, comparison)| Some((*comparison, rest.strip_prefix(operator)?)));
     let (comparison, rest) = found.ok_or_else(|| syntax_error(rest, "=, !=, <, <=, > or >="))?;
     let (constant, rest) = parse_constant(rest.trim_start())?;
     let condition = Condition {
@@ -239,7 +245,10 @@ mod tests {
     #[test]
     fn syntax_errors_name_the_expected_token() {
         for (text, reason) in [
-            ("amount", "unexpected end of input: expected =, !=, <, <=, > or >="),
+            (
+                "amount",
+                "unexpected end of input: expected =, !=, <, <=, > or >=",
+            ),
             ("= 1", "`= 1` does not begin with a column"),
             ("amount > 1 or x = 2", "`or x = 2` does not begin with `and`"),
             (

@@ -44,13 +44,11 @@ fn decision_names_the_allowing_role_or_the_roles_needed() {
     let decision = decide(&world, &ada, Action::Predict, "deployment/fraud-live");
     assert_eq!(
         decision,
-        (
-            true,
-            "role `asks` allows it, through binding `team`".to_owned()
-        )
+        (true, "role `asks` allows it, through binding `team`".to_owned())
     );
     let decision = decide(&world, &ada, Action::Predict, "deployment/prices");
-    let expected = "its roles do not allow it: `asks`; these would: `admin`, `engineer`, `scientist`, `service`";
+    let expected =
+        "its roles do not allow it: `asks`; these would: `admin`, `engineer`, `scientist`, `service`";
     assert_eq!(decision, (false, expected.to_owned()));
     // Permission to predict implies `describe`, and nothing else.
     assert!(decide(&world, &ada, Action::Describe, "deployment/fraud-live").0);

@@ -2,7 +2,9 @@
 
 use proptest::prelude::*;
 
-use covey_state::alerting::{AlertRuleState, AlertCommand, AlertRule, ACTIVE_ALERTS_MAX, Urgency, AlertSignal};
+use covey_state::alerting::{
+    ACTIVE_ALERTS_MAX, AlertCommand, AlertRule, AlertRuleState, AlertSignal, Urgency,
+};
 use covey_state::window::MINUTE;
 use covey_state::{Command, Key, Record, Timestamp};
 

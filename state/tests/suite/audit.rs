@@ -1,7 +1,9 @@
 //! The audit log: contents, tamper detection and retention.
 
 use covey_state::access::{Action, Method, Object, ObjectKind};
-use covey_state::audit::{AuditRecord, AGGREGATION_WINDOW_MICROS, AuditIntegrity, Outcome, SealedRecord, verify};
+use covey_state::audit::{
+    AGGREGATION_WINDOW_MICROS, AuditIntegrity, AuditRecord, Outcome, SealedRecord, verify,
+};
 use covey_state::invariants::violations;
 use covey_state::window::DAY;
 use covey_state::{Change, Command, Digest, Key, Record, Request, Timestamp};
@@ -88,7 +90,9 @@ fn rejected_duplicate_and_unaudited_requests_leave_no_record() {
     };
     assert_eq!(apply_twice(&mut world, samples::create_model()), (false, 5));
     assert_eq!(apply_twice(&mut world, samples::create_version()), (true, 6));
-    world.execute(samples::create_version()).expect("the model exists");
+    world
+        .execute(samples::create_version())
+        .expect("the model exists");
     assert_eq!(audit_records(&world).len(), 6);
 }
 
@@ -104,7 +108,10 @@ fn verification_reports_the_first_modified_or_missing_record() {
         AuditIntegrity::Broken { number, .. } => Some(number),
         AuditIntegrity::Intact => None,
     };
-    assert_eq!(broken(verify(&world.map).expect("in-memory reads cannot fail").1), None);
+    assert_eq!(
+        broken(verify(&world.map).expect("in-memory reads cannot fail").1),
+        None
+    );
     for (number, sealed) in audit_records(&world) {
         let key = || Key::Audit(number);
         let mut renamed = sealed.clone();
@@ -124,7 +131,9 @@ fn verification_reports_the_first_modified_or_missing_record() {
 fn pushes_reads_and_denials_are_aggregated_into_one_record() {
     let mut world = TestGroup::after(samples::catalog());
     let push = |seconds| samples::push(vec![samples::payment("c1", seconds, 1.0)]);
-    let soon = START.floor_to(AGGREGATION_WINDOW_MICROS).plus_micros(AGGREGATION_WINDOW_MICROS);
+    let soon = START
+        .floor_to(AGGREGATION_WINDOW_MICROS)
+        .plus_micros(AGGREGATION_WINDOW_MICROS);
     for seconds in 0..3 {
         apply_audited(&mut world, soon, push(seconds));
     }
@@ -133,7 +142,9 @@ fn pushes_reads_and_denials_are_aggregated_into_one_record() {
         observed("bob", Outcome::Done, 1),
         observed("bob", Outcome::Denied, 5),
     ];
-    world.execute(Command::Observe(observations)).expect("it is well formed");
+    world
+        .execute(Command::Observe(observations))
+        .expect("it is well formed");
     assert_eq!(audit_records(&world), Vec::new());
     apply_audited(&mut world, soon.plus_micros(AGGREGATION_WINDOW_MICROS), push(4));
     let mut counted: Vec<_> = audit_records(&world)
@@ -177,7 +188,10 @@ fn records_expire_by_day_and_the_rest_still_verify() {
         "two days are kept"
     );
     let (bounds, checked) = verify(&world.map).expect("in-memory reads cannot fail");
-    assert_eq!((bounds.first, bounds.next, checked), (oldest.0, 11, AuditIntegrity::Intact));
+    assert_eq!(
+        (bounds.first, bounds.next, checked),
+        (oldest.0, 11, AuditIntegrity::Intact)
+    );
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::access::{Action, Method, Principal, Rules};
+use covey_state::custom_job::{LEASE_MICROS, LOG_BYTES_MAX, Network, Program, Resources};
 use covey_state::id::NodeId;
 use covey_state::job::JobSpec;
-use covey_state::custom_job::{LEASE_MICROS, LOG_BYTES_MAX, Network, Program, Resources};
 use covey_state::{Command, Key, Record, Request};
 
 use crate::suite::samples;
@@ -119,7 +119,9 @@ fn job_token_is_limited_to_its_role_and_to_training_permissions() {
         let object = object.parse().expect("it is an object");
         Rules::default().decide(&principal, action, &object).is_allowed()
     };
-    assert!(is_allowed("admin", Action::Write, "model/fraud") && is_allowed("admin", Action::Read, "dataset/set"));
+    assert!(
+        is_allowed("admin", Action::Write, "model/fraud") && is_allowed("admin", Action::Read, "dataset/set")
+    );
     assert!(!is_allowed("viewer", Action::Write, "model/fraud"));
     for (action, object) in [
         (Action::Alter, "access"),

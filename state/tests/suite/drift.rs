@@ -1,9 +1,9 @@
 //! Drift records and their limits: reserved ids, window eviction and node restarts.
 
-use covey_state::output::CommandOutput;
 use covey_state::id::NodeId;
 use covey_state::invariants::violations;
 use covey_state::monitor::{DriftReport, FlushSource, LoggedPrediction, WindowCounts};
+use covey_state::output::CommandOutput;
 use covey_state::plan::{RETAINED_WINDOWS_MAX, WINDOWS_MAX};
 use covey_state::registry::VersionId;
 use covey_state::window::HOUR;
@@ -42,7 +42,9 @@ fn resent_prediction_is_not_labeled_twice() {
     };
     let mut world = TestGroup::after([flush_prediction(1, prediction(START)), labels()]);
     let later = START.plus_micros(2 * HOUR);
-    world.execute(flush_prediction(2, prediction(later))).expect("the flush is accepted");
+    world
+        .execute(flush_prediction(2, prediction(later)))
+        .expect("the flush is accepted");
     assert_eq!(
         world.execute(labels()),
         Ok(CommandOutput::Labels {
@@ -99,12 +101,18 @@ fn oldest_windows_are_evicted_with_their_reports() {
     }
     let exists = |key: fn(String, Timestamp, VersionId) -> Key, hour| {
         world
-            .get(&key("fraud-live".to_owned(), window_at(hour), samples::version_id(1)))
+            .get(&key(
+                "fraud-live".to_owned(),
+                window_at(hour),
+                samples::version_id(1),
+            ))
             .is_some()
     };
     assert!(!exists(Key::DriftWindow, 0) && !exists(Key::DriftReport, 0) && !exists(Key::DriftWindow, 1_000));
     let newest = RETAINED_WINDOWS_MAX + step;
-    assert!(exists(Key::DriftWindow, 1_001) && exists(Key::DriftWindow, newest) && exists(Key::DriftOpen, newest));
+    assert!(
+        exists(Key::DriftWindow, 1_001) && exists(Key::DriftWindow, newest) && exists(Key::DriftOpen, newest)
+    );
     assert_eq!(violations(&world.map), []);
 }
 

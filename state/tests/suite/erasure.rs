@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use covey_state::output::CommandOutput;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{Erasure, PredictionLogPosition, files};
 use covey_state::id::NodeId;
 use covey_state::invariants::violations;
 use covey_state::monitor::FlushSource;
+use covey_state::output::CommandOutput;
 use covey_state::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch};
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Timestamp, Value};
 
 use crate::suite::world::{START, TestGroup, is_envelope};
-use crate::suite::{samples, prediction_log};
+use crate::suite::{prediction_log, samples};
 
 fn deployment() -> String {
     "fraud-live".to_owned()
@@ -60,10 +60,16 @@ fn erasure_removes_one_entity_and_preserves_the_others() {
     let mut world = expected.clone();
     for world in [&mut expected, &mut world] {
         // Its neighbors in key order.
-        world.execute(samples::push(payments("c1"))).expect("the push succeeds");
-        world.execute(samples::push(payments("c3"))).expect("the push succeeds");
+        world
+            .execute(samples::push(payments("c1")))
+            .expect("the push succeeds");
+        world
+            .execute(samples::push(payments("c3")))
+            .expect("the push succeeds");
     }
-    world.execute(samples::push(payments("c2"))).expect("the push succeeds");
+    world
+        .execute(samples::push(payments("c2")))
+        .expect("the push succeeds");
     assert!(
         stored_keys(&world).len() > stored_keys(&expected).len() + 80,
         "history and tiles"
@@ -187,7 +193,9 @@ fn only_finished_batch_predictions_can_have_their_files_erased() {
     let error = world.rejection(Command::Erase(erasure("job-1")));
     assert!(error.contains("is a training"), "{error}");
     let id = "scores".to_owned();
-    world.execute(Command::CancelJob { id }).expect("it can be cancelled");
+    world
+        .execute(Command::CancelJob { id })
+        .expect("it can be cancelled");
     let referenced = |world: &TestGroup| {
         let record = world.get(&Key::Job("scores".to_owned())).expect("it stays");
         files::referenced_by(&record).len()

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use covey_state::output::CommandOutput;
 use covey_state::catalog::{Column, FeatureView};
 use covey_state::entity::EntityKey;
 use covey_state::invariants::violations;
+use covey_state::output::CommandOutput;
 use covey_state::read::{AsOf, ReadTime, WindowPlan, Windows, latest_row};
 use covey_state::row::IncomingRow;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
@@ -118,8 +118,7 @@ impl ReferenceModel {
 
     fn apply(&mut self, report: &EventReport, row: &IncomingRow, position: (u64, u32)) -> bool {
         let versions = self.0.entry(report.payment).or_default();
-        let same_time =
-            |version: &Version| report.late.is_none() || version.created_time == row.created_time;
+        let same_time = |version: &Version| report.late.is_none() || version.created_time == row.created_time;
         let known = match report.deleted {
             true if report.late.is_some() => versions
                 .iter()

@@ -16,15 +16,15 @@ use covey_state::catalog::Removable;
 use covey_state::id::{GroupId, NodeId};
 use covey_state::monitor::{Alert, DriftReport, FeatureCounts, FlushSource, LoggedPrediction, WindowCounts};
 use covey_state::namespace::Policy;
+use covey_state::prediction_log::ServedBatch;
 use covey_state::registry::ProtectionStep;
 use covey_state::row::IncomingRow;
-use covey_state::prediction_log::ServedBatch;
 use covey_state::topology::{NodeState, Placement};
 use covey_state::window::{DAY, Function, HOUR, MINUTE};
 use covey_state::{ClusterVersion, Command, Request, RequestId, Timestamp, Value};
 
 use crate::suite::world::START;
-use crate::suite::{samples, prediction_log};
+use crate::suite::{prediction_log, samples};
 
 /// The next entry of a log.
 #[derive(Debug, Clone)]

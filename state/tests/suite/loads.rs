@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::invariants::violations;
 use covey_state::load::LoadCommand::{Abandon, Begin, Clear, Close, Forget, Switch};
 use covey_state::load::RETIRED_MAX;
+use covey_state::output::CommandOutput;
 use covey_state::{Command, Key, Record, ViewId};
 
 use crate::suite::samples::{self, VIEW};
@@ -45,7 +45,10 @@ fn view(world: &TestGroup) -> InstalledView {
 /// An active view with an open load.
 fn with_open_load() -> TestGroup {
     let mut world = TestGroup::after(samples::catalog());
-    assert_eq!(world.execute(Command::Load(Begin(name()))), Ok(CommandOutput::View(LOAD, 2)));
+    assert_eq!(
+        world.execute(Command::Load(Begin(name()))),
+        Ok(CommandOutput::View(LOAD, 2))
+    );
     world
 }
 

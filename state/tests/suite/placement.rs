@@ -2,8 +2,8 @@
 
 mod accepted;
 mod clusters;
-mod scenarios;
 mod properties;
+mod scenarios;
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use covey_state::id::NodeId;
 use covey_state::placement::{is_close, moves, place};
 use covey_state::topology::{NodeState, Pins, Placement, Weight};
 
-use clusters::{Placements, with_extra_node, history, node, plain, state};
+use clusters::{Placements, history, node, plain, state, with_extra_node};
 use properties::costs;
 
 proptest! {

@@ -1,9 +1,11 @@
 //! The prediction log: features, early labels and expiry.
 
-use covey_state::output::CommandOutput;
 use covey_state::id::NodeId;
 use covey_state::invariants::violations;
-use covey_state::monitor::{Alert, DriftReport, FlushSource, PredictionRecord, LoggedPrediction, WindowCounts};
+use covey_state::monitor::{
+    Alert, DriftReport, FlushSource, LoggedPrediction, PredictionRecord, WindowCounts,
+};
+use covey_state::output::CommandOutput;
 use covey_state::prediction_log::{PREDICTION_LOG_RETENTION_MICROS, ServedBatch, ServedColumn, ServedRows};
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, DataType, Key, Record, Rejection, Request, Timestamp, Value};
@@ -148,9 +150,15 @@ fn prediction_log_expires_with_its_id_records() {
         (predictions, count(world, |key| matches!(key, Key::Served(..))))
     };
     assert_eq!(stored(&world), (6, 2), "an id belongs to its first prediction");
-    wait_until(&mut world, START.plus_micros(PREDICTION_LOG_RETENTION_MICROS + HOUR));
+    wait_until(
+        &mut world,
+        START.plus_micros(PREDICTION_LOG_RETENTION_MICROS + HOUR),
+    );
     assert_eq!(stored(&world), (2, 1));
-    wait_until(&mut world, START.plus_micros(PREDICTION_LOG_RETENTION_MICROS + 201 * DAY));
+    wait_until(
+        &mut world,
+        START.plus_micros(PREDICTION_LOG_RETENTION_MICROS + 201 * DAY),
+    );
     assert_eq!(stored(&world), (0, 0));
 }
 

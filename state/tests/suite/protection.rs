@@ -40,8 +40,16 @@ fn protected() -> TestGroup {
 fn approval_allows_one_move_to_one_version_by_another_user() {
     let (mut world, to) = (protected(), |version| samples::set_alias(version, None));
     assert!(!succeeds_as(&mut world, "bob", to(Some(1))));
-    assert!(!succeeds_as(&mut world, "eve", step(ProtectionStep::Approve(Some(3)))));
-    assert!(succeeds_as(&mut world, "eve", step(ProtectionStep::Approve(Some(1)))));
+    assert!(!succeeds_as(
+        &mut world,
+        "eve",
+        step(ProtectionStep::Approve(Some(3)))
+    ));
+    assert!(succeeds_as(
+        &mut world,
+        "eve",
+        step(ProtectionStep::Approve(Some(1)))
+    ));
     assert!(!succeeds_as(&mut world, "eve", to(Some(1))));
     assert!(!succeeds_as(&mut world, "bob", to(Some(2))));
     assert!(succeeds_as(&mut world, "bob", to(Some(1))));
@@ -54,9 +62,16 @@ fn approval_allows_one_move_to_one_version_by_another_user() {
         "{moved:?}"
     );
     assert!(!succeeds_as(&mut world, "bob", to(None)));
-    assert!(succeeds_as(&mut world, "eve", step(ProtectionStep::Approve(None))));
+    assert!(succeeds_as(
+        &mut world,
+        "eve",
+        step(ProtectionStep::Approve(None))
+    ));
     assert!(succeeds_as(&mut world, "bob", to(None)));
-    assert!(!succeeds_as(&mut world, "bob", to(Some(1))), "that approval is used up");
+    assert!(
+        !succeeds_as(&mut world, "bob", to(Some(1))),
+        "that approval is used up"
+    );
     assert!(succeeds_as(&mut world, "bob", step(ProtectionStep::Unprotect)));
     assert!(succeeds_as(&mut world, "bob", to(Some(1))));
 }
@@ -64,7 +79,11 @@ fn approval_allows_one_move_to_one_version_by_another_user() {
 #[test]
 fn job_or_pipeline_does_not_count_as_a_second_person() {
     let mut world = protected();
-    assert!(succeeds_as(&mut world, "eve", step(ProtectionStep::Approve(Some(2)))));
+    assert!(succeeds_as(
+        &mut world,
+        "eve",
+        step(ProtectionStep::Approve(Some(2)))
+    ));
     let error = world.rejection(samples::set_alias(Some(2), None));
     assert!(
         error.contains("`covey model alias approve fraud champion 2`"),

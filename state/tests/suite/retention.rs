@@ -1,9 +1,9 @@
 //! Expiry of dead letters, finished jobs and runs, idle producers, and rows in a view with a retention.
 
-use covey_state::output::CommandOutput;
 use covey_state::expiry::{DEAD_LETTER_RETENTION_MICROS, FINISHED_WORK_RETENTION_MICROS};
 use covey_state::id::NodeId;
 use covey_state::invariants::violations;
+use covey_state::output::CommandOutput;
 use covey_state::pipeline::Stage;
 use covey_state::window::DAY;
 use covey_state::{Command, Key, Record, Request, Timestamp, Value};
@@ -64,7 +64,10 @@ fn dead_letters_expire_after_a_month_and_finished_jobs_after_a_year() {
     assert!(has_key(&world, letters));
     wait_until(&mut world, START.plus_micros(DEAD_LETTER_RETENTION_MICROS + DAY));
     assert!(!has_key(&world, letters) && has_key(&world, jobs));
-    wait_until(&mut world, START.plus_micros(FINISHED_WORK_RETENTION_MICROS + DAY));
+    wait_until(
+        &mut world,
+        START.plus_micros(FINISHED_WORK_RETENTION_MICROS + DAY),
+    );
     assert!(!has_key(&world, jobs));
 }
 
@@ -105,11 +108,9 @@ fn view_rejects_rows_older_than_its_retention() {
     view.retention_micros = Some(400 * DAY);
     let mut schema = samples::installed(view, 1);
     let mut world = TestGroup::after([Command::InstallSchema(schema.clone())]);
-    let refused = |world: &mut TestGroup, days: i64| match world.execute(samples::push(vec![samples::payment(
-        "c1",
-        -days * 86_400,
-        1.0,
-    )])) {
+    let refused = |world: &mut TestGroup, days: i64| match world
+        .execute(samples::push(vec![samples::payment("c1", -days * 86_400, 1.0)]))
+    {
         Ok(CommandOutput::Rows { refused, .. }) => refused.into_iter().next().map(|row| row.reason),
         other => panic!("{other:?}"),
     };

@@ -2,7 +2,7 @@
 
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::rollout::{
-    Evidence, Limits, ManualAction, Progress, Rollout, RolloutChange, STEPS_MAX, Stage, Step, PPM_SCALE,
+    Evidence, Limits, ManualAction, PPM_SCALE, Progress, Rollout, RolloutChange, STEPS_MAX, Stage, Step,
 };
 use covey_state::window::SECOND;
 use covey_state::{Command, Key, Record};
@@ -80,7 +80,13 @@ fn progress(world: &TestGroup) -> Progress {
 
 /// A deployment of version 1 whose alias has moved to version 2, which all nodes have loaded.
 fn started_rollout() -> TestGroup {
-    TestGroup::after([samples::init(), put_with_rollout(|_| {}), set_target(1), set_target(2), report_evidence(1, None, 0)])
+    TestGroup::after([
+        samples::init(),
+        put_with_rollout(|_| {}),
+        set_target(1),
+        set_target(2),
+        report_evidence(1, None, 0),
+    ])
 }
 
 /// Advances until the shadow step ends.
@@ -90,7 +96,9 @@ fn finish_shadow(world: &mut TestGroup) {
         .as_ref()
         .is_some_and(|current| current.step == Some(0))
     {
-        world.execute(report_evidence(1, Some(0), 0)).expect("it is the current step");
+        world
+            .execute(report_evidence(1, Some(0), 0))
+            .expect("it is the current step");
     }
 }
 
@@ -99,10 +107,16 @@ fn healthy_version_passes_all_steps_and_is_promoted() {
     let mut world = started_rollout();
     assert_eq!(record(&world).effective_spec().target, Target::Version(1));
     finish_shadow(&mut world);
-    world.execute(report_evidence(1, Some(1), 0)).expect("it is the current step");
-    let current = progress(&world).current.expect("the canary awaits manual promotion");
+    world
+        .execute(report_evidence(1, Some(1), 0))
+        .expect("it is the current step");
+    let current = progress(&world)
+        .current
+        .expect("the canary awaits manual promotion");
     assert_eq!((current.version, current.step), (2, Some(1)));
-    world.execute(manual_action(ManualAction::Promote)).expect("it is the last step");
+    world
+        .execute(manual_action(ManualAction::Promote))
+        .expect("it is the last step");
     let progress = progress(&world);
     assert_eq!((progress.stable, &progress.current), (2, &None));
     let stages: Vec<Stage> = progress.history.iter().map(|moved| moved.to).collect();
@@ -121,13 +135,20 @@ fn healthy_version_passes_all_steps_and_is_promoted() {
 #[test]
 fn bad_version_rolls_back_and_is_retried_only_on_request() {
     let mut world = started_rollout();
-    world.execute(report_evidence(1, Some(0), 1)).expect("it is the current step");
+    world
+        .execute(report_evidence(1, Some(0), 1))
+        .expect("it is the current step");
     let after = progress(&world);
-    assert_eq!((after.stable, &after.current, after.rolled_back), (1, &None, Some(2)));
+    assert_eq!(
+        (after.stable, &after.current, after.rolled_back),
+        (1, &None, Some(2))
+    );
     assert!(after.history[2].reason.contains("failed 1 of 10"), "{after:?}");
     world.execute(set_target(2)).expect("the alias is still there");
     assert_eq!(progress(&world), after, "no rollout starts");
-    world.execute(manual_action(ManualAction::Retry)).expect("it was rolled back");
+    world
+        .execute(manual_action(ManualAction::Retry))
+        .expect("it was rolled back");
     world.execute(set_target(2)).expect("the alias is still there");
     assert_eq!(
         (
@@ -154,7 +175,9 @@ fn evidence_of_another_step_or_rollout_changes_nothing() {
 #[test]
 fn changing_the_target_replaces_the_candidate() {
     let mut world = started_rollout();
-    world.execute(set_target(3)).expect("the alias may move at any time");
+    world
+        .execute(set_target(3))
+        .expect("the alias may move at any time");
     let later = progress(&world);
     assert_eq!(
         (later.number, later.current.map(|current| current.version)),
@@ -168,10 +191,16 @@ fn changing_the_target_replaces_the_candidate() {
 #[test]
 fn manual_actions_require_an_active_rollout() {
     let mut world = started_rollout();
-    world.execute(manual_action(ManualAction::Pause)).expect("the rollout is active");
-    world.execute(report_evidence(1, Some(0), 10)).expect("it is the current step");
+    world
+        .execute(manual_action(ManualAction::Pause))
+        .expect("the rollout is active");
+    world
+        .execute(report_evidence(1, Some(0), 10))
+        .expect("it is the current step");
     assert!(progress(&world).current.expect("it is paused").is_paused);
-    world.execute(manual_action(ManualAction::Abort)).expect("the rollout is active");
+    world
+        .execute(manual_action(ManualAction::Abort))
+        .expect("the rollout is active");
     let expected = "deployment `fraud-live` is served by version 1 alone: there is no rollout to move";
     assert_eq!(world.rejection(manual_action(ManualAction::Promote)), expected);
 }
@@ -184,7 +213,9 @@ fn a_declaration_with_another_model_or_without_a_rollout_ends_it() {
         .expect("it is valid");
     assert!(progress(&world).current.is_some(), "the rollout continues");
     world
-        .execute(put_with_rollout(|deployment| deployment.model = "other".to_owned()))
+        .execute(put_with_rollout(|deployment| {
+            deployment.model = "other".to_owned()
+        }))
         .expect("it is valid");
     assert_eq!(record(&world).progress, None);
     let expected = "model of deployment `fraud-live` has changed: expected fraud, found other";

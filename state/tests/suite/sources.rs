@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use covey_state::output::CommandOutput;
-use covey_state::source::{Mark, Offsets, IngestPosition, Source, SourceCommand, SourceReport};
+use covey_state::source::{IngestPosition, Mark, Offsets, Source, SourceCommand, SourceReport};
 use covey_state::window::MINUTE;
 use covey_state::{Command, Key, Record};
 
@@ -100,7 +100,9 @@ fn changing_a_location_requires_removal_which_deletes_only_its_marks() {
 #[test]
 fn topic_keeps_its_offsets_when_brokers_change() {
     let mut world = TestGroup::after([put("lake", "kafka://a:9092/cards")]);
-    world.execute(report("lake", revision(&world, "lake"), 10)).unwrap();
+    world
+        .execute(report("lake", revision(&world, "lake"), 10))
+        .unwrap();
     world.execute(put("lake", "kafkas://b:9093/cards")).unwrap();
     assert_eq!(mark(&world, "lake"), Some(mark_until(10).into()));
     assert!(

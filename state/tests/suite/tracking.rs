@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 
 use covey_state::output::CommandOutput;
 use covey_state::tracking::{
-    Attribute, Batch, Column, Comparison, Condition, SOFT_DELETE_RETENTION_MICROS, Lifecycle, MetricValue, Order,
-    RunSortKey, Point, RunChange, RunKind, RunSpec, Search, ValuePredicate, TrackingCommand, content, files, find, history,
-    experiments_with_runs,
+    Attribute, Batch, Column, Comparison, Condition, Lifecycle, MetricValue, Order, Point, RunChange,
+    RunKind, RunSortKey, RunSpec, SOFT_DELETE_RETENTION_MICROS, Search, TrackingCommand, ValuePredicate,
+    content, experiments_with_runs, files, find, history,
 };
 use covey_state::window::DAY;
 use covey_state::{Command, Fault, Key, MemoryState, Record, Rejection, Request, StateReader, Timestamp};
@@ -270,7 +270,9 @@ fn history_resumes_after_the_last_point_of_a_page() {
     world
         .execute(change("r1", RunChange::Log(batch)))
         .expect("good points");
-    let page = |after, limit| history(&world.map, ("r1", "loss"), after, limit).expect("in-memory reads cannot fail");
+    let page = |after, limit| {
+        history(&world.map, ("r1", "loss"), after, limit).expect("in-memory reads cannot fail")
+    };
     assert_eq!(page(None, 2), points[..2]);
     assert_eq!(page(Some(points[1].key()), 10), points[2..]);
     assert_eq!(page(Some(points[4].key()), 10), []);
@@ -333,7 +335,9 @@ fn deleted_run_is_restorable_until_it_is_purged() {
             points: vec![point("loss", 0.5, 1)],
             ..Batch::default()
         };
-        world.execute(change("r1", RunChange::Log(batch))).expect("many tags");
+        world
+            .execute(change("r1", RunChange::Log(batch)))
+            .expect("many tags");
     }
     for run in ["r1", "r2"] {
         world
@@ -344,20 +348,26 @@ fn deleted_run_is_restorable_until_it_is_purged() {
     let late = SOFT_DELETE_RETENTION_MICROS / DAY + 1;
     let error =
         on_day(&mut world, late, change("r1", RunChange::Restore)).expect_err("the purge has started");
-    assert_eq!(
-        error.to_string(),
-        "run `r1` is deleted for good: make a new one"
-    );
+    assert_eq!(error.to_string(), "run `r1` is deleted for good: make a new one");
     for day in late + 1..late + 5 {
         on_day(&mut world, day, Command::Observe(Vec::new())).expect("any entry purges some parts");
     }
-    assert_eq!(content(&world.map, "r1").expect("in-memory reads cannot fail"), None);
-    assert!(content(&world.map, "r2").expect("in-memory reads cannot fail").is_some());
+    assert_eq!(
+        content(&world.map, "r1").expect("in-memory reads cannot fail"),
+        None
+    );
+    assert!(
+        content(&world.map, "r2")
+            .expect("in-memory reads cannot fail")
+            .is_some()
+    );
     let remaining = world
         .map
         .entries()
         .map(|(key, _)| key)
         .filter(|key| !is_envelope(key));
-    let remaining: Vec<_> = remaining.filter(|key| format!("{key:?}").contains("\"r1\"")).collect();
+    let remaining: Vec<_> = remaining
+        .filter(|key| format!("{key:?}").contains("\"r1\""))
+        .collect();
     assert!(remaining.is_empty(), "{remaining:?}");
 }

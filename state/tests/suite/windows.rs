@@ -1,9 +1,9 @@
 //! Compares row and window reads with a naive computation over all rows.
 
-mod extended;
 mod cached_sums;
-mod sweep;
+mod extended;
 mod row_scan;
+mod sweep;
 
 use proptest::prelude::*;
 
@@ -107,7 +107,12 @@ fn row((card, ago, x, n, late): &Fact, position: usize) -> IncomingRow {
 }
 
 /// Pushes the facts to a new group in `order`, in batches. The first `early` commands run at version 1.
-fn ingest(view: &FeatureView, facts: &[Fact], order: &[usize], (per_command, early): (usize, usize)) -> TestGroup {
+fn ingest(
+    view: &FeatureView,
+    facts: &[Fact],
+    order: &[usize],
+    (per_command, early): (usize, usize),
+) -> TestGroup {
     let mut world = TestGroup::default();
     let schema = Command::InstallSchema(samples::installed(view.clone(), 1));
     let pushes = order.chunks(per_command).map(|part| {
@@ -148,7 +153,10 @@ fn as_of() -> impl Strategy<Value = AsOf> {
             true => ReadTime::Before(at),
             false => ReadTime::AsOf(at),
         };
-        AsOf { read_time: moment, through }
+        AsOf {
+            read_time: moment,
+            through,
+        }
     })
 }
 
@@ -321,8 +329,8 @@ fn ttl_is_inclusive() {
         read_time: ReadTime::Before(START.plus_micros(1)),
         through: None,
     };
-    let row = latest_row(&world.map, &card, &samples::installed(every_window(), 1), now)
-        .expect("in-memory read");
+    let row =
+        latest_row(&world.map, &card, &samples::installed(every_window(), 1), now).expect("in-memory read");
     let row = row.expect("row exists");
     assert_eq!(
         row_status(&row, Some(DAY), START.plus_micros(DAY)),

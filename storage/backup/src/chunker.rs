@@ -22,7 +22,11 @@ pub struct ContentChunker {
 
 impl ContentChunker {
     /// Consumes the next bytes of a file, and calls `on_chunk` with each completed chunk.
-    pub fn push<E>(&mut self, data: &[u8], mut on_chunk: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    pub fn push<E>(
+        &mut self,
+        data: &[u8],
+        mut on_chunk: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
         for byte in data {
             self.chunk.push(*byte);
             self.hash = (self.hash << 1).wrapping_add(GEAR[usize::from(*byte)]);

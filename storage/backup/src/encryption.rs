@@ -97,9 +97,9 @@ impl Keys {
         let words = text.split_ascii_whitespace().enumerate();
         let keys = words.map(|(at, word)| {
             let invalid = || match word.len() {
-64 => format!("line {} is not hexadecimal", at + 1),
-length => format!("line {} has {length} characters instead of 64", at + 1),
-};
+                64 => format!("line {} is not hexadecimal", at + 1),
+                length => format!("line {} has {length} characters instead of 64", at + 1),
+            };
             secret(word).map(Key::new).ok_or_else(invalid)
         });
         let keys: Vec<Key> = keys.collect::<Result<_, _>>()?;
@@ -122,7 +122,9 @@ length => format!("line {} has {length} characters instead of 64", at + 1),
     /// Wraps a file for writing, with encryption if there is a key.
     pub fn seal(&self, file: PendingFile) -> io::Result<BackupFileWriter> {
         match self.0.first() {
-            Some(key) => Ok(BackupFileWriter::Encrypted(Box::new(EncryptingWriter::begin(file, key)?))),
+            Some(key) => Ok(BackupFileWriter::Encrypted(Box::new(EncryptingWriter::begin(
+                file, key,
+            )?))),
             None => Ok(BackupFileWriter::Plain(file)),
         }
     }
@@ -349,13 +351,12 @@ mod tests {
         assert!(decrypt(&keys("6b"), &file).is_err());
         let both = Keys::parse(&format!("{}\n{}\n", "6b".repeat(32), "5a".repeat(32))).unwrap();
         assert_eq!(decrypt(&both, &file).unwrap(), b"rows");
-        assert!(both.contains(&keys("5a").current_id().unwrap()) && both.current_id() == keys("6b").current_id());
+        assert!(
+            both.contains(&keys("5a").current_id().unwrap()) && both.current_id() == keys("6b").current_id()
+        );
         for (text, reason) in [("", "empty"), ("hunter2", "line 1 has 7 characters")] {
             let error = Keys::parse(text).unwrap_err();
-            assert!(
-                error.contains(reason) && !error.contains("hunter2"),
-                "{error}"
-            );
+            assert!(error.contains(reason) && !error.contains("hunter2"), "{error}");
         }
         assert!(!format!("{:?}", keys("5a")).contains("5a5a"));
     }

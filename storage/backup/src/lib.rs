@@ -12,10 +12,10 @@
 //! Invariant: a backup gets its final name only once it is complete and durable. Until then, it has the suffix `.unfinished`.
 
 mod check;
-mod error;
-mod restore_point;
 pub mod chunker;
 pub mod encryption;
+mod error;
+mod restore_point;
 pub mod shelf;
 pub mod store;
 
@@ -25,9 +25,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use encryption::Keys;
 pub use error::{BackupError, chain};
 pub use restore_point::RestorePoint;
-use encryption::Keys;
 use store::Store;
 
 /// The format version of new backups.

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use covey_state::Digest;
 
-use super::encryption::{Keys, BackupFileWriter};
+use super::encryption::{BackupFileWriter, Keys};
 use super::store::Store;
-use super::{Backup, FILES, BackupChunk, UNFINISHED, stored_file};
+use super::{Backup, BackupChunk, FILES, UNFINISHED, stored_file};
 use crate::BackupError;
 
 /// The blobs in a backup directory that share an encryption key, or are unencrypted.
@@ -193,7 +193,9 @@ mod tests {
         let one = Backup::open(&root.join("one")).unwrap();
         assert_eq!(one.find_problems(&|_| {}), Vec::<String>::new());
         let keys = Keys::default();
-        BackupBlobs::new(&Store::Disk, root, &keys).put(b"given up").unwrap();
+        BackupBlobs::new(&Store::Disk, root, &keys)
+            .put(b"given up")
+            .unwrap();
         assert_eq!(remove(&one).unwrap(), 11);
         let two = Backup::open(root).unwrap();
         assert_eq!((two.name.as_str(), two.find_problems(&|_| {})), ("two", vec![]));

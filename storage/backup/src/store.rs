@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use covey_sources::{Address, Bucket, StorageLocation, ObjectWriter};
+use covey_sources::{Address, Bucket, ObjectWriter, StorageLocation};
 
 use super::{MANIFEST, Manifest, UNFINISHED};
 use crate::error::{BackupError, chain};
@@ -129,7 +129,10 @@ impl Store {
         match self {
             Self::Disk => {
                 path.parent().map(create_private_dir).transpose()?;
-                Ok(PendingFile::File(File::create(pending_path(path))?, path.to_owned()))
+                Ok(PendingFile::File(
+                    File::create(pending_path(path))?,
+                    path.to_owned(),
+                ))
             }
             Self::Bucket(bucket, root) => Ok(PendingFile::Object(bucket.create(key(root, path)?)?)),
         }
@@ -149,7 +152,9 @@ impl Store {
         let directory = pending_path(backup);
         let created = match self {
             Self::Disk => create_private_dir(&directory),
-            Self::Bucket(..) => self.create(&directory.join(IN_PROGRESS_MARKER)).and_then(PendingFile::finish),
+            Self::Bucket(..) => self
+                .create(&directory.join(IN_PROGRESS_MARKER))
+                .and_then(PendingFile::finish),
         };
         created.map_err(|error| self.io_error(&directory, &error))
     }
@@ -180,7 +185,9 @@ impl Store {
         };
         let failed = |error| self.io_error(backup, &error);
         match self {
-            Self::Disk => write_manifest(&directory).and_then(|()| publish(backup)).map_err(failed),
+            Self::Disk => write_manifest(&directory)
+                .and_then(|()| publish(backup))
+                .map_err(failed),
             Self::Bucket(..) => {
                 write_manifest(backup).map_err(failed)?;
                 self.remove(&directory.join(IN_PROGRESS_MARKER))

@@ -16,7 +16,7 @@ use super::keyring::{self, Keyring};
 use super::operator_key::OperatorKey;
 use super::stream::has_magic;
 use super::{Encryption, NewFile};
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 use crate::files;
 
 const ENCRYPTING: &str = "encrypting";
@@ -76,8 +76,7 @@ fn list_store_dirs(directory: &Path, stores: &[&str]) -> Result<Vec<PathBuf>, Er
         let store = name.split_once('.').map_or(name, |(store, _)| store);
         if path.is_dir() && stores.contains(&store) {
             if path.is_symlink() {
-                let reason =
-                    "it is a symlink; move or mount the directory here before enabling encryption";
+                let reason = "it is a symlink; move or mount the directory here before enabling encryption";
                 return Err(Error::file("encrypt", &path)(std::io::Error::other(reason)));
             }
             store_dirs.push(path);

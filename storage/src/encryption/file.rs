@@ -98,7 +98,11 @@ impl OpenFile {
             position += HEADER_BYTES as u64;
         }
         file.seek(SeekFrom::Start(position))?;
-        Ok(Self { file, stream, position })
+        Ok(Self {
+            file,
+            stream,
+            position,
+        })
     }
 
     pub(super) fn read_all(mut self) -> io::Result<Vec<u8>> {

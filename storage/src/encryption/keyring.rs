@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::operator_key::{KeyId, OperatorKey};
 use super::stream::{DataKey, HEADER_BYTES, Header, HeaderError, KeyStream, read_header};
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 use crate::files;
 
 /// The name of the file.
@@ -206,12 +206,16 @@ impl KeyringInner {
 
 fn read(path: &Path) -> Result<KeyringFile, Error> {
     let bytes = fs::read(path).map_err(Error::file("read", path))?;
-    let stored: KeyringFile = serde_json::from_slice(&bytes).map_err(|error| corrupt(path, error.to_string()))?;
+    let stored: KeyringFile =
+        serde_json::from_slice(&bytes).map_err(|error| corrupt(path, error.to_string()))?;
     if stored.format > FORMAT {
         let location = DataLocation::Keyring {
             path: path.to_owned(),
         };
-        let reason = format!("its format is {}, but the latest supported format is {FORMAT}", stored.format);
+        let reason = format!(
+            "its format is {}, but the latest supported format is {FORMAT}",
+            stored.format
+        );
         return Err(Error::Newer { location, reason });
     }
     Ok(stored)

@@ -183,10 +183,7 @@ mod tests {
             (&format!("{hex} {}", &hex[2..]), "key 2 has 62"),
         ] {
             let error = OperatorKey::parse_all(text).unwrap_err().to_string();
-            assert!(
-                error.contains(reason) && !error.contains("secret"),
-                "{error}"
-            );
+            assert!(error.contains(reason) && !error.contains("secret"), "{error}");
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use covey_state::expiry::Expiry;
 use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::expiry::Expiry;
 use covey_state::registry::VersionId;
 use covey_state::row::RowVersion;
 use covey_state::tracking::{IndexValue, MetricValue, PointKey, RunKind, RunPart, TextField};
@@ -138,9 +138,9 @@ fn kind(reader: &mut Reader<'_>) -> Result<RunKind, KeyDecodeError> {
 
 fn indexed(reader: &mut Reader<'_>) -> Result<IndexValue, KeyDecodeError> {
     Ok(match reader.u8()? {
-        tag::INDEXED_STARTED => {
-            IndexValue::Started(reader.descending::<TIMESTAMP_BYTES, _>(|reader| timestamp(reader).map(Reverse))?)
-        }
+        tag::INDEXED_STARTED => IndexValue::Started(
+            reader.descending::<TIMESTAMP_BYTES, _>(|reader| timestamp(reader).map(Reverse))?,
+        ),
         tag::INDEXED_METRIC => IndexValue::Metric(reader.text()?, reader.u64().map(MetricValue::from_bits)?),
         tag::INDEXED_TEXT => IndexValue::Text(field(reader)?, reader.text()?, reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),

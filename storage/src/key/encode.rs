@@ -1,7 +1,7 @@
 //! Key encoding.
 
-use covey_state::expiry::Expiry;
 use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::expiry::Expiry;
 use covey_state::registry::VersionId;
 use covey_state::row::RowVersion;
 use covey_state::tracking::{IndexValue, PointKey, RunKind, RunPart, TextField};
@@ -186,7 +186,12 @@ fn due<'w>(out: &'w mut Writer, task: &Expiry) -> &'w mut Writer {
 }
 
 /// A drift window for a deployment and model version.
-fn window<'w>(out: &'w mut Writer, deployment: &str, start: Timestamp, version: &VersionId) -> &'w mut Writer {
+fn window<'w>(
+    out: &'w mut Writer,
+    deployment: &str,
+    start: Timestamp,
+    version: &VersionId,
+) -> &'w mut Writer {
     out.text(deployment)
         .i64(start.micros())
         .text(&version.model)

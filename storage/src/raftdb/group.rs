@@ -13,8 +13,8 @@ use covey_state::GroupId;
 use super::job::{Job, Operation};
 use super::layout::{self, Kind};
 use super::memory::LogMemory;
-use super::{Backlog, WriteCallback, Handle, LogBounds, LogEntry, lock, recovery};
-use crate::error::{Error, DataLocation};
+use super::{Backlog, Handle, LogBounds, LogEntry, WriteCallback, lock, recovery};
+use crate::error::{DataLocation, Error};
 use crate::files;
 use crate::planted::{Bug, is_planted};
 
@@ -362,7 +362,12 @@ impl GroupLog {
         memory.clear();
     }
 
-    fn submit(&self, memory: &mut LogMemory, operations: Vec<Operation>, done: WriteCallback) -> Result<(), Error> {
+    fn submit(
+        &self,
+        memory: &mut LogMemory,
+        operations: Vec<Operation>,
+        done: WriteCallback,
+    ) -> Result<(), Error> {
         let job = Job::new(&self.cell, memory.next_sequence(), operations, done);
         match self.handle.shared.queue.push(job) {
             Ok(()) => {

@@ -58,7 +58,12 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn new(cell: &Arc<GroupCell>, sequence: u64, operations: Vec<Operation>, done: WriteCallback) -> Self {
+    pub(super) fn new(
+        cell: &Arc<GroupCell>,
+        sequence: u64,
+        operations: Vec<Operation>,
+        done: WriteCallback,
+    ) -> Self {
         let size = operations.iter().map(Operation::size).sum();
         Self {
             cell: Arc::clone(cell),

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use covey_state::GroupId;
 
-use super::sizes::{LogSizes, LogSegment};
+use super::sizes::{LogSegment, LogSizes};
 use super::{LogBounds, LogEntry};
 use crate::error::Error;
 
@@ -171,7 +171,9 @@ impl LogMemory {
     /// Removes every entry after `last_retained`.
     pub(super) fn truncate(&mut self, last_retained: Option<LogEntry>) {
         self.removals += 1;
-        let end = last_retained.as_ref().map_or(0, |last_retained| last_retained.index + 1);
+        let end = last_retained
+            .as_ref()
+            .map_or(0, |last_retained| last_retained.index + 1);
         while self.tail.back().is_some_and(|tail| tail.entry.index >= end) {
             let removed = self.tail.pop_back().expect("tail is not empty");
             self.tail_bytes -= removed.entry.bytes.len();

@@ -23,7 +23,7 @@ use super::layout::{self, Kind};
 use super::memory::LogMemory;
 use super::sizes::LogSegment;
 use crate::checksum;
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 
 /// Target size and maximum number of the log segments whose sizes are estimated separately.
 const SEGMENT_BYTES: u64 = 4 << 20;
@@ -76,9 +76,9 @@ fn recover_group(db: &DB, group: GroupId) -> Result<LogMemory, Error> {
     {
         return Err(missing(group, start, *first));
     }
-    let segments = ends
-        .as_ref()
-        .map_or_else(Vec::new, |(first, last)| estimate_segments(db, group, *first, last.index));
+    let segments = ends.as_ref().map_or_else(Vec::new, |(first, last)| {
+        estimate_segments(db, group, *first, last.index)
+    });
     let (first, last) = ends.map_or((0, None), |(first, last)| (first, Some(last)));
     let mut memory = LogMemory::recovered(purged, first, last, segments);
     memory.vote = marker(db, group, Kind::Vote)?;
@@ -126,8 +126,13 @@ fn read_bounds(db: &DB, group: GroupId, start: u64) -> Result<Option<(u64, LogEn
 }
 
 /// The index of the iterator's current entry.
-fn index_at(entries: &DBRawIterator<'_>, location: impl FnOnce() -> DataLocation) -> Result<Option<u64>, Error> {
-    entries.status().map_err(|source| Error::from_read(location, source))?;
+fn index_at(
+    entries: &DBRawIterator<'_>,
+    location: impl FnOnce() -> DataLocation,
+) -> Result<Option<u64>, Error> {
+    entries
+        .status()
+        .map_err(|source| Error::from_read(location, source))?;
     Ok(entries.key().and_then(layout::index_of))
 }
 
@@ -151,7 +156,9 @@ fn estimate_segments(db: &DB, group: GroupId, first: u64, last: u64) -> Vec<LogS
         .collect();
     let sizes = db.get_approximate_sizes(&ranges);
     let segments = starts.into_iter().zip(sizes);
-    segments.map(|(first, bytes)| LogSegment { first, bytes }).collect()
+    segments
+        .map(|(first, bytes)| LogSegment { first, bytes })
+        .collect()
 }
 
 /// Verifies the entries of a range, which must all exist, until about `bytes_max` are read. Returns the next index and the number

@@ -16,7 +16,8 @@ use crate::wal::{self, ZeroedRegion};
 pub(super) fn build(rewrite: &Rewrite, config: &RaftDbConfig) -> Result<(), Error> {
     let current = &rewrite.current;
     wal::check(current, &config.encryption, ZeroedRegion::Whole)?;
-    let read_error = |source| Error::from_read(|| wal::locate_corruption(current, &config.encryption), source);
+    let read_error =
+        |source| Error::from_read(|| wal::locate_corruption(current, &config.encryption), source);
     // A read-only database runs no compactions, which would fail on the corrupt block.
     let old = DB::open_for_read_only(&open_options(config), current, false).map_err(read_error)?;
     let new = DB::open(&open_options(config), &rewrite.new).map_err(Error::database("create the new log"))?;

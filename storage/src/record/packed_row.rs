@@ -145,10 +145,12 @@ impl<'a> PackedRow<'a> {
         let slot = u64::from_le_bytes(self.slots.as_chunks().0[position]);
         match self.types[position / 2] >> (position % 2 * 4) & 0x0f {
             NULL => Ok(Value::Null),
-            number => match DataType::from_tag(number).and_then(|data_type| Value::from_bits(data_type, slot)) {
-                Some(inline) => Ok(inline),
-                None => self.heap_value(position, number, slot),
-            },
+            number => {
+                match DataType::from_tag(number).and_then(|data_type| Value::from_bits(data_type, slot)) {
+                    Some(inline) => Ok(inline),
+                    None => self.heap_value(position, number, slot),
+                }
+            }
         }
     }
 

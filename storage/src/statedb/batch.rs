@@ -151,8 +151,9 @@ impl GroupBatch {
 
     /// The size of the staged changes in bytes.
     pub fn bytes(&self) -> usize {
-        let size =
-            |((_, key), staged): (&TableKey, &StagedValue)| key.len() + staged.value.as_ref().map_or(0, Vec::len);
+        let size = |((_, key), staged): (&TableKey, &StagedValue)| {
+            key.len() + staged.value.as_ref().map_or(0, Vec::len)
+        };
         self.staged.iter().map(size).sum()
     }
 
@@ -241,7 +242,10 @@ impl StateReader for GroupBatch {
 
     fn get_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Fault> {
         let table_keys: Vec<TableKey> = keys.iter().map(|key| self.table_key(key)).collect();
-        let changed: Vec<_> = table_keys.iter().map(|table_key| self.staged_value(table_key)).collect();
+        let changed: Vec<_> = table_keys
+            .iter()
+            .map(|table_key| self.staged_value(table_key))
+            .collect();
         let from_base = table_keys
             .iter()
             .zip(&changed)

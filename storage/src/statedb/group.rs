@@ -10,7 +10,7 @@ use covey_state::GroupId;
 use super::batch::GroupBatch;
 use super::export::{Export, SnapshotManifest};
 use super::view::GroupView;
-use super::{Shared, install, compaction};
+use super::{Shared, compaction, install};
 use crate::error::Error;
 
 /// The state of one group. Clones share it. Only one caller at a time may write: batches and installs of the same group must not

@@ -107,7 +107,11 @@ impl HotCache {
     }
 
     /// Begins a write that changes only these stored keys.
-    pub(super) fn begin_write<'k>(&self, group: GroupId, keys: impl Iterator<Item = &'k [u8]>) -> HotWriteGuard<'_> {
+    pub(super) fn begin_write<'k>(
+        &self,
+        group: GroupId,
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> HotWriteGuard<'_> {
         self.writes_mut().groups.entry(group).or_default().open += 1;
         keys.for_each(|key| drop(self.records.remove(key)));
         HotWriteGuard { hot: self, group }
@@ -140,7 +144,8 @@ impl HotCache {
 impl HotWriteGuard<'_> {
     /// Evicts the sums under `key` if they cover `event_time`. Must be called before the write.
     pub(super) fn invalidate_sums(&self, key: &[u8], event_time: Timestamp) {
-        let is_affected = |entry: &CacheEntry| matches!(&entry.value, CachedValue::Sums(sums) if sums.covers(event_time));
+        let is_affected =
+            |entry: &CacheEntry| matches!(&entry.value, CachedValue::Sums(sums) if sums.covers(event_time));
         self.hot.records.remove_if(key, is_affected);
     }
 }
@@ -260,7 +265,10 @@ mod tests {
         let hot = hot();
         let elsewhere = hot.begin_write_all(GroupId::new(2));
         hot.view().insert(GROUP, KEY, None);
-        drop((elsewhere, hot.begin_write(GROUP, [b"other".as_slice()].into_iter())));
+        drop((
+            elsewhere,
+            hot.begin_write(GROUP, [b"other".as_slice()].into_iter()),
+        ));
         assert_eq!(hot.view().finder(GROUP)(KEY), Some(None));
     }
 

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::export::{SnapshotFile, SnapshotManifest};
 use super::layout::{self, Marker, TABLES, table_name};
 use super::{Shared, family};
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 use crate::files;
 
 /// Payload of the installing marker.

@@ -9,7 +9,7 @@ use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 
 use super::family;
 use crate::checksum;
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 use crate::key;
 
 /// Every table, in the order in which a snapshot holds them.

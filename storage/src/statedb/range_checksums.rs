@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use super::layout::{self, PREFIX_BYTES, TABLES, table_name};
 use super::retention::is_expired;
 use super::view::GroupView;
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 
 /// Readahead size for long scans.
 const READ_AHEAD_BYTES: usize = 1 << 20;

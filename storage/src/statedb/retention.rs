@@ -214,7 +214,12 @@ mod tests {
             bytes: u64::MAX,
             ranges: 100,
         };
-        let sums = |db: &StateDb| db.group(GROUP).read().checksums(&Position::default(), &split).unwrap();
+        let sums = |db: &StateDb| {
+            db.group(GROUP)
+                .read()
+                .checksums(&Position::default(), &split)
+                .unwrap()
+        };
         let original = sums(&db);
         db.refresh_retention().unwrap();
         let mut everything = CompactOptions::default();

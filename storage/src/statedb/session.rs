@@ -106,8 +106,8 @@ impl<'a> Session<'a> {
                 Some(value) => value.as_deref(),
                 None => {
                     let next = read.next().expect("one result per uncached key");
-                    pinned =
-                        next.map_err(|source| Error::from_read(|| layout::locate(group, table, key), source))?;
+                    pinned = next
+                        .map_err(|source| Error::from_read(|| layout::locate(group, table, key), source))?;
                     pinned.as_deref()
                 }
             };

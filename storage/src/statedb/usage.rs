@@ -11,7 +11,7 @@ use rocksdb::{DB, Range, ReadOptions};
 
 use super::layout::{PREFIX_BYTES, TABLES, table_name};
 use super::{StateDb, family};
-use crate::error::{Error, DataLocation};
+use crate::error::{DataLocation, Error};
 use crate::key;
 
 /// Minimum keys per sample, and the interval at which the sample size is rechecked.
@@ -36,7 +36,11 @@ pub struct StateUsage {
 
 impl StateDb {
     /// Estimates usage from about `keys` keys per table, and at least a few thousand per file. Returns `None` if canceled.
-    pub fn estimate_usage(&self, keys: usize, should_continue: &dyn Fn() -> bool) -> Result<Option<StateUsage>, Error> {
+    pub fn estimate_usage(
+        &self,
+        keys: usize,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<Option<StateUsage>, Error> {
         let db: &DB = &self.0.db;
         let failed = |source| {
             let path = db.path().to_owned();
@@ -48,7 +52,8 @@ impl StateDb {
             let table_files = files
                 .iter()
                 .filter(|file| file.column_family_name == table_name(table));
-            let mut boundaries: BTreeSet<&[u8]> = table_files.filter_map(|file| file.start_key.as_deref()).collect();
+            let mut boundaries: BTreeSet<&[u8]> =
+                table_files.filter_map(|file| file.start_key.as_deref()).collect();
             boundaries.extend([&END[..0], &END[..]]);
             let keys_per_range = keys / boundaries.len().saturating_sub(2).max(1);
             for range in boundaries.iter().copied().zip(boundaries.iter().copied().skip(1)) {
@@ -85,7 +90,10 @@ impl StateUsage {
             if read > keys && read.is_multiple_of(SAMPLE_KEYS_MIN) {
                 let sampled_bytes = in_files(key);
                 if sampled_bytes >= SAMPLE_BYTES_MIN {
-                    self.add(sample, in_files(end).max(sampled_bytes) as f64 / sampled_bytes as f64);
+                    self.add(
+                        sample,
+                        in_files(end).max(sampled_bytes) as f64 / sampled_bytes as f64,
+                    );
                     self.is_sampled = true;
                     return Ok(());
                 }

@@ -11,7 +11,7 @@ use covey_state::row::Columns;
 use covey_state::{Fault, GroupId, Key, Record, Row, StateReader, ViewId};
 use rocksdb::{DB, DBPinnableSlice, ReadOptions};
 
-use super::hot_cache::{HotCacheView, CachedRecord};
+use super::hot_cache::{CachedRecord, HotCacheView};
 use super::hot_reader::HotReader;
 use super::layout;
 use super::owned_snapshot::OwnedSnapshot;
@@ -33,7 +33,11 @@ pub struct GroupView {
 }
 
 impl GroupView {
-    pub(super) fn new((snapshot, hot): (Arc<OwnedSnapshot>, HotCacheView), group: GroupId, unfinished: bool) -> Self {
+    pub(super) fn new(
+        (snapshot, hot): (Arc<OwnedSnapshot>, HotCacheView),
+        group: GroupId,
+        unfinished: bool,
+    ) -> Self {
         Self {
             snapshot,
             hot,

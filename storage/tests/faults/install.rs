@@ -177,7 +177,8 @@ fn install_does_not_block_other_groups() {
                 let rejected = contents(&others.group(ID).read()).is_err();
                 done.0.send((read, rejected)).unwrap();
             });
-            sender.send(done.1.recv_timeout(std::time::Duration::from_secs(20)))
+            sender
+                .send(done.1.recv_timeout(std::time::Duration::from_secs(20)))
                 .unwrap();
         })
         .unwrap();

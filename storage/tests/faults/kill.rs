@@ -166,7 +166,11 @@ fn a_committer_killed_at_any_step_keeps_every_acknowledged_entry_and_vote() {
             .unwrap();
         assert!(vote >= *durable, "{point}: vote {durable} is lost");
         let recovered = log.read(bounds.first_index..last + 1, usize::MAX).unwrap();
-        assert_eq!(recovered, log_entries(ID, bounds.first_index..last + 1), "{point}");
+        assert_eq!(
+            recovered,
+            log_entries(ID, bounds.first_index..last + 1),
+            "{point}"
+        );
     }
 }
 
@@ -202,7 +206,10 @@ fn killed_state_keeps_complete_batches_and_flushed_data() {
         let group = open_state(directory.path()).group(ID);
         let applied = group.applied().unwrap().unwrap();
         let applied: u64 = std::str::from_utf8(&applied).unwrap().parse().unwrap();
-        assert!(applied >= reported["flushed"], "{point}: {applied} of {reported:?}");
+        assert!(
+            applied >= reported["flushed"],
+            "{point}: {applied} of {reported:?}"
+        );
         let reference = TempDir::new().unwrap();
         let expected = StateDb::open(reference.path(), StateDbConfig::default())
             .unwrap()

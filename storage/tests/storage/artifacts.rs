@@ -13,11 +13,7 @@ fn chunk_round_trips_by_digest() {
     let store = ArtifactStore::open(directory.path()).unwrap();
     let digest = store.put(b"weights").unwrap();
     assert_eq!(digest, Digest::of(b"weights"));
-    assert_eq!(
-        store.put(b"weights").unwrap(),
-        digest,
-        "put is idempotent"
-    );
+    assert_eq!(store.put(b"weights").unwrap(), digest, "put is idempotent");
     let reopened = ArtifactStore::open(directory.path()).unwrap();
     assert_eq!(reopened.get(digest).unwrap(), "weights");
     assert!(reopened.contains(digest));

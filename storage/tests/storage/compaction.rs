@@ -114,7 +114,10 @@ fn view_that_pins_deleted_value_is_detected() {
     let later = group.read();
     assert!(db.has_view_before(sequence));
     group.compact(2).unwrap();
-    assert!(any_file_contains(directory.path(), SECRET), "the view still pins it");
+    assert!(
+        any_file_contains(directory.path(), SECRET),
+        "the view still pins it"
+    );
     drop(view);
     assert!(!db.has_view_before(sequence), "a later view does not matter");
     drop(later);

@@ -93,7 +93,13 @@ fn rotation_invalidates_the_previous_key() {
     let (data_dir, _) = encrypted();
     // At startup, the previous key must be listed after the new one.
     let encryption = data_dir.unlock(&[key(2), key(1)]).unwrap();
-    let old_key_bytes = || encryption.keyring().unwrap().old_key_bytes(&data_dir.path("")).unwrap();
+    let old_key_bytes = || {
+        encryption
+            .keyring()
+            .unwrap()
+            .old_key_bytes(&data_dir.path(""))
+            .unwrap()
+    };
     assert!(old_key_bytes() > 150_000, "includes the artifact");
     assert!(matches!(data_dir.unlock(&[key(1)]), Err(Error::Locked { .. })));
     data_dir.assert_intact(&encryption);
@@ -120,7 +126,9 @@ fn existing_files_can_be_reencrypted_after_rotation() {
         let keyring = encryption.keyring().unwrap();
         keyring.old_key_bytes(&data_dir.path(store)).unwrap()
     };
-    assert!(old_key_bytes("artifacts") > 0 && old_key_bytes("raft") > 1_000 && old_key_bytes("state") > 1_000);
+    assert!(
+        old_key_bytes("artifacts") > 0 && old_key_bytes("raft") > 1_000 && old_key_bytes("state") > 1_000
+    );
     let (logs, state) = (
         data_dir.raftdb(&encryption).unwrap(),
         data_dir.statedb(&encryption).unwrap(),

@@ -67,7 +67,10 @@ fn the_row_of_an_erased_entity_does_not_stay_in_memory() {
     put(&erased, 0, 1);
     newest(&erased.read().session()).unwrap();
     apply(&erased, vec![Change::DeleteRange(key(0), key(1))], "applied");
-    assert!(state.memory().hot > other_bytes, "invalidated but not yet evicted");
+    assert!(
+        state.memory().hot > other_bytes,
+        "invalidated but not yet evicted"
+    );
     erased.compact(1).unwrap();
     assert_eq!(state.memory().hot, other_bytes);
     assert_eq!(newest(&other.read().hot()).unwrap(), cached);

@@ -203,8 +203,8 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let event_offset = prop::sample::select(vec![-3 * DAY, -2 * HOUR, -20 * MINUTE, -1, 0, 5, MINUTE]);
-    let times =
-        (event_offset, 1..3 * MINUTE).prop_map(|(event_offset, late)| (event_offset, event_offset.max(-MINUTE) + late));
+    let times = (event_offset, 1..3 * MINUTE)
+        .prop_map(|(event_offset, late)| (event_offset, event_offset.max(-MINUTE) + late));
     let wanted = prop::sample::subsequence(vec![0, 1], 1..=2);
     let after = prop_oneof![1 => Just(0), 6 => 0..5 * MINUTE, 1 => 5 * MINUTE..6 * MINUTE];
     prop_oneof![

@@ -62,11 +62,7 @@ fn install_replaces_existing_data() {
     assert_eq!(unchanged, expected);
     assert_eq!(installed.len(), 901);
     assert_eq!(target.group(ID).applied().unwrap().unwrap(), "at 300");
-    assert_eq!(
-        contents(&old).unwrap().len(),
-        1201,
-        "an older view is unaffected"
-    );
+    assert_eq!(contents(&old).unwrap().len(), 1201, "an older view is unaffected");
 
     drop((old, target));
     let target = open(&target_dir);
@@ -96,7 +92,12 @@ fn install_through_stale_handle_does_not_restore_erased_group() {
     drop((stale, db));
     let db = open(&target_dir);
     assert_eq!(db.groups().unwrap(), []);
-    assert_eq!(fs::read_dir(target_dir.path().join("installing")).unwrap().count(), 0);
+    assert_eq!(
+        fs::read_dir(target_dir.path().join("installing"))
+            .unwrap()
+            .count(),
+        0
+    );
 }
 
 #[test]

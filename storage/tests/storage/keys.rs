@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use covey_state::expiry::Expiry;
 use covey_state::entity::{EntityKey, KeyPart};
+use covey_state::expiry::Expiry;
 use covey_state::registry::VersionId;
 use covey_state::row::RowVersion;
 use covey_state::window::Hop;

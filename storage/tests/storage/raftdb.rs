@@ -358,7 +358,10 @@ fn reads_are_consistent_during_truncation_and_purge() {
                             "gap in the log"
                         );
                         // Later rounds rewrite the end of the log, so rounds never decrease along it.
-                        assert!(entries.is_sorted_by_key(|entry| entry.bytes.clone()), "rounds are out of order");
+                        assert!(
+                            entries.is_sorted_by_key(|entry| entry.bytes.clone()),
+                            "rounds are out of order"
+                        );
                         reads += 1;
                     }
                     reads

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use covey_state::entity::EntityKey;
 use covey_state::{Change, GroupId, Key, Record, ViewId};
-use covey_storage::{GroupState, GroupView, DataLocation, Position, RangeChecksum, Split, StateDb, StateDbConfig};
+use covey_storage::{
+    DataLocation, GroupState, GroupView, Position, RangeChecksum, Split, StateDb, StateDbConfig,
+};
 use tempfile::TempDir;
 
 use crate::storage::sample::{apply, puts, row};
@@ -40,7 +42,9 @@ fn pages(view: &GroupView, keys: u64) -> Vec<RangeChecksum> {
 /// Checksums the same ranges as another replica.
 fn same_ranges(view: &GroupView, theirs: &[RangeChecksum]) -> Vec<RangeChecksum> {
     let ends = theirs.iter().map(|range| range.end.clone()).collect();
-    view.checksums(&Position::default(), &Split::At(ends)).unwrap().ranges
+    view.checksums(&Position::default(), &Split::At(ends))
+        .unwrap()
+        .ranges
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use bytes::Bytes;
 use covey_state::entity::EntityKey;
 use covey_state::{Change, Fault, GroupId, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
-use covey_storage::{WriteCallback, Error, GroupState, GroupView, LogEntry};
+use covey_storage::{Error, GroupState, GroupView, LogEntry, WriteCallback};
 
 /// A callback and a receiver for its result.
 pub(crate) fn done() -> (WriteCallback, mpsc::Receiver<Result<(), Error>>) {
@@ -22,7 +22,9 @@ pub(crate) fn done() -> (WriteCallback, mpsc::Receiver<Result<(), Error>>) {
 pub(crate) fn durably(submit: impl FnOnce(WriteCallback) -> Result<(), Error>) -> Result<(), Error> {
     let (done, outcome) = done();
     submit(done)?;
-    outcome.recv().expect("the committer completes every accepted job")
+    outcome
+        .recv()
+        .expect("the committer completes every accepted job")
 }
 
 /// Incompressible bytes, unique to each group and index.

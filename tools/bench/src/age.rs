@@ -105,7 +105,10 @@ impl AgeComparison {
         let rate = |stats: &WriteStats| stats.per_second(MEASURED);
         let tail_latency = |stats: &WriteStats| stats.percentile(0.99);
         let (writes, fresh_writes) = (median(&self.aged, rate), median(&self.fresh, rate));
-        let (p99, fresh_p99) = (median(&self.aged, tail_latency), median(&self.fresh, tail_latency));
+        let (p99, fresh_p99) = (
+            median(&self.aged, tail_latency),
+            median(&self.fresh, tail_latency),
+        );
         #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let expired = expired as f64;
         let results = [

@@ -21,7 +21,7 @@ use indicatif::ProgressBar;
 use super::failover::load::{declare, item, rows};
 use super::security::{ClusterClients, measure_overhead};
 use super::{Measurements, with_owned_names};
-use load::{Clients, Operation, RunStats, RunDuration};
+use load::{Clients, Operation, RunDuration, RunStats};
 use servers::{NODES, Servers, System};
 
 /// Runs per system.
@@ -76,7 +76,9 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
     bar.finish_and_clear();
     println!("{}", table(&cells));
     let mut results = summarize(&cells);
-    results.extend(with_owned_names(measure_security_overhead().await.context("with TLS and tokens")?));
+    results.extend(with_owned_names(
+        measure_security_overhead().await.context("with TLS and tokens")?,
+    ));
     Ok(results)
 }
 
@@ -98,7 +100,10 @@ async fn measure_security_overhead() -> Result<Measurements> {
         );
         Ok(())
     };
-    let sides = (ClusterClients::open(&open)?, ClusterClients::secured(&secure, &security).await?);
+    let sides = (
+        ClusterClients::open(&open)?,
+        ClusterClients::secured(&secure, &security).await?,
+    );
     let measured = measure_overhead(&sides.0, &sides.1, write).await;
     open.stop().await?;
     secure.stop().await?;

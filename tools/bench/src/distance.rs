@@ -70,9 +70,11 @@ async fn measure_at_rtt(binary: Option<&Path>, round_trip: Duration) -> Result<V
 async fn measure_cluster(cluster: &mut DemoCluster, last: NodeProcess) -> Result<Vec<(&'static str, f64)>> {
     let fleet = cluster.fleet.clone();
     declare(&fleet).await?;
-    let (entries, with_entries) = load::with_concurrent_writes(&fleet, GROUPS, load::entries(&fleet, GROUPS)).await?;
+    let (entries, with_entries) =
+        load::with_concurrent_writes(&fleet, GROUPS, load::entries(&fleet, GROUPS)).await?;
     let endpoint = cluster.endpoints()[0].clone();
-    let (artifact, with_artifact) = load::with_concurrent_writes(&fleet, GROUPS, load::artifact(&endpoint)).await?;
+    let (artifact, with_artifact) =
+        load::with_concurrent_writes(&fleet, GROUPS, load::artifact(&endpoint)).await?;
     load::take_snapshots(cluster, GROUPS).await?;
     // sleep: no event reports that the logs have been truncated.
     tokio::time::sleep(PURGE_DELAY).await;

@@ -205,7 +205,10 @@ async fn read(features: &mut FeaturesClient<Transport>, entities: usize, rows: u
         let started = Instant::now();
         let reply = features.get_online_features(request).await.context("reading")?;
         times.push(started.elapsed().as_secs_f64() * 1e3);
-        let found = reply.into_inner().features.context("the response has no features")?;
+        let found = reply
+            .into_inner()
+            .features
+            .context("the response has no features")?;
         let expected = v1::value::Kind::Float64Value(feature_value(chosen[0], 0));
         let first = found.columns.first().and_then(|column| column.values.first());
         ensure!(

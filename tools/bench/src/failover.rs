@@ -36,11 +36,18 @@ pub(super) async fn measure() -> Result<Vec<(&'static str, f64)>> {
     measured
 }
 
-async fn measure_cluster(cluster: &mut DemoCluster, root: &std::path::Path) -> Result<Vec<(&'static str, f64)>> {
+async fn measure_cluster(
+    cluster: &mut DemoCluster,
+    root: &std::path::Path,
+) -> Result<Vec<(&'static str, f64)>> {
     declare(&cluster.fleet).await?;
     let mut results = measure_kills(cluster).await.context("killing leaders")?;
     results.extend(measure_drains(cluster).await.context("draining nodes")?);
-    results.extend(rebalance::replace(cluster, root).await.context("replacing a node")?);
+    results.extend(
+        rebalance::replace(cluster, root)
+            .await
+            .context("replacing a node")?,
+    );
     results.extend(
         rebalance::move_gibibyte(cluster, root)
             .await
@@ -56,8 +63,7 @@ async fn measure_kills(cluster: &mut DemoCluster) -> Result<Vec<(&'static str, f
     let groups = DemoCluster::status(&cluster.fleet).await?.groups;
     for kill in 0..KILLS {
         let (victim, group, killed) = cluster.kill_busiest_leader().await?;
-        let entity =
-            entity_of_group(group, groups).ok_or_else(|| anyhow!("no key maps to group {group}"))?;
+        let entity = entity_of_group(group, groups).ok_or_else(|| anyhow!("no key maps to group {group}"))?;
         push_one(&cluster.fleet, &entity, &format!("kill {kill}")).await?;
         outages.push(killed.elapsed().as_secs_f64() * 1e3);
         cluster.restart(victim).await?;

@@ -9,10 +9,10 @@ mod feast;
 mod growth;
 mod join;
 mod load;
-mod values;
 mod redis;
 mod store;
 mod transformations;
+mod values;
 mod writes;
 
 use std::path::Path;
@@ -96,14 +96,21 @@ async fn measure_systems(systems: &Systems, root: &Path) -> Result<Vec<(String, 
                 sessions.push(systems.connect(scenario.workload).await?);
             }
             let processes = systems.processes(scenario.workload)?;
-            let measured = scenario.cell.measure(sessions, scenario.entities, &processes).await;
+            let measured = scenario
+                .cell
+                .measure(sessions, scenario.entities, &processes)
+                .await;
             measured.with_context(|| format!("querying {}", scenario.workload.name()))?;
         }
     }
     println!("{}", table(&scenarios));
     let mut results = summarize(&scenarios);
     results.extend(writes::measure(&systems.store, root).await?);
-    results.extend(growth::measure(&systems.store, root).await.context("measuring growth")?);
+    results.extend(
+        growth::measure(&systems.store, root)
+            .await
+            .context("measuring growth")?,
+    );
     Ok(results)
 }
 
@@ -163,7 +170,12 @@ impl Systems {
         if self.feast.is_some() {
             workload.push(Workload::Feast);
         }
-        let cells = [(1, 1), (BATCH_ENTITIES, 1), (1, SATURATING_CLIENTS), (BATCH_ENTITIES, SATURATING_CLIENTS)];
+        let cells = [
+            (1, 1),
+            (BATCH_ENTITIES, 1),
+            (1, SATURATING_CLIENTS),
+            (BATCH_ENTITIES, SATURATING_CLIENTS),
+        ];
         let scenarios = cells.iter().flat_map(|(entities, clients)| {
             workload.iter().map(|workload| Scenario {
                 workload: *workload,
@@ -180,7 +192,9 @@ impl Systems {
 fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
     let find_cell = |workload, entities, clients| {
         let mut scenarios = scenarios.iter();
-        let scenario = scenarios.find(|scenario| (scenario.workload, scenario.entities, scenario.clients) == (workload, entities, clients));
+        let scenario = scenarios.find(|scenario| {
+            (scenario.workload, scenario.entities, scenario.clients) == (workload, entities, clients)
+        });
         scenario.map(|scenario| &scenario.cell)
     };
     let ratio = |one: Option<f64>, other: Option<f64>| Some(one? / other?);
@@ -194,7 +208,10 @@ fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
         ),
         (
             "redis_100x50_p99_ratio",
-            ratio(p99(Workload::Redis, BATCH_ENTITIES), p99(Workload::Covey, BATCH_ENTITIES)),
+            ratio(
+                p99(Workload::Redis, BATCH_ENTITIES),
+                p99(Workload::Covey, BATCH_ENTITIES),
+            ),
         ),
         (
             "redis_100x50_cpu_ratio",
@@ -202,15 +219,24 @@ fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
         ),
         (
             "redis_predict_100_p99_ratio",
-            ratio(p99(Workload::Redis, BATCH_ENTITIES), p99(Workload::Predict, BATCH_ENTITIES)),
+            ratio(
+                p99(Workload::Redis, BATCH_ENTITIES),
+                p99(Workload::Predict, BATCH_ENTITIES),
+            ),
         ),
         (
             "redis_packed_100x50_p99_ratio",
-            ratio(p99(Workload::RedisPacked, BATCH_ENTITIES), p99(Workload::Covey, BATCH_ENTITIES)),
+            ratio(
+                p99(Workload::RedisPacked, BATCH_ENTITIES),
+                p99(Workload::Covey, BATCH_ENTITIES),
+            ),
         ),
         (
             "feast_throughput_ratio",
-            ratio(rate(Workload::Covey, BATCH_ENTITIES), rate(Workload::Feast, BATCH_ENTITIES)),
+            ratio(
+                rate(Workload::Covey, BATCH_ENTITIES),
+                rate(Workload::Feast, BATCH_ENTITIES),
+            ),
         ),
         (
             "feast_1x50_throughput_ratio",
@@ -221,7 +247,12 @@ fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
         .into_iter()
         .filter_map(|(name, ratio)| Some((name.to_owned(), ratio?)));
     let measured = scenarios.iter().flat_map(|scenario| {
-        let name = format!("{}_{}x50_c{}", scenario.workload.name(), scenario.entities, scenario.clients);
+        let name = format!(
+            "{}_{}x50_c{}",
+            scenario.workload.name(),
+            scenario.entities,
+            scenario.clients
+        );
         [
             (format!("{name}_per_second"), scenario.cell.per_second()),
             (format!("{name}_p50_ms"), scenario.cell.latency(0.5)),

@@ -145,7 +145,11 @@ fn open_log(path: &Path, sync_delay: Duration) -> Result<RaftDb> {
             let written = committer.write();
             #[allow(clippy::disallowed_methods, reason = "runs on a dedicated thread")]
             // sleep: simulates the slow disk.
-            std::thread::sleep(if written.is_some() { sync_delay } else { IDLE_POLL_INTERVAL });
+            std::thread::sleep(if written.is_some() {
+                sync_delay
+            } else {
+                IDLE_POLL_INTERVAL
+            });
             if let Some(written) = written {
                 written.sync();
             }
@@ -241,7 +245,9 @@ impl Kv for KvService {
             Consistency::Linearizable
         };
         let group = self.group_of(&key);
-        let read = self.host.read(group, consistency, Instant::now() + REQUEST_TIMEOUT);
+        let read = self
+            .host
+            .read(group, consistency, Instant::now() + REQUEST_TIMEOUT);
         read.await.map_err(|error| to_status(&error))?;
         let view = self.statedb.group(group).read();
         let found = view

@@ -12,7 +12,7 @@ use covey_demo::{DemoCluster, Fleet, wait_until_settled};
 use covey_proto::v1;
 use tokio::task::JoinHandle;
 
-use super::failover::load::{VIEW, declare, entity_of_group, belongs_to_group, item, rows};
+use super::failover::load::{VIEW, belongs_to_group, declare, entity_of_group, item, rows};
 use super::populate::FillSpec;
 use super::process::bytes_to_disk;
 use super::{Measurements, percentile};
@@ -89,7 +89,9 @@ async fn fill(cluster: &DemoCluster, mebibytes: usize) -> Result<f64> {
         value_bytes: VALUE_BYTES,
         writers: 8,
     };
-    let group_keys = (0..).map(item).filter(|key| belongs_to_group(key, LARGE_GROUP, GROUPS));
+    let group_keys = (0..)
+        .map(item)
+        .filter(|key| belongs_to_group(key, LARGE_GROUP, GROUPS));
     let keys: Arc<[String]> = group_keys.take(spec.pushes * ROWS).collect();
     let written = || {
         let written = cluster.process_ids().into_iter().map(bytes_to_disk);
@@ -186,7 +188,10 @@ impl LatencyProbe {
 }
 
 /// Repeats a request until `stop` is set, and returns the latency of each in milliseconds.
-fn spawn_timed<F>(stop: Arc<AtomicBool>, send: impl Fn() -> F + Send + 'static) -> JoinHandle<Result<Vec<f64>>>
+fn spawn_timed<F>(
+    stop: Arc<AtomicBool>,
+    send: impl Fn() -> F + Send + 'static,
+) -> JoinHandle<Result<Vec<f64>>>
 where
     F: Future<Output = Result<()>> + Send,
 {

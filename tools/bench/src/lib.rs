@@ -1,18 +1,19 @@
 //! `covey bench`: benchmarks on this machine against real processes, printed as tables and written as JSON files.
 
 mod age;
+pub mod command;
 mod consensus;
 mod distance;
 mod entities;
 mod failover;
 mod features;
-mod populate;
 mod idle;
 pub mod kv_node;
 mod large_group;
 mod memory;
 mod outcomes;
 mod overload;
+mod populate;
 mod predict;
 mod process;
 mod restart;
@@ -22,7 +23,6 @@ mod serving;
 mod tracking;
 mod training;
 mod trees;
-pub mod command;
 
 use std::path::PathBuf;
 

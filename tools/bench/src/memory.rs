@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::Measurements;
 use super::failover::load::{declare, rows};
-use super::process::{connect, reset_peaks, peak};
+use super::process::{connect, peak, reset_peaks};
 
 /// Nodes of the cluster.
 const NODES: usize = 3;

@@ -17,7 +17,7 @@ use tonic::Streaming;
 use super::consensus::slow_disk;
 use super::failover::load::{declare, entity_of_group, rows};
 use super::outcomes::Outcomes;
-use super::process::{connect, reset_peaks, peak};
+use super::process::{connect, peak, reset_peaks};
 use super::{Measurements, print_partial};
 
 /// Nodes of the cluster.

@@ -32,7 +32,11 @@ pub(super) async fn measure() -> Result<Vec<(&'static str, f64)>> {
     let fixture = FlightsFixture::three_nodes(directory.path()).await?;
     let measured = async {
         let mut results = measure_latency(&fixture).await?;
-        results.extend(measure_security_overhead(&fixture).await.context("with TLS and tokens")?);
+        results.extend(
+            measure_security_overhead(&fixture)
+                .await
+                .context("with TLS and tokens")?,
+        );
         Ok(results)
     };
     let measured = measured.await;
@@ -97,7 +101,11 @@ struct PredictStats {
 }
 
 /// Sends the requests sequentially.
-async fn run(fixture: &FlightsFixture, (rows, requests): (usize, usize), vectors: Vectors) -> Result<PredictStats> {
+async fn run(
+    fixture: &FlightsFixture,
+    (rows, requests): (usize, usize),
+    vectors: Vectors,
+) -> Result<PredictStats> {
     let mut serving = fixture.connection()?.serving();
     let mut latencies = Vec::with_capacity(requests);
     let mut cached = 0;

@@ -49,9 +49,10 @@ async fn measure_phases(fixture: &FlightsFixture) -> Result<Vec<(String, f64)>> 
     let mut results = Vec::new();
     for (phase, clients, seconds) in PHASES {
         let deadline = Instant::now() + Duration::from_secs(seconds);
-        let outcomes = try_join_all((0..clients).map(|client| run_client(fixture, (client, clients), deadline)))
-            .await?
-            .concat();
+        let outcomes =
+            try_join_all((0..clients).map(|client| run_client(fixture, (client, clients), deadline)))
+                .await?
+                .concat();
         let mut latencies: Vec<f64> = outcomes.iter().flatten().copied().collect();
         latencies.sort_by(f64::total_cmp);
         let replicas = deployment(fixture).await?.replicas.len();
@@ -75,9 +76,18 @@ async fn measure_phases(fixture: &FlightsFixture) -> Result<Vec<(String, f64)>> 
                 PollOutcome::Pending("replicas remain".to_owned())
             })
         };
-        let waited = wait_for("waiting for the deployment to scale to zero", SCALE_DOWN_TIMEOUT, scaled_down).await;
+        let waited = wait_for(
+            "waiting for the deployment to scale to zero",
+            SCALE_DOWN_TIMEOUT,
+            scaled_down,
+        )
+        .await;
         waited.map_err(|error| anyhow::anyhow!("{}", error.message()))?;
-        slowest = slowest.max(time_request(fixture, number).await?.context("a cold start failed")?);
+        slowest = slowest.max(
+            time_request(fixture, number)
+                .await?
+                .context("a cold start failed")?,
+        );
     }
     results.push(("cold_start_max_ms".to_owned(), slowest));
     Ok(results)

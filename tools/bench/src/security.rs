@@ -60,7 +60,11 @@ struct RoundStats {
 }
 
 /// Sends numbered requests to both clusters. Returns the overhead in percent and the underlying measurements.
-pub(super) async fn measure_overhead<F, A>(open: &ClusterClients, secured: &ClusterClients, request: F) -> Result<Measurements>
+pub(super) async fn measure_overhead<F, A>(
+    open: &ClusterClients,
+    secured: &ClusterClients,
+    request: F,
+) -> Result<Measurements>
 where
     F: Fn(Client, usize) -> A + Clone + Send + 'static,
     A: Future<Output = Result<()>> + Send + 'static,
@@ -88,7 +92,12 @@ where
 }
 
 /// Runs `count` closed-loop clients spread over the nodes. Returns sorted latencies in milliseconds.
-async fn run<F, A>(cluster: &ClusterClients, count: usize, counter: &Arc<AtomicUsize>, request: F) -> Result<Vec<f64>>
+async fn run<F, A>(
+    cluster: &ClusterClients,
+    count: usize,
+    counter: &Arc<AtomicUsize>,
+    request: F,
+) -> Result<Vec<f64>>
 where
     F: Fn(Client, usize) -> A + Clone + Send + 'static,
     A: Future<Output = Result<()>> + Send + 'static,

@@ -4,12 +4,12 @@
 //! MLServer. Runs alternate between the systems, so that a slowdown of the machine affects all of them. Systems that are not
 //! installed are skipped. Finally, the model is queried while others are imported, loaded and unloaded.
 
+pub(super) mod baselines;
 pub(super) mod feast;
 pub(super) mod http;
-mod load;
 mod interference;
+mod load;
 mod node;
-pub(super) mod baselines;
 mod rows;
 pub(super) mod target;
 
@@ -20,11 +20,11 @@ use anyhow::{Context, Result, ensure};
 use comfy_table::Table;
 use covey_demo::example;
 
-use feast::FeastServer;
-use load::{Cell, RowCounter};
-use interference::Interference;
-use node::Node;
 use baselines::BaselineServer;
+use feast::FeastServer;
+use interference::Interference;
+use load::{Cell, RowCounter};
+use node::Node;
 use target::{Call, Target};
 
 /// Runs per scenario.
@@ -66,7 +66,10 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
     let counter: RowCounter = Arc::new(AtomicU64::new(COMPARED_ROWS));
     for _ in 0..ROUNDS {
         for scenario in &mut scenarios {
-            let measured = scenario.cell.measure(&scenario.target, scenario.clients, &counter).await;
+            let measured = scenario
+                .cell
+                .measure(&scenario.target, scenario.clients, &counter)
+                .await;
             measured.with_context(|| format!("measuring {}", scenario.name))?;
         }
     }
@@ -88,7 +91,11 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
 }
 
 /// Builds the scenarios for the installed systems.
-fn build_scenarios(node: &Node, mlserver: Option<&BaselineServer>, feast: Option<&FeastServer>) -> Result<Vec<Scenario>> {
+fn build_scenarios(
+    node: &Node,
+    mlserver: Option<&BaselineServer>,
+    feast: Option<&FeastServer>,
+) -> Result<Vec<Scenario>> {
     let scenario = |name, clients, target| Scenario {
         name,
         clients,
@@ -103,7 +110,11 @@ fn build_scenarios(node: &Node, mlserver: Option<&BaselineServer>, feast: Option
     ];
     if let Some(mlserver) = mlserver {
         scenarios.push(scenario(MLSERVER, 1, mlserver.target(Call::Inputs)?));
-        scenarios.push(scenario(MLSERVER, SATURATING_CLIENTS, mlserver.target(Call::Inputs)?));
+        scenarios.push(scenario(
+            MLSERVER,
+            SATURATING_CLIENTS,
+            mlserver.target(Call::Inputs)?,
+        ));
         if let Some(feast) = feast {
             let mut chain = mlserver.target(Call::Chain(feast.address().to_owned()))?;
             chain.processes.extend(feast.process_ids()?);
@@ -137,7 +148,9 @@ async fn compare_predictions(scenarios: &[Scenario]) -> Result<()> {
 /// The ratios for the installed systems, followed by each scenario's measurements.
 fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
     let p50 = |name: &str| {
-        let single_client = scenarios.iter().find(|scenario| scenario.name == name && scenario.clients == 1);
+        let single_client = scenarios
+            .iter()
+            .find(|scenario| scenario.name == name && scenario.clients == 1);
         single_client.map(|scenario| scenario.cell.p50())
     };
     let per_core = |name: &str| {

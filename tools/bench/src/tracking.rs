@@ -109,7 +109,8 @@ async fn fill(systems: &[System], first: u64, end: u64) -> Result<()> {
 fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
     let cell = |name: &str, system: &str, clients| {
         let mut scenarios = scenarios.iter();
-        let scenario = scenarios.find(|scenario| (scenario.name, scenario.system, scenario.clients) == (name, system, clients));
+        let scenario = scenarios
+            .find(|scenario| (scenario.name, scenario.system, scenario.clients) == (name, system, clients));
         scenario.map(|scenario| &scenario.cell)
     };
     // The faster of the two databases counts.

@@ -7,9 +7,9 @@
 
 mod flights;
 pub(super) mod job;
-mod synthetic;
 mod native;
 mod rows;
+mod synthetic;
 mod trainer;
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use anyhow::{Context, Result};
 use comfy_table::Table;
 use covey_ml::metrics;
 
-use synthetic::{ROWS, DatasetGenerator};
+use synthetic::{DatasetGenerator, ROWS};
 use trainer::{Cost, Request, Trainers};
 
 /// The benchmark name that runs this binary as a trainer subprocess.
@@ -89,7 +89,8 @@ fn compare() -> Result<Vec<(String, f64)>> {
                 .filter(is_enabled)
                 .filter(|trainer| trainers.has(trainer))
             {
-                let run = TrainingResult::measure(&trainers, (*set, trainer, threads), &labels, recipe.as_ref())?;
+                let run =
+                    TrainingResult::measure(&trainers, (*set, trainer, threads), &labels, recipe.as_ref())?;
                 println!(
                     "{set}, {trainer}, {threads} threads: {:.2} s",
                     run.cost.cpu_seconds
@@ -175,7 +176,11 @@ fn ratios(runs: &[TrainingResult]) -> Vec<(String, f64)> {
 
 /// Mean AUC and CPU time of a decision tree and a forest in Covey and scikit-learn, and Covey's minimum and maximum AUC lead. The
 /// first split is often a near tie, so a single sample is too noisy.
-fn compare_trees_and_forests(trainers: &Trainers<'_>, set: &str, recipe: &DatasetGenerator) -> Result<Vec<(String, f64)>> {
+fn compare_trees_and_forests(
+    trainers: &Trainers<'_>,
+    set: &str,
+    recipe: &DatasetGenerator,
+) -> Result<Vec<(String, f64)>> {
     let mut measured: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for draw in 0..TREE_DRAWS {
         let [train, test] = recipe.draw(ROWS, draw);

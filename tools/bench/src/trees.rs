@@ -4,13 +4,13 @@
 //! The ensembles come from LightGBM, and Covey's predictions must be bit-identical before anything is measured. Every call scores
 //! different rows.
 
-mod native;
 mod baselines;
+mod native;
 
 use anyhow::{Context, Result};
 
-use native::NativeScorer;
 use baselines::BaselineProcess;
+use native::NativeScorer;
 
 /// Ensemble shapes: trees by leaves per tree.
 const SHAPES: [&str; 3] = ["100x31", "500x63", "1000x255"];

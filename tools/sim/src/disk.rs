@@ -81,7 +81,12 @@ fn copy_once(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Truncates the newest log of a copied directory at a random offset past the synced prefix. Returns the bytes lost.
-pub(crate) fn truncate_unsynced(original: &Path, copied: &Path, synced: &Lengths, rng: &mut SimRng) -> io::Result<u64> {
+pub(crate) fn truncate_unsynced(
+    original: &Path,
+    copied: &Path,
+    synced: &Lengths,
+    rng: &mut SimRng,
+) -> io::Result<u64> {
     let Some((newest, length)) = logs(copied)?.pop_last() else {
         return Ok(0);
     };
@@ -109,7 +114,11 @@ pub(crate) fn append_in_flight(original: &Path, copied: &Path, rng: &mut SimRng)
     } else {
         rng.gen_range(0, late)
     };
-    let part = written.iter().copied().skip(length as usize).take(retained as usize);
+    let part = written
+        .iter()
+        .copied()
+        .skip(length as usize)
+        .take(retained as usize);
     let mut file = fs::OpenOptions::new().append(true).open(&newest)?;
     file.write_all(&part.collect::<Vec<u8>>())?;
     Ok(retained)

@@ -8,18 +8,18 @@
 
 pub mod event;
 pub mod ledger;
-pub mod sim_time;
 pub mod properties;
 pub mod run;
 pub mod schedule;
 pub mod shrink;
+pub mod sim_time;
 
-mod rng;
 mod disk;
 mod entropy;
 mod machine;
 mod network;
 mod node;
+mod rng;
 mod trace;
 mod workload;
 mod world;

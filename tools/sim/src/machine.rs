@@ -20,7 +20,9 @@ impl StateMachine for TracedMachine {
     fn apply(&self, position: LogPosition, entry: &[u8], batch: &mut GroupBatch) -> Result<Bytes, Error> {
         let response = PlanMachine.apply(position, entry, batch)?;
         let request = Request::decode(entry).ok();
-        let made = request.as_ref().and_then(|request| created_version(request, &response));
+        let made = request
+            .as_ref()
+            .and_then(|request| created_version(request, &response));
         let counts = request.as_ref().and_then(|request| counts(request, &response));
         self.trace.event(Event::Applied(Applied {
             node: self.node,

@@ -94,7 +94,15 @@ fn main() -> ExitCode {
                 let logs = tracing_subscriber::fmt().with_writer(io::stderr);
                 logs.without_time().init();
             }
-            run_one(seed, faults, if trace { Verbosity::Verbose } else { Verbosity::Silent })
+            run_one(
+                seed,
+                faults,
+                if trace {
+                    Verbosity::Verbose
+                } else {
+                    Verbosity::Silent
+                },
+            )
         }
         SimCommand::Many {
             first,
@@ -192,12 +200,14 @@ fn run_many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let stop = totals.lock().unwrap_or_else(PoisonError::into_inner).failed > 0 && !keep_going;
+                    let stop =
+                        totals.lock().unwrap_or_else(PoisonError::into_inner).failed > 0 && !keep_going;
                     if seed >= end || stop || started.elapsed() > limit {
                         return;
                     }
                     let result = run_in_subprocess(seed, None);
-                    totals.lock()
+                    totals
+                        .lock()
                         .unwrap_or_else(PoisonError::into_inner)
                         .add(seed, result);
                 }
@@ -277,7 +287,10 @@ fn shrink_seed(seed: u64) -> bool {
         }
         same
     });
-    println!("{violated}: requires the following faults out of {}", schedule.faults.len());
+    println!(
+        "{violated}: requires the following faults out of {}",
+        schedule.faults.len()
+    );
     for index in &indices {
         let (at, fault) = &schedule.faults[*index];
         println!("{index:4} {at} {fault}");

@@ -3,9 +3,9 @@
 //! Only consensus streams drop, duplicate or reorder messages. Any other call arrives complete and in order, or breaks, as on
 //! TCP. Messages are only delivered by [`Network::deliver`].
 
-mod remote_task;
 mod pipe;
 mod pump;
+mod remote_task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -147,7 +147,8 @@ impl Network {
     pub(crate) fn set_blocked_links(&self, blocked_links: BTreeSet<(NodeId, NodeId)>) {
         let mut state = self.lock();
         let crosses = |stream: &Stream| {
-            blocked_links.contains(&(stream.from, stream.to)) || blocked_links.contains(&(stream.to, stream.from))
+            blocked_links.contains(&(stream.from, stream.to))
+                || blocked_links.contains(&(stream.to, stream.from))
         };
         state.break_streams(crosses, KEEP_ALIVE_MS);
         state.blocked_links = blocked_links;
@@ -203,7 +204,9 @@ impl Network {
             }
             // An error means that the caller has given up.
             Delivery::Response(response, reply_tx) => drop(reply_tx.send(Ok(response))),
-            Delivery::ConnectionRefused(reply_tx) => drop(reply_tx.send(Err("the connection was refused".into()))),
+            Delivery::ConnectionRefused(reply_tx) => {
+                drop(reply_tx.send(Err("the connection was refused".into())))
+            }
             Delivery::Call(stream, parts, reply_tx) => self.serve(stream, parts, reply_tx),
             Delivery::Task(task) => task(),
             Delivery::Lost(delivery) => drop(delivery),
@@ -230,9 +233,10 @@ impl Network {
             let (parts, body) = response.into_parts();
             let reader = stream.reply.reader(Some((network.clone(), Arc::clone(&stream))));
             let response = http::Response::from_parts(parts, Body::new(reader));
-            let posted = network
-                .lock()
-                .post(&stream, Direction::Reply, Delivery::Response(response, reply_tx));
+            let posted =
+                network
+                    .lock()
+                    .post(&stream, Direction::Reply, Delivery::Response(response, reply_tx));
             if posted {
                 pump::run(&network, &stream, Direction::Reply, body).await;
             }
@@ -259,7 +263,9 @@ impl Network {
         });
         state.streams.insert(stream.id, Arc::clone(&stream));
         let delivery = Delivery::Call(Arc::clone(&stream), parts, reply_tx);
-        state.post(&stream, Direction::Request, delivery).then_some(stream)
+        state
+            .post(&stream, Direction::Request, delivery)
+            .then_some(stream)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -9,18 +9,20 @@ use bytes::Bytes;
 use covey_cluster::{GroupStatus, Host, HostConfig, Identity, Peer, Stores};
 use covey_proto::peer::v1 as wire;
 use covey_state::{GroupId, Key, NodeId, Record, StateReader as _};
-use covey_storage::{Committer, GroupLog, GroupView, RaftDb, RaftDbConfig, StateDb, StateDbConfig, UnsyncedBatch};
+use covey_storage::{
+    Committer, GroupLog, GroupView, RaftDb, RaftDbConfig, StateDb, StateDbConfig, UnsyncedBatch,
+};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::rng::SimRng;
 use crate::disk::{self, Lengths};
 use crate::event::{Durable, Event};
 use crate::ledger::Ledger;
 use crate::machine::TracedMachine;
-use crate::sim_time::Moment;
 use crate::network::Network;
+use crate::rng::SimRng;
+use crate::sim_time::Moment;
 use crate::trace::Trace;
 use crate::workload::MODELS;
 

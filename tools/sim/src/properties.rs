@@ -1,5 +1,6 @@
 //! The properties that must hold after every step, one per file.
 
+mod applied_index;
 mod applied_once;
 mod bounded_reads;
 mod commit_stability;
@@ -7,11 +8,10 @@ mod election_safety;
 mod leader_completeness;
 mod linearizable_reads;
 mod log_matching;
+mod membership_safety;
 mod monotonic_reads;
 mod replication_factor;
 mod state_machine_safety;
-mod applied_index;
-mod membership_safety;
 mod vote_durability;
 mod window_counts;
 
@@ -141,11 +141,13 @@ struct Fingerprint {
 
 /// The fingerprints of the entries in `from..=to` that are in a node's log.
 fn fingerprints(node: &ObservedNode, from: u64, to: u64) -> Result<Vec<(u64, Fingerprint)>, String> {
-    let result = entries(node, from, to)?.into_iter().map(|(index, checksum, entry)| {
-        let id = entry.log_id.unwrap_or_default();
-        let election = (id.term, NodeId::new(id.leader));
-        (index, Fingerprint { election, checksum })
-    });
+    let result = entries(node, from, to)?
+        .into_iter()
+        .map(|(index, checksum, entry)| {
+            let id = entry.log_id.unwrap_or_default();
+            let election = (id.term, NodeId::new(id.leader));
+            (index, Fingerprint { election, checksum })
+        });
     Ok(result.collect())
 }
 

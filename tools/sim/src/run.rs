@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::entropy;
-use crate::sim_time::Moment;
 use crate::schedule::Schedule;
+use crate::sim_time::Moment;
 use crate::trace::Trace;
-use crate::world::{Failure, Summary, Simulation};
+use crate::world::{Failure, Simulation, Summary};
 
 /// A memory-backed directory, used if it exists.
 const TMPFS_DIR: &str = "/dev/shm";

@@ -5,9 +5,9 @@ use std::fmt;
 
 use covey_state::NodeId;
 
+use crate::network::Weather;
 use crate::rng::SimRng;
 use crate::sim_time::Moment;
-use crate::network::Weather;
 
 /// A fault.
 #[derive(Debug, Clone, PartialEq)]

@@ -30,8 +30,9 @@ mod tests {
 
     #[test]
     fn only_required_faults_remain() {
-        let needs =
-            |needed: &'static [usize]| move |retained: &[usize]| needed.iter().all(|one| retained.contains(one));
+        let needs = |needed: &'static [usize]| {
+            move |retained: &[usize]| needed.iter().all(|one| retained.contains(one))
+        };
         assert_eq!(shrink(100, needs(&[3, 77])), [3, 77]);
         assert_eq!(shrink(1, needs(&[0])), [0]);
         assert_eq!(shrink(10, needs(&[])), Vec::<usize>::new());

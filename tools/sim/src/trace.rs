@@ -9,8 +9,8 @@ use covey_proto::peer::v1::envelope::Body;
 use covey_state::NodeId;
 
 use crate::event::Event;
-use crate::sim_time::Moment;
 use crate::network::Direction;
+use crate::sim_time::Moment;
 
 /// The trace of a run. Clones share it.
 #[derive(Debug, Clone)]

@@ -18,12 +18,12 @@ use tokio::time::Instant;
 
 use self::requests::RequestGenerator;
 pub use self::tally::Tally;
-use crate::rng::SimRng;
 use crate::event::{Appended, Counted, Event, Read, Recounted};
 use crate::ledger::{Counts, Ledger};
 use crate::machine::decode_success;
-use crate::sim_time::Moment;
 use crate::node::{GROUP, Node, count, position};
+use crate::rng::SimRng;
+use crate::sim_time::Moment;
 use crate::trace::Trace;
 
 /// The models that are appended to.
@@ -119,7 +119,8 @@ impl Workload {
 
     /// Processes completed attempts, and starts an operation on each idle client with probability `start_probability`.
     pub(crate) fn step(&mut self, now: Moment, nodes: &[Node], start_probability: f64) {
-        let completions = std::mem::take(&mut *self.completions.lock().unwrap_or_else(PoisonError::into_inner));
+        let completions =
+            std::mem::take(&mut *self.completions.lock().unwrap_or_else(PoisonError::into_inner));
         for (attempt, outcome) in completions {
             self.finish(now, attempt, outcome);
         }
@@ -190,8 +191,10 @@ impl Workload {
             }
             (Outcome::Failed(reason), _) => {
                 self.tally.failures += 1;
-                self.trace
-                    .line(format_args!("client {client_index} failed on {}: {reason}", op.node));
+                self.trace.line(format_args!(
+                    "client {client_index} failed on {}: {reason}",
+                    op.node
+                ));
                 op.in_flight = false;
                 self.clients[client_index].pending = Some(op);
             }
@@ -340,7 +343,9 @@ impl Workload {
             Task::Read(model, consistency) => {
                 let (model, consistency, statedb) = (model.clone(), *consistency, node.statedb());
                 runtime.spawn(async move {
-                    let read = host.read(GROUP, consistency, Instant::now() + ATTEMPT_TIMEOUT).await;
+                    let read = host
+                        .read(GROUP, consistency, Instant::now() + ATTEMPT_TIMEOUT)
+                        .await;
                     let seen = statedb.map(|statedb| count(&statedb.group(GROUP).read(), &model));
                     end(match (read, seen) {
                         (Ok(point), _) if !host.is_read_valid(&point) => {
@@ -356,7 +361,9 @@ impl Workload {
             Task::Recount(consistency) => {
                 let (consistency, statedb) = (*consistency, node.statedb());
                 runtime.spawn(async move {
-                    let read = host.read(GROUP, consistency, Instant::now() + ATTEMPT_TIMEOUT).await;
+                    let read = host
+                        .read(GROUP, consistency, Instant::now() + ATTEMPT_TIMEOUT)
+                        .await;
                     let counted = statedb.map(|statedb| read_ledger(&statedb));
                     end(match (read, counted) {
                         (Ok(point), _) if !host.is_read_valid(&point) => {

@@ -1,7 +1,7 @@
 //! The simulation loop. Steps the nodes, network, clients and faults until the cluster has recovered or a property is violated.
 
-mod membership;
 mod faults;
+mod membership;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use covey_cluster::{Consistency, HostConfig};
 use covey_state::NodeId;
 
 use self::membership::Membership;
-use crate::rng::SimRng;
 use crate::event::{Event, Recounted};
 use crate::ledger::{Ledger, load_state};
-use crate::sim_time::Moment;
 use crate::network::Network;
 use crate::node::{Node, SimEnv, position};
 use crate::properties::{ObservedNode, Properties, StepView, Violation};
+use crate::rng::SimRng;
 use crate::schedule::{Fault, Schedule};
+use crate::sim_time::Moment;
 use crate::trace::Trace;
 use crate::workload::{Tally, Workload};
 
@@ -318,7 +318,9 @@ fn observe(node: &Node) -> Option<ObservedNode> {
 
 /// A hash of everything in a state.
 fn digest(view: &covey_storage::GroupView) -> u64 {
-    let Ok(state) = load_state(view) else { return u64::MAX };
+    let Ok(state) = load_state(view) else {
+        return u64::MAX;
+    };
     state.entries().fold(0u64, |sum, (key, record)| {
         let text = Bytes::from(format!("{key:?} {record:?}"));
         sum.rotate_left(7) ^ u64::from(crc32c::crc32c(&text))

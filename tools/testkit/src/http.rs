@@ -47,8 +47,13 @@ pub async fn send(address: &str, request: &str, headers: &str, body: &[u8]) -> H
         .windows(4)
         .position(|window| window == b"\r\n\r\n")
         .unwrap();
-    let head = String::from_utf8(response[..end].to_vec()).unwrap().to_lowercase();
-    assert!(!head.contains("transfer-encoding"), "expected a fixed-length response: {head}");
+    let head = String::from_utf8(response[..end].to_vec())
+        .unwrap()
+        .to_lowercase();
+    assert!(
+        !head.contains("transfer-encoding"),
+        "expected a fixed-length response: {head}"
+    );
     HttpResponse {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
         head,

@@ -62,8 +62,7 @@ pub(crate) fn check(tree: &Tree, metadata: &Metadata) -> Vec<Violation> {
             violations.extend(check_crates_exist(metadata, &arrows));
         }
         _ => {
-            let advice =
-                "add a dependency diagram: a code block that opens with ```arrows, with lines like `storage -> state`";
+            let advice = "add a dependency diagram: a code block that opens with ```arrows, with lines like `storage -> state`";
             violations.push(Violation::new(DIAGRAM_FILE, 1, "arrows", advice));
         }
     }
@@ -159,7 +158,10 @@ fn check_confined(package: &Package) -> Vec<Violation> {
 }
 
 /// Returns the workspace dependencies that satisfy `predicate`.
-pub(crate) fn workspace_dependencies(package: &Package, predicate: impl Fn(&Dependency) -> bool) -> BTreeSet<String> {
+pub(crate) fn workspace_dependencies(
+    package: &Package,
+    predicate: impl Fn(&Dependency) -> bool,
+) -> BTreeSet<String> {
     let selected = package
         .dependencies
         .iter()

@@ -1,6 +1,6 @@
 //! Checks for dependencies that are forbidden, directly or transitively, whatever ARCHITECTURE.md lists.
 
-use crate::arrows::{workspace_dependencies, reachable, short_name};
+use crate::arrows::{reachable, short_name, workspace_dependencies};
 use crate::metadata::{Metadata, Package};
 use crate::violation::Violation;
 

@@ -12,7 +12,10 @@ const LOCK: &str = "Cargo.lock";
 
 /// Reports each crate whose licence expression the list does not satisfy.
 pub(crate) fn check(tree: &Tree, metadata: &Metadata) -> Vec<Violation> {
-    let allowed = tree.file(ALLOWLIST_FILE).map(allowed_licences).unwrap_or_default();
+    let allowed = tree
+        .file(ALLOWLIST_FILE)
+        .map(allowed_licences)
+        .unwrap_or_default();
     if allowed.is_empty() {
         let advice = "list the licences that dependencies may have: [licenses], then allow = [\"…\"]";
         return vec![Violation::new(ALLOWLIST_FILE, 1, "licence", advice)];
@@ -58,7 +61,8 @@ fn rejection_reason(package: &Package, allowed: &[String]) -> Option<String> {
         return Some(format!("{name} {version} declares no licence"));
     };
     let is_allowed = Expression::new(expression, allowed).evaluate();
-    (!is_allowed).then(|| format!("{name} {version} is `{expression}`, which {ALLOWLIST_FILE} does not allow"))
+    (!is_allowed)
+        .then(|| format!("{name} {version} is `{expression}`, which {ALLOWLIST_FILE} does not allow"))
 }
 
 /// A parser that evaluates a licence expression token by token.
@@ -174,7 +178,10 @@ mod tests {
     #[test]
     fn the_allowlist_comes_from_the_licenses_section() {
         let text = "[bans]\nallow = [\"no\"]\n[licenses]\n# allow = [\"no\"]\nallow = [\n  \"MIT\", # why\n  \"ISC\",\n]\nx = [\"no\"]\n[sources]\n";
-        assert_eq!(allowed_licences(&SourceFile::sample(ALLOWLIST_FILE, text)), ["MIT", "ISC"]);
+        assert_eq!(
+            allowed_licences(&SourceFile::sample(ALLOWLIST_FILE, text)),
+            ["MIT", "ISC"]
+        );
     }
 
     #[test]

@@ -35,7 +35,12 @@ pub(crate) fn check(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
             .next()
             .unwrap_or_default();
         if is_generic(name) {
-            violations.push(Violation::new(&file.path, line, "names", generic_name_advice(name)));
+            violations.push(Violation::new(
+                &file.path,
+                line,
+                "names",
+                generic_name_advice(name),
+            ));
         }
     }
     violations

@@ -19,7 +19,10 @@ fn missing(document: &SourceFile, exists: &impl Fn(&str) -> bool) -> Vec<Violati
     if document.path == EXEMPT {
         return Vec::new();
     }
-    let directory = document.path.rsplit_once('/').map_or("", |(directory, _)| directory);
+    let directory = document
+        .path
+        .rsplit_once('/')
+        .map_or("", |(directory, _)| directory);
     let resolves = |path: &str| exists(path) || exists(&format!("{directory}/{path}"));
     let mut violations = Vec::new();
     for (index, line) in document.text.lines().enumerate() {

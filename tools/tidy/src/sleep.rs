@@ -88,7 +88,13 @@ mod tests {
             )
             .is_empty()
         );
-        assert!(lines(SOURCE_PATH, "sleep(pause).await; // sleep: the peer asked for it\n").is_empty());
+        assert!(
+            lines(
+                SOURCE_PATH,
+                "sleep(pause).await; // sleep: the peer asked for it\n"
+            )
+            .is_empty()
+        );
         assert_eq!(
             lines(SOURCE_PATH, "// sleep: too far away\n\nsleep(pause).await;\n"),
             [3]

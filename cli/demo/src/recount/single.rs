@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::expected::{Cell, ExpectedView, ExpectedRow};
+use super::expected::{Cell, ExpectedRow, ExpectedView};
 use crate::flights::{Flight, Plane, WEATHER_COLUMNS, Year};
 use crate::rows::day_name;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::expected::{Cell, ExpectedView, ExpectedRow};
-use crate::flights::{DAY, Flight, HOUR, MINUTE, Year};
-use crate::timeline::{month_start, delay_reports};
+use super::expected::{Cell, ExpectedRow, ExpectedView};
 use crate::delay_report::DelayReport;
+use crate::flights::{DAY, Flight, HOUR, MINUTE, Year};
+use crate::timeline::{delay_reports, month_start};
 
 /// The offset of the read timestamps from a tile boundary.
 const TILE_OFFSET: i64 = 2 * MINUTE + 31_000_000;
@@ -47,7 +47,11 @@ struct FlightEvent {
 impl FlightEvent {
     /// The last report that was created before `at`.
     fn report_as_of(&self, at: i64) -> Option<(i64, usize, f64)> {
-        self.reports.iter().rev().find(|(created_at, ..)| *created_at < at).copied()
+        self.reports
+            .iter()
+            .rev()
+            .find(|(created_at, ..)| *created_at < at)
+            .copied()
     }
 }
 
@@ -115,7 +119,10 @@ fn rows<'y>(
     event: impl Fn(&Flight) -> Option<(i64, f64)>,
 ) -> BTreeMap<String, Vec<FlightEvent>> {
     let mut events: BTreeMap<&String, BTreeMap<&String, FlightEvent>> = BTreeMap::new();
-    for (position, report) in delay_reports(year, event, DelayReport::all).into_iter().enumerate() {
+    for (position, report) in delay_reports(year, event, DelayReport::all)
+        .into_iter()
+        .enumerate()
+    {
         let Some(key) = key(report.flight) else { continue };
         let key_events = events.entry(key).or_default();
         let fact = key_events.entry(&report.flight.id).or_insert(FlightEvent {
@@ -199,7 +206,8 @@ fn within(events: &[FlightEvent], from: i64, at: i64) -> impl Iterator<Item = (i
 
 /// The delay of the newest flight. Of several flights at the same time, the one with the last report counts.
 fn newest(events: &[FlightEvent], from: i64, at: i64) -> Option<f64> {
-    let newest = within(events, from, at).max_by_key(|(at, created_at, position, _)| (*at, *created_at, *position));
+    let newest =
+        within(events, from, at).max_by_key(|(at, created_at, position, _)| (*at, *created_at, *position));
     newest.map(|(.., delay)| delay)
 }
 
@@ -247,6 +255,9 @@ mod tests {
         let latest = Feature::Latest { ttl: 100 };
         assert_eq!(latest.compute(&events, 10), Cell::number(1.0));
         assert_eq!(latest.compute(&events, 11), Cell::number(9.0));
-        assert_eq!(Feature::Mean { window: HOUR }.compute(&events, 21), Cell::number(5.5));
+        assert_eq!(
+            Feature::Mean { window: HOUR }.compute(&events, 21),
+            Cell::number(5.5)
+        );
     }
 }

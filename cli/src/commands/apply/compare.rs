@@ -6,10 +6,10 @@ use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_proto::v1;
 
-use crate::definition::{Kind, Object};
 use crate::commands::model::{Import, ModelRegistration};
 use crate::commands::predict::BatchPrediction;
 use crate::commands::{alert, dataset, deploy, feature, namespace};
+use crate::definition::{Kind, Object};
 
 /// What applying an object would do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +99,10 @@ pub(super) async fn changes(client: &Client, objects: &[Object]) -> Result<Vec<C
     let existing = list_objects(client, &kinds).await?;
     let mut by_name: BTreeMap<(Kind, &str), Vec<&Object>> = BTreeMap::new();
     for known in &existing {
-        by_name.entry((known.kind(), known.name())).or_default().push(known);
+        by_name
+            .entry((known.kind(), known.name()))
+            .or_default()
+            .push(known);
     }
     // A dataset is listed once for each version; one version with the wanted specification is enough.
     let known = |object: &Object| {
@@ -112,7 +115,9 @@ pub(super) async fn changes(client: &Client, objects: &[Object]) -> Result<Vec<C
         changes.push(match object {
             Object::Model(import) => Change::for_model(import, import.registration(client).await?),
             Object::BatchPrediction(batch) => batch_change(client, batch).await?,
-            Object::Training(id, v1::JobSpec { run: Some(run), .. }) => program_change(client, id, run).await?,
+            Object::Training(id, v1::JobSpec { run: Some(run), .. }) => {
+                program_change(client, id, run).await?
+            }
             object => Change::between(object, known(object)),
         });
     }

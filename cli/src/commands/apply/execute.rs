@@ -9,8 +9,8 @@ use covey_client::Client;
 use covey_proto::v1;
 use futures::stream::{self, StreamExt as _};
 
-use crate::definition::{Kind, Object};
 use crate::commands::{dataset, feature, job, namespace};
+use crate::definition::{Kind, Object};
 
 /// Applies the objects, which must be sorted by kind. `on_applied` receives the position and the version of each applied object.
 pub(crate) async fn apply_objects(

@@ -29,8 +29,8 @@ pub(super) async fn validate_objects(client: &Client, objects: &[Object]) -> Res
         .iter()
         .zip(reasons)
         .filter(|(_, reason)| !reason.is_empty());
-    let rejected =
-        rejected.map(|(object, reason)| format!("\n  {} `{}`: {reason}", object.kind().name(), object.name()));
+    let rejected = rejected
+        .map(|(object, reason)| format!("\n  {} `{}`: {reason}", object.kind().name(), object.name()));
     match rejected.collect::<String>() {
         none if none.is_empty() => Ok(()),
         details => Err(CliError::rejected(

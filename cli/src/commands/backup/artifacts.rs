@@ -73,7 +73,11 @@ impl References {
 }
 
 /// Downloads a file unless an earlier backup has it. Returns the number of new bytes, or `None` if no reachable node has it.
-async fn fetch(client: &Client, blobs: &BackupBlobs<'_>, artifact: &v1::Artifact) -> Result<Option<u64>, CliError> {
+async fn fetch(
+    client: &Client,
+    blobs: &BackupBlobs<'_>,
+    artifact: &v1::Artifact,
+) -> Result<Option<u64>, CliError> {
     let v1::Artifact { name, sha256, .. } = artifact;
     let Some(mut target) = blobs.begin(sha256)? else {
         return Ok(Some(0));

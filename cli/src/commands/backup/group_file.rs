@@ -2,7 +2,7 @@
 
 use covey_backup::chunker::ContentChunker;
 use covey_backup::shelf::BackupBlobs;
-use covey_backup::{GroupFile, BackupChunk};
+use covey_backup::{BackupChunk, GroupFile};
 use covey_cli_core::error::CliError;
 use covey_proto::v1;
 use covey_state::Digest;
@@ -36,8 +36,9 @@ impl<'a> IncomingGroupFile<'a> {
         self.hasher.update(data);
         self.bytes += data.len() as u64;
         let (blobs, chunks, added) = (self.blobs, &mut self.chunks, &mut self.added);
-        self.chunker
-            .push(data, |chunk| store_chunk(blobs, chunk, (&mut *chunks, &mut *added)))
+        self.chunker.push(data, |chunk| {
+            store_chunk(blobs, chunk, (&mut *chunks, &mut *added))
+        })
     }
 
     /// Verifies the size and digest, then stores the last chunk. Also returns the number of new bytes.

@@ -64,7 +64,10 @@ impl BackupWriter<'_> {
                 .groups
                 .get(group)
                 .map_or(0, |previous| previous.index + 1);
-            let Some(pages) = self.copy_log(client, (*group, first), LogBound::Index(copy.index)).await? else {
+            let Some(pages) = self
+                .copy_log(client, (*group, first), LogBound::Index(copy.index))
+                .await?
+            else {
                 return Ok(false);
             };
             copy.log_before = pages;

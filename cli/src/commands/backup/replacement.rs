@@ -36,7 +36,8 @@ impl Replacement {
         let name = create(client, (&self.directory, &self.keys), LogHistory::Omitted).await?;
         let new = Backup::open(&self.directory.join(&name))?.with_keys(self.keys)?;
         if let Some(error) = new.find_problems(&|_| {}).first() {
-            let message = format!("the new backup `{name}` is corrupt, so the earlier ones were kept: {error}");
+            let message =
+                format!("the new backup `{name}` is corrupt, so the earlier ones were kept: {error}");
             return Err(CliError::rejected(
                 message,
                 "create a backup in another directory, and delete this one",

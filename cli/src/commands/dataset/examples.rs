@@ -4,7 +4,7 @@ use std::path::Path;
 
 use covey_cli_core::error::CliError;
 use covey_client::Client;
-use covey_files::{UndeclaredColumns, ColumnSelection};
+use covey_files::{ColumnSelection, UndeclaredColumns};
 use covey_proto::v1;
 use covey_state::DataType;
 

@@ -178,7 +178,8 @@ pub(super) fn add_to_card(mut card: Card, ensemble: Option<&v1::Ensemble>) -> Ca
                 .with("cases", switch.cases.iter().map(case).collect::<Vec<_>>())
         }
         Some(Choice::Average(average)) => {
-            let other = |other: &Weighted| format!("{}:{}", format_member(other.member.as_ref()), other.weight);
+            let other =
+                |other: &Weighted| format!("{}:{}", format_member(other.member.as_ref()), other.weight);
             card.with("weight", average.weight)
                 .with("average", average.others.iter().map(other).collect::<Vec<_>>())
         }

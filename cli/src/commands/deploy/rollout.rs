@@ -10,7 +10,8 @@ use crate::definition::rollout::normalize;
 
 /// Parses the steps into a rollout with default limits.
 pub(super) fn steps(text: &str) -> Result<v1::Rollout, CliError> {
-    let invalid = |reason: String| CliError::usage(reason, "see `covey deploy --help`, or declare it in YAML");
+    let invalid =
+        |reason: String| CliError::usage(reason, "see `covey deploy --help`, or declare it in YAML");
     let step = |text: &str| {
         let (share, duration) = match text.split_once(':') {
             Some((share, duration)) => (share, Some(duration)),

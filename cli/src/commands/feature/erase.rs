@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use covey_backup::encryption::KeyFile;
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, print_notice, print_json};
+use covey_cli_core::output::{Listing, Output, print_json, print_notice};
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_proto::convert::table;

@@ -52,7 +52,8 @@ impl Get {
 
 /// The as-of timestamp of each row.
 fn row_timestamps(batch: &Batch, column: &str) -> Result<Vec<i64>, CliError> {
-    let invalid = |reason: String| CliError::rejected(reason, "pass another column or a timestamp to --as-of");
+    let invalid =
+        |reason: String| CliError::rejected(reason, "pass another column or a timestamp to --as-of");
     let values = batch
         .column(column)
         .ok_or_else(|| invalid(format!("the rows have no column `{column}`")))?;
@@ -69,9 +70,7 @@ fn listing(columns: &[(String, Vec<Value>)], statuses: &[v1::FeatureStatuses]) -
     if rows == 1 {
         let mut listing = Listing::new(&["feature", "value", "status"]);
         for (position, (name, values)) in columns.iter().enumerate() {
-            let status = statuses
-                .get(position)
-                .and_then(|column| column.statuses.first());
+            let status = statuses.get(position).and_then(|column| column.statuses.first());
             listing.row([
                 name.clone().into(),
                 covey_files::to_json(&values[0]),

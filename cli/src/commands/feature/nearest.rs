@@ -90,7 +90,10 @@ impl Nearest {
                 None => only_vector(&definitions, &self.view)?,
             },
             view: self.view,
-            vector: self.vector.map(|QueryVector(numbers)| numbers).unwrap_or_default(),
+            vector: self
+                .vector
+                .map(|QueryVector(numbers)| numbers)
+                .unwrap_or_default(),
             entity,
             similarity: similarity.into(),
             count: self.count,

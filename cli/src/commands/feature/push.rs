@@ -15,7 +15,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Output, print_notice};
 use covey_cli_core::progress;
 use covey_client::Client;
-use covey_files::{DuplicateCounter, CopyNumbers, FilteredBatch, ColumnSelection};
+use covey_files::{ColumnSelection, CopyNumbers, DuplicateCounter, FilteredBatch};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::Timestamp;
@@ -157,7 +157,10 @@ impl Push {
             rejected
                 .into_iter()
                 .for_each(|(position, reason)| tally.reject(position, file.annotate(reason)));
-            let CopyNumbers { copies, repeats_earlier: follows } = match self.count_again || self.replace {
+            let CopyNumbers {
+                copies,
+                repeats_earlier: follows,
+            } = match self.count_again || self.replace {
                 true => CopyNumbers::default(),
                 false => copies.number(&batch),
             };
@@ -207,7 +210,11 @@ impl Push {
     async fn check(&self, reader: Reader, output: Output) -> Result<(), CliError> {
         let (mut tally, mut batches) = (Tally::default(), reader.start());
         while let Some(read) = batches.recv().await {
-            let FileBatch { file, filtered: sifted, .. } = read?;
+            let FileBatch {
+                file,
+                filtered: sifted,
+                ..
+            } = read?;
             let FilteredBatch { batch, rejected } = sifted;
             rejected
                 .into_iter()
@@ -235,8 +242,8 @@ impl Push {
         let keys = entities.flat_map(|entity| entity.join_keys.clone());
         let keys: Vec<JoinKey> = keys.filter_map(|key| key.try_into().ok()).collect();
         let view = FeatureView::try_from(view.clone());
-        let view =
-            view.map_err(|error| CliError::rejected(error.to_string(), "use the release that the nodes run"))?;
+        let view = view
+            .map_err(|error| CliError::rejected(error.to_string(), "use the release that the nodes run"))?;
         let columns = ColumnSelection::for_view((&keys, &view), self.rename.clone());
         Ok((columns, keys.into_iter().map(|key| key.name).collect()))
     }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
-use covey_files::{Batch, TableFile, ColumnTypes, ColumnSelection};
+use covey_files::{Batch, ColumnSelection, ColumnTypes, TableFile};
 use covey_proto::v1;
 use covey_state::Timestamp;
 
@@ -61,8 +61,9 @@ impl Rows {
             Some(file) => {
                 let mut file = TableFile::open(file, ColumnSelection::with_undeclared(types), ROWS_MAX)?;
                 let batch = file.next_batch()?;
-                let batch = batch
-                    .ok_or_else(|| CliError::rejected("the file has no rows", "pass a file with at least one row"))?;
+                let batch = batch.ok_or_else(|| {
+                    CliError::rejected("the file has no rows", "pass a file with at least one row")
+                })?;
                 if file.next_batch()?.is_some() {
                     return Err(CliError::rejected(
                         format!("the file has more than {ROWS_MAX} rows"),
@@ -74,8 +75,12 @@ impl Rows {
             }
             None => self.parse_inline(types)?,
         };
-        let cell_error = (0..batch.rows()).find_map(|row| Some((batch.locations[row], batch.row_error(row)?)));
-        let row_error = batch.bad_rows.first().map(|row| (row.location, row.reason.clone()));
+        let cell_error =
+            (0..batch.rows()).find_map(|row| Some((batch.locations[row], batch.row_error(row)?)));
+        let row_error = batch
+            .bad_rows
+            .first()
+            .map(|row| (row.location, row.reason.clone()));
         match cell_error.or(row_error) {
             Some((position, reason)) => Err(CliError::rejected(
                 format!("{position}{reason}"),
@@ -101,7 +106,10 @@ impl Rows {
                 "pass --row NAME=VALUE ... or --file FILE",
             ));
         }
-        Ok(Batch::from_pairs(&self.row, &ColumnSelection::with_undeclared(types))?)
+        Ok(Batch::from_pairs(
+            &self.row,
+            &ColumnSelection::with_undeclared(types),
+        )?)
     }
 }
 

@@ -29,7 +29,10 @@ impl Entry<'_> {
 pub(super) fn find(catalog: &v1::Catalog, terms: &[String]) -> Listing {
     let terms: Vec<String> = terms.iter().map(|term| term.to_lowercase()).collect();
     let mut listing = Listing::new(&["kind", "name", "owner", "tags", "description"]);
-    for entry in entries(catalog).into_iter().filter(|entry| entry.matches_all(&terms)) {
+    for entry in entries(catalog)
+        .into_iter()
+        .filter(|entry| entry.matches_all(&terms))
+    {
         listing.row([
             entry.kind.into(),
             entry.name.into(),

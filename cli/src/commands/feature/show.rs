@@ -1,7 +1,7 @@
 //! Listings of feature views and feature services.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, timestamp_json, print_line};
+use covey_cli_core::output::{Card, Listing, Output, print_line, timestamp_json};
 use covey_proto::v1;
 use covey_state::catalog::{Column, FeatureView, ViewSelection};
 use covey_state::window::{Aggregate, Function, condition, format_time_span};

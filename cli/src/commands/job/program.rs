@@ -1,7 +1,7 @@
 //! `covey job` output for script and container jobs.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, timestamp_json, print_line, print_json};
+use covey_cli_core::output::{Card, Output, print_json, print_line, timestamp_json};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::window::format_time_span;

@@ -1,7 +1,7 @@
 //! `covey model alias`: sets and protects aliases, and shows their history.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, timestamp_json, print_notice, version};
+use covey_cli_core::output::{Listing, Output, print_notice, timestamp_json, version};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::Timestamp;
@@ -96,7 +96,8 @@ impl Alias {
                 expected,
                 reason,
             } => {
-                let target = version.map_or_else(|| "nothing".to_owned(), |number| format!("version {number}"));
+                let target =
+                    version.map_or_else(|| "nothing".to_owned(), |number| format!("version {number}"));
                 print_notice(&format!("pointing `{alias}` of model `{model}` to {target}"));
                 let version = version.unwrap_or(0);
                 let request = v1::SetAliasRequest {

@@ -43,7 +43,10 @@ impl Transfer {
         let original = self.original(from).await?;
         artifact::check_pii_access("the version", &original.personal)?;
         let in_destination = |error: CliError| error.during(&format!("in `{}`", self.to));
-        let to = access.connect_to_context(&self.to).await.map_err(in_destination)?;
+        let to = access
+            .connect_to_context(&self.to)
+            .await
+            .map_err(in_destination)?;
         let (model, cluster) = (&original.model, cluster_name(from).await?);
         let spec = qualify_lineage(original.spec.unwrap_or_default(), &cluster);
         let existing = all_versions(&to, model).await.map_err(in_destination)?;

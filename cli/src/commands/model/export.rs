@@ -43,10 +43,7 @@ impl Export {
             Library::Onnx => write_onnx(&model),
         };
         let bytes = bytes.map_err(|error| {
-            CliError::rejected(
-                error.to_string(),
-                "choose a version with a supported algorithm",
-            )
+            CliError::rejected(error.to_string(), "choose a version with a supported algorithm")
         })?;
         std::fs::write(&self.to, &bytes).map_err(|error| CliError::file(&self.to, &error))?;
         print_notice(&format!("{} bytes in {}", bytes.len(), self.to.display()));
@@ -71,12 +68,8 @@ fn class_mapping(classes: &[String]) -> String {
 
 /// The model of a version that Covey has trained.
 async fn read(client: &Client, spec: &v1::VersionSpec) -> Result<Artifact, CliError> {
-    let unreadable = |reason: String| {
-        CliError::rejected(
-            reason,
-            "only models trained by Covey can be exported",
-        )
-    };
+    let unreadable =
+        |reason: String| CliError::rejected(reason, "only models trained by Covey can be exported");
     let file = spec.artifacts.first();
     let file = file.ok_or_else(|| unreadable("the version has no files".to_owned()))?;
     let directory =

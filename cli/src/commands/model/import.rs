@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_client::with_long_timeout;
-use covey_files::{ColumnTypes, ColumnSelection};
+use covey_files::{ColumnSelection, ColumnTypes};
 use covey_proto::v1;
 
 use super::external::{External, ModelFile};
@@ -44,7 +44,10 @@ impl Import {
     pub(crate) async fn register(&self, client: &Client) -> Result<v1::ModelVersion, CliError> {
         let file = self.model_file()?;
         let reference = match &self.reference {
-            Some(path) => Some(table_upload::upload(client, path, ColumnSelection::with_undeclared(ColumnTypes::new())).await?),
+            Some(path) => Some(
+                table_upload::upload(client, path, ColumnSelection::with_undeclared(ColumnTypes::new()))
+                    .await?,
+            ),
             None => None,
         };
         let request = v1::ImportModelRequest {

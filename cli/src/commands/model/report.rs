@@ -1,7 +1,7 @@
 //! `covey model report`: a version's evaluation metrics, worst-performing slices and feature importance.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, print_line, print_json};
+use covey_cli_core::output::{Card, Listing, Output, metric_json, print_json, print_line};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
@@ -113,7 +113,10 @@ fn listings(report: &v1::ModelReport) -> Vec<(String, Listing)> {
     for feature in report.importance.iter().take(LINES_MAX) {
         importance.row([feature.feature.as_str().into(), cell(feature.mean_amount)]);
     }
-    listings.push(("Feature importance (contribution to the margin)".to_owned(), importance));
+    listings.push((
+        "Feature importance (contribution to the margin)".to_owned(),
+        importance,
+    ));
     let mut slices = Listing::new(&["feature", "value", "rows", "metrics"]);
     for Slice {
         feature,

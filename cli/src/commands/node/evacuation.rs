@@ -80,7 +80,9 @@ pub(super) async fn wait_until_evacuated(
                 None if free_since.is_some_and(|since| since.elapsed() >= TRANSFER_GRACE_PERIOD) => {
                     PollOutcome::Reached(())
                 }
-                None => PollOutcome::Pending("none left; a transfer to the node may still be in flight".to_owned()),
+                None => PollOutcome::Pending(
+                    "none left; a transfer to the node may still be in flight".to_owned(),
+                ),
                 Some(_) if count == 0 => move_progress(&current),
                 Some(text) => PollOutcome::Partial {
                     done: peak - count,

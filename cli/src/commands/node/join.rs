@@ -111,7 +111,9 @@ async fn token(client: &Client) -> Result<JoinCredential, CliError> {
         // Older releases require no token.
         Err(status) if status.code() == Code::Unimplemented => return Ok(JoinCredential::Nothing),
         Err(status) if status.code() == Code::PermissionDenied => {
-            print_notice("the node needs a token: ask an admin for `covey token create NAME --role node --once`");
+            print_notice(
+                "the node needs a token: ask an admin for `covey token create NAME --role node --once`",
+            );
             return Ok(JoinCredential::Nothing);
         }
         Err(status) => return Err(status.into()),
@@ -151,7 +153,11 @@ mod tests {
                 "10.0.0.3",
                 "COVEY_TOKEN=t start --insecure",
             ),
-            (JoinCredential::Invitation(token()), "10.0.0.3", "COVEY_TOKEN=t start"),
+            (
+                JoinCredential::Invitation(token()),
+                "10.0.0.3",
+                "COVEY_TOKEN=t start",
+            ),
             (
                 JoinCredential::Certificate("c".to_owned()),
                 "10.0.0.3",

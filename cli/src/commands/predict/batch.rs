@@ -9,7 +9,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
 use covey_client::Client;
 use covey_client::with_long_timeout;
-use covey_files::{ColumnTypes, ColumnSelection};
+use covey_files::{ColumnSelection, ColumnTypes};
 use covey_proto::v1;
 use covey_proto::v1::batch_prediction;
 use covey_state::{DataType, Timestamp};
@@ -126,13 +126,19 @@ impl BatchPrediction {
         let inputs = Inputs::for_deployment(client, &self.deployment, self.raw, None, None).await?;
         let strings = inputs.types.into_iter();
         let strings: ColumnTypes = strings.filter(|(_, kind)| *kind == DataType::String).collect();
-        let file = ParquetFile::open_or_convert(path, ColumnSelection::with_undeclared(strings))?.with_small_row_groups()?;
+        let file = ParquetFile::open_or_convert(path, ColumnSelection::with_undeclared(strings))?
+            .with_small_row_groups()?;
         let digests = artifact::digests(file.path())?;
         Ok(Rows::File(file, digests))
     }
 
     /// Finds a previously submitted job for this request that can be resumed.
-    async fn resumable_job(&self, client: &Client, rows: &Rows, id_file: &JobIdFile) -> Result<Option<String>, CliError> {
+    async fn resumable_job(
+        &self,
+        client: &Client,
+        rows: &Rows,
+        id_file: &JobIdFile,
+    ) -> Result<Option<String>, CliError> {
         let Some(id) = self.id.clone().or_else(|| id_file.read()) else {
             return Ok(None);
         };
@@ -281,14 +287,20 @@ mod tests {
             })
         };
         assert!(batch_request().matches_job(&job(2), &trips(2)));
-        assert!(batch_request().matches_job(&job(2), &trips(0)), "the newest was version 2");
+        assert!(
+            batch_request().matches_job(&job(2), &trips(0)),
+            "the newest was version 2"
+        );
         assert!(!batch_request().matches_job(&job(3), &trips(2)));
         let other = BatchPrediction {
             as_of: Some(AsOf::Column("landed".to_owned())),
             ..batch_request()
         };
         assert!(!other.matches_job(&job(2), &trips(2)));
-        let raw = BatchPrediction { raw: true, ..batch_request() };
+        let raw = BatchPrediction {
+            raw: true,
+            ..batch_request()
+        };
         assert!(!raw.matches_job(&job(2), &trips(2)));
     }
 

@@ -198,7 +198,9 @@ async fn with_ensemble_inputs(
             None => continue,
         };
         let version = version_of(client, &member.model, which).await?;
-        primary.signature.extend(version.spec.unwrap_or_default().signature);
+        primary
+            .signature
+            .extend(version.spec.unwrap_or_default().signature);
     }
     if let Some(switch) =
         router.filter(|switch| primary.signature.iter().all(|field| field.name != switch.feature))

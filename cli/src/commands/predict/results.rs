@@ -93,7 +93,10 @@ impl PredictionResults {
                 .collect();
             let mut reason = batch.row_error(row);
             if reason.is_none() {
-                reason = reasons.get(response_row).filter(|reason| !reason.is_empty()).cloned();
+                reason = reasons
+                    .get(response_row)
+                    .filter(|reason| !reason.is_empty())
+                    .cloned();
                 cells.push((
                     0,
                     predictions
@@ -101,8 +104,11 @@ impl PredictionResults {
                         .map_or(Json::Null, |score| number(*score)),
                 ));
                 let extra = extra.iter();
-                cells
-                    .extend(extra.filter_map(|(position, column)| Some((*position, column.get(response_row)?.clone()))));
+                cells.extend(
+                    extra.filter_map(|(position, column)| {
+                        Some((*position, column.get(response_row)?.clone()))
+                    }),
+                );
                 response_row += 1;
             }
             let reason = reason.map(|reason| format!("{position}{reason}"));

@@ -106,7 +106,8 @@ impl Database {
             .unwrap_or((SqlTableKind::Newest.schema(), reference));
         let kind = SqlTableKind::ALL.into_iter().find(|kind| kind.schema() == schema);
         let hint = "use VIEW, history.VIEW, dead_letters.VIEW or datasets.NAME";
-        let kind = kind.ok_or_else(|| CliError::rejected(format!("there is no table `{reference}`"), hint))?;
+        let kind =
+            kind.ok_or_else(|| CliError::rejected(format!("there is no table `{reference}`"), hint))?;
         let name = name.strip_prefix(PLACEHOLDER_PREFIX).unwrap_or(name).to_owned();
         Ok(Some(TableName { kind, name }))
     }
@@ -114,7 +115,10 @@ impl Database {
     /// Creates a table. SQLite would resolve the unqualified name to it, so a placeholder view over a missing table shadows that
     /// name.
     pub(super) fn create(&self, table: &TableName, columns: &[String]) -> Result<(), CliError> {
-        let (name, placeholder) = (quoted(&table.name), quoted(&format!("{PLACEHOLDER_PREFIX}{}", table.name)));
+        let (name, placeholder) = (
+            quoted(&table.name),
+            quoted(&format!("{PLACEHOLDER_PREFIX}{}", table.name)),
+        );
         let shadow = match table.kind {
             SqlTableKind::Newest => format!("drop view if exists main.{name}"),
             SqlTableKind::History | SqlTableKind::DeadLetters | SqlTableKind::Datasets => {
@@ -277,7 +281,7 @@ fn query_error(error: Error) -> CliError {
             CliError::rejected("only a single read-only query is allowed", "pass one `select`")
         }
         (_, _) => CliError::rejected(
-                format!("query failed: {}", message(&error)),
+            format!("query failed: {}", message(&error)),
             "correct it; the dialect is SQLite's",
         ),
     }

@@ -3,7 +3,7 @@
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::print_notice;
 use covey_client::Client;
-use covey_files::{TableFile, ColumnTypes, ColumnSelection};
+use covey_files::{ColumnSelection, ColumnTypes, TableFile};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::{Timestamp, Value};
@@ -57,7 +57,11 @@ async fn load_rows(
 }
 
 /// A rejected row can have arbitrary columns and values, so it is stored as one JSON object.
-async fn load_dead_letters(client: &Client, name: &TableName, database: &mut Database) -> Result<(), CliError> {
+async fn load_dead_letters(
+    client: &Client,
+    name: &TableName,
+    database: &mut Database,
+) -> Result<(), CliError> {
     let request = v1::ListDeadLettersRequest {
         view: name.name.clone(),
         limit: DEAD_LETTERS_MAX,
@@ -98,7 +102,11 @@ async fn load_dead_letters(client: &Client, name: &TableName, database: &mut Dat
     database.insert(name, &names, &columns)
 }
 
-async fn load_training_set(client: &Client, name: &TableName, database: &mut Database) -> Result<(), CliError> {
+async fn load_training_set(
+    client: &Client,
+    name: &TableName,
+    database: &mut Database,
+) -> Result<(), CliError> {
     let reference = name.name.parse();
     let reference = reference
         .map_err(|reason| CliError::rejected(reason, "use datasets.NAME or datasets.\"NAME@VERSION\""))?;
@@ -108,7 +116,11 @@ async fn load_training_set(client: &Client, name: &TableName, database: &mut Dat
     let path = directory.path().join("rows.parquet");
     artifact::download(client, &manifest.artifact.unwrap_or_default(), &path).await?;
     database.create(name, &manifest.columns)?;
-    let mut file = TableFile::open(&path, ColumnSelection::with_undeclared(ColumnTypes::new()), BATCH_ROWS)?;
+    let mut file = TableFile::open(
+        &path,
+        ColumnSelection::with_undeclared(ColumnTypes::new()),
+        BATCH_ROWS,
+    )?;
     while let Some(batch) = file.next_batch()? {
         database.insert(name, &batch.names, &batch.columns)?;
     }

@@ -1,6 +1,6 @@
 //! Statistics for the interval between two samples, as text or JSON.
 
-use covey_cli_core::output::{Listing, Output, number, print_line, print_json};
+use covey_cli_core::output::{Listing, Output, number, print_json, print_line};
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
 
@@ -116,11 +116,20 @@ fn nodes(before: &Sample, now: &Sample, seconds: f64) -> Listing {
     ]);
     let present = now.status.nodes.iter();
     for node in present.filter(|node| node.state() != v1::NodeState::Removed) {
-        let found = |sample: &Sample| sample.nodes.iter().find(|activity| activity.node == node.id).cloned();
+        let found = |sample: &Sample| {
+            sample
+                .nodes
+                .iter()
+                .find(|activity| activity.node == node.id)
+                .cloned()
+        };
         let (earlier, activity) = (found(before), found(now));
         let to_vec =
             |sample: Option<&v1::NodeActivity>| sample.map(std::slice::from_ref).unwrap_or_default().to_vec();
-        let traffic = Traffic::between((&to_vec(earlier.as_ref()), &to_vec(activity.as_ref())), client_traffic);
+        let traffic = Traffic::between(
+            (&to_vec(earlier.as_ref()), &to_vec(activity.as_ref())),
+            client_traffic,
+        );
         let cpu_seconds = earlier
             .zip(activity.as_ref())
             .map(|(earlier, activity)| (activity.processor_seconds - earlier.processor_seconds).max(0.0));

@@ -38,7 +38,10 @@ fn every_type_round_trips_through_arrow() {
             let inputs = inputs(&array).unwrap();
             assert_eq!((inputs.value(0), inputs.is_null(1)), (input, true), "{data_type}");
         }
-        assert_eq!(read_values(array, Some(data_type)), [Some(value), Some(Value::Null)]);
+        assert_eq!(
+            read_values(array, Some(data_type)),
+            [Some(value), Some(Value::Null)]
+        );
     }
     let error = arrow_array("a", DataType::Bool, &[Value::Int64(1)]).unwrap_err();
     assert_eq!(error.to_string(), "`a` is bool but contains 1");
@@ -106,7 +109,10 @@ fn decimals_are_read_exactly() {
             .with_precision_and_scale(38, 0)
             .unwrap()
     };
-    assert_eq!(read_values(keys(), Some(DataType::Int64)), [Some(Value::Int64(101))]);
+    assert_eq!(
+        read_values(keys(), Some(DataType::Int64)),
+        [Some(Value::Int64(101))]
+    );
     assert_eq!(
         read_values(keys(), Some(DataType::String)),
         [Some(Value::String("101".to_owned()))]

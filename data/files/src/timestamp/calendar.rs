@@ -33,7 +33,10 @@ pub(super) fn parse(text: &str) -> Result<DateTime, String> {
         .split_whitespace()
         .map(|word| word.strip_suffix(',').unwrap_or(word))
         .collect();
-    if words.first().is_some_and(|word| name_index(word, &WEEKDAYS).is_some()) {
+    if words
+        .first()
+        .is_some_and(|word| name_index(word, &WEEKDAYS).is_some())
+    {
         words.remove(0);
     }
     let time = words
@@ -67,7 +70,13 @@ fn with_space_before_time(text: &str) -> String {
     };
     let characters = text.char_indices();
     characters
-        .map(|(position, character)| if is_separator(position, character) { ' ' } else { character })
+        .map(|(position, character)| {
+            if is_separator(position, character) {
+                ' '
+            } else {
+                character
+            }
+        })
         .collect()
 }
 
@@ -90,7 +99,11 @@ fn parse_date(text: &str) -> Result<Date, String> {
         _ => Err(invalid_timestamp()),
     };
     if is_digits(text, 8) {
-        return date(&text[..4], text[4..6].parse().map_err(|_| invalid_timestamp())?, &text[6..]);
+        return date(
+            &text[..4],
+            text[4..6].parse().map_err(|_| invalid_timestamp())?,
+            &text[6..],
+        );
     }
     let parts: Vec<&str> = text.split(['-', '/', '.']).collect();
     let [first, second, third] = parts.as_slice() else {

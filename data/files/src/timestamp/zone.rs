@@ -121,7 +121,9 @@ impl Zone {
         match (time_zone.to_ambiguous_timestamp(local).offset(), explicit) {
             (AmbiguousOffset::Unambiguous { offset }, None) => Ok(offset),
             (AmbiguousOffset::Unambiguous { offset }, Some(explicit)) if offset == explicit => Ok(explicit),
-            (AmbiguousOffset::Fold { before, after }, Some(explicit)) if [before, after].contains(&explicit) => {
+            (AmbiguousOffset::Fold { before, after }, Some(explicit))
+                if [before, after].contains(&explicit) =>
+            {
                 Ok(explicit)
             }
             (AmbiguousOffset::Fold { before, after }, None) => Err(format!(

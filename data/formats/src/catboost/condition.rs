@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use covey_ml::forest::tree::{Node, Rule, Split};
 
-use super::corrupt;
 use super::category::Categories;
+use super::corrupt;
 use super::file::{Features, FloatFeature, NanTreatment, Table};
 use super::input::Inputs;
 use super::tree::SplitRef;
@@ -75,7 +75,8 @@ pub(super) fn read_conditions(
     let columns = categories.add_statistics(ctrs, tables, inputs);
     let columns = columns.map_err(|(ctr, reason)| corrupt(location(ctr), reason))?;
     for (number, (ctr, column)) in ctrs.iter().zip(columns).enumerate() {
-        add(&mut conditions, (column, true), &ctr.borders).map_err(|reason| corrupt(location(number), reason))?;
+        add(&mut conditions, (column, true), &ctr.borders)
+            .map_err(|reason| corrupt(location(number), reason))?;
     }
     Ok((conditions, categories))
 }

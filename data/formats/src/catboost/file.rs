@@ -51,16 +51,19 @@ impl File {
         let shared: BTreeSet<CtrType> = shared.map(|ctr| ctr.ctr_type).filter(by_label).collect();
         let loss = self.model_info.loss.as_deref().unwrap_or_default();
         if !shared.is_empty() && MULTI_TARGET_LOSSES.contains(&loss) {
-            return Err(unsupported(format!(
-                "CTRs of several labels, as in {loss},"
-            )));
+            return Err(unsupported(format!("CTRs of several labels, as in {loss},")));
         }
         let parameters = self.model_info.parameters.iter();
         let configured = parameters.filter_map(|parameters| parameters.cat_feature_params.as_ref());
         for list in configured.flat_map(CategoryParameters::lists) {
             let mut borders = BTreeMap::new();
-            for configured in list.iter().filter(|configured| shared.contains(&configured.ctr_type)) {
-                let first = borders.entry(configured.ctr_type).or_insert(&configured.target_binarization);
+            for configured in list
+                .iter()
+                .filter(|configured| shared.contains(&configured.ctr_type))
+            {
+                let first = borders
+                    .entry(configured.ctr_type)
+                    .or_insert(&configured.target_binarization);
                 if **first != configured.target_binarization {
                     let kind = configured.ctr_type;
                     return Err(unsupported(format!("several target borders for {kind:?} CTRs")));

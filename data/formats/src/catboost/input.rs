@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::condition::missing_is_above;
 use super::corrupt;
 use super::file::Features;
-use super::condition::missing_is_above;
 use crate::error::{ImportError, Result};
 use crate::model::{Input, InputKind};
 

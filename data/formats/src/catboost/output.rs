@@ -130,7 +130,9 @@ fn default_names(meaning: OutputSemantics, transform: &Transform, count: usize) 
     match (meaning, count) {
         (OutputSemantics::Numbers, 1) => vec!["prediction".to_owned()],
         (OutputSemantics::Numbers, _) => (0..count).map(|index| format!("prediction_{index}")).collect(),
-        (OutputSemantics::Classes | OutputSemantics::Probability, _) => (0..count).map(|class| class.to_string()).collect(),
+        (OutputSemantics::Classes | OutputSemantics::Probability, _) => {
+            (0..count).map(|class| class.to_string()).collect()
+        }
     }
 }
 

@@ -159,7 +159,8 @@ impl Table {
             let counts = self.counts.get(*hash);
             for statistic in &self.statistics {
                 let (numerator, denominator) = self.ratio(counts, statistic.formula);
-                computed[statistic.column][row] = f64::from(statistic.evaluate(numerator as f32, denominator as f32));
+                computed[statistic.column][row] =
+                    f64::from(statistic.evaluate(numerator as f32, denominator as f32));
             }
         }
     }

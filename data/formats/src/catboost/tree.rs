@@ -6,8 +6,8 @@ use covey_ml::forest::tree::{Leaf, Node, Tree, cover};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 
-use super::corrupt;
 use super::condition::SplitCondition;
+use super::corrupt;
 use super::scalar::Numbers;
 use crate::error::{self, ImportError};
 
@@ -39,8 +39,12 @@ pub(super) fn convert_trees(
             limit: NODES_MAX,
         });
     }
-    let symmetric = symmetric.into_iter().map(|tree| tree.into_tree(conditions, outputs));
-    let asymmetric = asymmetric.into_iter().map(|tree| tree.into_tree(conditions, outputs));
+    let symmetric = symmetric
+        .into_iter()
+        .map(|tree| tree.into_tree(conditions, outputs));
+    let asymmetric = asymmetric
+        .into_iter()
+        .map(|tree| tree.into_tree(conditions, outputs));
     let trees = symmetric.chain(asymmetric).enumerate();
     let trees = trees.map(|(index, tree)| tree.map_err(|reason| corrupt(format!("tree {index}"), reason)));
     trees.collect()
@@ -151,8 +155,14 @@ pub(super) struct Asymmetric {
 
 #[derive(Debug, Clone, Copy)]
 enum AsymmetricNode {
-    Split { condition: SplitRef, left: u32, right: u32 },
-    Leaf { first: u32 },
+    Split {
+        condition: SplitRef,
+        left: u32,
+        right: u32,
+    },
+    Leaf {
+        first: u32,
+    },
 }
 
 impl Asymmetric {

@@ -94,7 +94,9 @@ pub(super) fn read(parts: &Sections<'_>, count: usize) -> Result<Columns> {
     if lists.is_empty() {
         return Ok(Columns { inputs, codes: None });
     }
-    let infos: Option<Vec<FeatureInfo>> = words(parts.head.text("feature_infos")?).map(FeatureInfo::read).collect();
+    let infos: Option<Vec<FeatureInfo>> = words(parts.head.text("feature_infos")?)
+        .map(FeatureInfo::read)
+        .collect();
     let infos = infos.ok_or_else(|| {
         parts
             .head

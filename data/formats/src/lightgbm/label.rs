@@ -43,9 +43,17 @@ impl Labels {
                 limit: CATEGORIES_MAX as u64,
             });
         }
-        let lists: Option<Vec<Vec<Label>>> = serde_json::from_str(json)
-            .map_err(|error| corrupt("pandas_categorical", format!("it is not a list of lists: {error}")))?;
-        lists.unwrap_or_default().into_iter().map(Labels::from_values).collect()
+        let lists: Option<Vec<Vec<Label>>> = serde_json::from_str(json).map_err(|error| {
+            corrupt(
+                "pandas_categorical",
+                format!("it is not a list of lists: {error}"),
+            )
+        })?;
+        lists
+            .unwrap_or_default()
+            .into_iter()
+            .map(Labels::from_values)
+            .collect()
     }
 
     fn from_values(labels: Vec<Label>) -> Result<Labels> {

@@ -26,7 +26,10 @@ pub(super) fn read(head: &Fields<'_>, outputs: usize) -> Result<(Transform, Outp
         | "rank_xendcg" | "custom" => (Transform::Identity, OutputSemantics::Numbers),
         "poisson" | "gamma" | "tweedie" => (Transform::Exponential, OutputSemantics::Numbers),
         "binary" => (logistic(head, line)?, OutputSemantics::Probability),
-        "cross_entropy" | "xentropy" => (Transform::Logistic { steepness: 1.0 }, OutputSemantics::Probability),
+        "cross_entropy" | "xentropy" => (
+            Transform::Logistic { steepness: 1.0 },
+            OutputSemantics::Probability,
+        ),
         "cross_entropy_lambda" | "xentlambda" => (Transform::Softplus, OutputSemantics::Numbers),
         "multiclass" => (Transform::Softmax, OutputSemantics::Classes),
         "multiclassova" => (logistic(head, line)?, OutputSemantics::Classes),

@@ -57,7 +57,10 @@ impl<'a> Sections<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Sections<'a>> {
         let end = ENDS.iter().find_map(|end| text.find(end));
         let Some(end) = end else {
-            return Err(corrupt("end", "there is no `end of trees`: the file is truncated"));
+            return Err(corrupt(
+                "end",
+                "there is no `end of trees`: the file is truncated",
+            ));
         };
         let (body, tail) = text.split_at(end + 1);
         if tail.contains("\nparameters:") && !tail.contains("\nend of parameters") {
@@ -164,9 +167,10 @@ impl<'a> Fields<'a> {
     pub(super) fn expect_end(&self, name: &str, mut rest: &str) -> Result<()> {
         match next_word(&mut rest) {
             None => Ok(()),
-            Some(word) => {
-                Err(self.corrupt(name, format!("there are extra numbers, starting at {}", excerpt(word))))
-            }
+            Some(word) => Err(self.corrupt(
+                name,
+                format!("there are extra numbers, starting at {}", excerpt(word)),
+            )),
         }
     }
 

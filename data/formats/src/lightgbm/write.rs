@@ -46,7 +46,10 @@ pub fn write_lightgbm(model: &Artifact) -> Result<String, ExportError> {
             } else {
                 0.0
             };
-            format!("Tree={number}\n{}\n\n", TreeArrays::from_tree(forest, tree, base_score).lines())
+            format!(
+                "Tree={number}\n{}\n\n",
+                TreeArrays::from_tree(forest, tree, base_score).lines()
+            )
         })
         .collect();
     // Names are separated by spaces.
@@ -142,7 +145,10 @@ impl TreeArrays {
                     arrays.values.push(base_score + value);
                     arrays.leaf_cover.push(cover[index]);
                 }
-                GrownNode::Split { condition: question, children } => {
+                GrownNode::Split {
+                    condition: question,
+                    children,
+                } => {
                     arrays.columns.push(question.column);
                     arrays.push_split(question.left, &forest.columns[question.column as usize]);
                     arrays.left.push(indices[*children as usize]);
@@ -179,8 +185,9 @@ impl TreeArrays {
     fn lines(&self) -> String {
         let sets = self.sets.len();
         let total = self.cover.first().copied().unwrap_or(1.0).max(f64::MIN_POSITIVE);
-        let counts =
-            |cover: &[f64]| join_with_spaces(cover.iter().map(|cover| (cover / total * ROWS).round().max(1.0)));
+        let counts = |cover: &[f64]| {
+            join_with_spaces(cover.iter().map(|cover| (cover / total * ROWS).round().max(1.0)))
+        };
         let zeros = join_with_spaces(self.columns.iter().map(|_| 0));
         let mut lines = format!("num_leaves={}\nnum_cat={sets}\n", self.values.len());
         let mut line = |name: &str, words: String| {
@@ -188,15 +195,24 @@ impl TreeArrays {
         };
         line("split_feature", join_with_spaces(&self.columns));
         line("split_gain", zeros.clone());
-        line("threshold", join_with_spaces(self.thresholds.iter().map(shortest)));
+        line(
+            "threshold",
+            join_with_spaces(self.thresholds.iter().map(shortest)),
+        );
         line("decision_type", join_with_spaces(&self.decisions));
         line("left_child", join_with_spaces(&self.left));
         line("right_child", join_with_spaces(&self.right));
         line("leaf_value", join_with_spaces(self.values.iter().map(shortest)));
-        line("leaf_weight", join_with_spaces(self.leaf_cover.iter().map(shortest)));
+        line(
+            "leaf_weight",
+            join_with_spaces(self.leaf_cover.iter().map(shortest)),
+        );
         line("leaf_count", counts(&self.leaf_cover));
         line("internal_value", zeros);
-        line("internal_weight", join_with_spaces(self.cover.iter().map(shortest)));
+        line(
+            "internal_weight",
+            join_with_spaces(self.cover.iter().map(shortest)),
+        );
         line("internal_count", counts(&self.cover));
         if sets > 0 {
             let ends = self.sets.iter().scan(0, |end, words| {
@@ -314,7 +330,10 @@ mod tests {
             let read = ImportedModel::read(text.as_bytes()).unwrap();
             assert_eq!(read.format, Format::Lightgbm);
             let rows = rows();
-            let predictions = Model::new(model).unwrap().predict_with_probabilities(&rows).unwrap();
+            let predictions = Model::new(model)
+                .unwrap()
+                .predict_with_probabilities(&rows)
+                .unwrap();
             let is_multiclass = objective == "multiclass";
             assert_eq!(is_multiclass, !predictions.probabilities.is_empty());
             let predictions = if is_multiclass {
@@ -323,13 +342,21 @@ mod tests {
                 predictions.predictions
             };
             let inputs = Frame::new(rows.columns()[..3].to_vec()).unwrap();
-            let bits = |predictions: &[f64]| predictions.iter().map(|prediction| prediction.to_bits()).collect::<Vec<_>>();
+            let bits = |predictions: &[f64]| {
+                predictions
+                    .iter()
+                    .map(|prediction| prediction.to_bits())
+                    .collect::<Vec<_>>()
+            };
             assert_eq!(
                 bits(&read.predict(&inputs).unwrap().values),
                 bits(&predictions),
                 "{objective}"
             );
-            assert!(predictions.iter().any(|prediction| *prediction != predictions[0]), "{objective}");
+            assert!(
+                predictions.iter().any(|prediction| *prediction != predictions[0]),
+                "{objective}"
+            );
         }
     }
 

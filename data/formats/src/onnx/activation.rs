@@ -7,7 +7,9 @@ use super::operator::{Compute, OperatorContext, unsupported};
 use super::tensor::OperatorResult;
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
-    let alpha = |default_value: f32| Ok::<_, super::tensor::OperatorError>(node.float("alpha")?.unwrap_or(default_value));
+    let alpha = |default_value: f32| {
+        Ok::<_, super::tensor::OperatorError>(node.float("alpha")?.unwrap_or(default_value))
+    };
     let compute = match node.operator {
         "Relu" => floating(
             |x| if x < 0.0 { 0.0 } else { x },

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::message::Node;
 use super::operator::{Compute, OperatorContext, single_output, unsupported};
-use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, Values, wrong};
+use super::tensor::{Meter, OperatorError, OperatorResult, Tensor, Values, wrong};
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     match node.operator {

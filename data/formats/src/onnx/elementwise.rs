@@ -3,7 +3,7 @@
 use super::function;
 use super::message::Node;
 use super::operator::{Compute, Inputs, OperatorContext, single_output};
-use super::tensor::{OperatorResult, Meter, Tensor, Values, broadcast, broadcast_offsets, wrong};
+use super::tensor::{Meter, OperatorResult, Tensor, Values, broadcast, broadcast_offsets, wrong};
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
@@ -194,7 +194,10 @@ fn compare(predicate: fn(Comparable<'_>, Comparable<'_>) -> bool) -> OperatorRes
         let pair = Pair::new(left, right, meter)?;
         let values = match (&left.values, &right.values) {
             (Values::Float(left), Values::Float(right)) => pair.map(left, right, |left, right| {
-                predicate(Comparable::Number(f64::from(*left)), Comparable::Number(f64::from(*right)))
+                predicate(
+                    Comparable::Number(f64::from(*left)),
+                    Comparable::Number(f64::from(*right)),
+                )
             }),
             (Values::Double(left), Values::Double(right)) => pair.map(left, right, |left, right| {
                 predicate(Comparable::Number(*left), Comparable::Number(*right))
@@ -203,7 +206,10 @@ fn compare(predicate: fn(Comparable<'_>, Comparable<'_>) -> bool) -> OperatorRes
                 predicate(Comparable::Integer(*left), Comparable::Integer(*right))
             }),
             (Values::Bool(left), Values::Bool(right)) => pair.map(left, right, |left, right| {
-                predicate(Comparable::Integer((*left).into()), Comparable::Integer((*right).into()))
+                predicate(
+                    Comparable::Integer((*left).into()),
+                    Comparable::Integer((*right).into()),
+                )
             }),
             (Values::Text(left), Values::Text(right)) => pair.map(left, right, |left, right| {
                 predicate(Comparable::Text(left), Comparable::Text(right))

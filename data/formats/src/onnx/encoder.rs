@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::message::Node;
 use super::operator::{Compute, OperatorContext, single_output, unsupported};
-use super::tensor::{OperatorResult, OperatorError, Tensor, Values, each_type, wrong};
+use super::tensor::{OperatorError, OperatorResult, Tensor, Values, each_type, wrong};
 
 pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
@@ -176,7 +176,11 @@ fn old_label_encoder(node: &Node<'_>) -> OperatorResult<Compute> {
     let mut numbers: Vec<i64> = (0..classes.len() as i64).collect();
     numbers.push(node.int("default_int64")?.unwrap_or(-1));
     let default = classes.len();
-    lookup(Keys::from_values(&Values::Text(classes))?, Values::Int(numbers), default)
+    lookup(
+        Keys::from_values(&Values::Text(classes))?,
+        Values::Int(numbers),
+        default,
+    )
 }
 
 fn lookup(keys: Keys, values: Values, default: usize) -> OperatorResult<Compute> {

@@ -98,11 +98,19 @@ impl<'a> Fusions<'a> {
     }
 
     /// Records `node` as a fusion candidate.
-    fn record<'t>(&mut self, node: &Node<'a>, constant: impl Fn(&str) -> Option<&'t Tensor>) -> OperatorResult<()> {
+    fn record<'t>(
+        &mut self,
+        node: &Node<'a>,
+        constant: impl Fn(&str) -> Option<&'t Tensor>,
+    ) -> OperatorResult<()> {
         let ([first, second], [output]) = (&node.inputs[..], &node.outputs[..]) else {
             return Ok(());
         };
-        let scale = match (node.operator, as_scalar(constant(first)), as_scalar(constant(second))) {
+        let scale = match (
+            node.operator,
+            as_scalar(constant(first)),
+            as_scalar(constant(second)),
+        ) {
             ("Mul", Some(scale), None) | ("Mul" | "Div", None, Some(scale)) => Some(scale),
             _ => None,
         };

@@ -2,7 +2,7 @@
 
 use super::message::Node;
 use super::operator::{Compute, Inputs, OperatorContext, single_output};
-use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, outer_and_inner, wrong};
+use super::tensor::{Meter, OperatorError, OperatorResult, Tensor, outer_and_inner, wrong};
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let axis = node.int("axis")?.unwrap_or(0);

@@ -21,7 +21,7 @@ use tract_onnx::prelude::{
 use super::layer_table::is_layer;
 use super::message::Node;
 use super::operator::{Compute, Inputs, OperatorContext, unsupported};
-use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, Values, wrong};
+use super::tensor::{Meter, OperatorError, OperatorResult, Tensor, Values, wrong};
 
 /// Maximum value of an integer input, such as a padding or repeat count.
 const INTEGER_MAX: u64 = 1 << 16;
@@ -123,7 +123,12 @@ impl Layer {
         Ok(grouped)
     }
 
-    fn prepare(&self, grouped: &GroupedInputs<'_>, inputs: &Inputs<'_>, meter: &Meter) -> OperatorResult<Prepared> {
+    fn prepare(
+        &self,
+        grouped: &GroupedInputs<'_>,
+        inputs: &Inputs<'_>,
+        meter: &Meter,
+    ) -> OperatorResult<Prepared> {
         meter.work(cost::PREPARE_WORK)?;
         let (model, outputs) = call_tract(|| self.analyse(grouped))?;
         cost::charge(&self.node, inputs, &outputs, meter)?;
@@ -166,7 +171,9 @@ impl Layer {
         let mut shapes = Vec::new();
         for output in model.output_outlets()? {
             let shape = model.outlet_fact(*output)?.shape.as_concrete_finite()?;
-            let shape = shape.ok_or_else(|| std::io::Error::other("its output shape cannot be inferred from its inputs"))?;
+            let shape = shape.ok_or_else(|| {
+                std::io::Error::other("its output shape cannot be inferred from its inputs")
+            })?;
             shapes.push(shape.to_vec());
         }
         Ok((model, shapes))

@@ -5,13 +5,16 @@ use std::iter::repeat_n;
 use super::message::Node;
 use super::operator::{Compute, Inputs, OperatorContext, single_output, unsupported};
 use super::tensor::{
-    OperatorResult, Meter, RANK_MAX, Tensor, Values, outer_and_inner, resolve_axis, broadcast, each_type, broadcast_offsets, wrong,
+    Meter, OperatorResult, RANK_MAX, Tensor, Values, broadcast, broadcast_offsets, each_type,
+    outer_and_inner, resolve_axis, wrong,
 };
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
         // `Dropout` is a no-op at inference.
-        "Identity" | "Dropout" => single_output(|inputs, meter| shaped(inputs, meter, |input| Ok(input.shape.clone()))),
+        "Identity" | "Dropout" => {
+            single_output(|inputs, meter| shaped(inputs, meter, |input| Ok(input.shape.clone())))
+        }
         "Reshape" => {
             let allow_zero = node.int("allowzero")?.unwrap_or(0) != 0;
             single_output(move |inputs, meter| {
@@ -44,7 +47,11 @@ pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<O
 }
 
 /// Reshapes the first input without changing its size.
-fn shaped(inputs: &Inputs<'_>, meter: &Meter, shape: impl Fn(&Tensor) -> OperatorResult<Vec<usize>>) -> OperatorResult<Tensor> {
+fn shaped(
+    inputs: &Inputs<'_>,
+    meter: &Meter,
+    shape: impl Fn(&Tensor) -> OperatorResult<Vec<usize>>,
+) -> OperatorResult<Tensor> {
     let input = inputs.get(0)?;
     let shape = shape(input)?;
     if meter.reserve(&shape)? != input.values.len() {
@@ -84,7 +91,10 @@ fn flatten(shape: &[usize], axis: i64) -> OperatorResult<Vec<usize>> {
 }
 
 /// An operator whose axes are an attribute or, in later versions, an input.
-fn with_axes(node: &Node<'_>, shape: fn(&[usize], &[i64]) -> OperatorResult<Vec<usize>>) -> OperatorResult<Compute> {
+fn with_axes(
+    node: &Node<'_>,
+    shape: fn(&[usize], &[i64]) -> OperatorResult<Vec<usize>>,
+) -> OperatorResult<Compute> {
     let axes = node.ints("axes")?;
     single_output(move |inputs, meter| {
         let axes = match inputs.optional(1) {
@@ -182,7 +192,12 @@ fn concat(node: &Node<'_>) -> OperatorResult<Compute> {
                 for input in &inputs {
                     match &input.values {
                         Values::$kind(list) => lists.push((list, list.len() / blocks.max(1))),
-                        other => return wrong(format!("cannot concatenate {} with other types", other.kind())),
+                        other => {
+                            return wrong(format!(
+                                "cannot concatenate {} with other types",
+                                other.kind()
+                            ));
+                        }
                     }
                 }
                 let mut joined = Vec::with_capacity(shape.iter().product());

@@ -3,8 +3,8 @@
 use super::message::Node;
 use super::operator::{Compute, OperatorContext, single_output, unsupported};
 use super::product::Matrix;
-use super::score::{Transform, classes, argmax};
-use super::tensor::{OperatorResult, Meter, Tensor, wrong};
+use super::score::{Transform, argmax, classes};
+use super::tensor::{Meter, OperatorResult, Tensor, wrong};
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     match node.operator {

@@ -1,7 +1,9 @@
 //! The messages of an ONNX file, with the field numbers of the official `onnx.proto`. Only the fields that are needed are read.
 
 use super::tensor::{Tensor, Values, shape_size};
-use super::wire::{Fields, Ints, Malformed, Value, doubles, iter_strings, floats, ints, split, text, strings};
+use super::wire::{
+    Fields, Ints, Malformed, Value, doubles, floats, ints, iter_strings, split, strings, text,
+};
 use crate::error::{ImportError, Result};
 
 /// Maximum number of operators, values or inputs of a graph.
@@ -353,7 +355,10 @@ pub(super) fn tensor(bytes: &[u8]) -> Result<Tensor> {
         Some(shape) if declared == Some(values.len()) => Ok(Tensor { shape, values }),
         _ => Err(corrupt(
             &location,
-            format!("it has {} elements, which does not match its dimensions", values.len()),
+            format!(
+                "it has {} elements, which does not match its dimensions",
+                values.len()
+            ),
         )),
     }
 }

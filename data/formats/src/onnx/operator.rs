@@ -1,7 +1,7 @@
 //! Operator dispatch and shared operator types.
 
 use super::message::Node;
-use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, wrong};
+use super::tensor::{Meter, OperatorError, OperatorResult, Tensor, wrong};
 use super::{
     activation, conversion, elementwise, encoder, indexing, layer, layout, linear, product, reduction,
     scaling, scan, search, svm, trees,

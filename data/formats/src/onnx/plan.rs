@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use super::fusion::Fusions;
 use super::message::{Graph, Node, tensor};
 use super::operator::{Compute, Inputs, OperatorContext, read as read_operator};
-use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, size, wrong};
+use super::tensor::{Meter, OperatorError, OperatorResult, Tensor, size, wrong};
 use crate::error::{ImportError, Result};
 
 /// A graph, ready to compute its outputs from its inputs.
@@ -208,12 +208,14 @@ impl Plan {
             }
         }
         for step in &self.steps {
-            let found =
-                |slot: &Option<usize>| slot.and_then(|slot| values[slot].as_ref().or(borrowed[slot]));
+            let found = |slot: &Option<usize>| slot.and_then(|slot| values[slot].as_ref().or(borrowed[slot]));
             let operands = Inputs(step.inputs.iter().map(found).collect());
             let remaining = meter.remaining();
-            let results = meter.charge_inputs(&operands).and_then(|()| (step.compute)(&operands, meter));
-            let results = results.map_err(|failure| OperatorError::Import(to_import_error(failure, &step.name)))?;
+            let results = meter
+                .charge_inputs(&operands)
+                .and_then(|()| (step.compute)(&operands, meter));
+            let results =
+                results.map_err(|failure| OperatorError::Import(to_import_error(failure, &step.name)))?;
             meter.release(remaining, size(&results));
             for (slot, tensor) in step.outputs.iter().zip(results) {
                 if let Some(slot) = slot {
@@ -273,7 +275,13 @@ impl<'a> Builder<'a, '_> {
         names.iter().map(slot).collect()
     }
 
-    fn add(&mut self, node: &Node<'a>, name: &str, versions: &[(&str, i64)], meter: &Meter) -> OperatorResult<()> {
+    fn add(
+        &mut self,
+        node: &Node<'a>,
+        name: &str,
+        versions: &[(&str, i64)],
+        meter: &Meter,
+    ) -> OperatorResult<()> {
         let mut inputs = self.slots(&node.inputs)?;
         let outputs = self.slots(&node.outputs)?;
         let (slots, constants) = (&self.slots, &self.plan.constants);
@@ -287,10 +295,7 @@ impl<'a> Builder<'a, '_> {
         let standard = |domain: &str| matches!(domain, "" | "ai.onnx");
         let same = |known: &str| known == node.domain || standard(known) && standard(node.domain);
         let Some((_, version)) = versions.iter().find(|(known, _)| same(known)) else {
-            return wrong(format!(
-                "the file has no opset version for {:?}",
-                node.domain
-            ));
+            return wrong(format!("the file has no opset version for {:?}", node.domain));
         };
         let constant = |site: &Option<usize>| site.and_then(|site| self.plan.constants[site].as_ref());
         let site = OperatorContext {

@@ -7,7 +7,7 @@
 use super::function::fused;
 use super::message::Node;
 use super::operator::{Compute, Inputs, OperatorContext, single_output, unsupported};
-use super::tensor::{OperatorResult, Meter, Tensor, Values, broadcast, broadcast_offsets, wrong};
+use super::tensor::{Meter, OperatorResult, Tensor, Values, broadcast, broadcast_offsets, wrong};
 
 pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
@@ -216,7 +216,11 @@ fn fused_batch_norm(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorR
         if width != matrix.inner {
             return wrong(format!("{width} columns for {} weights", matrix.inner));
         }
-        meter.work(meter.reserve(&[count, columns])?.saturating_mul(require_nonzero(width)?))?;
+        meter.work(
+            meter
+                .reserve(&[count, columns])?
+                .saturating_mul(require_nonzero(width)?),
+        )?;
         let sums = matrix.apply(rows, 1.0, Some(start.repeat(count)));
         Ok(Tensor::floats(vec![count, columns], sums))
     })
@@ -257,7 +261,11 @@ fn gemm(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Comput
             Some((inner, before)) if *inner == matrix.inner => [before, &[matrix.columns]].concat(),
             _ => return wrong(format!("the shapes {:?} and {:?}", left.shape, right.shape)),
         };
-        meter.work(meter.reserve(&shape)?.saturating_mul(require_nonzero(matrix.inner)?))?;
+        meter.work(
+            meter
+                .reserve(&shape)?
+                .saturating_mul(require_nonzero(matrix.inner)?),
+        )?;
         let sums = match inputs.optional(2) {
             Some(bias) if beta != 0.0 => Some(initial_sums(bias, beta, &shape)?),
             _ => None,
@@ -267,7 +275,12 @@ fn gemm(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Comput
 }
 
 /// `Gemm` in `double`.
-fn double_gemm(inputs: &Inputs<'_>, meter: &Meter, transposed: bool, factors: (f32, f32)) -> OperatorResult<Tensor> {
+fn double_gemm(
+    inputs: &Inputs<'_>,
+    meter: &Meter,
+    transposed: bool,
+    factors: (f32, f32),
+) -> OperatorResult<Tensor> {
     let (left, right) = (inputs.get(0)?, inputs.get(1)?);
     let (Values::Double(rows), Values::Double(weights)) = (&left.values, &right.values) else {
         return wrong("it multiplies double by another type");
@@ -333,5 +346,8 @@ fn initial_sums(bias: &Tensor, beta: f32, shape: &[usize]) -> OperatorResult<Vec
             list[index] * beta
         }
     };
-    Ok(broadcast_offsets(&bias.shape, shape).into_iter().map(value).collect())
+    Ok(broadcast_offsets(&bias.shape, shape)
+        .into_iter()
+        .map(value)
+        .collect())
 }

@@ -3,7 +3,7 @@
 use super::function;
 use super::message::Node;
 use super::operator::{Compute, OperatorContext, single_output, unsupported};
-use super::tensor::{OperatorResult, Meter, Tensor, Values, outer_and_inner, wrong};
+use super::tensor::{Meter, OperatorResult, Tensor, Values, outer_and_inner, wrong};
 
 pub(super) fn read(node: &Node<'_>, context: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
@@ -101,7 +101,11 @@ fn reduce(node: &Node<'_>, combine: fn(&Run) -> f32) -> OperatorResult<Compute> 
 }
 
 /// For each output, the offsets of the elements reduced into it, in order.
-fn runs(input: &Tensor, reduced: &[bool], meter: &Meter) -> OperatorResult<impl Iterator<Item = Vec<usize>> + use<>> {
+fn runs(
+    input: &Tensor,
+    reduced: &[bool],
+    meter: &Meter,
+) -> OperatorResult<impl Iterator<Item = Vec<usize>> + use<>> {
     let kept = (0..reduced.len()).filter(|axis| !reduced[*axis]);
     let reduced_axes = (0..reduced.len()).filter(|axis| reduced[*axis]);
     let mut starts = vec![0];
@@ -162,8 +166,7 @@ fn softmax(node: &Node<'_>, version: i64) -> OperatorResult<Compute> {
 
 fn double_softmax(row: &mut [f64]) {
     let max = row.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    row.iter_mut()
-        .for_each(|value| *value = (*value - max).exp());
+    row.iter_mut().for_each(|value| *value = (*value - max).exp());
     let sum: f64 = row.iter().sum();
     row.iter_mut().for_each(|value| *value /= sum);
 }

@@ -3,7 +3,7 @@
 
 use super::message::Node;
 use super::operator::{Compute, Inputs, OperatorContext, single_output, unsupported};
-use super::tensor::{OperatorResult, OperatorError, Meter, Tensor, Values, wrong};
+use super::tensor::{Meter, OperatorError, OperatorResult, Tensor, Values, wrong};
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {
@@ -81,7 +81,8 @@ fn imputer(node: &Node<'_>) -> OperatorResult<Compute> {
         }
         let values = match &input.values {
             Values::Float(list) => {
-                let gone = |value: &f32| *value == replaced_float || value.is_nan() && replaced_float.is_nan();
+                let gone =
+                    |value: &f32| *value == replaced_float || value.is_nan() && replaced_float.is_nan();
                 Values::Float(replace!(list, floats, gone))
             }
             Values::Int(list) => Values::Int(replace!(list, ints, |value: &i64| *value == replaced_int)),

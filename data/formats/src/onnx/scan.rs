@@ -3,7 +3,7 @@
 use super::message::Node;
 use super::operator::{Compute, OperatorContext, unsupported};
 use super::plan::Plan;
-use super::tensor::{OperatorResult, Meter, Tensor, outer_and_inner, size, wrong};
+use super::tensor::{Meter, OperatorResult, Tensor, outer_and_inner, size, wrong};
 
 /// Overhead per iteration, in elementary operations and in elements.
 const STEP_WORK: usize = 1 << 10;

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::message::Node;
 use super::operator::{Compute, Inputs, OperatorContext, single_output, unsupported};
-use super::tensor::{OperatorResult, Meter, Tensor, Values, outer_and_inner, wrong};
+use super::tensor::{Meter, OperatorResult, Tensor, Values, outer_and_inner, wrong};
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     let compute = match node.operator {

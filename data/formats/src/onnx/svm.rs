@@ -4,8 +4,8 @@ use super::function;
 use super::message::Node;
 use super::operator::{Compute, OperatorContext, single_output, unsupported};
 use super::product::Matrix;
-use super::score::{Transform, classes, logistic, argmax};
-use super::tensor::{OperatorResult, Meter, Tensor, Values, wrong};
+use super::score::{Transform, argmax, classes, logistic};
+use super::tensor::{Meter, OperatorResult, Tensor, Values, wrong};
 
 pub(super) fn read(node: &Node<'_>, _: &OperatorContext<'_>) -> OperatorResult<Option<Compute>> {
     match node.operator {
@@ -292,14 +292,19 @@ fn couple(weights: &[Vec<f32>]) -> Vec<f32> {
             .zip(&products)
             .fold(0.0, |sum, (probability, product)| sum + probability * product);
         // NaN counts as converged, so rows with missing values keep the initial probabilities.
-        if !products.iter().any(|product| (product - total).abs() >= tolerance) {
+        if !products
+            .iter()
+            .any(|product| (product - total).abs() >= tolerance)
+        {
             break;
         }
         for row in 0..count {
             let diagonal = weights[row][row];
             let change = (total - products[row]) / diagonal;
             probabilities[row] += change;
-            total = (total + change * (change * diagonal + 2.0 * products[row])) / (1.0 + change) / (1.0 + change);
+            total = (total + change * (change * diagonal + 2.0 * products[row]))
+                / (1.0 + change)
+                / (1.0 + change);
             for column in 0..count {
                 products[column] = (products[column] + change * weights[row][column]) / (1.0 + change);
                 probabilities[column] /= 1.0 + change;

@@ -193,7 +193,9 @@ impl Meter {
         let size = shape_size(shape);
         let left = size.and_then(|size| self.cells.get().checked_sub(size));
         let (Some(size), Some(left)) = (size, left) else {
-            return wrong(format!("its output of shape {shape:?} would exceed the memory limit"));
+            return wrong(format!(
+                "its output of shape {shape:?} would exceed the memory limit"
+            ));
         };
         self.cells.set(left);
         self.min_remaining.set(self.min_remaining.get().min(left));

@@ -10,7 +10,7 @@ use covey_ml::forest::kernel::Kernel;
 use super::message::Node;
 use super::operator::{Compute, OperatorContext, single_output, unsupported};
 use super::score::{Transform, classes, logistic};
-use super::tensor::{OperatorResult, Meter, Tensor, Values, wrong};
+use super::tensor::{Meter, OperatorResult, Tensor, Values, wrong};
 use builder::ForestBuilder;
 use ensemble::{WeightAttributes, numbers};
 

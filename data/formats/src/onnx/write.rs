@@ -68,7 +68,10 @@ fn column(graph: &mut Graph, (index, name): (usize, &str), bins: &ColumnBins) ->
         return name.to_owned();
     }
     graph.input(name, TEXT);
-    let (code, column) = (format!("{INTERNAL_PREFIX}code {index}"), format!("{INTERNAL_PREFIX}column {index}"));
+    let (code, column) = (
+        format!("{INTERNAL_PREFIX}code {index}"),
+        format!("{INTERNAL_PREFIX}column {index}"),
+    );
     let known = bins.categories().filter(|(name, _)| !name.is_empty());
     let (codes, names): (Vec<f32>, Vec<&str>) = known.map(|(name, bin)| (f32::from(bin - 1), name)).unzip();
     // An encoder without entries is rejected.
@@ -88,7 +91,10 @@ fn column(graph: &mut Graph, (index, name): (usize, &str), bins: &ColumnBins) ->
 
 /// Adds the class probabilities and the most probable label: its name, or else its index.
 fn classes(graph: &mut Graph, (forest, names): (&GrownForest, &[String]), reserved: &[&str]) {
-    let (label, probabilities) = (unique_name("label", reserved), unique_name("probabilities", reserved));
+    let (label, probabilities) = (
+        unique_name("label", reserved),
+        unique_name("probabilities", reserved),
+    );
     let classes = i64::from(forest.objective.classes());
     if forest.scores.len() > 1 && forest.averaged > 0 {
         // Each class has trees of its own, so that their means add up to nearly 1.
@@ -214,7 +220,10 @@ impl EnsembleArrays {
                     self.push((number, index), ("LEAF", 0, 0.0, false), (0, 0));
                     self.leaf((number, index), (tree.output.into(), *value));
                 }
-                GrownNode::Split { condition: question, children } => {
+                GrownNode::Split {
+                    condition: question,
+                    children,
+                } => {
                     let (left, right) = (i64::from(*children), i64::from(*children) + 1);
                     let column = i64::from(question.column);
                     let bins = &columns[question.column as usize];
@@ -234,7 +243,11 @@ impl EnsembleArrays {
                         let side = if *is_member { left } else { right };
                         let is_last = step + 1 == steps.len();
                         let after = if is_last { right } else { next };
-                        self.push((number, current), ("BRANCH_LT", column, *end, false), (side, after));
+                        self.push(
+                            (number, current),
+                            ("BRANCH_LT", column, *end, false),
+                            (side, after),
+                        );
                         current = next;
                         next += i64::from(!is_last);
                     }

@@ -34,8 +34,8 @@ pub(super) fn read(learner: &Learner, version: Version) -> Result<Inputs> {
     for (column, (input, encoding)) in inputs.iter_mut().zip(encodings).enumerate() {
         if encoding.offsets.is_some() {
             let location = format!("feature {column}");
-            let texts =
-                decode_strings(encoding).ok_or_else(|| corrupt(&location, "its categories are truncated or overlap"))?;
+            let texts = decode_strings(encoding)
+                .ok_or_else(|| corrupt(&location, "its categories are truncated or overlap"))?;
             // These versions split names by character count instead of byte count, and dropped the trailing bytes.
             if version < [3, 4, 0] && !texts.iter().all(|text| text.is_ascii()) {
                 let what = "categories that are not ASCII, which versions before 3.4 corrupt on save,";

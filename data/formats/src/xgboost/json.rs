@@ -51,7 +51,9 @@ impl<'a> Json<'a> {
         let byte = self.peek()?;
         if byte != expected {
             let (expected, byte) = (char::from(expected), char::from(byte));
-            return Err(DocumentError::new(format!("expected {expected:?}, found {byte:?}")));
+            return Err(DocumentError::new(format!(
+                "expected {expected:?}, found {byte:?}"
+            )));
         }
         self.at += 1;
         Ok(())
@@ -108,7 +110,10 @@ impl<'a> Json<'a> {
     fn word(&mut self) -> Result<Token<'a>, DocumentError> {
         let rest = &self.bytes[self.at..];
         let is_word_byte = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
-        let length = rest.iter().position(|byte| !is_word_byte(byte)).unwrap_or(rest.len());
+        let length = rest
+            .iter()
+            .position(|byte| !is_word_byte(byte))
+            .unwrap_or(rest.len());
         let word = std::str::from_utf8(&rest[..length]).unwrap_or_default();
         let token = match word {
             "null" => Token::Null,

@@ -54,7 +54,9 @@ impl Objective {
             }
             "reg:quantileerror" => (link(Link::Ascending), OutputSemantics::Numbers, identity),
             "reg:expectileerror" if single => (Transform::Identity, OutputSemantics::Numbers, identity),
-            "binary:logitraw" if version <= [1, 3, 0] => (Transform::Identity, OutputSemantics::Numbers, logit),
+            "binary:logitraw" if version <= [1, 3, 0] => {
+                (Transform::Identity, OutputSemantics::Numbers, logit)
+            }
             "binary:logitraw" => (Transform::Identity, OutputSemantics::Numbers, identity),
             "binary:logistic" => (link(Link::Logistic), probability, logit),
             "reg:logistic" => (link(Link::Logistic), OutputSemantics::Numbers, logit),

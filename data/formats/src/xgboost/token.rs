@@ -189,7 +189,10 @@ impl<'r, 'a, S: Source<'a>> Container<'r, 'a, S> {
 impl<'a, S: Source<'a>> SeqAccess<'a> for &mut Container<'_, 'a, S> {
     type Error = DocumentError;
 
-    fn next_element_seed<T: DeserializeSeed<'a>>(&mut self, seed: T) -> Result<Option<T::Value>, DocumentError> {
+    fn next_element_seed<T: DeserializeSeed<'a>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, DocumentError> {
         if self.ends()? {
             return Ok(None);
         }

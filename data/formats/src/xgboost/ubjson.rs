@@ -117,7 +117,9 @@ impl<'a> Ubjson<'a> {
         // Typed containers must be numeric, so that each value takes at least one byte.
         if let Some(marker) = marker.filter(|marker| !b"iUIlLdD".contains(marker)) {
             let marker = char::from(marker);
-            return Err(DocumentError::new(format!("unsupported typed array of {marker:?}")));
+            return Err(DocumentError::new(format!(
+                "unsupported typed array of {marker:?}"
+            )));
         }
         let remaining = if self.consume(b'#') {
             Some(self.length()?)
@@ -129,7 +131,9 @@ impl<'a> Ubjson<'a> {
         }
         let rest = self.bytes.len() - self.at;
         if let Some(remaining) = remaining.filter(|remaining| *remaining > rest) {
-            return Err(DocumentError::new(format!("{remaining} values should follow in {rest} bytes")));
+            return Err(DocumentError::new(format!(
+                "{remaining} values should follow in {rest} bytes"
+            )));
         }
         self.open.push(OpenContainer {
             object,

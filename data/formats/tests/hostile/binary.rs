@@ -111,7 +111,10 @@ fn ubjson_array(rest: &mut &[u8]) -> Part {
     if rest[0] == b'#' {
         *rest = &rest[1..];
         let (_, count) = length(rest);
-        return Part::Group(Framing::Counted(marker), (0..count).map(|_| value(rest)).collect());
+        return Part::Group(
+            Framing::Counted(marker),
+            (0..count).map(|_| value(rest)).collect(),
+        );
     }
     let mut parts = Vec::new();
     while rest[0] != b']' {
@@ -184,7 +187,8 @@ fn fields(mut rest: &[u8]) -> Option<Vec<Part>> {
         rest = left;
         let encoded = &before[..before.len() - rest.len()];
         let group = || Some(Part::Group(Framing::Field(key), fields(content)?));
-        let group = group().filter(|group| key & 7 == 2 && !content.is_empty() && group.to_bytes() == encoded);
+        let group =
+            group().filter(|group| key & 7 == 2 && !content.is_empty() && group.to_bytes() == encoded);
         parts.push(group.unwrap_or_else(|| Part::Bytes(encoded.to_vec())));
     }
     Some(parts)

@@ -107,10 +107,7 @@ fn non_models_are_rejected_as_unknown_format() {
     ];
     for file in files {
         let result = budget::import_error(file);
-        assert!(
-            result.starts_with("the file is not an XGBoost"),
-            "{result}"
-        );
+        assert!(result.starts_with("the file is not an XGBoost"), "{result}");
     }
 }
 

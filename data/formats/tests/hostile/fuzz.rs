@@ -62,7 +62,8 @@ fn setting(name: &str) -> u64 {
 /// Classifies an outcome by its first letters, up to any quoted file content.
 fn kind(text: &str) -> String {
     let prefix = text.split(['"', '`']).next().unwrap_or_default();
-    prefix.chars()
+    prefix
+        .chars()
         .filter(|letter| letter.is_alphabetic())
         .take(KIND_MAX)
         .collect()
@@ -154,10 +155,7 @@ fn fuzz(target: &Target) {
     let (name, kinds) = (target.name, kinds.len());
     println!("{name}: seed {seed}, {files} files, {scored} of them scored rows, {kinds} kinds of outcome");
     assert!(failures.is_empty(), "{failures:#?}");
-    assert!(
-        is_deep(scored, kinds),
-        "the fuzzer gets past the first checks"
-    );
+    assert!(is_deep(scored, kinds), "the fuzzer gets past the first checks");
 }
 
 /// Returns a mutated document and its bytes; no document if the bytes were also scrambled.
@@ -212,10 +210,17 @@ fn run_case(file: &[u8], random: &mut Random) -> Result<String, String> {
         return Ok("read with very many columns".to_owned());
     }
     let frame = frame(&model, random);
-    let predictions = budget::within(|| model.predict(&frame)).map_err(|reason| format!("scoring: {reason}"))?;
+    let predictions =
+        budget::within(|| model.predict(&frame)).map_err(|reason| format!("scoring: {reason}"))?;
     match predictions {
-        Ok(predictions) if predictions.width == outputs && predictions.values.len() == outputs * frame.rows() => {}
-        Ok(predictions) => return Err(format!("{} values for {outputs} outputs", predictions.values.len())),
+        Ok(predictions)
+            if predictions.width == outputs && predictions.values.len() == outputs * frame.rows() => {}
+        Ok(predictions) => {
+            return Err(format!(
+                "{} values for {outputs} outputs",
+                predictions.values.len()
+            ));
+        }
         // An operator can reject a value that no other row had.
         Err(_) if model.format == Format::Onnx => {}
         Err(error) => return Err(format!("it is accepted but rejects rows: {error}")),

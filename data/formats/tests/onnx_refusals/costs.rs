@@ -1,9 +1,9 @@
 //! Graphs whose time or memory cost is far larger than their file.
 
+use crate::onnx_refusals::assert_rejected;
 use crate::onnx_refusals::message::{
     AttributeProto, GraphProto, TensorProto, file, floats, ints, matrix, node,
 };
-use crate::onnx_refusals::assert_rejected;
 
 /// A constant of that shape, as an input of the other operators.
 fn large(shape: &[i64]) -> (crate::onnx_refusals::message::NodeProto, TensorProto) {

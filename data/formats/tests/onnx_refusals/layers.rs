@@ -1,7 +1,7 @@
 //! Layers that `tract` would compute incorrectly or at unbounded cost.
 
-use crate::onnx_refusals::message::{AttributeProto, TensorProto, file, floats, ints, node};
 use crate::onnx_refusals::assert_rejected;
+use crate::onnx_refusals::message::{AttributeProto, TensorProto, file, floats, ints, node};
 
 fn named(name: &str) -> AttributeProto {
     AttributeProto {
@@ -33,7 +33,10 @@ fn layer(
     let mut layer = node(operator, &inputs, "y");
     layer.attribute = attribute;
     initializers.push(ints("shape", shape.to_vec()));
-    file(vec![node("ConstantOfShape", &["shape"], "zeros"), layer], initializers)
+    file(
+        vec![node("ConstantOfShape", &["shape"], "zeros"), layer],
+        initializers,
+    )
 }
 
 fn recurrent(steps: i64, attributes: Vec<AttributeProto>) -> Vec<u8> {

@@ -44,7 +44,9 @@ pub(crate) fn compare(directory: &Path) -> Vec<Comparison> {
 
 /// Compares those with layers that `tract` computes.
 pub(crate) fn compare_layers(directory: &Path) -> Vec<Comparison> {
-    let layered = files(directory, ".onnx").into_iter().filter(|path| has_layers(path));
+    let layered = files(directory, ".onnx")
+        .into_iter()
+        .filter(|path| has_layers(path));
     layered.map(|path| compare_model(&path)).collect()
 }
 

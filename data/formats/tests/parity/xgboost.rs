@@ -93,5 +93,8 @@ fn model_reports_its_inputs_and_output_semantics() {
         (classes.meaning, &*classes.outputs),
         (OutputSemantics::Classes, &["0", "1", "2"].map(String::from)[..])
     );
-    assert_eq!(read("3.2-binary-logistic.json").meaning, OutputSemantics::Probability);
+    assert_eq!(
+        read("3.2-binary-logistic.json").meaning,
+        OutputSemantics::Probability
+    );
 }

@@ -59,11 +59,18 @@ fn check_connectivity() -> (bool, bool) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let network = runtime.unwrap().block_on(Namespaces::create(2)).unwrap();
     let address: SocketAddr = format!("{}:{PEER_PORT}", network.address(1)).parse().unwrap();
-    let listener = spawn_in_namespace(network.namespace_path(1), move || TcpListener::bind(address).unwrap());
+    let listener = spawn_in_namespace(network.namespace_path(1), move || {
+        TcpListener::bind(address).unwrap()
+    });
     // The listener stays in its namespace. The kernel completes connections in the backlog, so nothing has to accept them.
     let _listener = listener.join().unwrap();
     let call = move || TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok();
-    (spawn_in_namespace(network.namespace_path(2), call).join().unwrap(), call())
+    (
+        spawn_in_namespace(network.namespace_path(2), call)
+            .join()
+            .unwrap(),
+        call(),
+    )
 }
 
 #[tokio::test]
@@ -71,5 +78,8 @@ fn check_connectivity() -> (bool, bool) {
 async fn nodes_reach_each_other_on_a_machine_that_forbids_forwarding() {
     let machine = Machine::without_forwarding().await.unwrap();
     let namespace = Path::new(NETNS_DIR).join(&machine.0);
-    assert_eq!(spawn_in_namespace(namespace, check_connectivity).join().unwrap(), (true, true));
+    assert_eq!(
+        spawn_in_namespace(namespace, check_connectivity).join().unwrap(),
+        (true, true)
+    );
 }

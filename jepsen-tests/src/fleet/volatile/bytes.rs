@@ -28,7 +28,10 @@ impl FileContent {
     /// Records that both may differ from this offset on.
     pub(super) fn mark_dirty(&mut self, offset: usize) {
         let offset = offset.min(self.current.len());
-        self.dirty_from = Some(self.dirty_from.map_or(offset, |dirty_from| dirty_from.min(offset)));
+        self.dirty_from = Some(
+            self.dirty_from
+                .map_or(offset, |dirty_from| dirty_from.min(offset)),
+        );
     }
 
     /// Makes the current content durable.
@@ -41,7 +44,9 @@ impl FileContent {
 
     /// Reverts to the synced content. If bytes were appended since, a random prefix of them survives.
     pub(super) fn lose_power(&mut self, rng: &mut impl Rng, lost: &mut DataLoss) {
-        let Some(dirty_from) = self.dirty_from.take() else { return };
+        let Some(dirty_from) = self.dirty_from.take() else {
+            return;
+        };
         let is_append = dirty_from >= self.synced.len();
         let tail = self.current.len().saturating_sub(dirty_from);
         let surviving = if is_append { rng.gen_range(0..=tail) } else { 0 };

@@ -83,7 +83,11 @@ mod tests {
             "a sync started without power fails"
         );
         hardware.restore_power();
-        assert_eq!(hardware.end(&pending), Err(Errno::IO), "restoring power does not complete it");
+        assert_eq!(
+            hardware.end(&pending),
+            Err(Errno::IO),
+            "restoring power does not complete it"
+        );
         assert_eq!(hardware.speed_up(), 2);
         let pending = hardware.begin();
         assert_eq!(pending.duration, Duration::ZERO);

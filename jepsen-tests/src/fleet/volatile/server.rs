@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 
 use super::volume::Volume;
-use super::wire::{FuseReply, FuseOp, Attributes, Request, WRITE_MAX, parse, error_reply};
+use super::wire::{Attributes, FuseOp, FuseReply, Request, WRITE_MAX, error_reply, parse};
 
 /// The largest request: a write with its header.
 const REQUEST_MAX: usize = WRITE_MAX as usize + 4_096;
@@ -139,7 +139,9 @@ fn execute(volume: &mut Volume, node: u64, operation: FuseOp<'_>) -> Result<Fuse
             entry(volume, old)
         }
         FuseOp::Open => Ok(done.opened()),
-        FuseOp::Read { offset, length } => Ok(FuseReply::bytes(volume.read(node, offset, length as usize)?)),
+        FuseOp::Read { offset, length } => {
+            Ok(FuseReply::bytes(volume.read(node, offset, length as usize)?))
+        }
         FuseOp::Write { offset, data } => {
             volume.write(node, offset, data)?;
             Ok(FuseReply::written(data.len()))
@@ -147,7 +149,9 @@ fn execute(volume: &mut Volume, node: u64, operation: FuseOp<'_>) -> Result<Fuse
         FuseOp::Space => Ok(FuseReply::space(if volume.is_full() { 0 } else { FREE_BLOCKS })),
         FuseOp::Close => Ok(done),
         FuseOp::List { offset, length } => Ok(FuseReply::list(&list_entries(volume, node)?, offset, length)),
-        FuseOp::Forget(_) | FuseOp::ForgetMany(_) | FuseOp::Interrupt | FuseOp::Sync | FuseOp::Other => Err(Errno::NOSYS),
+        FuseOp::Forget(_) | FuseOp::ForgetMany(_) | FuseOp::Interrupt | FuseOp::Sync | FuseOp::Other => {
+            Err(Errno::NOSYS)
+        }
     }
 }
 

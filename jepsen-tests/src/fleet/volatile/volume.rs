@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 use rand::Rng;
 use rustix::io::Errno;
 
-use super::bytes::{FileContent, DataLoss};
+use super::bytes::{DataLoss, FileContent};
 use super::hardware::DiskHardware;
 
 /// The number of the root directory.
@@ -231,7 +231,10 @@ impl Volume {
                         .current
                         .iter()
                         .filter(|(name, node)| names.synced.get(*name) != Some(*node));
-                    let removed = names.synced.keys().filter(|name| !names.current.contains_key(*name));
+                    let removed = names
+                        .synced
+                        .keys()
+                        .filter(|name| !names.current.contains_key(*name));
                     lost.names += (changed.count() + removed.count()) as u64;
                     names.current = names.synced.clone();
                 }

@@ -117,7 +117,11 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Request<'_>> {
         45 => rename(body.get(16..)?, u64_at(body, 0)?, u32_at(body, 8)?)?,
         _ => FuseOp::Other,
     };
-    Some(Request { unique, node, operation })
+    Some(Request {
+        unique,
+        node,
+        operation,
+    })
 }
 
 fn rename(names: &[u8], parent: u64, flags: u32) -> Option<FuseOp<'_>> {
@@ -210,13 +214,21 @@ impl FuseReply {
     }
 
     fn attributes(self, attributes: Attributes) -> Self {
-        let mode = if attributes.is_directory { 0o040_755 } else { 0o100_644 };
+        let mode = if attributes.is_directory {
+            0o040_755
+        } else {
+            0o100_644
+        };
         let sizes = self
             .u64(attributes.number)
             .u64(attributes.bytes)
             .u64(attributes.bytes.div_ceil(512));
         let times = sizes.u64(0).u64(0).u64(0).u32(0).u32(0).u32(0);
-        let links = if attributes.is_directory { 2 } else { attributes.links };
+        let links = if attributes.is_directory {
+            2
+        } else {
+            attributes.links
+        };
         times.u32(mode).u32(links).u32(0).u32(0).u32(0).u32(4_096).u32(0)
     }
 

@@ -118,7 +118,11 @@ impl Hyperparameters {
         if self.explicit.insert(name) {
             return Ok(());
         }
-        Err(invalid_setting(name, value, "is given twice, under two of its names"))
+        Err(invalid_setting(
+            name,
+            value,
+            "is given twice, under two of its names",
+        ))
     }
 }
 

@@ -141,7 +141,10 @@ pub(super) fn with_constraints(params: &Hyperparameters, algorithm: Algorithm) -
         _ => 0,
     };
     params.require("class_weight", classes > 0, "needs an objective with classes")?;
-    let constraints = NamedConstraints::parse(params.string("monotone_constraints"), params.string("class_weight"))?;
+    let constraints = NamedConstraints::parse(
+        params.string("monotone_constraints"),
+        params.string("class_weight"),
+    )?;
     Ok(constraints.attach(algorithm))
 }
 

@@ -11,8 +11,8 @@
 use super::conditions::{Condition, Conditions, Right};
 use super::cuts::Cuts;
 use super::leaves::{BYTE_LEAVES, Leaves, NodeSpan};
-use super::simd::SimdLevel;
 use super::number::Number;
+use super::simd::SimdLevel;
 use crate::forest::Forest;
 use crate::forest::tree::Node;
 

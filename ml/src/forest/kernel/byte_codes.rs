@@ -78,7 +78,10 @@ impl ByteCodes {
             .clone()
             .filter(|(_, right)| *right)
             .map(|(last, _)| last + 1);
-        let below = thresholds.clone().filter(|(_, right)| !right).map(|(last, _)| last);
+        let below = thresholds
+            .clone()
+            .filter(|(_, right)| !right)
+            .map(|(last, _)| last);
         let (above, below) = (above.max().unwrap_or(0), below.min().unwrap_or(u8::MAX));
         let needed = if above <= below {
             vec![above]

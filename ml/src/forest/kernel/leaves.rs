@@ -96,9 +96,7 @@ impl<N: Number> Leaves<N> {
     /// The values of a tree's leaves for one of its outputs, extended to a fixed length.
     pub(super) fn values(&self, tree: &LeafLayout, output: usize) -> &[N; BYTE_LEAVES] {
         let values = &self.values[tree.first + output * tree.leaves..];
-        values
-            .first_chunk()
-            .expect("leaf values are padded")
+        values.first_chunk().expect("leaf values are padded")
     }
 
     /// Memory use in bytes.

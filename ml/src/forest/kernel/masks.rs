@@ -7,8 +7,8 @@
 
 use super::conditions::{Conditions, Right};
 use super::leaves::{Leaves, NodeSpan};
-use super::simd::SimdLevel;
 use super::number::Number;
+use super::simd::SimdLevel;
 use crate::forest::Forest;
 use crate::forest::tree::Node;
 
@@ -204,10 +204,19 @@ impl MaskKernel {
             );
             let remaining = remaining.as_flattened().iter();
             if self.in_pairs {
-                let remaining = remaining.flat_map(|remaining| [*remaining as u32, (*remaining >> 32) as u32]);
-                leaves.add(0, remaining.map(|remaining| remaining.trailing_zeros() as usize), sums);
+                let remaining =
+                    remaining.flat_map(|remaining| [*remaining as u32, (*remaining >> 32) as u32]);
+                leaves.add(
+                    0,
+                    remaining.map(|remaining| remaining.trailing_zeros() as usize),
+                    sums,
+                );
             } else {
-                leaves.add(0, remaining.map(|remaining| remaining.trailing_zeros() as usize), sums);
+                leaves.add(
+                    0,
+                    remaining.map(|remaining| remaining.trailing_zeros() as usize),
+                    sums,
+                );
             }
         }
     }

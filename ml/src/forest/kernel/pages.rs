@@ -6,12 +6,12 @@
 
 use std::collections::BinaryHeap;
 
+use super::byte_codes::{ByteCodes, ByteTest};
 use super::conditions::Conditions;
 use super::leaves::{Leaves, NodeSpan};
-use super::simd::page::{Bytes, PageTraversal, Page, Row};
-use super::simd::{BytePermute, SimdLevel};
 use super::number::Number;
-use super::byte_codes::{ByteTest, ByteCodes};
+use super::simd::page::{Bytes, Page, PageTraversal, Row};
+use super::simd::{BytePermute, SimdLevel};
 use crate::forest::Forest;
 use crate::forest::tree::{Node, Tree};
 
@@ -127,7 +127,12 @@ impl PageKernel {
         }
         let depth = upper.iter().map(|split| splits[*split].depth).max();
         self.traversal.hops = self.traversal.hops.max(depth.unwrap_or(0).div_ceil(16));
-        let root = write(&mut self.pages[tree / self.trees_per_page], base, splits, &mut upper);
+        let root = write(
+            &mut self.pages[tree / self.trees_per_page],
+            base,
+            splits,
+            &mut upper,
+        );
         self.roots[tree / self.trees_per_page][tree % self.trees_per_page] = root;
         match &mut self.subtrees {
             Some(subtrees) => subtrees.push(splits, &upper, frontier.into_sorted_vec()),
@@ -186,7 +191,9 @@ impl PageKernel {
     /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         let subtrees = self.subtrees.as_ref();
-        let subtrees = subtrees.map_or(0, |subtrees| size_of_val(&*subtrees.pages) + size_of_val(&*subtrees.trees));
+        let subtrees = subtrees.map_or(0, |subtrees| {
+            size_of_val(&*subtrees.pages) + size_of_val(&*subtrees.trees)
+        });
         self.codes.bytes() + size_of_val(&*self.pages) + size_of_val(&*self.roots) + subtrees
     }
 }

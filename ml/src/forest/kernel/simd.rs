@@ -30,7 +30,9 @@ impl SimdLevel {
     /// The best level that the CPU supports.
     pub(crate) fn detect() -> SimdLevel {
         // The standard library caches feature detection.
-        SimdLevel::all().next_back().unwrap_or(SimdLevel(InstructionSet::Baseline))
+        SimdLevel::all()
+            .next_back()
+            .unwrap_or(SimdLevel(InstructionSet::Baseline))
     }
 
     /// All supported levels, the best last.

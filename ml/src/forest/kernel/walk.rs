@@ -6,8 +6,8 @@
 use super::conditions::{Condition, Conditions, Right};
 use super::cuts::Cuts;
 use super::leaves::{Leaves, NodeSpan};
-use super::simd::{Node, Nodes, STEPS};
 use super::number::Number;
+use super::simd::{Node, Nodes, STEPS};
 use crate::forest::Forest;
 use crate::forest::tree::Node as PlainNode;
 
@@ -43,7 +43,11 @@ pub(super) struct Scratch<B> {
 
 impl<T: Node> Walk<T> {
     /// Returns `None` if an index does not fit in a node.
-    pub(super) fn compile(forest: &Forest, shapes: &[Vec<NodeSpan>], conditions: &Conditions) -> Option<Walk<T>> {
+    pub(super) fn compile(
+        forest: &Forest,
+        shapes: &[Vec<NodeSpan>],
+        conditions: &Conditions,
+    ) -> Option<Walk<T>> {
         let leaves_max = shapes.iter().map(|shape| shape[0].leaves).max();
         let zeros = leaves_max.unwrap_or(0).div_ceil(1 << T::BIN_BITS);
         let first_set = conditions
@@ -75,7 +79,10 @@ impl<T: Node> Walk<T> {
                     PlainNode::Leaf(_) => T::new(shape.len() - position, span.first as u32)?,
                     PlainNode::Split(split) => {
                         children += 2;
-                        T::new(children - 2 - position, pack_condition(&conditions.condition(split))?)?
+                        T::new(
+                            children - 2 - position,
+                            pack_condition(&conditions.condition(split))?,
+                        )?
                     }
                 });
             }
@@ -135,7 +142,10 @@ impl<T: Node> Walk<T> {
                 .zip(sums.chunks_exact_mut(outputs))
             {
                 self.nodes.walk(row, roots, &mut scratch.ends);
-                let ends = scratch.ends.chunks_exact(part).flat_map(|ends| &ends[..trees_per_lane]);
+                let ends = scratch
+                    .ends
+                    .chunks_exact(part)
+                    .flat_map(|ends| &ends[..trees_per_lane]);
                 leaves.add(
                     block * trees_per_lane * LANES,
                     ends.map(|end| *end as usize).take(trees.len()),

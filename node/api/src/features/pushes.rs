@@ -72,11 +72,14 @@ pub(crate) fn push_reply(outcome: PushSummary) -> v1::PushReply {
         row,
         reason: format_timestamps(&reason),
     });
-    let warnings = outcome.warnings.into_iter().map(|(message, rows)| v1::RowWarning {
-        message,
-        rows: rows.count,
-        first_row: rows.first,
-    });
+    let warnings = outcome
+        .warnings
+        .into_iter()
+        .map(|(message, rows)| v1::RowWarning {
+            message,
+            rows: rows.count,
+            first_row: rows.first,
+        });
     let positions = outcome.positions.into_iter();
     v1::PushReply {
         accepted: outcome.accepted,

@@ -91,7 +91,11 @@ fn lists(rows: OnlineRows, pii_policy: &PiiPolicy) -> v1::GetOnlineFeaturesReply
 /// Encodes the statuses, or returns none if every row has a value.
 fn sparse_statuses(statuses: &[FeatureStatus]) -> Vec<i32> {
     let all_present = statuses.iter().all(|status| *status == FeatureStatus::Present);
-    if all_present { Vec::new() } else { encode_statuses(statuses) }
+    if all_present {
+        Vec::new()
+    } else {
+        encode_statuses(statuses)
+    }
 }
 
 fn encode_statuses(statuses: &[FeatureStatus]) -> Vec<i32> {

@@ -32,12 +32,13 @@ pub(super) fn split(stream: &Bytes) -> Result<Vec<FlightData>, Failure> {
     let (mut rest, mut messages) = (&stream[..], Vec::new());
     loop {
         let before = rest;
-        let found =
-            next_message(&mut rest).map_err(|reason| Failure::internal("writing a response as Arrow", reason))?;
+        let found = next_message(&mut rest)
+            .map_err(|reason| Failure::internal("writing a response as Arrow", reason))?;
         let Some((_, body)) = found else {
             return Ok(messages);
         };
-        let header = &before[CONTINUATION_MARKER.len() + size_of::<u32>()..before.len() - rest.len() - body.len()];
+        let header =
+            &before[CONTINUATION_MARKER.len() + size_of::<u32>()..before.len() - rest.len() - body.len()];
         messages.push(FlightData {
             data_header: stream.slice_ref(header),
             data_body: stream.slice_ref(body),

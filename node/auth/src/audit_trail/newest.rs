@@ -9,7 +9,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::{Key, Record};
 
-use super::{read_head, groups, read_page};
+use super::{groups, read_head, read_page};
 
 /// The default and maximum number of records returned.
 const LIMIT_DEFAULT: u32 = 100;

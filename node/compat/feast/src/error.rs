@@ -18,7 +18,10 @@ pub(super) struct FeastError {
 
 impl From<Status> for FeastError {
     fn from(status: Status) -> Self {
-        Self { class: DEFAULT_EXCEPTION, status }
+        Self {
+            class: DEFAULT_EXCEPTION,
+            status,
+        }
     }
 }
 

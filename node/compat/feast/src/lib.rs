@@ -4,9 +4,9 @@
 //! and offline data, so nothing is materialized. The Feast client retries all requests on overload, so writes store only missing
 //! rows.
 
-mod response;
-mod read;
 mod error;
+mod read;
+mod response;
 mod write;
 
 use axum::body::Body;
@@ -15,8 +15,8 @@ use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use covey_http::body::{receive_within, with_length};
 use covey_http::admission::Guard;
+use covey_http::body::{receive_within, with_length};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -24,8 +24,8 @@ use covey_runtime::memory::{Purpose, VALUE_BYTES};
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
-use read::OnlineFeaturesRequest;
 use error::FeastError;
+use read::OnlineFeaturesRequest;
 use write::{FeastPushRequest, WriteRequest};
 
 /// The purpose of the reserved memory, for error messages.
@@ -67,7 +67,13 @@ async fn get_online_features(
 ) -> Result<Response, FeastError> {
     let request: OnlineFeaturesRequest = read_json(&ctx, &caller, &headers, body).await?;
     let features = read::read(&ctx, &caller, request).await?;
-    Ok(response::encode(&ctx, &caller, (features, &Guard::pii_policy(&extensions)), headers).await?)
+    Ok(response::encode(
+        &ctx,
+        &caller,
+        (features, &Guard::pii_policy(&extensions)),
+        headers,
+    )
+    .await?)
 }
 
 async fn write_to_online_store(

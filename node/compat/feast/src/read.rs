@@ -42,7 +42,11 @@ pub(super) struct KeyedFeatures {
 }
 
 /// Reads the newest features of the entities.
-pub(super) async fn read(ctx: &Context, caller: &Caller, request: OnlineFeaturesRequest) -> Result<KeyedFeatures, Failure> {
+pub(super) async fn read(
+    ctx: &Context,
+    caller: &Caller,
+    request: OnlineFeaturesRequest,
+) -> Result<KeyedFeatures, Failure> {
     let OnlineFeaturesRequest {
         entities,
         features,
@@ -98,7 +102,11 @@ fn selections(features: &[String]) -> Result<Vec<ViewSelection>, Failure> {
 }
 
 /// Plans a read of these features, which need not belong to a service.
-async fn ad_hoc_plan(ctx: &Context, caller: &Caller, views: Vec<ViewSelection>) -> Result<ServicePlan, Failure> {
+async fn ad_hoc_plan(
+    ctx: &Context,
+    caller: &Caller,
+    views: Vec<ViewSelection>,
+) -> Result<ServicePlan, Failure> {
     let mut schemas = Schemas::new();
     for ViewSelection { view, .. } in &views {
         schemas.insert(view.clone(), schema::usable(ctx, caller, view).await?);
@@ -148,7 +156,10 @@ fn with_event_times(plan: &ServicePlan) -> ServicePlan {
 }
 
 /// Extracts the plan's input columns, in its order and with its types. Missing columns are reported on lookup.
-fn parse_entities(mut entities: BTreeMap<String, Vec<Json>>, plan: &ServicePlan) -> Result<TableRows, Failure> {
+fn parse_entities(
+    mut entities: BTreeMap<String, Vec<Json>>,
+    plan: &ServicePlan,
+) -> Result<TableRows, Failure> {
     let (mut names, mut columns) = (Vec::new(), Vec::new());
     for (name, data_type) in plan.typed_inputs() {
         let Some(column) = entities.remove(name) else {

@@ -156,7 +156,12 @@ fn build_response<'a>(
             response.add(name, vector);
         }
     }
-    let others = plan.names.iter().zip(columns).zip(hidden).skip(plan.stored_count());
+    let others = plan
+        .names
+        .iter()
+        .zip(columns)
+        .zip(hidden)
+        .skip(plan.stored_count());
     for ((name, column), is_hidden) in others {
         let vector = match is_hidden {
             true => Vector::hidden(vec![EPOCH; column.len()]),
@@ -217,7 +222,10 @@ impl<'a> Vector<'a> {
     /// Masked PII, with neither values nor a status.
     fn hidden(event_timestamps: Vec<&'a str>) -> Self {
         Self {
-            values: event_timestamps.iter().map(|_| FeastValue(&Value::Null)).collect(),
+            values: event_timestamps
+                .iter()
+                .map(|_| FeastValue(&Value::Null))
+                .collect(),
             statuses: vec!["INVALID"; event_timestamps.len()],
             event_timestamps,
         }
@@ -246,9 +254,6 @@ mod tests {
             response.add(name, Vector::from_request(&[]));
         }
         let error = response.check_names().unwrap_err().to_string();
-        assert!(
-            error.contains("`rate`; set `full_feature_names`"),
-            "{error}"
-        );
+        assert!(error.contains("`rate`; set `full_feature_names`"), "{error}");
     }
 }

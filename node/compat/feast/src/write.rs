@@ -170,7 +170,8 @@ fn parse_timestamps(name: &str, column: &[Json]) -> Result<Vec<Value>, Failure> 
 }
 
 fn invalid_timestamp(name: &str, row: usize, json: &Json) -> Failure {
-    let reason = format!("`{name}` of row {row} is {json}, not a timestamp; write it as \"2026-03-04T08:30:00Z\"");
+    let reason =
+        format!("`{name}` of row {row} is {json}, not a timestamp; write it as \"2026-03-04T08:30:00Z\"");
     Failure::invalid("df", reason)
 }
 
@@ -223,10 +224,7 @@ mod tests {
     #[test]
     fn errors_identify_missing_timestamps_and_invalid_values() {
         let error = |json| table(&sample::weather(), &frame(json)).unwrap_err().to_string();
-        assert!(
-            error(json!({"origin": ["JFK"]}))
-                .contains("column `event_timestamp` is missing")
-        );
+        assert!(error(json!({"origin": ["JFK"]})).contains("column `event_timestamp` is missing"));
         let message = error(json!({"origin": ["JFK"], "event_timestamp": ["soon"]}));
         assert!(message.contains("`event_time` of row 0 is \"soon\""), "{message}");
         let message = error(json!({"wind": [1, "strong"], "event_timestamp": [1, 2]}));

@@ -1,10 +1,10 @@
 //! Converts tensor requests to serving requests, and their replies back to tensors.
 
-use covey_proto::convert::inference::response::{InferResponse, to_stream_response};
 use covey_proto::convert::inference::datatype::Datatype;
 use covey_proto::convert::inference::error::InferError;
 use covey_proto::convert::inference::outputs;
 use covey_proto::convert::inference::request::InferRequest;
+use covey_proto::convert::inference::response::{InferResponse, to_stream_response};
 use covey_proto::inference::{ModelInferRequest, ModelStreamInferResponse};
 use covey_proto::v1;
 use covey_proto::v1::predict_request::Tensors;
@@ -87,7 +87,9 @@ impl InferenceApi {
         caller: &Caller,
         message: ModelInferRequest,
     ) -> Result<InferResponse, Status> {
-        let read = self.read(caller, estimate_elements(&message), || InferRequest::try_from(message));
+        let read = self.read(caller, estimate_elements(&message), || {
+            InferRequest::try_from(message)
+        });
         self.infer(caller, read.await?).await
     }
 
@@ -161,7 +163,9 @@ impl InferenceApi {
         let deadline_error = |_| Failure::DeadlineExceeded {
             what: format!("predicting with `{model}`"),
         };
-        let reply = timeout_at(caller.deadline, prediction).await.map_err(deadline_error)?;
+        let reply = timeout_at(caller.deadline, prediction)
+            .await
+            .map_err(deadline_error)?;
         let reply = reply.map_err(|failure| match (Status::from(failure), version) {
             (status, Some(version)) if status.code() == Code::NotFound => {
                 unknown_model(format!("'{model}' version {version} is not found"))

@@ -38,7 +38,11 @@ impl InferenceApi {
     }
 
     /// Whether a replica can predict with this version.
-    pub(super) async fn is_ready(&self, caller: &Caller, (name, number): NameAndVersion<'_>) -> Result<bool, Status> {
+    pub(super) async fn is_ready(
+        &self,
+        caller: &Caller,
+        (name, number): NameAndVersion<'_>,
+    ) -> Result<bool, Status> {
         let requested = version(number)?;
         if self.check_exists(name).is_err() {
             return Ok(false);
@@ -69,12 +73,17 @@ impl InferenceApi {
         let model = covey_serving::describe(&self.context, caller, name).await?;
         match requested.filter(|requested| !model.versions.contains(requested)) {
             None => Ok(masking::served_model(&self.context, caller, model, pii_policy).await?),
-            Some(requested) => Err(unknown_model(format!("'{name}' version {requested} is not found"))),
+            Some(requested) => Err(unknown_model(format!(
+                "'{name}' version {requested} is not found"
+            ))),
         }
     }
 
     /// The statistics of one model, or of all of them, on this node.
-    pub(super) async fn statistics(&self, (name, number): NameAndVersion<'_>) -> Result<Vec<ModelStatistics>, Status> {
+    pub(super) async fn statistics(
+        &self,
+        (name, number): NameAndVersion<'_>,
+    ) -> Result<Vec<ModelStatistics>, Status> {
         let requested = version(number)?;
         if !name.is_empty() {
             self.check_exists(name)?;

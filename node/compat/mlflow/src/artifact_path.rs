@@ -2,8 +2,8 @@
 //!
 //! Invariant: a path names a run, a model or a version of this cluster, and a file in it; never a node's local file.
 
-use super::query::url_decode;
 use super::error::MlflowError;
+use super::query::url_decode;
 
 /// The URI scheme of artifacts that this server serves.
 pub(super) const SCHEME: &str = "mlflow-artifacts:";

@@ -240,6 +240,9 @@ mod tests {
             retry_after: Duration::from_millis(100),
         };
         assert_eq!(response_parts(busy.into()).await.0, 429);
-        assert_eq!(response_parts(Failure::unavailable("the leader").into()).await.0, 503);
+        assert_eq!(
+            response_parts(Failure::unavailable("the leader").into()).await.0,
+            503
+        );
     }
 }

@@ -4,12 +4,12 @@ use covey_state::tracking::filter::{self, EXPERIMENTS, Entity};
 use covey_state::tracking::{Experiment, ExperimentChange, Lifecycle};
 use serde_json::{Value as Json, json};
 
-use super::request::{MlflowRequest, Fields};
+use super::error::MlflowError;
+use super::location;
+use super::reply::{MlflowResult, Reply};
+use super::request::{Fields, MlflowRequest};
 use super::run_json::{lifecycle, millis, pairs};
 use super::search::{Searchable, Value, select};
-use super::location;
-use super::error::MlflowError;
-use super::reply::{MlflowResult, Reply};
 
 /// The maximum page size.
 const PAGE_MAX: usize = 50_000;
@@ -48,8 +48,12 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
     let (name, tags) = (request.fields.string("name")?, request.fields.tags()?);
     let files_at = request.fields.optional_string("artifact_location")?;
     let files_at = files_at.map(location::parse).transpose()?;
-    let metadata = covey_tracking::ExperimentOptions { tags, artifact_location: files_at };
-    let experiment = covey_tracking::create_experiment(&request.context, &request.caller, name, metadata).await?;
+    let metadata = covey_tracking::ExperimentOptions {
+        tags,
+        artifact_location: files_at,
+    };
+    let experiment =
+        covey_tracking::create_experiment(&request.context, &request.caller, name, metadata).await?;
     Ok(Reply::new(&json!({"experiment_id": experiment.id.to_string()})))
 }
 
@@ -91,14 +95,20 @@ impl Searchable for Experiment {
 pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     let fields = &request.fields;
     let lifecycle = parse_view_type(fields, "view_type")?;
-    let clauses = filter::parse_clauses(fields.string_or_empty("filter")?, &EXPERIMENTS).map_err(MlflowError::invalid)?;
-    let order = filter::parse_columns(&fields.strings("order_by")?, &EXPERIMENTS).map_err(MlflowError::invalid)?;
+    let clauses = filter::parse_clauses(fields.string_or_empty("filter")?, &EXPERIMENTS)
+        .map_err(MlflowError::invalid)?;
+    let order =
+        filter::parse_columns(&fields.strings("order_by")?, &EXPERIMENTS).map_err(MlflowError::invalid)?;
     let limit = fields.count("max_results", 1_000, PAGE_MAX)?;
     let mut all = covey_tracking::experiments(&request.context, &request.caller).await?;
     all.retain(|experiment| lifecycle.includes(experiment.deleted_at.is_some()));
     // Ties are ordered newest first.
     all.reverse();
-    let (page, next) = select(all, (&clauses, &order), (limit, fields.string_or_empty("page_token")?))?;
+    let (page, next) = select(
+        all,
+        (&clauses, &order),
+        (limit, fields.string_or_empty("page_token")?),
+    )?;
     Ok(Reply::page("experiments", page.iter().map(to_json), next))
 }
 
@@ -122,7 +132,10 @@ pub(super) async fn restore(request: MlflowRequest) -> MlflowResult {
 }
 
 pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
-    let (key, value) = (request.fields.string("key")?, request.fields.string_or_empty("value")?);
+    let (key, value) = (
+        request.fields.string("key")?,
+        request.fields.string_or_empty("value")?,
+    );
     let tag = ExperimentChange::SetTag(key.to_owned(), Some(value.to_owned()));
     change(&request, tag).await
 }

@@ -21,14 +21,14 @@ use covey_state::tracking::FileEntry;
 use futures::StreamExt as _;
 use serde_json::{Value as Json, json};
 
-use super::request::{MlflowRequest, Fields};
+use super::artifact_path::{ArtifactPath, normalize_path};
+use super::error::MlflowError;
 use super::location::artifact_uri;
 use super::logged_models::model;
 use super::names::{FILE_BYTES_MAX, escape_path, to_internal_name};
-use super::artifact_path::{ArtifactPath, normalize_path};
 use super::query::url_decode;
-use super::error::MlflowError;
 use super::reply::{MlflowResult, Reply};
+use super::request::{Fields, MlflowRequest};
 use super::runs::load_run;
 
 /// The last path segment.
@@ -45,7 +45,11 @@ pub(super) async fn upload(
 ) -> MlflowResult {
     let (id, path) = match ArtifactPath::parse(&path)? {
         ArtifactPath::Run { id, path } if !path.is_empty() => (id, path),
-        ArtifactPath::Run { .. } => return Err(MlflowError::invalid(format!("Invalid path: '{path}' is a directory"))),
+        ArtifactPath::Run { .. } => {
+            return Err(MlflowError::invalid(format!(
+                "Invalid path: '{path}' is a directory"
+            )));
+        }
         ArtifactPath::Version { .. } => {
             return Err(MlflowError::invalid(
                 "The files of a registered version are immutable; register a new one",
@@ -61,7 +65,10 @@ pub(super) async fn upload(
         let reason = format!("The run {id} must be in the 'active' state. Current state is deleted.");
         return Err(MlflowError::invalid(reason));
     }
-    let name: String = escape_path(file_name(&path)).chars().take(FILE_BYTES_MAX).collect();
+    let name: String = escape_path(file_name(&path))
+        .chars()
+        .take(FILE_BYTES_MAX)
+        .collect();
     let mut upload = Upload::for_run(context.artifacts.clone(), &name);
     let mut parts = body.into_data_stream();
     while let Some(part) = parts.next().await {
@@ -84,7 +91,11 @@ pub(super) async fn version_files(
 }
 
 /// The file at an artifact path.
-pub(super) async fn file(context: &Context, caller: &Caller, artifact_path: &ArtifactPath) -> Result<Artifact, MlflowError> {
+pub(super) async fn file(
+    context: &Context,
+    caller: &Caller,
+    artifact_path: &ArtifactPath,
+) -> Result<Artifact, MlflowError> {
     match artifact_path {
         ArtifactPath::Run { id, path } => Ok(covey_tracking::file(context, caller, id, path).await?.content),
         ArtifactPath::Version { model, number, path } => {
@@ -166,7 +177,9 @@ pub(super) async fn delete(
     Path(path): Path<String>,
 ) -> MlflowResult {
     let ArtifactPath::Run { id, path } = ArtifactPath::parse(&path)? else {
-        return Err(MlflowError::invalid("The files of a registered version are immutable"));
+        return Err(MlflowError::invalid(
+            "The files of a registered version are immutable",
+        ));
     };
     let targets = match path.as_str() {
         "" => covey_tracking::files(&context, &caller, &id, "").await?,
@@ -184,7 +197,9 @@ fn children<'f>(files: impl Iterator<Item = (&'f str, u64)>, directory: &str) ->
     for (path, bytes) in files {
         let relative = match directory {
             "" => Some(path),
-            directory => path.strip_prefix(directory).and_then(|rest| rest.strip_prefix('/')),
+            directory => path
+                .strip_prefix(directory)
+                .and_then(|rest| rest.strip_prefix('/')),
         };
         let Some(relative) = relative else { continue };
         let (end, bytes) = match relative.find('/') {
@@ -208,7 +223,10 @@ fn entry_json(path: &str, bytes: Option<u64>) -> Json {
 }
 
 /// A directory's immediate children.
-pub(super) async fn entries(request: &MlflowRequest, directory: ArtifactPath) -> Result<Vec<FileEntry>, MlflowError> {
+pub(super) async fn entries(
+    request: &MlflowRequest,
+    directory: ArtifactPath,
+) -> Result<Vec<FileEntry>, MlflowError> {
     let (context, caller) = (&request.context, &request.caller);
     Ok(match directory {
         ArtifactPath::Run { id, path } => covey_tracking::files(context, caller, &id, &path).await?,
@@ -224,7 +242,11 @@ pub(super) async fn entries(request: &MlflowRequest, directory: ArtifactPath) ->
 
 /// Lists a directory by file name.
 pub(super) async fn list(request: MlflowRequest) -> MlflowResult {
-    let entries = entries(&request, ArtifactPath::parse(request.fields.string_or_empty("path")?)?).await?;
+    let entries = entries(
+        &request,
+        ArtifactPath::parse(request.fields.string_or_empty("path")?)?,
+    )
+    .await?;
     let files: Vec<Json> = entries
         .iter()
         .map(|entry| entry_json(file_name(&entry.path), entry.bytes))
@@ -237,7 +259,11 @@ fn parse_directory(fields: &Fields, name: &str) -> Result<String, MlflowError> {
     normalize_path(fields.string_or_empty(name)?)
 }
 
-async fn list_directory(request: &MlflowRequest, run: &covey_state::tracking::Run, directory: &str) -> MlflowResult {
+async fn list_directory(
+    request: &MlflowRequest,
+    run: &covey_state::tracking::Run,
+    directory: &str,
+) -> MlflowResult {
     let entries = covey_tracking::files(&request.context, &request.caller, &run.id, directory).await?;
     let files: Vec<Json> = entries
         .iter()

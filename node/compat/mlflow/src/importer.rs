@@ -8,12 +8,12 @@
 use covey_state::tracking::RunContent;
 use serde_json::{Value as Json, json};
 
-use super::request::MlflowRequest;
-use super::files;
-use super::location::{artifact_uri, cluster_uri};
 use super::artifact_path::{ArtifactPath, normalize_path};
 use super::error::MlflowError;
+use super::files;
+use super::location::{artifact_uri, cluster_uri};
 use super::reply::{MlflowResult, Reply};
+use super::request::MlflowRequest;
 use super::versions;
 
 const SCHEME: &str = "dbfs:";
@@ -38,7 +38,9 @@ pub(super) async fn source(request: &MlflowRequest, uri: &str) -> Result<String,
     let Some(Ok(ArtifactPath::Run { id, path })) = artifact_path.map(ArtifactPath::parse) else {
         return Ok(uri.to_owned());
     };
-    let run = covey_tracking::run(&request.context, &request.caller, &id).await?.run;
+    let run = covey_tracking::run(&request.context, &request.caller, &id)
+        .await?
+        .run;
     let files = versions::files(request, &id, "").await?;
     let directory = resolve_model_directory(files.keys().map(String::as_str), &path);
     let source = format!("{}/{directory}", artifact_uri(&run));
@@ -98,6 +100,10 @@ mod tests {
         assert_eq!(resolve_model_directory(one.into_iter(), "other"), "other");
         let two = ["a/MLmodel", "b/MLmodel"];
         assert_eq!(resolve_model_directory(two.into_iter(), "1/old/artifacts/b"), "b");
-        assert_eq!(resolve_model_directory(two.into_iter(), ""), "", "an ambiguous path is not resolved");
+        assert_eq!(
+            resolve_model_directory(two.into_iter(), ""),
+            "",
+            "an ambiguous path is not resolved"
+        );
     }
 }

@@ -5,25 +5,25 @@
 //!
 //! Traces, prompts, evaluation and other LLM features are not supported; see docs/integrations/mlflow.md.
 
-mod request;
+mod artifact_path;
+mod error;
 mod experiments;
 mod files;
-mod run_json;
-mod search;
 mod importer;
 mod location;
 mod logged_models;
 mod logging;
 mod models;
 mod names;
-mod artifact_path;
 mod query;
-mod servable;
-mod error;
 mod registered;
 mod renaming;
 mod reply;
+mod request;
+mod run_json;
 mod runs;
+mod search;
+mod servable;
 mod versions;
 
 use axum::extract::Request;
@@ -53,7 +53,10 @@ fn api_routes() -> Router<Context> {
             get(files::download).put(files::upload).delete(files::delete),
         )
         .route("/get-artifact", get(files::download_run_artifact))
-        .route("/model-versions/get-artifact", get(files::download_version_artifact))
+        .route(
+            "/model-versions/get-artifact",
+            get(files::download_version_artifact),
+        )
         .route("/dbfs/{*path}", get(files::download).post(files::upload))
         .route("/api/2.0/dbfs/list", get(importer::list))
         .route("/api/2.0/dbfs/get-status", get(importer::status))

@@ -4,9 +4,9 @@
 
 use covey_state::tracking::{Experiment, Run, RunKind, RunSpec};
 
-use super::request::MlflowRequest;
 use super::artifact_path::{SCHEME, normalize_path};
 use super::error::MlflowError;
+use super::request::MlflowRequest;
 
 /// The allowed schemes. HTTP is excluded, because clients would send their cluster tokens to a host that another user chose.
 const ALLOWED_SCHEMES: [&str; 8] = ["file", "s3", "gs", "wasbs", "abfss", "hdfs", "r2", "b2"];
@@ -61,7 +61,9 @@ fn run_directory(root: &str, kind: RunKind, id: &str) -> String {
 /// Places a new run's artifacts under its experiment's location, if it has one.
 pub(super) async fn with_location(request: &MlflowRequest, spec: RunSpec) -> Result<RunSpec, MlflowError> {
     let experiment = covey_tracking::experiment(&request.context, &request.caller, spec.experiment).await?;
-    let files_at = experiment.files_at.map(|root| run_directory(&root, spec.kind, &spec.id));
+    let files_at = experiment
+        .files_at
+        .map(|root| run_directory(&root, spec.kind, &spec.id));
     Ok(RunSpec { files_at, ..spec })
 }
 
@@ -70,7 +72,9 @@ pub(super) fn contains_source(run: &Run, source: &str) -> bool {
     let local = |uri: &str| uri.strip_prefix("file://").unwrap_or(uri).to_owned();
     let relative = |directory: &String| Some(local(source).strip_prefix(&local(directory))?.to_owned());
     let relative = run.files_at.as_ref().and_then(relative);
-    relative.is_some_and(|relative| (relative.is_empty() || relative.starts_with('/')) && normalize_path(&relative).is_ok())
+    relative.is_some_and(|relative| {
+        (relative.is_empty() || relative.starts_with('/')) && normalize_path(&relative).is_ok()
+    })
 }
 
 #[cfg(test)]

@@ -6,13 +6,13 @@ use covey_state::tracking::{
 };
 use serde_json::{Value as Json, json};
 
-use super::request::{MlflowRequest, Fields};
+use super::error::MlflowError;
 use super::experiments::parse_experiment_id;
-use super::run_json::{millis, pairs, point};
 use super::importer;
 use super::location::{self, artifact_uri};
-use super::error::MlflowError;
 use super::reply::{MlflowResult, Reply};
+use super::request::{Fields, MlflowRequest};
+use super::run_json::{millis, pairs, point};
 use super::runs::{conditions, experiments};
 
 /// The default and maximum page size.
@@ -112,7 +112,10 @@ pub(super) async fn get(request: MlflowRequest) -> MlflowResult {
 }
 
 pub(super) async fn finalize(request: MlflowRequest) -> MlflowResult {
-    let (id, name) = (request.fields.string("model_id")?, request.fields.string("status")?);
+    let (id, name) = (
+        request.fields.string("model_id")?,
+        request.fields.string("status")?,
+    );
     let status = status(name).ok_or_else(|| {
         let known = STATES.map(|(_, long, _)| long).join(", ");
         MlflowError::invalid(format!(
@@ -206,8 +209,13 @@ fn parse_filter(text: &str) -> Result<Vec<Condition>, MlflowError> {
     for condition in status_conditions {
         match &mut condition.test {
             ValuePredicate::Is(name) | ValuePredicate::IsNot(name) => translate(name),
-            ValuePredicate::OneOf(names) | ValuePredicate::NoneOf(names) => names.iter_mut().for_each(translate),
-            ValuePredicate::Number(..) | ValuePredicate::Like { .. } | ValuePredicate::Missing | ValuePredicate::Present => {}
+            ValuePredicate::OneOf(names) | ValuePredicate::NoneOf(names) => {
+                names.iter_mut().for_each(translate)
+            }
+            ValuePredicate::Number(..)
+            | ValuePredicate::Like { .. }
+            | ValuePredicate::Missing
+            | ValuePredicate::Present => {}
         }
     }
     Ok(conditions)

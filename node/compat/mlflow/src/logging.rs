@@ -6,10 +6,10 @@ use covey_state::tracking::{Batch, DatasetInput, DatasetRef, Links, MetricValue,
 use covey_tracking::PAGE_POINTS_MAX;
 use serde_json::{Value as Json, json};
 
-use super::request::{MlflowRequest, Fields};
-use super::run_json::point;
 use super::error::MlflowError;
 use super::reply::{MlflowResult, Reply};
+use super::request::{Fields, MlflowRequest};
+use super::run_json::point;
 use super::runs::{NAME_TAG, load_run};
 
 /// MLflow's per-batch limits on parameters, tags and metrics. The group also limits their total.
@@ -215,7 +215,10 @@ pub(super) async fn log_model(request: MlflowRequest) -> MlflowResult {
 pub(super) async fn history(request: MlflowRequest) -> MlflowResult {
     let (fields, found) = (&request.fields, load_run(&request).await?);
     let limit = fields.count("max_results", PAGE_POINTS_MAX, PAGE_POINTS_MAX)?;
-    let (metric, token) = (fields.string("metric_key")?, fields.string_or_empty("page_token")?);
+    let (metric, token) = (
+        fields.string("metric_key")?,
+        fields.string_or_empty("page_token")?,
+    );
     let from = (found.run.id.as_str(), metric);
     let page = covey_tracking::history(&request.context, &request.caller, from, (limit, token)).await?;
     let points = page.items.iter().map(|entry| point(&found.run, entry));

@@ -7,13 +7,13 @@ use covey_state::tracking::ValuePredicate;
 use covey_state::tracking::filter::{self, Entity, MODELS, Name};
 use serde_json::json;
 
-use super::request::{MlflowRequest, Fields};
-use super::run_json::millis;
-use super::search::select;
-use super::names::to_internal_name;
 use super::error::MlflowError;
+use super::names::to_internal_name;
 use super::registered::{RegisteredModel, note};
 use super::reply::{MlflowResult, Reply};
+use super::request::{Fields, MlflowRequest};
+use super::run_json::millis;
+use super::search::select;
 
 /// The default and maximum page sizes.
 const PAGE_DEFAULT: usize = 100;
@@ -64,7 +64,10 @@ pub(super) fn check_name(parameter: &str, name: &str) -> Result<(), MlflowError>
 }
 
 /// Finds a deleted or partially created model that a new model with this name would reuse. Fails if the name is taken.
-pub(super) async fn find_reusable(request: &MlflowRequest, name: &str) -> Result<Option<RegisteredModel>, MlflowError> {
+pub(super) async fn find_reusable(
+    request: &MlflowRequest,
+    name: &str,
+) -> Result<Option<RegisteredModel>, MlflowError> {
     let internal_name = to_internal_name(name);
     let existing = registry::model(&request.context, &request.caller, &internal_name).await;
     let existing = match existing.map_err(MlflowError::from) {
@@ -91,8 +94,14 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
         Some(existing) => {
             // An interrupted rename may leave more notes than a deletion does.
             remove = existing.all_notes(0).into_keys().collect();
-            notes.insert(note::FIRST_VERSION.to_owned(), existing.model.next_version.to_string());
-            notes.insert(note::CREATED_AT.to_owned(), millis(context.clock.now()).to_string());
+            notes.insert(
+                note::FIRST_VERSION.to_owned(),
+                existing.model.next_version.to_string(),
+            );
+            notes.insert(
+                note::CREATED_AT.to_owned(),
+                millis(context.clock.now()).to_string(),
+            );
         }
         None => drop(registry::create_model(context, caller, &internal_name, "").await?),
     }
@@ -131,7 +140,11 @@ pub(super) async fn hide(request: &MlflowRequest, found: &RegisteredModel) -> Re
         (note::FIRST_VERSION.to_owned(), model.next_version.to_string()),
     ]);
     let is_kept = |name: &String| set.contains_key(name) || name == note::NAME;
-    let remove = found.all_notes(0).into_keys().filter(|name| !is_kept(name)).collect();
+    let remove = found
+        .all_notes(0)
+        .into_keys()
+        .filter(|name| !is_kept(name))
+        .collect();
     annotate(request, (&model.name, 0), set, remove).await
 }
 
@@ -142,7 +155,9 @@ pub(super) async fn remove_aliases(
     is_removed: impl Fn(u64) -> bool,
 ) -> Result<(), MlflowError> {
     let aliases = found.aliases.iter().filter(|(_, number)| is_removed(**number));
-    let changes: Vec<AliasChange> = aliases.map(|(alias, _)| alias_change(found, alias, None)).collect();
+    let changes: Vec<AliasChange> = aliases
+        .map(|(alias, _)| alias_change(found, alias, None))
+        .collect();
     for change in &changes {
         registry::check_alias_unused(&request.context, &request.caller, change).await?;
     }
@@ -164,7 +179,10 @@ pub(super) fn alias_change(found: &RegisteredModel, alias: &str, version: Option
 }
 
 /// Loads the models that could match these clauses.
-pub(super) async fn candidates(request: &MlflowRequest, clauses: &[(Name, ValuePredicate)]) -> Result<Vec<RegisteredModel>, MlflowError> {
+pub(super) async fn candidates(
+    request: &MlflowRequest,
+    clauses: &[(Name, ValuePredicate)],
+) -> Result<Vec<RegisteredModel>, MlflowError> {
     let name = clauses.iter().find_map(|(name, test)| match test {
         ValuePredicate::Is(wanted) if name.entity == Entity::Attribute && name.key == "name" => Some(wanted),
         _ => None,
@@ -188,7 +206,8 @@ pub(super) async fn candidates(request: &MlflowRequest, clauses: &[(Name, ValueP
 
 pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     let fields = &request.fields;
-    let clauses = filter::parse_clauses(fields.string_or_empty("filter")?, &MODELS).map_err(MlflowError::invalid)?;
+    let clauses =
+        filter::parse_clauses(fields.string_or_empty("filter")?, &MODELS).map_err(MlflowError::invalid)?;
     let order = filter::parse_columns(&fields.strings("order_by")?, &MODELS).map_err(MlflowError::invalid)?;
     let page = (
         fields.count("max_results", PAGE_DEFAULT, PAGE_MAX)?,
@@ -213,7 +232,10 @@ pub(super) async fn latest_versions(request: MlflowRequest) -> MlflowResult {
 
 pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
     let found = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
-    let (key, value) = (request.fields.string("key")?, request.fields.string_or_empty("value")?);
+    let (key, value) = (
+        request.fields.string("key")?,
+        request.fields.string_or_empty("value")?,
+    );
     let set = BTreeMap::from([(format!("{}{key}", note::TAG), value.to_owned())]);
     annotate(&request, (&found.model.name, 0), set, Vec::new()).await?;
     Ok(Reply::empty())

@@ -12,12 +12,12 @@ use covey_state::registry::{Model, ModelVersion};
 use covey_state::tracking::filter::Entity;
 use serde_json::{Value as Json, json};
 
+use super::artifact_path;
+use super::error::MlflowError;
+use super::names::to_internal_name;
 use super::request::MlflowRequest;
 use super::run_json::{millis, pairs};
 use super::search::{Searchable, Value};
-use super::names::to_internal_name;
-use super::artifact_path;
-use super::error::MlflowError;
 
 /// The stages of versions.
 pub(super) const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
@@ -175,19 +175,29 @@ impl RegisteredModel {
                 self.name()
             ))
         })?;
-        Ok(Version { parent: self, version })
+        Ok(Version {
+            parent: self,
+            version,
+        })
     }
 
     /// All of its versions, oldest first.
     pub(super) fn iter_versions(&self) -> impl DoubleEndedIterator<Item = Version<'_>> {
-        self.versions.iter().map(|version| Version { parent: self, version })
+        self.versions.iter().map(|version| Version {
+            parent: self,
+            version,
+        })
     }
 
     /// The newest version in each stage, or in each of these.
     pub(super) fn latest(&self, stages: &[String]) -> Vec<Version<'_>> {
         let mut seen = BTreeSet::new();
-        let is_requested =
-            |stage: &str| stages.is_empty() || stages.iter().any(|requested| requested.eq_ignore_ascii_case(stage));
+        let is_requested = |stage: &str| {
+            stages.is_empty()
+                || stages
+                    .iter()
+                    .any(|requested| requested.eq_ignore_ascii_case(stage))
+        };
         let newest = self.iter_versions().rev();
         let mut latest: Vec<_> = newest
             .filter(|version| is_requested(version.stage()) && seen.insert(version.stage()))
@@ -224,7 +234,9 @@ impl<'r> Version<'r> {
 
     /// The creation time in milliseconds.
     pub(super) fn created_millis(&self) -> i64 {
-        let recorded = self.note(note::CREATED_AT).and_then(|created| created.parse().ok());
+        let recorded = self
+            .note(note::CREATED_AT)
+            .and_then(|created| created.parse().ok());
         recorded.unwrap_or_else(|| millis(self.version.created_at))
     }
 
@@ -236,7 +248,8 @@ impl<'r> Version<'r> {
     /// The version's artifact URI.
     pub(super) fn artifact_uri(&self) -> String {
         let default_uri = || artifact_path::version_uri(&self.parent.model.name, self.version.number);
-        self.note(note::EXTERNAL_URI).map_or_else(default_uri, str::to_owned)
+        self.note(note::EXTERNAL_URI)
+            .map_or_else(default_uri, str::to_owned)
     }
 
     fn source(&self) -> String {
@@ -247,7 +260,11 @@ impl<'r> Version<'r> {
     /// The version as MLflow JSON.
     pub(super) fn json(&self) -> Json {
         let number = self.version.number;
-        let aliases = self.parent.aliases.iter().filter(|(_, version)| **version == number);
+        let aliases = self
+            .parent
+            .aliases
+            .iter()
+            .filter(|(_, version)| **version == number);
         let aliases: Vec<&str> = aliases.map(|(alias, _)| self.parent.alias_name(alias)).collect();
         json!({
             "name": self.parent.name(),

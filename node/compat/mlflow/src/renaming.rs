@@ -10,26 +10,36 @@ use std::collections::BTreeMap;
 use covey_registry::registry;
 use covey_state::registry::ModelVersion;
 
-use super::request::MlflowRequest;
-use super::models::{annotate, respond, check_name, find_reusable, hide, alias_change};
-use super::names::to_internal_name;
 use super::error::MlflowError;
+use super::models::{alias_change, annotate, check_name, find_reusable, hide, respond};
+use super::names::to_internal_name;
 use super::registered::{RegisteredModel, Version, note};
 use super::reply::MlflowResult;
+use super::request::MlflowRequest;
 
 pub(super) async fn rename(request: MlflowRequest) -> MlflowResult {
     let (context, caller) = (&request.context, &request.caller);
     let old = RegisteredModel::by_name(&request, request.fields.string("name")?).await?;
     let name = request.fields.string("new_name")?;
     check_name("new_name", name)?;
-    request.files.check_model_copy(&old.model.name, &to_internal_name(name))?;
+    request
+        .files
+        .check_model_copy(&old.model.name, &to_internal_name(name))?;
     for alias in old.aliases.keys() {
         registry::check_alias_unused(context, caller, &alias_change(&old, alias, None)).await?;
     }
     let versions = registry::versions(context, caller, &old.model.name).await?;
     let new = create_hidden(&request, name, &versions).await?;
     for version in &versions {
-        copy(&request, Version { parent: &old, version }, &new).await?;
+        copy(
+            &request,
+            Version {
+                parent: &old,
+                version,
+            },
+            &new,
+        )
+        .await?;
     }
     let stale = new
         .aliases
@@ -60,7 +70,11 @@ pub(super) async fn rename(request: MlflowRequest) -> MlflowResult {
 }
 
 /// Creates the target model, hidden until it has these versions. Any versions that it already has must be a prefix of them.
-async fn create_hidden(request: &MlflowRequest, name: &str, versions: &[ModelVersion]) -> Result<RegisteredModel, MlflowError> {
+async fn create_hidden(
+    request: &MlflowRequest,
+    name: &str,
+    versions: &[ModelVersion],
+) -> Result<RegisteredModel, MlflowError> {
     let (context, caller, internal_name) = (&request.context, &request.caller, to_internal_name(name));
     if find_reusable(request, name).await?.is_some() {
         let earlier = registry::versions(context, caller, &internal_name).await?;

@@ -7,17 +7,17 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, RawPathParams, Request};
 use axum::http::Method;
 use covey_auth::FileAccess;
-use covey_http::body::receive_within;
 use covey_http::admission::Guard;
+use covey_http::body::receive_within;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::memory::Purpose;
 use covey_state::Timestamp;
 use serde_json::{Map, Value as Json};
 
+use super::error::MlflowError;
 use super::importer::Importing;
 use super::query;
-use super::error::MlflowError;
 
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
@@ -114,8 +114,8 @@ impl Fields {
             return Ok(Self::default());
         }
         let values = serde_json::from_slice(body);
-        let values =
-            values.map_err(|error| MlflowError::invalid(format!("The request is not a JSON object: {error}")))?;
+        let values = values
+            .map_err(|error| MlflowError::invalid(format!("The request is not a JSON object: {error}")))?;
         let prefix = String::new();
         Ok(Self { prefix, values })
     }
@@ -143,7 +143,9 @@ impl Fields {
     pub(super) fn run_id(&self) -> Result<&str, MlflowError> {
         match self.optional_string("run_id")? {
             Some(id) => Ok(id),
-            None => self.optional_string("run_uuid")?.ok_or_else(|| self.missing("run_id")),
+            None => self
+                .optional_string("run_uuid")?
+                .ok_or_else(|| self.missing("run_id")),
         }
     }
 
@@ -327,7 +329,10 @@ mod tests {
     fn numbers_parse_from_strings_and_may_be_non_finite() {
         let fields = fields(&json!({"step": "3", "at": 17, "nan": "NaN", "inf": "-Infinity", "x": 0.5}));
         assert_eq!(fields.integer("step").unwrap(), Some(3));
-        assert_eq!(fields.timestamp("at").unwrap(), Some(Timestamp::from_micros(17_000)));
+        assert_eq!(
+            fields.timestamp("at").unwrap(),
+            Some(Timestamp::from_micros(17_000))
+        );
         assert!(fields.float("nan").unwrap().is_nan());
         assert_eq!(fields.float("inf").unwrap(), f64::NEG_INFINITY);
         assert_eq!(fields.float("x").unwrap(), 0.5);

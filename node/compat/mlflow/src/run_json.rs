@@ -190,7 +190,10 @@ impl<'r> From<&'r RunContent> for RunJson<'r> {
     fn from(content: &'r RunContent) -> Self {
         let model = |model_id, step| Model { model_id, step };
         let read = content.input_models.iter().map(|id| model(id, None));
-        let written = content.output_models.iter().map(|(id, step)| model(id, Some(*step)));
+        let written = content
+            .output_models
+            .iter()
+            .map(|(id, step)| model(id, Some(*step)));
         Self {
             info: Info::from(&content.run),
             data: Data {

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use covey_state::tracking::{
-    Attribute, Batch, Column, Condition, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search, ValuePredicate,
-    filter,
+    Attribute, Batch, Column, Condition, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search,
+    ValuePredicate, filter,
 };
 use covey_tracking::PAGE_RUNS_MAX;
 
-use super::request::{MlflowRequest, Fields};
-use super::experiments::{parse_experiment_id, parse_view_type};
-use super::run_json::{RunJson, Info};
 use super::error::MlflowError;
+use super::experiments::{parse_experiment_id, parse_view_type};
 use super::reply::{MlflowResult, Reply};
+use super::request::{Fields, MlflowRequest};
+use super::run_json::{Info, RunJson};
 use super::{importer, location};
 
 /// The tag that mirrors a run's name.
@@ -156,7 +156,11 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     let limit = fields.count("max_results", 1_000, PAGE_RUNS_MAX)?;
     let from = (limit, fields.string_or_empty("page_token")?);
     let page = covey_tracking::search(&request.context, &request.caller, &search, from).await?;
-    Ok(Reply::page("runs", page.items.iter().map(RunJson::from), page.next))
+    Ok(Reply::page(
+        "runs",
+        page.items.iter().map(RunJson::from),
+        page.next,
+    ))
 }
 
 #[cfg(test)]

@@ -13,9 +13,9 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_state::registry::{Artifact, FeatureKind, SignatureField, VersionSpec};
 
-use super::request::MlflowRequest;
-use super::names::{FILE_BYTES_MAX, escape_path};
 use super::error::MlflowError;
+use super::names::{FILE_BYTES_MAX, escape_path};
+use super::request::MlflowRequest;
 
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
@@ -43,7 +43,10 @@ pub(super) struct PreparedVersion {
 }
 
 /// Prepares a version from files keyed by path.
-pub(super) async fn prepare_version(request: &MlflowRequest, files: BTreeMap<String, Artifact>) -> Result<PreparedVersion, MlflowError> {
+pub(super) async fn prepare_version(
+    request: &MlflowRequest,
+    files: BTreeMap<String, Artifact>,
+) -> Result<PreparedVersion, MlflowError> {
     let mut errors = Vec::new();
     for path in candidates(files.keys()) {
         match read(request, &files[path]).await {
@@ -83,7 +86,13 @@ pub(super) async fn prepare_unservable(
     files: &BTreeMap<String, Artifact>,
 ) -> Result<PreparedVersion, MlflowError> {
     let text = Bytes::from(explanation.clone());
-    let mut artifacts = vec![request.context.artifacts.store(UNSERVABLE_REASON_FILE, text).await?];
+    let mut artifacts = vec![
+        request
+            .context
+            .artifacts
+            .store(UNSERVABLE_REASON_FILE, text)
+            .await?,
+    ];
     // A downloaded version may contain a stale reason file.
     let files = files.iter().filter(|(path, _)| *path != UNSERVABLE_REASON_FILE);
     artifacts.extend(with_registry_names(files)?);
@@ -100,12 +109,15 @@ pub(super) async fn prepare_unservable(
 }
 
 /// Gives the files valid registry names.
-fn with_registry_names<'f>(files: impl Iterator<Item = (&'f String, &'f Artifact)>) -> Result<Vec<Artifact>, MlflowError> {
+fn with_registry_names<'f>(
+    files: impl Iterator<Item = (&'f String, &'f Artifact)>,
+) -> Result<Vec<Artifact>, MlflowError> {
     let named = |(path, file): (&String, &Artifact)| {
         let name = escape_path(path);
         if name.len() > FILE_BYTES_MAX {
-            let reason =
-                format!("The path '{path}' is too long to be registered; the limit is {FILE_BYTES_MAX} bytes");
+            let reason = format!(
+                "The path '{path}' is too long to be registered; the limit is {FILE_BYTES_MAX} bytes"
+            );
             return Err(MlflowError::invalid(reason));
         }
         Ok(Artifact { name, ..file.clone() })
@@ -193,7 +205,10 @@ mod tests {
         ] {
             assert_eq!(candidate_paths(&[&support_files[..], &[model]].concat()), [model]);
         }
-        assert_eq!(candidate_paths(&["extra.onnx", "model.lgb"]), ["model.lgb", "extra.onnx"]);
+        assert_eq!(
+            candidate_paths(&["extra.onnx", "model.lgb"]),
+            ["model.lgb", "extra.onnx"]
+        );
         assert!(candidate_paths(&["model.pkl", "MLmodel"]).is_empty());
     }
 

@@ -8,14 +8,14 @@ use covey_state::registry::Artifact;
 use covey_state::tracking::filter::{self, VERSIONS};
 use serde_json::json;
 
-use super::request::{MlflowRequest, Fields};
-use super::search::select;
-use super::models::{annotate, candidates, parse_notes, remove_aliases};
 use super::artifact_path::{ArtifactPath, Source};
-use super::servable::{PreparedVersion, prepare_unservable, prepare_version};
 use super::error::MlflowError;
+use super::models::{annotate, candidates, parse_notes, remove_aliases};
 use super::registered::{RegisteredModel, STAGES, Version, note};
 use super::reply::{MlflowResult, Reply};
+use super::request::{Fields, MlflowRequest};
+use super::search::select;
+use super::servable::{PreparedVersion, prepare_unservable, prepare_version};
 use super::{importer, location};
 
 /// The default and maximum page sizes.
@@ -27,11 +27,12 @@ const ACTIVE: [&str; 2] = [STAGES[1], STAGES[2]];
 /// The number of the version that a request names.
 pub(super) fn number(fields: &Fields) -> Result<u64, MlflowError> {
     let text = fields.string_or_empty("version").unwrap_or_default();
-    let number = fields
-        .integer("version")
-        .map_err(|_| MlflowError::invalid(format!("Parameter 'version' must be an integer, got '{text}'.")))?;
+    let number = fields.integer("version").map_err(|_| {
+        MlflowError::invalid(format!("Parameter 'version' must be an integer, got '{text}'."))
+    })?;
     let number = number.ok_or_else(|| fields.missing("version"))?;
-    u64::try_from(number).map_err(|_| MlflowError::not_found(format!("Model Version (version={number}) not found")))
+    u64::try_from(number)
+        .map_err(|_| MlflowError::not_found(format!("Model Version (version={number}) not found")))
 }
 
 async fn respond(request: &MlflowRequest) -> MlflowResult {
@@ -41,7 +42,11 @@ async fn respond(request: &MlflowRequest) -> MlflowResult {
 }
 
 /// Lists a run's directory recursively, by relative path.
-pub(super) async fn files(request: &MlflowRequest, id: &str, root: &str) -> Result<BTreeMap<String, Artifact>, MlflowError> {
+pub(super) async fn files(
+    request: &MlflowRequest,
+    id: &str,
+    root: &str,
+) -> Result<BTreeMap<String, Artifact>, MlflowError> {
     let (context, caller) = (&request.context, &request.caller);
     let (mut directories, mut found) = (vec![root.to_owned()], BTreeMap::new());
     while let Some(directory) = directories.pop() {
@@ -77,7 +82,11 @@ async fn is_external(request: &MlflowRequest, source: &str) -> Result<bool, Mlfl
 }
 
 /// Prepares a version of the model `target` from this source.
-async fn prepare_from_source(request: &MlflowRequest, source: &str, target: &str) -> Result<PreparedVersion, MlflowError> {
+async fn prepare_from_source(
+    request: &MlflowRequest,
+    source: &str,
+    target: &str,
+) -> Result<PreparedVersion, MlflowError> {
     if is_external(request, source).await? {
         return prepare_external(request, source).await;
     }
@@ -108,7 +117,10 @@ async fn prepare_from_source(request: &MlflowRequest, source: &str, target: &str
     let found = RegisteredModel::by_name(request, &model).await?;
     request.files.check_model_copy(&found.model.name, target)?;
     let number = selector.or_else(|alias| {
-        let number = found.aliases.get(&super::names::to_internal_name(&alias)).copied();
+        let number = found
+            .aliases
+            .get(&super::names::to_internal_name(&alias))
+            .copied();
         number.ok_or_else(|| MlflowError::not_found(format!("Registered model alias {alias} not found.")))
     })?;
     let version = found.version(number)?;
@@ -167,7 +179,11 @@ pub(super) async fn get(request: MlflowRequest) -> MlflowResult {
 }
 
 /// Changes the notes on the version that a request names.
-async fn annotate_version(request: &MlflowRequest, set: BTreeMap<String, String>, remove: Vec<String>) -> Result<(), MlflowError> {
+async fn annotate_version(
+    request: &MlflowRequest,
+    set: BTreeMap<String, String>,
+    remove: Vec<String>,
+) -> Result<(), MlflowError> {
     let found = RegisteredModel::by_name(request, request.fields.string("name")?).await?;
     let number = found.version(number(&request.fields)?)?.version.number;
     annotate(request, (&found.model.name, number), set, remove).await
@@ -194,7 +210,10 @@ pub(super) async fn delete(request: MlflowRequest) -> MlflowResult {
 }
 
 pub(super) async fn set_tag(request: MlflowRequest) -> MlflowResult {
-    let (key, value) = (request.fields.string("key")?, request.fields.string_or_empty("value")?);
+    let (key, value) = (
+        request.fields.string("key")?,
+        request.fields.string_or_empty("value")?,
+    );
     let set = BTreeMap::from([(format!("{}{key}", note::TAG), value.to_owned())]);
     annotate_version(&request, set, Vec::new()).await?;
     Ok(Reply::empty())
@@ -262,8 +281,10 @@ pub(super) async fn download_uri(request: MlflowRequest) -> MlflowResult {
 
 pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     let fields = &request.fields;
-    let clauses = filter::parse_clauses(fields.string_or_empty("filter")?, &VERSIONS).map_err(MlflowError::invalid)?;
-    let order = filter::parse_columns(&fields.strings("order_by")?, &VERSIONS).map_err(MlflowError::invalid)?;
+    let clauses =
+        filter::parse_clauses(fields.string_or_empty("filter")?, &VERSIONS).map_err(MlflowError::invalid)?;
+    let order =
+        filter::parse_columns(&fields.strings("order_by")?, &VERSIONS).map_err(MlflowError::invalid)?;
     let page = (
         fields.count("max_results", PAGE_DEFAULT, PAGE_MAX)?,
         fields.string_or_empty("page_token")?,
@@ -272,9 +293,16 @@ pub(super) async fn search(request: MlflowRequest) -> MlflowResult {
     let mut all: Vec<Version<'_>> = models.iter().flat_map(RegisteredModel::iter_versions).collect();
     // The default order is most recently updated first.
     all.sort_by_cached_key(|version| {
-        let (number, changed) = (version.version.number, version.parent.updated_millis(version.version.number));
+        let (number, changed) = (
+            version.version.number,
+            version.parent.updated_millis(version.version.number),
+        );
         let changed = if order.is_empty() { changed } else { 0 };
-        (Reverse(changed), version.parent.name().to_owned(), Reverse(number))
+        (
+            Reverse(changed),
+            version.parent.name().to_owned(),
+            Reverse(number),
+        )
     });
     let (found, next) = select(all, (&clauses, &order), page)?;
     Ok(Reply::page(

@@ -23,7 +23,7 @@ use super::examples::{ExampleSource, Examples};
 use super::file_spine::FileSpine;
 use super::layout::{Layout, partition_sizes};
 use super::served_spine::ServedSpine;
-use super::{BuildInputs, with_step_deadline, view_spine};
+use super::{BuildInputs, view_spine, with_step_deadline};
 use crate::group::{self, Bounds, Query, Reply};
 use crate::lookup::{self, ReadTimes, Times, Vectors};
 use crate::{retention, transform};
@@ -316,7 +316,10 @@ impl<'a> Table<'a> {
         let cut = move || {
             let (examples, timestamps) = &*shared;
             let vectors = Vectors::new(&plan, examples, 0..rows)?;
-            Ok::<_, Failure>((vectors, lookup::split_by_group(&plan, examples, 0..rows, timestamps)?))
+            Ok::<_, Failure>((
+                vectors,
+                lookup::split_by_group(&plan, examples, 0..rows, timestamps)?,
+            ))
         };
         let (mut vectors, reads) = ctx.compute.run(cut).await?;
         let responses = try_join_all(reads.into_iter().map(async |reads| {

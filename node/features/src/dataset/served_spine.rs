@@ -16,8 +16,8 @@ use covey_state::{DataType, Timestamp, Value};
 
 use super::examples::{ExampleColumn, Examples};
 use super::{BuildInputs, with_step_deadline};
-use crate::push::EVENT_TIME;
 use crate::prediction_log::{LabelledRows, PredictionLogRange, Reader};
+use crate::push::EVENT_TIME;
 
 /// The unread examples.
 pub(super) struct ServedSpine {
@@ -45,7 +45,10 @@ impl ServedSpine {
             until,
         } = &spec.spine
         else {
-            return Err(Failure::internal("reading a spine", "the spine is not a deployment"));
+            return Err(Failure::internal(
+                "reading a spine",
+                "the spine is not a deployment",
+            ));
         };
         let group = ctx.groups.group_of_name(deployment);
         let range = PredictionLogRange {
@@ -166,8 +169,9 @@ fn column(rows: &ServedRows, name: &str, data_type: DataType) -> Result<Vec<Valu
     let converted = column.values.iter().map(|value| {
         value.as_type(data_type).ok_or_else(|| {
             let served = column.data_type;
-            let reason =
-                format!("`{name}` was served as {served} but is now {data_type}, and {value} cannot be converted");
+            let reason = format!(
+                "`{name}` was served as {served} but is now {data_type}, and {value} cannot be converted"
+            );
             Failure::invalid("spine.served", reason)
         })
     });

@@ -90,7 +90,11 @@ mod tests {
         let summary = summarize(&replay.group, ViewId::new(1)).unwrap();
         let (oldest, newest) = summary.times.unwrap();
         assert_eq!((summary.entities, oldest.micros(), newest.micros()), (2, 20, 30));
-        let winds: Vec<f64> = summary.sample.iter().filter_map(|row| row[0].as_number()).collect();
+        let winds: Vec<f64> = summary
+            .sample
+            .iter()
+            .filter_map(|row| row[0].as_number())
+            .collect();
         assert_eq!(winds, [3.0, 2.0]);
         assert_eq!(summarize(&replay.group, ViewId::new(2)).unwrap().entities, 0);
     }

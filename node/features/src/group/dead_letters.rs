@@ -21,7 +21,11 @@ pub struct DeadLetterEntry {
 const BYTES_MAX: usize = 1 << 20;
 
 /// The newest dead letters of the view, at most `limit` of them and about [`BYTES_MAX`]; oldest first.
-pub(super) fn newest(group: &dyn StateReader, view: ViewId, limit: usize) -> Result<Vec<DeadLetterEntry>, Fault> {
+pub(super) fn newest(
+    group: &dyn StateReader,
+    view: ViewId,
+    limit: usize,
+) -> Result<Vec<DeadLetterEntry>, Fault> {
     let mut letters: VecDeque<DeadLetterEntry> = VecDeque::new();
     let mut bytes = 0;
     group.scan(

@@ -77,29 +77,31 @@ async fn read_parallel(
 ) -> Vec<Result<Reply, Failure>> {
     let mut queries: Vec<Option<LocalQuery>> = queries.into_iter().map(Some).collect();
     let mut replies: Vec<Option<Result<Reply, Failure>>> = queries.iter().map(|_| None).collect();
-    let batches = assign_to_cpus(rows, ctx.compute.slots()).into_iter().map(|indexes| {
-        let batch: Vec<(usize, LocalQuery)> = indexes
-            .into_iter()
-            .filter_map(|index| Some((index, queries[index].take()?)))
-            .collect();
-        let (caller, budget) = (caller.clone(), ctx.memory.requests.clone());
-        // Online requests must not queue behind jobs, and training set builds are jobs.
-        let is_job = batch.iter().any(|(_, hosted)| hosted.through.is_some());
-        let usage = usage.clone();
-        let work = move || {
-            let reserve = |bytes| caller.reserve(&budget, READING, bytes).map_err(Fault::from);
-            let replies = batch
+    let batches = assign_to_cpus(rows, ctx.compute.slots())
+        .into_iter()
+        .map(|indexes| {
+            let batch: Vec<(usize, LocalQuery)> = indexes
                 .into_iter()
-                .map(|(index, hosted)| (index, hosted.execute(&hosted.view.session(), &reserve, &usage)));
-            replies.collect::<Vec<_>>()
-        };
-        async move {
-            match is_job {
-                true => ctx.compute.run(work).await,
-                false => ctx.compute.run_now(work).await,
+                .filter_map(|index| Some((index, queries[index].take()?)))
+                .collect();
+            let (caller, budget) = (caller.clone(), ctx.memory.requests.clone());
+            // Online requests must not queue behind jobs, and training set builds are jobs.
+            let is_job = batch.iter().any(|(_, hosted)| hosted.through.is_some());
+            let usage = usage.clone();
+            let work = move || {
+                let reserve = |bytes| caller.reserve(&budget, READING, bytes).map_err(Fault::from);
+                let replies = batch
+                    .into_iter()
+                    .map(|(index, hosted)| (index, hosted.execute(&hosted.view.session(), &reserve, &usage)));
+                replies.collect::<Vec<_>>()
+            };
+            async move {
+                match is_job {
+                    true => ctx.compute.run(work).await,
+                    false => ctx.compute.run_now(work).await,
+                }
             }
-        }
-    });
+        });
     for (index, reply) in join_all(batches).await.into_iter().flatten() {
         replies[index] = Some(reply);
     }
@@ -115,7 +117,12 @@ impl LocalQuery {
         (is_plain && self.through.is_none()).then(|| self.query.reply_bytes())
     }
 
-    fn execute(&self, group: &dyn StateReader, reserve: super::ReserveMemory<'_>, usage: &UsageRecorder) -> Result<Reply, Failure> {
+    fn execute(
+        &self,
+        group: &dyn StateReader,
+        reserve: super::ReserveMemory<'_>,
+        usage: &UsageRecorder,
+    ) -> Result<Reply, Failure> {
         fail::fail_point!("features::read", |_| Err(Failure::Storage(
             covey_storage::Error::Injected("features::read")
         )));

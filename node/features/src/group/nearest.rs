@@ -135,10 +135,6 @@ mod tests {
         query.since = Some(Timestamp::from_micros(30));
         assert_eq!(names(&query), ["a", "c"]);
         query.similarity = Similarity::DotProduct;
-        assert_eq!(
-            names(&query),
-            ["a", "c"],
-            "ties are in key order"
-        );
+        assert_eq!(names(&query), ["a", "c"], "ties are in key order");
     }
 }

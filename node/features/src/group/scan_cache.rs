@@ -205,7 +205,10 @@ mod tests {
             for (airport, through) in [("JFK", None), ("LGA", Some(800))] {
                 let entity = EntityKey::text(airport);
                 let moment = ReadTime::Before(at);
-                let as_of = AsOf { read_time: moment, through };
+                let as_of = AsOf {
+                    read_time: moment,
+                    through,
+                };
                 let row = |view: &dyn StateReader| read::latest_row(view, &entity, &weather, as_of).unwrap();
                 let windows = |view: &dyn StateReader| {
                     read::aggregates(view, &weather, &entity, as_of, &[0, 1]).unwrap()

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{PredictionLogPosition, ERASURE_BATCH_MAX};
+use covey_state::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
 use covey_state::prediction_log::ServedRows;
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
@@ -205,8 +205,8 @@ fn outcomes(
 
 #[cfg(test)]
 mod tests {
-    use covey_state::registry::VersionId;
     use covey_state::prediction_log::ServedColumn;
+    use covey_state::registry::VersionId;
     use covey_state::{DataType, MemoryState};
     use covey_testkit::sample;
 

@@ -17,7 +17,7 @@ use covey_state::window::{DAY, SECOND};
 use covey_state::{Command, GroupId, Key, ViewId};
 use tokio_util::sync::CancellationToken;
 
-use super::{abandon, commit_step, internal_caller, broadcast};
+use super::{abandon, broadcast, commit_step, internal_caller};
 
 /// How often to check for work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -103,7 +103,9 @@ async fn clear(ctx: &Context, (group, id): (GroupId, ViewId), mut from: Key) -> 
         let entities: BTreeSet<EntityKey> = entities.collect();
         if !entities.is_empty() {
             let clear = LoadCommand::Clear(id, entities.into_iter().collect());
-            ctx.groups.propose_unique(caller, group, Command::Load(clear)).await?;
+            ctx.groups
+                .propose_unique(caller, group, Command::Load(clear))
+                .await?;
         }
         match page.pop() {
             Some((last, _)) if !is_last => from = last,

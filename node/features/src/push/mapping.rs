@@ -59,7 +59,9 @@ pub(crate) fn incoming_rows(view: &InstalledView, table: &TableRows) -> Result<M
         }
         let mut values = Vec::with_capacity(columns.len());
         for (expected_type, column) in &columns {
-            values.push(column.map_or(Value::Null, |column| validator.value(*expected_type, &column[number])));
+            values.push(column.map_or(Value::Null, |column| {
+                validator.value(*expected_type, &column[number])
+            }));
         }
         rows.push(IncomingRow {
             key,
@@ -169,7 +171,11 @@ fn known_columns(view: &InstalledView) -> Vec<&str> {
     known
 }
 
-fn require_column<'a>(view: &InstalledView, table: &'a TableRows, name: &str) -> Result<&'a [Value], Failure> {
+fn require_column<'a>(
+    view: &InstalledView,
+    table: &'a TableRows,
+    name: &str,
+) -> Result<&'a [Value], Failure> {
     table.column(name).ok_or_else(|| {
         let (view, given) = (&view.definition.name, table.quoted_names());
         Failure::invalid(

@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use covey_files::{DuplicateCounter, FileReadError, IngestFilter, FilteredBatch};
+use covey_files::{DuplicateCounter, FileReadError, FilteredBatch, IngestFilter};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_sources::{DataFile, StorageLocation, Table};
-use covey_state::source::{MARKS_MAX, Mark, IngestPosition};
+use covey_state::source::{IngestPosition, MARKS_MAX, Mark};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::session::IngestSession;
-use super::{READER, IngestError};
+use super::{IngestError, READER};
 use crate::push::PushId;
 
 /// The maximum number of files per source. Each has a checkpoint.

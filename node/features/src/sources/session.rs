@@ -8,9 +8,9 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_state::output::CommandOutput;
 use covey_state::catalog::InstalledView;
-use covey_state::source::{Mark, IngestPosition, SourceRecord, SourceCommand, SourceReport};
+use covey_state::output::CommandOutput;
+use covey_state::source::{IngestPosition, Mark, SourceCommand, SourceRecord, SourceReport};
 use covey_state::{Command, Key};
 
 use super::READER;
@@ -39,14 +39,18 @@ impl<'a> IngestSession<'a> {
     /// Opens the source with this name and id. Its record is read first, so a report based on newer checkpoints is rejected.
     pub(super) async fn open(context: &'a Context, (name, id): (&str, u64)) -> Result<Self, Failure> {
         let (caller, groups) = (Caller::internal(READER), &context.groups);
-        let source = super::to_source_records(groups.list(&caller, Key::Source(name.to_owned())).await?).pop();
+        let source =
+            super::to_source_records(groups.list(&caller, Key::Source(name.to_owned())).await?).pop();
         let source = source.filter(|source| source.id == id);
         let source = source.ok_or_else(|| Failure::not_found("source", name))?;
         let checkpoints = groups.list(&caller, Key::SourceMark(name.to_owned(), String::new()));
-        let checkpoints = checkpoints.await?.into_iter().filter_map(|(key, record)| match key {
-            Key::SourceMark(_, name_in_source) => Some((name_in_source, record.try_into().ok()?)),
-            _ => None,
-        });
+        let checkpoints = checkpoints
+            .await?
+            .into_iter()
+            .filter_map(|(key, record)| match key {
+                Key::SourceMark(_, name_in_source) => Some((name_in_source, record.try_into().ok()?)),
+                _ => None,
+            });
         Ok(Self {
             checkpoints: checkpoints.collect(),
             view: schema::usable(context, &caller, &source.source.view).await?,
@@ -155,7 +159,11 @@ impl<'a> IngestSession<'a> {
             ..progress
         };
         let (name, groups) = (&self.record.source.name, &self.context.groups);
-        let command = Command::Source(SourceCommand::Report(name.clone(), self.record.revision, progress));
+        let command = Command::Source(SourceCommand::Report(
+            name.clone(),
+            self.record.revision,
+            progress,
+        ));
         let caller = Caller::internal(READER);
         let applied = groups.propose_unique(&caller, groups.group_of_name(name), command);
         let CommandOutput::Number(revision) = applied.await?.response else {

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use covey_files::{Batch, DuplicateCounter, EVENT_TIME, RowLocation, IngestFilter, FilteredBatch};
+use covey_files::{Batch, DuplicateCounter, EVENT_TIME, FilteredBatch, IngestFilter, RowLocation};
 use covey_runtime::error::Failure;
 use covey_sources::{Message, Partition, Topic, TopicName};
 use covey_state::producer::SOURCE_PREFIX;
-use covey_state::source::{Mark, Offsets, IngestPosition};
+use covey_state::source::{IngestPosition, Mark, Offsets};
 use covey_state::{Rejection, Value};
 use futures::future::try_join_all;
 use tokio::sync::Mutex;
@@ -45,7 +45,11 @@ struct PartitionReader {
 }
 
 /// Reads until `until`, after which partitions are rediscovered, or longer while rows are being compared.
-pub(super) async fn read(session: &mut IngestSession<'_>, name: &TopicName, until: Instant) -> Result<(), IngestError> {
+pub(super) async fn read(
+    session: &mut IngestSession<'_>,
+    name: &TopicName,
+    until: Instant,
+) -> Result<(), IngestError> {
     let topic = Topic::connect(name).await?;
     let mut readers = Vec::new();
     for number in topic.partitions().await? {
@@ -82,7 +86,8 @@ async fn step(
     dedup: &Mutex<DedupState>,
 ) -> Result<bool, IngestError> {
     try_join_all(readers.iter_mut().map(PartitionReader::fetch)).await?;
-    let mut open: Vec<&mut PartitionReader> = readers.iter_mut().filter(|it| it.has_pending_batch()).collect();
+    let mut open: Vec<&mut PartitionReader> =
+        readers.iter_mut().filter(|it| it.has_pending_batch()).collect();
     open.iter().for_each(|reader| reader.checkpoint(session));
     session.report().await?;
     let writes = open.iter().map(|reader| reader.write(session, dedup));
@@ -157,7 +162,10 @@ impl PartitionReader {
 
     fn checkpoint(&self, session: &mut IngestSession<'_>) {
         let checkpoint = session.checkpoint(IngestPosition::Offsets(self.offsets));
-        session.pending.marks.insert(self.number.to_string(), Some(checkpoint));
+        session
+            .pending
+            .marks
+            .insert(self.number.to_string(), Some(checkpoint));
     }
 
     /// Fetches the batch in progress, or else a new one.
@@ -208,7 +216,10 @@ impl PartitionReader {
                 written => written?,
             },
         };
-        let unreadable = rejected.iter().map(|(location, _)| self.message(*location).offset).max();
+        let unreadable = rejected
+            .iter()
+            .map(|(location, _)| self.message(*location).offset)
+            .max();
         Ok((rows, dead_letters + rejected.len() as u64, unreadable))
     }
 
@@ -219,19 +230,20 @@ impl PartitionReader {
     /// A row's event time defaults to its message's timestamp. A row without the view's required columns becomes a dead letter.
     fn rows(&self, session: &IngestSession<'_>) -> FilteredBatch {
         let values = (0..).zip(&self.messages);
-        let values =
-            values.filter_map(|(row, message)| Some((RowLocation { row, line: 0 }, message.value.as_deref()?)));
+        let values = values
+            .filter_map(|(row, message)| Some((RowLocation { row, line: 0 }, message.value.as_deref()?)));
         let mut batch = Batch::from_messages(values, &session.columns());
         let event_time = batch
             .take(EVENT_TIME)
             .unwrap_or_else(|| vec![Value::Null; batch.rows()]);
-        let times = event_time
-            .into_iter()
-            .zip(&batch.locations)
-            .map(|(event_time, location)| match event_time {
-                Value::Null => Value::Timestamp(self.message(*location).at),
-                event_time => event_time,
-            });
+        let times =
+            event_time
+                .into_iter()
+                .zip(&batch.locations)
+                .map(|(event_time, location)| match event_time {
+                    Value::Null => Value::Timestamp(self.message(*location).at),
+                    event_time => event_time,
+                });
         let times = times.collect();
         batch.columns.push(times);
         batch.names.push(EVENT_TIME.to_owned());

@@ -128,13 +128,15 @@ impl Call {
         if call.is_http {
             return Ok(call);
         }
-        Ok(match ConnectFormat::detect(&call.method, call.is_known, request)? {
-            None => call,
-            connect_format => Cow::Owned(Self {
-                connect_format,
-                ..call.into_owned()
-            }),
-        })
+        Ok(
+            match ConnectFormat::detect(&call.method, call.is_known, request)? {
+                None => call,
+                connect_format => Cow::Owned(Self {
+                    connect_format,
+                    ..call.into_owned()
+                }),
+            },
+        )
     }
 
     /// Whether the call may change stored data, according to the permissions that it needs.
@@ -143,7 +145,8 @@ impl Call {
             return false;
         };
         let reads = |action| matches!(action, Action::Describe | Action::Read | Action::Predict);
-        !permissions.iter().all(|permission| reads(permission.action)) && !PRIVILEGED_READS.contains(&self.method.as_str())
+        !permissions.iter().all(|permission| reads(permission.action))
+            && !PRIVILEGED_READS.contains(&self.method.as_str())
     }
 
     /// Classifies a request by its path, HTTP method and matched route.
@@ -166,8 +169,13 @@ impl Call {
             .into_iter()
             .find_map(|(files, upload_method)| (files == route).then_some(upload_method));
         // The router serves HEAD with the GET handler.
-        let effective_method = if http_method == Method::HEAD { &Method::GET } else { http_method };
-        let method_rule = is_mlflow_route(route).then(|| access::call(&format!("{effective_method} {route}")));
+        let effective_method = if http_method == Method::HEAD {
+            &Method::GET
+        } else {
+            http_method
+        };
+        let method_rule =
+            is_mlflow_route(route).then(|| access::call(&format!("{effective_method} {route}")));
         Self {
             is_http: true,
             is_limited: !PROBES.contains(&route),
@@ -187,13 +195,15 @@ impl Call {
 
     /// Whether the call is allowed without authentication.
     pub(super) fn is_public(&self) -> bool {
-        self.rule.is_some_and(|rule| rule.requirement == AccessRequirement::Public)
+        self.rule
+            .is_some_and(|rule| rule.requirement == AccessRequirement::Public)
     }
 
     /// A unary gRPC call.
     fn new(method: String, is_known: bool) -> Self {
         let service = method.split('/').next().unwrap_or_default();
-        let is_client_service = covey_proto::SERVICES.contains(&service) && !OPERATOR_SERVICES.contains(&service);
+        let is_client_service =
+            covey_proto::SERVICES.contains(&service) && !OPERATOR_SERVICES.contains(&service);
         Self {
             is_known,
             streams: Streams::default(),
@@ -225,7 +235,10 @@ mod tests {
         ] {
             assert_eq!(Call::from_path(&format!("/{known}"), None).label(), known);
         }
-        assert_eq!(Call::from_path("/covey.v1.Features/MadeUp", None).label(), "unknown");
+        assert_eq!(
+            Call::from_path("/covey.v1.Features/MadeUp", None).label(),
+            "unknown"
+        );
         let route = "/v2/models/{model}/infer";
         let call = Call::from_path("/v2/models/made-up/infer", Some((&Method::POST, route)));
         assert_eq!((call.label(), call.is_http), ("v2/models/{model}/infer", true));
@@ -234,8 +247,9 @@ mod tests {
     #[test]
     fn limits_apply_to_clients_but_not_to_operators_and_probes() {
         let get = Method::GET;
-        let is_limited =
-            |path: &str, route: Option<&str>| Call::from_path(path, route.map(|route| (&get, route))).is_limited;
+        let is_limited = |path: &str, route: Option<&str>| {
+            Call::from_path(path, route.map(|route| (&get, route))).is_limited
+        };
         assert!(is_limited("/covey.v1.Serving/Predict", None));
         assert!(is_limited("/inference.GRPCInferenceService/ModelInfer", None));
         assert!(is_limited("/v1/models/a:predict", Some("/v1/models/{call}")));
@@ -262,10 +276,18 @@ mod tests {
 
     #[test]
     fn import_routes_require_the_same_permissions() {
-        let needs = |http_method: &Method, route: &str| &Call::from_path("", Some((http_method, route))).rule.unwrap().requirement;
+        let needs = |http_method: &Method, route: &str| {
+            &Call::from_path("", Some((http_method, route)))
+                .rule
+                .unwrap()
+                .requirement
+        };
         for route in ["/dbfs/{*path}", "/api/2.0/mlflow/registered-models/alias"] {
             for http_method in [Method::GET, Method::POST] {
-                assert_eq!(needs(&http_method, &format!("/import{route}")), needs(&http_method, route));
+                assert_eq!(
+                    needs(&http_method, &format!("/import{route}")),
+                    needs(&http_method, route)
+                );
             }
             assert_ne!(needs(&Method::GET, route), needs(&Method::POST, route));
             assert_eq!(needs(&Method::HEAD, route), needs(&Method::GET, route));

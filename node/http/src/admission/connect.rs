@@ -22,7 +22,7 @@ use futures::stream;
 use http_body_util::BodyExt as _;
 use tonic::{Code, Status};
 
-use crate::body::{compress, receive_within, json_error, text, with_length};
+use crate::body::{compress, json_error, receive_within, text, with_length};
 
 /// The prefix of gRPC content types.
 const GRPC: &str = "application/grpc";
@@ -84,7 +84,11 @@ impl ProtocolError {
 
 impl ConnectFormat {
     /// Detects a request's format, or returns `None` for gRPC. `is_known` is whether the method exists.
-    pub(super) fn detect(method: &str, is_known: bool, request: &Request) -> Result<Option<Self>, ProtocolError> {
+    pub(super) fn detect(
+        method: &str,
+        is_known: bool,
+        request: &Request,
+    ) -> Result<Option<Self>, ProtocolError> {
         let headers = request.headers();
         let content_type = text(headers, &CONTENT_TYPE);
         if content_type.starts_with(GRPC) {
@@ -105,8 +109,7 @@ impl ConnectFormat {
             return reject(StatusCode::NOT_IMPLEMENTED, status);
         };
         if request.method() != Method::POST {
-            let status =
-                Status::unimplemented(format!("`{method}` requires POST, not {}", request.method()));
+            let status = Status::unimplemented(format!("`{method}` requires POST, not {}", request.method()));
             return reject(StatusCode::METHOD_NOT_ALLOWED, status);
         }
         let Some(codec) = Codec::from_content_type(content_type) else {
@@ -115,7 +118,8 @@ impl ConnectFormat {
             ));
             return reject(StatusCode::UNSUPPORTED_MEDIA_TYPE, status);
         };
-        check_headers(headers).map_err(|failure| ProtocolError::new(StatusCode::BAD_REQUEST, failure.into()))?;
+        check_headers(headers)
+            .map_err(|failure| ProtocolError::new(StatusCode::BAD_REQUEST, failure.into()))?;
         Ok(Some(Self {
             codec,
             method: descriptor,
@@ -146,7 +150,12 @@ impl ConnectFormat {
                 run_conversion(resources.1, length, read).await?
             }
         };
-        for name in [CONTENT_LENGTH, CONTENT_ENCODING, TRANSFER_ENCODING, GRPC_ACCEPT_ENCODING] {
+        for name in [
+            CONTENT_LENGTH,
+            CONTENT_ENCODING,
+            TRANSFER_ENCODING,
+            GRPC_ACCEPT_ENCODING,
+        ] {
             head.headers.remove(name);
         }
         head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
@@ -158,7 +167,12 @@ impl ConnectFormat {
     }
 
     /// Converts a gRPC response to the client's format.
-    pub(super) async fn convert_response(&self, resources: Resources<'_>, caller: &Caller, response: Response) -> Response {
+    pub(super) async fn convert_response(
+        &self,
+        resources: Resources<'_>,
+        caller: &Caller,
+        response: Response,
+    ) -> Response {
         let (head, body) = response.into_parts();
         let encoded = match read_message(&head.headers, body).await {
             Ok(message) => self.encode(resources, caller, message).await,

@@ -33,7 +33,8 @@ pub(super) fn check(request: &Request, is_auth_enabled: bool) -> Result<(), Fail
         (Some(site), _) => TRUSTED_SITES.contains(&site.as_str()),
         // Browsers send only `Origin` if they predate 2023, or reach the node by name without TLS.
         (None, Some(origin)) => {
-            matches_host(origin, request.uri().authority(), headers) && (is_auth_enabled || is_rebinding_safe(origin))
+            matches_host(origin, request.uri().authority(), headers)
+                && (is_auth_enabled || is_rebinding_safe(origin))
         }
     };
     if is_allowed {
@@ -106,12 +107,11 @@ mod tests {
             ],
         ] {
             let error = check_request(Method::POST, headers).unwrap_err();
-            assert!(
-                matches!(error, Failure::Denied { .. }),
-                "{headers:?}: {error}"
-            );
+            assert!(matches!(error, Failure::Denied { .. }), "{headers:?}: {error}");
         }
-        let message = check_request(Method::POST, &[host, page]).unwrap_err().to_string();
+        let message = check_request(Method::POST, &[host, page])
+            .unwrap_err()
+            .to_string();
         assert!(
             message.starts_with("cross-site request from `https://evil.example` is not allowed"),
             "{message}"
@@ -136,6 +136,9 @@ mod tests {
             assert!(check_request(Method::POST, headers).is_ok(), "{headers:?}");
         }
         let cross_site = [host, ("sec-fetch-site", "cross-site")];
-        assert!(check_request(Method::GET, &cross_site).is_ok(), "links from other sites work");
+        assert!(
+            check_request(Method::GET, &cross_site).is_ok(),
+            "links from other sites work"
+        );
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::RequestExt as _;
 use axum::extract::{RawPathParams, Request};
 use axum::http::{Extensions, HeaderMap};
-use covey_auth::{ConnectionInfo, Authorizer, FileAccess, PiiPolicy, Requester};
+use covey_auth::{Authorizer, ConnectionInfo, FileAccess, PiiPolicy, Requester};
 use covey_proto::access::{self, AccessRequirement};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
@@ -117,7 +117,8 @@ impl Guard {
     }
 
     fn authorize(&self, permissions: &[(Action, Object)]) -> Result<(), Failure> {
-        self.authorizer.authorize(&self.requester, self.caller.request_id, permissions)?;
+        self.authorizer
+            .authorize(&self.requester, self.caller.request_id, permissions)?;
         if let Some((action, object)) = permissions.first() {
             self.caller.set_operation(*action, object.clone());
         }
@@ -143,7 +144,11 @@ impl Guard {
         let guard = extensions.get::<Arc<Self>>().ok_or_else(|| Failure::Denied {
             reason: "this route has no access to stored files".to_owned(),
         })?;
-        Ok(FileAccess::new(&guard.authorizer, &guard.requester, &guard.caller))
+        Ok(FileAccess::new(
+            &guard.authorizer,
+            &guard.requester,
+            &guard.caller,
+        ))
     }
 
     /// The sender of the request.

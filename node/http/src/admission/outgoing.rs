@@ -32,7 +32,11 @@ pub(super) struct OutgoingBody {
 
 impl OutgoingBody {
     /// Wraps a response body and the resources that its request holds.
-    pub(super) fn new(body: Body, delivery: Option<Delivery>, resources: Option<(Caller, RequestSlot)>) -> Self {
+    pub(super) fn new(
+        body: Body,
+        delivery: Option<Delivery>,
+        resources: Option<(Caller, RequestSlot)>,
+    ) -> Self {
         Self {
             body,
             rest: Bytes::new(),

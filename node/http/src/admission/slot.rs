@@ -82,7 +82,11 @@ impl AdmissionControl {
     }
 
     /// Applies the caller's rate limits. Operator calls are subject only to role limits.
-    pub(super) fn apply_rate_limit(&self, mut slot: RequestSlot, guard: Option<&Guard>) -> Result<RequestSlot, Failure> {
+    pub(super) fn apply_rate_limit(
+        &self,
+        mut slot: RequestSlot,
+        guard: Option<&Guard>,
+    ) -> Result<RequestSlot, Failure> {
         if let Some(guard) = guard {
             let free = match slot.permit {
                 Some(_) => self.slots.requests.available_permits(),

@@ -127,7 +127,8 @@ pub fn next_message<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a
         max_apparent_size: METADATA_EXPANSION_MAX * metadata.len(),
         ..VerifierOptions::default()
     };
-    let message = root_as_message_with_opts(&options, metadata).map_err(|_| "a message has invalid metadata")?;
+    let message =
+        root_as_message_with_opts(&options, metadata).map_err(|_| "a message has invalid metadata")?;
     Ok(Some((message, take(message.bodyLength().try_into().ok())?)))
 }
 

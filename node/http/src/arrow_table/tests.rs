@@ -141,7 +141,11 @@ fn unsupported_input_is_rejected_with_a_reason() {
 
 #[test]
 fn truncated_or_corrupt_stream_never_panics() {
-    let intact = TableFormat::Arrow.encode(Some(every_kind())).unwrap().unwrap().arrow;
+    let intact = TableFormat::Arrow
+        .encode(Some(every_kind()))
+        .unwrap()
+        .unwrap()
+        .arrow;
     let is_read = |bytes: Vec<u8>| {
         let table = v1::Table {
             arrow: bytes.into(),

@@ -166,7 +166,10 @@ mod tests {
         };
         delivery.watch(request).await;
         let elapsed = started.elapsed();
-        assert!(elapsed > 4 * JUST_UNDER_TIMEOUT && elapsed < 6 * JUST_UNDER_TIMEOUT, "{elapsed:?}");
+        assert!(
+            elapsed > 4 * JUST_UNDER_TIMEOUT && elapsed < 6 * JUST_UNDER_TIMEOUT,
+            "{elapsed:?}"
+        );
     }
 
     #[tokio::test(start_paused = true)]

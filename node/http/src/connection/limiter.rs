@@ -85,7 +85,10 @@ impl ConnectionLimiter {
 impl ConnectionCounts {
     fn record_rejection(&mut self, (from, own): (&str, usize)) {
         self.rejected += 1;
-        if self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL) {
+        if self
+            .warned_at
+            .is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL)
+        {
             let (refused, all) = (std::mem::take(&mut self.rejected), self.total);
             tracing::warn!(
                 from,
@@ -123,9 +126,16 @@ mod tests {
         let greedy: Vec<ConnectionPermit> = std::iter::from_fn(|| take("10.0.0.1")).collect();
         assert_eq!(greedy.len(), 88);
         let others: Vec<ConnectionPermit> = (2..).map_while(|host| take(&format!("10.0.0.{host}"))).collect();
-        assert_eq!(others.len(), 12, "each other address gets one until none are left");
+        assert_eq!(
+            others.len(),
+            12,
+            "each other address gets one until none are left"
+        );
         drop((greedy, others));
-        assert!(limiter.counts().by_address.is_empty(), "no address is still tracked");
+        assert!(
+            limiter.counts().by_address.is_empty(),
+            "no address is still tracked"
+        );
         assert!(take("10.0.0.1").is_some());
     }
 }

@@ -101,7 +101,9 @@ impl Shapes {
                 for method in &service.method {
                     let name = format!("{}.{}/{}", file.package(), service.name(), method.name());
                     if let Some(input_type) = positions.get(method.input_type()) {
-                        shapes.methods.insert(name, (*input_type, method.client_streaming()));
+                        shapes
+                            .methods
+                            .insert(name, (*input_type, method.client_streaming()));
                     }
                 }
             }
@@ -116,7 +118,9 @@ impl Shapes {
             let known = shape.fields.iter().find(|(known, _)| *known == number);
             let inner = |inner: usize, content| self.decoded_size(inner, content, depth + 1);
             size += match (known.map(|(_, known)| *known), content) {
-                (Some(Content::Message(type_index)), Some(content)) if depth < DEPTH_MAX => inner(type_index, content),
+                (Some(Content::Message(type_index)), Some(content)) if depth < DEPTH_MAX => {
+                    inner(type_index, content)
+                }
                 (Some(Content::Entry(type_index)), Some(content)) if depth < DEPTH_MAX => {
                     let entries = if last == number { NEXT_ENTRY } else { FIRST_ENTRY };
                     inner(type_index, content) + entries * self.messages[type_index].bytes
@@ -136,7 +140,10 @@ impl Shapes {
 type Messages<'a> = BTreeMap<String, &'a DescriptorProto>;
 
 impl Shape {
-    fn from_descriptor(message: &DescriptorProto, (messages, positions): (&Messages<'_>, &HashMap<&str, usize>)) -> Self {
+    fn from_descriptor(
+        message: &DescriptorProto,
+        (messages, positions): (&Messages<'_>, &HashMap<&str, usize>),
+    ) -> Self {
         let is_entry = |name: &str| {
             let options = messages.get(name).and_then(|message| message.options.as_ref());
             options.is_some_and(|options| options.map_entry())
@@ -165,7 +172,11 @@ impl Shape {
 
 /// The inline size of a message. A singular message field counts even if it is unset, unless it is boxed or recursive. `ancestors`
 /// lists the enclosing types.
-fn inline_size<'a>(message: &'a DescriptorProto, messages: &Messages<'a>, ancestors: &mut Vec<&'a str>) -> u64 {
+fn inline_size<'a>(
+    message: &'a DescriptorProto,
+    messages: &Messages<'a>,
+    ancestors: &mut Vec<&'a str>,
+) -> u64 {
     let mut choices = vec![0; message.oneof_decl.len()];
     let mut bytes = 0;
     for field in &message.field {
@@ -244,7 +255,10 @@ mod tests {
     use super::*;
 
     fn estimate(method: &str, message: &impl prost::Message) -> u64 {
-        SHAPES.method(method).unwrap().decoded_size(&message.encode_to_vec())
+        SHAPES
+            .method(method)
+            .unwrap()
+            .decoded_size(&message.encode_to_vec())
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_state::alerting::{AlertRuleState, AlertCommand};
+use covey_state::alerting::{AlertCommand, AlertRuleState};
 use tokio::time::Instant;
 
 /// A violation of an alert rule.
@@ -31,7 +31,10 @@ impl RuleEvaluator {
         let persists = |subject: &String| violations.iter().any(|violation| violation.subject == *subject);
         self.0
             .retain(|(rule, subject), _| rule != name || persists(subject));
-        let open = rule_state.raised.iter().filter(|(_, raised)| raised.ended.is_none());
+        let open = rule_state
+            .raised
+            .iter()
+            .filter(|(_, raised)| raised.ended.is_none());
         let resolved = open
             .clone()
             .filter(|(subject, _)| !persists(subject))
@@ -59,7 +62,7 @@ impl RuleEvaluator {
 #[cfg(test)]
 pub(super) mod tests {
     use covey_state::Timestamp;
-    use covey_state::alerting::{AlertRule, AlertInstance, Urgency, AlertSignal};
+    use covey_state::alerting::{AlertInstance, AlertRule, AlertSignal, Urgency};
     use covey_state::window::{MINUTE, SECOND};
 
     use super::*;
@@ -114,7 +117,11 @@ pub(super) mod tests {
     #[test]
     fn alert_resolves_with_its_violation_and_is_not_raised_twice() {
         let mut evaluator = RuleEvaluator::default();
-        let changes = evaluator.evaluate(&rule_with_alerts(&["n1", "n2"]), &[violation("n1")], Instant::now());
+        let changes = evaluator.evaluate(
+            &rule_with_alerts(&["n1", "n2"]),
+            &[violation("n1")],
+            Instant::now(),
+        );
         assert_eq!(changes, [AlertCommand::End("disks".to_owned(), "n2".to_owned())]);
     }
 }

@@ -92,7 +92,10 @@ impl RequestWindow {
     }
 
     /// The window's totals for subjects with enough samples.
-    fn recent(&self, sample_size: impl Fn(&RequestCounts) -> u64) -> impl Iterator<Item = (String, RequestCounts)> {
+    fn recent(
+        &self,
+        sample_size: impl Fn(&RequestCounts) -> u64,
+    ) -> impl Iterator<Item = (String, RequestCounts)> {
         let mut all = CountsBySubject::new();
         for (subject, requests) in self.deltas.iter().flat_map(|(_, delta)| delta) {
             all.entry(subject.clone()).or_default().merge(requests);

@@ -12,7 +12,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::Timestamp;
-use covey_state::alerting::{AlertRuleState, AlertRule, AlertSignal};
+use covey_state::alerting::{AlertRule, AlertRuleState, AlertSignal};
 use tokio::time::Instant;
 
 use super::evaluator::RuleViolation;
@@ -58,10 +58,20 @@ impl Measurements {
             let rule = &rule_state.rule;
             let found = match rule.watch {
                 AlertSignal::Quality | AlertSignal::Freshness => continue,
-                AlertSignal::Latency => Some(self.with_unmeasured_alerts(rule_state, &self.load.latency(), self.slow_deployments(rule))),
-                AlertSignal::Errors => Some(self.with_unmeasured_alerts(rule_state, &self.load.error_rates(), self.failing(rule))),
+                AlertSignal::Latency => Some(self.with_unmeasured_alerts(
+                    rule_state,
+                    &self.load.latency(),
+                    self.slow_deployments(rule),
+                )),
+                AlertSignal::Errors => Some(self.with_unmeasured_alerts(
+                    rule_state,
+                    &self.load.error_rates(),
+                    self.failing(rule),
+                )),
                 AlertSignal::Drift => ok_or_warn(drifted(context, &caller, rule).await),
-                _ => findings.as_ref().map(|findings| finding_violations(rule, findings)),
+                _ => findings
+                    .as_ref()
+                    .map(|findings| finding_violations(rule, findings)),
             };
             if let Some(found) = found {
                 violations.insert(rule.name.clone(), found);
@@ -99,7 +109,12 @@ impl Measurements {
 
     /// Adds the firing alerts that have no measurement yet. A new leader has not seen the last minute's requests, and must not
     /// resolve alerts for that reason.
-    fn with_unmeasured_alerts(&self, rule_state: &AlertRuleState, measured: &[(String, f64)], mut found: Vec<RuleViolation>) -> Vec<RuleViolation> {
+    fn with_unmeasured_alerts(
+        &self,
+        rule_state: &AlertRuleState,
+        measured: &[(String, f64)],
+        mut found: Vec<RuleViolation>,
+    ) -> Vec<RuleViolation> {
         for (subject, raised) in &rule_state.raised {
             let is_known = self.load.is_full() || measured.iter().any(|(known, _)| known == subject);
             if raised.ended.is_none() && !is_known {
@@ -187,7 +202,10 @@ fn finding_violations(rule: &AlertRule, findings: &[v1::Finding]) -> Vec<RuleVio
         let name = finding.subject.rsplit('/').next().unwrap_or_default();
         let applies = finding.topic == rule.watch.name() && rule.applies_to(name);
         if applies && finding.severity() > Severity::Notice {
-            violations.entry(&finding.subject).or_default().push(&finding.what);
+            violations
+                .entry(&finding.subject)
+                .or_default()
+                .push(&finding.what);
         }
     }
     let violation = |(subject, description): (&str, Vec<&str>)| RuleViolation {
@@ -210,7 +228,11 @@ fn check_auc(deployment: &str, windows: &[v1::Performance], auc_min: f64) -> Opt
     })
 }
 
-async fn drifted(context: &Context, caller: &Caller, rule: &AlertRule) -> Result<Vec<RuleViolation>, Failure> {
+async fn drifted(
+    context: &Context,
+    caller: &Caller,
+    rule: &AlertRule,
+) -> Result<Vec<RuleViolation>, Failure> {
     let mut found = Vec::new();
     for name in deployments(context, rule) {
         let verdict = covey_drift::newest_verdict(context, caller, &name).await?;
@@ -227,13 +249,19 @@ async fn drifted(context: &Context, caller: &Caller, rule: &AlertRule) -> Result
     Ok(found)
 }
 
-async fn stale_views(context: &Context, caller: &Caller, rule: &AlertRule) -> Result<Vec<RuleViolation>, Failure> {
+async fn stale_views(
+    context: &Context,
+    caller: &Caller,
+    rule: &AlertRule,
+) -> Result<Vec<RuleViolation>, Failure> {
     let catalog = context.control.current();
     let oldest = context.clock.now().micros() as f64 - rule.limit * 1e6;
     let mut found = Vec::new();
     for name in catalog.views.keys().filter(|name| rule.applies_to(name)) {
         // The values do not matter here, so all columns are hidden.
-        let newest = profile::compute(context, caller, name, |_| true).await?.newest_micros;
+        let newest = profile::compute(context, caller, name, |_| true)
+            .await?
+            .newest_micros;
         if let Some(newest) = newest.filter(|newest| (*newest as f64) < oldest) {
             found.push(RuleViolation {
                 subject: format!("view/{name}"),
@@ -272,7 +300,10 @@ mod tests {
             description: description.to_owned(),
         };
         let mut rule = rule_with_alerts(&[]).rule;
-        assert_eq!(finding_violations(&rule, &findings), [violation("node/n1", "full; slow")]);
+        assert_eq!(
+            finding_violations(&rule, &findings),
+            [violation("node/n1", "full; slow")]
+        );
         rule.of = "n2".to_owned();
         assert_eq!(finding_violations(&rule, &findings), []);
     }

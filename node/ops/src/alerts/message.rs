@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use covey_files::moment_text;
 use covey_runtime::config::{AlertFormat, Receiver};
 use covey_state::Timestamp;
-use covey_state::alerting::{AlertRuleState, AlertInstance, Urgency};
+use covey_state::alerting::{AlertInstance, AlertRuleState, Urgency};
 use covey_state::window::MINUTE;
 use ring::hmac;
 use serde_json::{Value as Json, json};
@@ -30,7 +30,11 @@ pub(super) struct Message {
 pub(super) type Payload = (Vec<(&'static str, String)>, Vec<u8>);
 
 impl Message {
-    pub(super) fn new(rule_state: &AlertRuleState, (subject, raised): (&String, &AlertInstance), cluster: &str) -> Self {
+    pub(super) fn new(
+        rule_state: &AlertRuleState,
+        (subject, raised): (&String, &AlertInstance),
+        cluster: &str,
+    ) -> Self {
         Self {
             id: rule_state.id_of(subject, raised),
             cluster: cluster.to_owned(),
@@ -107,7 +111,10 @@ impl Message {
     }
 
     fn for_alertmanager(&self, now: Timestamp) -> Json {
-        let ends = self.raised.ended.unwrap_or(now.plus_micros(ALERTMANAGER_RESOLVE_TIMEOUT));
+        let ends = self
+            .raised
+            .ended
+            .unwrap_or(now.plus_micros(ALERTMANAGER_RESOLVE_TIMEOUT));
         json!([{
             "labels": {
                 "alertname": self.rule,
@@ -171,7 +178,9 @@ mod tests {
 
     fn render(message: &Message, format: AlertFormat) -> (Vec<(&'static str, String)>, Json) {
         let to = Receiver {
-            transport: covey_runtime::config::AlertTransport::Webhook(Webhook::new("http://127.0.0.1:1", None).unwrap()),
+            transport: covey_runtime::config::AlertTransport::Webhook(
+                Webhook::new("http://127.0.0.1:1", None).unwrap(),
+            ),
             format,
             secret: Some("0123456789abcdef".to_owned()),
         };
@@ -205,7 +214,10 @@ mod tests {
         let (headers, body) = render(&message(None), AlertFormat::Alertmanager);
         assert_eq!(headers, []);
         assert_eq!(body[0]["labels"]["alertname"], json!("full-disks"));
-        assert_eq!(body[0]["endsAt"], json!(moment_text(2_000_000 + ALERTMANAGER_RESOLVE_TIMEOUT)));
+        assert_eq!(
+            body[0]["endsAt"],
+            json!(moment_text(2_000_000 + ALERTMANAGER_RESOLVE_TIMEOUT))
+        );
         let (_, body) = render(&message(Some(3)), AlertFormat::Slack);
         let text = body["text"].as_str().unwrap();
         assert!(text.contains("resolved") && text.contains("&lt;1 %"), "{text}");

@@ -71,11 +71,14 @@ impl Notifier {
             let (is_due, failed) = match self.0.get(&notification) {
                 None => (true, 0),
                 Some(DeliveryState::InFlight { .. }) => (false, 0),
-                Some(DeliveryState::Delivered(at)) => (!notification.is_resolution && *at + interval <= now, 0),
+                Some(DeliveryState::Delivered(at)) => {
+                    (!notification.is_resolution && *at + interval <= now, 0)
+                }
                 Some(DeliveryState::Failed { attempts, at }) => (*at + backoff(*attempts) <= now, *attempts),
             };
             if is_due {
-                self.0.insert(notification.clone(), DeliveryState::InFlight { failed });
+                self.0
+                    .insert(notification.clone(), DeliveryState::InFlight { failed });
                 due.push(notification);
             }
         }
@@ -107,10 +110,11 @@ impl Notifier {
     ) -> Vec<String> {
         let settled = rule_state.raised.iter().filter_map(|(subject, raised)| {
             let ended = raised.ended?;
-            let mut notifications =
-                notifications_for(rule_state).filter(|notification| notification.subject == *subject && is_known(&notification.receiver));
+            let mut notifications = notifications_for(rule_state)
+                .filter(|notification| notification.subject == *subject && is_known(&notification.receiver));
             let is_expired = ended.plus_micros(RETRY_WINDOW_MICROS) <= clock;
-            let all_notified = notifications.all(|notification| matches!(self.0.get(&notification), Some(DeliveryState::Delivered(_))));
+            let all_notified = notifications
+                .all(|notification| matches!(self.0.get(&notification), Some(DeliveryState::Delivered(_))));
             (is_expired || all_notified).then(|| subject.clone())
         });
         settled.collect()
@@ -119,8 +123,9 @@ impl Notifier {
     /// Drops the state of removed alerts.
     pub(super) fn prune(&mut self, rules: &[AlertRuleState]) {
         let present: BTreeSet<Notification> = rules.iter().flat_map(notifications_for).collect();
-        self.0
-            .retain(|notification, state| matches!(state, DeliveryState::InFlight { .. }) || present.contains(notification));
+        self.0.retain(|notification, state| {
+            matches!(state, DeliveryState::InFlight { .. }) || present.contains(notification)
+        });
     }
 }
 
@@ -166,11 +171,19 @@ mod tests {
         assert_eq!(notifier.due(&rule_state, webhook, at(11)), []);
         assert_eq!(notifier.due(&rule_state, webhook, at(12)), due);
         notifier.record_result(due[0].clone(), false, at(12).0);
-        assert_eq!(notifier.due(&rule_state, webhook, at(15)), [], "the backoff has doubled");
+        assert_eq!(
+            notifier.due(&rule_state, webhook, at(15)),
+            [],
+            "the backoff has doubled"
+        );
         assert_eq!(notifier.due(&rule_state, webhook, at(16)), due);
         notifier.record_result(due[0].clone(), true, at(16).0);
         assert_eq!(notifier.due(&rule_state, webhook, at(75)), []);
-        assert_eq!(notifier.due(&rule_state, webhook, at(76)), due, "a minute has passed");
+        assert_eq!(
+            notifier.due(&rule_state, webhook, at(76)),
+            due,
+            "a minute has passed"
+        );
     }
 
     #[test]
@@ -181,7 +194,10 @@ mod tests {
             ..rule_with_alerts(&["n1"])
         };
         assert_eq!(notifier.due(&silent, webhook, (now, CLOCK)), []);
-        assert_eq!(notifier.due(&rule_with_alerts(&["n1"]), |_| None, (now, CLOCK)), []);
+        assert_eq!(
+            notifier.due(&rule_with_alerts(&["n1"]), |_| None, (now, CLOCK)),
+            []
+        );
     }
 
     #[test]
@@ -192,14 +208,20 @@ mod tests {
             let raised = rule_state.raised.get_mut("n1").unwrap();
             raised.ended = Some(at);
         };
-        assert!(notifier.settled(&rule_state, |_| true, CLOCK).is_empty(), "it is still firing");
+        assert!(
+            notifier.settled(&rule_state, |_| true, CLOCK).is_empty(),
+            "it is still firing"
+        );
         ended(&mut rule_state, CLOCK);
         assert!(notifier.settled(&rule_state, |_| true, CLOCK).is_empty());
         let due = notifier.due(&rule_state, webhook, (now, CLOCK));
         notifier.record_result(due[0].clone(), true, now);
         assert_eq!(notifier.settled(&rule_state, |_| true, CLOCK), ["n1"]);
         let late = Notifier::default();
-        assert_eq!(late.settled(&rule_state, |_| true, CLOCK.plus_micros(DAY)), ["n1"]);
+        assert_eq!(
+            late.settled(&rule_state, |_| true, CLOCK.plus_micros(DAY)),
+            ["n1"]
+        );
         assert_eq!(
             late.settled(&rule_state, |_| false, CLOCK),
             ["n1"],

@@ -21,7 +21,11 @@ pub fn local_diagnostics(context: &Context) -> Result<v1::Evidence, Failure> {
 }
 
 /// The diagnostics of the node with this id.
-pub async fn node_diagnostics(context: &Context, caller: &Caller, node: &str) -> Result<v1::Evidence, Failure> {
+pub async fn node_diagnostics(
+    context: &Context,
+    caller: &Caller,
+    node: &str,
+) -> Result<v1::Evidence, Failure> {
     let id: NodeId = node
         .parse()
         .map_err(|error: ParseIdError| Failure::invalid("node", error.to_string()))?;

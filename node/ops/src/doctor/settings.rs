@@ -9,7 +9,11 @@ use super::{Facts, finding};
 
 /// All findings about versions and settings.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
-    let found = [versions(facts), unfinished_upgrade(facts), authentication_bypass(facts)];
+    let found = [
+        versions(facts),
+        unfinished_upgrade(facts),
+        authentication_bypass(facts),
+    ];
     found.into_iter().flatten().chain(differences(facts)).collect()
 }
 

@@ -34,7 +34,10 @@ pub(super) async fn erase(
                 report.record("batch prediction", &job.id, batch.rows);
                 continue;
             }
-            Ok(ContainsEntity::Yes) => "which is still running: repeat the erasure when it has finished, or cancel it first".to_owned(),
+            Ok(ContainsEntity::Yes) => {
+                "which is still running: repeat the erasure when it has finished, or cancel it first"
+                    .to_owned()
+            }
             Ok(ContainsEntity::Unknown) => "which may hold them, as its training set does".to_owned(),
             Err(failure) => format!("which cannot be read: {}", chain(&failure)),
         };

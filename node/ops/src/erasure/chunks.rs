@@ -36,7 +36,9 @@ pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure
     .await?;
     let local = ctx.artifacts.stored_here(candidates.keys().copied().collect());
     let local = local.await?.into_iter();
-    let mut removable: ChunkTimes = local.filter(|(digest, stored)| *stored < candidates[digest]).collect();
+    let mut removable: ChunkTimes = local
+        .filter(|(digest, stored)| *stored < candidates[digest])
+        .collect();
     if removable.is_empty() {
         return Ok(());
     }
@@ -59,7 +61,9 @@ async fn for_each_record(
     let consistency = Consistency::Linearizable;
     for group in ctx.groups.data_groups() {
         for start in starts {
-            let mut pages = ctx.groups.pages(caller, group, (start.clone(), same_kind), consistency);
+            let mut pages = ctx
+                .groups
+                .pages(caller, group, (start.clone(), same_kind), consistency);
             while let Some(page) = pages.next().await? {
                 page.iter().try_for_each(|(_, record)| visit(record))?;
             }
@@ -83,14 +87,19 @@ fn collect_garbage(record: &Record, now: SystemTime, candidates: &mut ChunkTimes
     if let Record::Job(job) = record
         && job.state.is_final()
     {
-        BatchCheckpoint::partition_files(job)?.iter().for_each(|partition| add(partition, now));
+        BatchCheckpoint::partition_files(job)?
+            .iter()
+            .for_each(|partition| add(partition, now));
     }
     Ok(())
 }
 
 /// Removes the chunks that a record needs from the candidates.
 fn exclude_needed(record: &Record, removable: &mut ChunkTimes) {
-    for digest in files::referenced_by(record).into_iter().flat_map(|file| &file.chunks) {
+    for digest in files::referenced_by(record)
+        .into_iter()
+        .flat_map(|file| &file.chunks)
+    {
         removable.remove(digest);
     }
     if let Record::Job(job) = record
@@ -194,7 +203,9 @@ mod tests {
         }
         let local = candidates.into_iter().filter(|(_, before)| at(stored) < *before);
         let mut removable: ChunkTimes = local.map(|(digest, _)| (digest, at(stored))).collect();
-        records.iter().for_each(|record| exclude_needed(record, &mut removable));
+        records
+            .iter()
+            .for_each(|record| exclude_needed(record, &mut removable));
         let names = ["piece", "result", "rows"].into_iter();
         names
             .filter(|name| removable.contains_key(&Digest::of(name.as_bytes())))
@@ -219,7 +230,11 @@ mod tests {
         assert_eq!(removed(&[erased.clone(), same_rows], 1_500), ["piece"]);
         let running = job(JobState::Running, "other");
         assert_eq!(removed(&[erased.clone(), running.clone()], 1_500), [""; 0]);
-        assert_eq!(removed(&[erased, running], 900), ["piece"], "it predates the running job");
+        assert_eq!(
+            removed(&[erased, running], 900),
+            ["piece"],
+            "it predates the running job"
+        );
     }
 
     #[test]

@@ -24,12 +24,22 @@ pub(super) async fn search(
     let (names, keys) = (names.to_vec(), target.keys.clone());
     let read = move || read(file, &names, &keys);
     let found = ctx.compute.run(read).await;
-    let held = |has_any| if has_any { ContainsEntity::Yes } else { ContainsEntity::No };
+    let held = |has_any| {
+        if has_any {
+            ContainsEntity::Yes
+        } else {
+            ContainsEntity::No
+        }
+    };
     let found = found.map_err(|error| Failure::internal("reading the file", error))?;
     Ok(found.map(held))
 }
 
-fn read(file: LocalArtifact, names: &[String], keys: &BTreeSet<Vec<String>>) -> Result<Option<bool>, BoxError> {
+fn read(
+    file: LocalArtifact,
+    names: &[String],
+    keys: &BTreeSet<Vec<String>>,
+) -> Result<Option<bool>, BoxError> {
     let head = covey_files::read_parquet_metadata(&file)?;
     if !names
         .iter()

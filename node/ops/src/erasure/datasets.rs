@@ -34,7 +34,10 @@ pub(super) async fn erase(
             continue;
         }
         let contains = contains_entity(ctx, caller, target, &manifest).await;
-        matches.insert((name.clone(), version), *contains.as_ref().unwrap_or(&ContainsEntity::Unknown));
+        matches.insert(
+            (name.clone(), version),
+            *contains.as_ref().unwrap_or(&ContainsEntity::Unknown),
+        );
         match contains {
             Ok(ContainsEntity::No) => {}
             Ok(ContainsEntity::Yes) => {

@@ -8,7 +8,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::{Key, Record};
 
-use super::datasets::{KIND, DatasetMatches};
+use super::datasets::{DatasetMatches, KIND};
 use super::{ContainsEntity, Report};
 
 /// Adds those versions to the report. `sets` says which training sets hold one of the entities.
@@ -33,7 +33,9 @@ pub(super) async fn report_affected(
         let title = format!("{} version {}", dataset.0, dataset.1);
         let finding = match sets.get(dataset) {
             Some(ContainsEntity::No) => continue,
-            Some(ContainsEntity::Yes) if report.erased.contains_key(&(KIND, title.clone())) => "held these entities",
+            Some(ContainsEntity::Yes) if report.erased.contains_key(&(KIND, title.clone())) => {
+                "held these entities"
+            }
             Some(ContainsEntity::Yes) => "was erased earlier and may have held these entities",
             Some(ContainsEntity::Unknown) => "may hold these entities",
             None => "is not in this cluster and could not be searched",

@@ -89,7 +89,11 @@ async fn purge_node(
 }
 
 /// Purges this node's files once its replicas have reached these positions.
-pub async fn purge_local(ctx: &Context, caller: &Caller, positions: BTreeMap<GroupId, u64>) -> Result<(), Failure> {
+pub async fn purge_local(
+    ctx: &Context,
+    caller: &Caller,
+    positions: BTreeMap<GroupId, u64>,
+) -> Result<(), Failure> {
     for (group, index) in positions {
         if let Some(mut applied) = ctx.groups.applied(group) {
             let wait = applied.wait_for(|applied| *applied >= index);

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
-use covey_features::group::{self, Bounds, TraceMatches, Query, Reply, Search};
+use covey_features::group::{self, Bounds, Query, Reply, Search, TraceMatches};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::entity::EntityKey;
-use covey_state::erasure::{Erasure, PredictionLogPosition, ERASURE_BATCH_MAX};
+use covey_state::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition};
 use covey_state::{GroupId, Rejection, ViewId};
 use futures::future::try_join_all;
 
@@ -174,7 +174,12 @@ async fn erase_outcomes(
 }
 
 /// Searches a group with linearizable consistency.
-async fn find(ctx: &Context, caller: &Caller, group: GroupId, search: Search) -> Result<TraceMatches, Failure> {
+async fn find(
+    ctx: &Context,
+    caller: &Caller,
+    group: GroupId,
+    search: Search,
+) -> Result<TraceMatches, Failure> {
     let bounds = Bounds::fresh(Consistency::Linearizable);
     // Memory for a page from another node is released after the page has been read.
     let step = &caller.attempt();

@@ -192,7 +192,8 @@ mod tests {
 
     #[test]
     fn views_are_resolved_by_join_key_and_related_objects_are_reported() {
-        let target = Target::resolve(&catalog(), &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
+        let target =
+            Target::resolve(&catalog(), &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
         let (view, keys) = &target.views[0];
         assert_eq!(view.definition.name, "weather");
         assert_eq!(*keys, [EntityKey::text("JFK")].into());
@@ -225,7 +226,8 @@ mod tests {
         };
         let mut catalog = catalog();
         catalog.services.insert(service.name.clone(), service);
-        let target = Target::resolve(&catalog, &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
+        let target =
+            Target::resolve(&catalog, &table(&[("origin", Value::String("JFK".to_owned()))])).unwrap();
         let names = ["destination", "origin"].map(|name| vec![name.to_owned()]);
         assert_eq!(target.aliases, names.into());
     }
@@ -239,14 +241,21 @@ mod tests {
         let target = Target::resolve(&catalog(), &table(&both)).unwrap();
         assert_eq!(target.keys, [vec!["7".to_owned(), "JFK".to_owned()]].into());
         assert!(target.views.is_empty() && target.related_objects(&catalog()).len() == 1);
-        let error_for =
-            |columns: &[(&str, Value)]| Target::resolve(&catalog(), &table(columns)).err().unwrap().to_string();
+        let error_for = |columns: &[(&str, Value)]| {
+            Target::resolve(&catalog(), &table(columns))
+                .err()
+                .unwrap()
+                .to_string()
+        };
         let unknown = error_for(&[("card", Value::Int64(1))]);
         assert!(
             unknown.contains("`card`") && unknown.contains("`airport` has `origin`"),
             "{unknown}"
         );
         let mistyped = error_for(&[("origin", Value::Int64(1))]);
-        assert_eq!(mistyped, "entities.origin is invalid: 1 in row 1 is not of type string");
+        assert_eq!(
+            mistyped,
+            "entities.origin is invalid: 1 in row 1 is not of type string"
+        );
     }
 }

@@ -12,8 +12,8 @@ use covey_runtime::error::Failure;
 use uuid::Uuid;
 
 use super::description::{PORT, SOCKET};
-use super::workdir::WorkDir;
 use super::process::Plan;
+use super::workdir::WorkDir;
 
 /// The supported container engines, in order of preference.
 const ENGINES: [&str; 2] = ["docker", "podman"];

@@ -162,7 +162,10 @@ impl Description {
         if self.tensor.is_some()
             && let Some(text) = self.inputs.iter().find(|input| input.kind == Kind::Text)
         {
-            let reason = format!("`{}` is a text input, but a single tensor can hold only numbers", text.name);
+            let reason = format!(
+                "`{}` is a text input, but a single tensor can hold only numbers",
+                text.name
+            );
             return Some(("tensor", reason));
         }
         let (count, fits) = match (self.answer, self.outputs.len()) {
@@ -269,14 +272,20 @@ mod tests {
             ]
         );
         assert_eq!(parsed.output_schema().0, OutputSemantics::Classes);
-        assert_eq!((parsed.start_timeout().as_secs(), parsed.memory().0), (90, 512 << 20));
+        assert_eq!(
+            (parsed.start_timeout().as_secs(), parsed.memory().0),
+            (90, 512 << 20)
+        );
         assert!(!parsed.has_socket());
         let json = r#"{"image": "scores:1", "environment": {"ADDRESS": "unix:{socket}"}, "inputs": [{"name": "a"}]}"#;
         let parsed = Description::read(json.as_bytes()).unwrap();
         assert!(parsed.has_socket());
         let json = json.replace("unix:{socket}", "0.0.0.0:{port}");
         assert!(!Description::read(json.as_bytes()).unwrap().has_socket());
-        assert_eq!(parsed.output_schema(), (OutputSemantics::Numbers, &["prediction".to_owned()][..]));
+        assert_eq!(
+            parsed.output_schema(),
+            (OutputSemantics::Numbers, &["prediction".to_owned()][..])
+        );
     }
 
     #[test]

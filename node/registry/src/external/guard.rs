@@ -50,7 +50,8 @@ pub async fn guard(
         }
     }
     let spawned = builder.spawn();
-    let mut child = spawned.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
+    let mut child =
+        spawned.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
     let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
     let gone = stdin_closed();
     let exited = tokio::select! {
@@ -135,9 +136,7 @@ fn step_back(processors: usize) -> io::Result<()> {
     use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
     const NICENESS: i32 = 10;
     let (all, mut selected) = (sched_getaffinity(None)?, CpuSet::new());
-    let last = (0..CpuSet::MAX_CPU)
-        .rev()
-        .filter(|cpu| all.is_set(*cpu));
+    let last = (0..CpuSet::MAX_CPU).rev().filter(|cpu| all.is_set(*cpu));
     last.take(processors).for_each(|cpu| selected.set(cpu));
     sched_setaffinity(None, &selected)?;
     rustix::process::nice(NICENESS)?;
@@ -170,6 +169,9 @@ mod tests {
         let killed = ExitStatus::from_raw(KILLED << 8);
         assert!(describe_exit(killed, true).contains("`memory`"));
         assert_eq!(describe_exit(killed, false), "exit status: 137");
-        assert_eq!(describe_exit(ExitStatus::from_raw(5 << 8), true), "exit status: 5");
+        assert_eq!(
+            describe_exit(ExitStatus::from_raw(5 << 8), true),
+            "exit status: 5"
+        );
     }
 }

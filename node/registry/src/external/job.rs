@@ -116,7 +116,11 @@ fn cpu_count(program: &Program) -> usize {
 }
 
 /// The guard's command line, which wraps the job's.
-fn command(program: &Program, files: (&WorkDir, &[&str]), connection: Option<&JobConnection>) -> Result<Command, Failure> {
+fn command(
+    program: &Program,
+    files: (&WorkDir, &[&str]),
+    connection: Option<&JobConnection>,
+) -> Result<Command, Failure> {
     let workdir = files.0.files();
     let binary = guard::own_binary().map_err(|error| Failure::internal(STARTING, error))?;
     let mut command = Command::new(binary);
@@ -132,14 +136,23 @@ fn command(program: &Program, files: (&WorkDir, &[&str]), connection: Option<&Jo
             .map(|connection| connection.variables(Path::new(CONTAINER_WORKDIR)))
             .unwrap_or_default();
         command.args(["--container", &name, "--"]);
-        command.args(container_command((engine, &name), (program, image), files, &inherited));
+        command.args(container_command(
+            (engine, &name),
+            (program, image),
+            files,
+            &inherited,
+        ));
         command.envs(inherited);
     } else {
         command.arg("--").args(&program.command).env_clear();
         command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("HOME", workdir).env("TMPDIR", workdir);
         command.envs(variables(program));
-        command.envs(connection.map(|connection| connection.variables(workdir)).unwrap_or_default());
+        command.envs(
+            connection
+                .map(|connection| connection.variables(workdir))
+                .unwrap_or_default(),
+        );
     }
     command
         .current_dir(workdir)
@@ -237,7 +250,8 @@ mod tests {
         };
         let inherited = connection.variables(Path::new(CONTAINER_WORKDIR));
         let files = (&workdir, &["train.py"][..]);
-        let line = container_command(("docker", "covey-1"), (&program, "train:1"), files, &inherited).join(" ");
+        let line =
+            container_command(("docker", "covey-1"), (&program, "train:1"), files, &inherited).join(" ");
         for part in [
             "--network none --cpus 1",
             "--memory 2147483648",

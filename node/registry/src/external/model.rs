@@ -19,9 +19,9 @@ use tonic::{Code, Request, Status};
 
 use super::container;
 use super::description::Description;
-use super::workdir::WorkDir;
-use super::watchdog::{ProcessWatchdog, BACKOFF_MAX, State};
 use super::process::{Plan, describe_status};
+use super::watchdog::{BACKOFF_MAX, ProcessWatchdog, State};
+use super::workdir::WorkDir;
 
 /// Rows per request to the process, to stay within common message size limits.
 const ROWS_PER_REQUEST: usize = 1_024;
@@ -185,7 +185,11 @@ impl Process {
     }
 
     /// The process's raw response, which may not match its description.
-    async fn infer(&self, rows: &Frame, deadline: Instant) -> Result<Result<OutputMatrix, InferError>, Failure> {
+    async fn infer(
+        &self,
+        rows: &Frame,
+        deadline: Instant,
+    ) -> Result<Result<OutputMatrix, InferError>, Failure> {
         let channel = match self.watchdog.state() {
             State::Ready(channel) => channel,
             State::Down(reason) => return Err(self.unavailable(reason)),
@@ -233,15 +237,20 @@ impl Process {
         // Only local transport errors have a source.
         if status.source().is_some() && status.code() != Code::DeadlineExceeded {
             // The same rows would crash the process on another node too.
-            return match self.watchdog.exit_reason(Instant::now() + EXIT_DETECTION_TIMEOUT).await {
+            return match self
+                .watchdog
+                .exit_reason(Instant::now() + EXIT_DETECTION_TIMEOUT)
+                .await
+            {
                 Some(reason) => Failure::internal(name(), reason),
                 None => self.unavailable(describe_status(&status)),
             };
         }
         match status.code() {
-            Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => {
-                Failure::invalid("rows", format!("{}: {}", self.plan.name, describe_status(&status)))
-            }
+            Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => Failure::invalid(
+                "rows",
+                format!("{}: {}", self.plan.name, describe_status(&status)),
+            ),
             Code::DeadlineExceeded => self.deadline_exceeded(),
             Code::Unavailable | Code::Cancelled => self.unavailable(describe_status(&status)),
             Code::ResourceExhausted => Failure::Busy {

@@ -110,7 +110,11 @@ impl Log {
         }
         self.push_tail(line);
         if self.since.elapsed() >= Duration::from_secs(1) {
-            if let Some(left_out) = self.lines.checked_sub(LINES_PER_SECOND).filter(|count| *count > 0) {
+            if let Some(left_out) = self
+                .lines
+                .checked_sub(LINES_PER_SECOND)
+                .filter(|count| *count > 0)
+            {
                 tracing::warn!(
                     model = self.name,
                     left_out,

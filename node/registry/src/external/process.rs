@@ -19,9 +19,9 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::container::Container;
 use super::description::{Description, PORT, SOCKET};
-use super::workdir::WorkDir;
 use super::guard;
 use super::output::Output;
+use super::workdir::WorkDir;
 
 /// The interval between readiness probes.
 const READINESS_INTERVAL: Duration = Duration::from_millis(100);

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
 
-use super::process::{Plan, ModelProcess};
+use super::process::{ModelProcess, Plan};
 
 /// The initial and maximum restart backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
@@ -95,11 +95,7 @@ async fn supervise(
             reason = running.wait_for_failure(&plan) => reason,
             () = stop.cancelled() => break,
         };
-        tracing::error!(
-            model = plan.name,
-            reason,
-            "external model failed; restarting"
-        );
+        tracing::error!(model = plan.name, reason, "external model failed; restarting");
         sender.send_replace(State::Down(reason));
         failures.fetch_add(1, Ordering::Relaxed);
         // An unresponsive process is still running.

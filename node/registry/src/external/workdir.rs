@@ -41,7 +41,8 @@ fn private_directory(prefix: &str, parent: &Path) -> io::Result<TempDir> {
 impl WorkDir {
     /// Creates the directories, with the working directory under `parent`.
     pub async fn new(parent: &Path) -> Result<Self, Failure> {
-        let failed = |error: io::Error| Failure::internal("creating a directory for an external model", error);
+        let failed =
+            |error: io::Error| Failure::internal("creating a directory for an external model", error);
         tokio::fs::create_dir_all(parent).await.map_err(failed)?;
         let home = private_directory("model-", parent).map_err(failed)?;
         let files = home.path().join(FILES);

@@ -11,7 +11,7 @@ use covey_state::{Digest, NodeId};
 use futures::stream::{self, FuturesUnordered, StreamExt as _, TryStreamExt as _};
 use tonic::{Code, Response};
 
-use super::{Artifacts, CHUNK_TIMEOUT, CHUNK_CONCURRENCY, blocking, with_timeout};
+use super::{Artifacts, CHUNK_CONCURRENCY, CHUNK_TIMEOUT, blocking, with_timeout};
 use crate::error::Failure;
 
 /// How thoroughly a copy is checked.
@@ -187,7 +187,9 @@ impl Artifacts {
             digest: wire_digest(&digest),
         };
         let mut peer = self.peers.transfer_peer(node)?;
-        let data = with_timeout(node, CHUNK_TIMEOUT, peer.get_chunk(request)).await?.data;
+        let data = with_timeout(node, CHUNK_TIMEOUT, peer.get_chunk(request))
+            .await?
+            .data;
         match Digest::of(&data) == digest {
             true => Ok(data),
             false => Err(corrupted_in_transit(node, digest)),

@@ -45,7 +45,11 @@ impl BatchCheckpoint {
             return Ok(Vec::new());
         }
         let finished = Self::from_bytes(&job.checkpoint)?;
-        Ok(finished.partitions.into_values().map(|partition| partition.file).collect())
+        Ok(finished
+            .partitions
+            .into_values()
+            .map(|partition| partition.file)
+            .collect())
     }
 
     /// Encodes the checkpoint.
@@ -64,7 +68,7 @@ impl BatchCheckpoint {
 #[cfg(test)]
 mod tests {
     use covey_state::Digest;
-    use covey_state::plan::{CHECKPOINT_BYTES_MAX, BATCH_CHUNKS_MAX};
+    use covey_state::plan::{BATCH_CHUNKS_MAX, CHECKPOINT_BYTES_MAX};
 
     use super::*;
 
@@ -85,8 +89,14 @@ mod tests {
             partitions: [(0, partition(1)), (7, partition(0))].into(),
             failed_attempts: Some(2),
         };
-        assert_eq!(BatchCheckpoint::from_bytes(&finished.to_bytes()).unwrap(), finished);
-        assert_eq!(BatchCheckpoint::from_bytes(&[]).unwrap(), BatchCheckpoint::default());
+        assert_eq!(
+            BatchCheckpoint::from_bytes(&finished.to_bytes()).unwrap(),
+            finished
+        );
+        assert_eq!(
+            BatchCheckpoint::from_bytes(&[]).unwrap(),
+            BatchCheckpoint::default()
+        );
         assert_eq!(finished.rejected_rows(), 6);
     }
 

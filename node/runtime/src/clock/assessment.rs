@@ -28,8 +28,11 @@ pub struct ClockAssessment {
 impl ClockAssessment {
     /// Assesses a clock by its offsets from the others.
     pub fn from_offsets(offsets: &[Offset], limit_micros: i64) -> Self {
-        let min_difference = |offset: &Offset| offset.ahead_micros.saturating_abs() - offset.uncertainty_micros;
-        let differing = offsets.iter().filter(|offset| min_difference(offset) > limit_micros);
+        let min_difference =
+            |offset: &Offset| offset.ahead_micros.saturating_abs() - offset.uncertainty_micros;
+        let differing = offsets
+            .iter()
+            .filter(|offset| min_difference(offset) > limit_micros);
         let mut ahead: Vec<i64> = offsets.iter().map(|offset| offset.ahead_micros).collect();
         ahead.push(0);
         // The further this clock is ahead of a peer, the earlier that peer's time.

@@ -12,7 +12,10 @@ pub fn received_files(data_dir: &Path) -> [PathBuf; 3] {
 }
 
 /// Loads the CA, certificate and key, if configured. `min_version` is the minimum TLS version for clients.
-pub(super) fn open(files: [Option<PathBuf>; 3], min_version: MinTlsVersion) -> Result<Option<Identity>, Failure> {
+pub(super) fn open(
+    files: [Option<PathBuf>; 3],
+    min_version: MinTlsVersion,
+) -> Result<Option<Identity>, Failure> {
     let (ca, own) = match files {
         [None, None, None] if min_version == MinTlsVersion::Tls12 => {
             let reason = "the node has no certificate, so TLS is off; set --tls-ca, --tls-cert and --tls-key";
@@ -34,7 +37,8 @@ pub(super) fn open(files: [Option<PathBuf>; 3], min_version: MinTlsVersion) -> R
         }) => Ok(Some(identity)),
         other => {
             let owner = other.map_or_else(String::new, |subject| subject.to_string());
-            let reason = format!("it is the certificate of {owner}; create one with `covey cert create-node`");
+            let reason =
+                format!("it is the certificate of {owner}; create one with `covey cert create-node`");
             Err(Failure::invalid("tls-cert", reason))
         }
     }
@@ -75,7 +79,9 @@ mod tests {
         let path = |name: &str| directory.path().join(name);
         std::fs::write(path("ca.crt"), ca.certificate).unwrap();
         for (name, holder) in [("n1", Holder::Node("n1".to_owned())), ("ada", user)] {
-            let signed = authority.sign(&holder, &["10.0.0.1".to_owned()], validity).unwrap();
+            let signed = authority
+                .sign(&holder, &["10.0.0.1".to_owned()], validity)
+                .unwrap();
             std::fs::write(path(&format!("{name}.crt")), signed.certificate).unwrap();
             std::fs::write(path(&format!("{name}.key")), signed.key).unwrap();
         }
@@ -87,7 +93,9 @@ mod tests {
         let command = "covey cert create-node n1 --host 10.0.0.2";
         assert!(message.to_string().contains(command), "{message}");
         assert!(with(["", "", ""]).unwrap().is_none());
-        let message = open(paths(["", "", ""]), MinTlsVersion::Tls12).unwrap_err().to_string();
+        let message = open(paths(["", "", ""]), MinTlsVersion::Tls12)
+            .unwrap_err()
+            .to_string();
         assert!(message.starts_with("allow-tls12 is invalid"), "{message}");
         for (files, expected) in [
             (["", "n1.crt", "n1.key"], "must be used together"),

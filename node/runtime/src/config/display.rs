@@ -70,7 +70,11 @@ impl Config {
             writeln!(f, "tls-key = {:?}", key.display().to_string())?;
         }
         let accepts_tls12 = |identity: &Identity| identity.oldest() == MinTlsVersion::Tls12;
-        writeln!(f, "allow-tls12 = {}", self.tls.as_ref().is_some_and(accepts_tls12))?;
+        writeln!(
+            f,
+            "allow-tls12 = {}",
+            self.tls.as_ref().is_some_and(accepts_tls12)
+        )?;
         // A command may hold a password.
         match &self.key {
             Some(KeySource::File(file)) => writeln!(f, "key-file = {:?}", file.display().to_string())?,

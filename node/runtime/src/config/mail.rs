@@ -157,7 +157,9 @@ mod tests {
     fn subject_cannot_inject_recipients() {
         let (succeeded, transcript) = send_to("127.0.0.1");
         assert!(
-            succeeded && transcript.contains("RCPT TO:<oncall@example.org>") && transcript.contains("A disk is full."),
+            succeeded
+                && transcript.contains("RCPT TO:<oncall@example.org>")
+                && transcript.contains("A disk is full."),
             "{transcript}"
         );
         assert!(

@@ -95,13 +95,19 @@ impl ReceiverConfig {
                 (self.from, self.to),
             )?;
             let (transport, secret) = (AlertTransport::Mail(Box::new(mail)), None);
-            return Ok(Receiver { transport, format, secret });
+            return Ok(Receiver {
+                transport,
+                format,
+                secret,
+            });
         }
         if self.user.is_some() || self.from.is_some() || !self.to.is_empty() {
             return Err("`user`, `from` or `to` without `format: email`".to_owned());
         }
         let webhook = Webhook::new(&self.url, self.ca);
-        let transport = AlertTransport::Webhook(webhook.map_err(|error| format!("an unusable `url` ({})", chain(&error)))?);
+        let transport = AlertTransport::Webhook(
+            webhook.map_err(|error| format!("an unusable `url` ({})", chain(&error)))?,
+        );
         let secret = self.secret;
         if secret
             .as_ref()
@@ -111,7 +117,11 @@ impl ReceiverConfig {
                 "a `secret` of fewer than {SECRET_BYTES_MIN} characters (generate one with `openssl rand -hex 32`)"
             ));
         }
-        Ok(Receiver { transport, format, secret })
+        Ok(Receiver {
+            transport,
+            format,
+            secret,
+        })
     }
 }
 

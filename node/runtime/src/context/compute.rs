@@ -38,7 +38,10 @@ struct JobThreads {
 impl JobThreads {
     fn new() -> Self {
         let mut builder = runtime::Builder::new_current_thread();
-        let runtime = builder.thread_name("jobs").on_thread_start(lower_priority).build();
+        let runtime = builder
+            .thread_name("jobs")
+            .on_thread_start(lower_priority)
+            .build();
         let runtime = runtime.expect("a runtime without drivers needs no OS resources");
         Self {
             pool: runtime.handle().clone(),

@@ -33,7 +33,10 @@ impl GroupClient {
     pub fn nearest(&self, group: GroupId, consistency: Consistency) -> Vec<NodeId> {
         let catalog = self.parts.control.current();
         let placement = catalog.placements.get(&group);
-        let mut replicas: BTreeSet<NodeId> = placement.into_iter().flat_map(|placement| placement.members()).collect();
+        let mut replicas: BTreeSet<NodeId> = placement
+            .into_iter()
+            .flat_map(|placement| placement.members())
+            .collect();
         // During a move the current voters still have the data, and the planned ones may not have it yet.
         replicas.extend(self.members(group));
         let local = catalog.nodes.get(&self.parts.node);
@@ -69,7 +72,8 @@ impl Rank {
     /// The rank of a node from the point of view of `local`, given whether it leads the group, and its response time.
     fn new(local: Option<&Node>, node: Option<&Node>, (leads, round_trip): (bool, Duration)) -> Self {
         let same = |part: fn(&Node) -> &str| {
-            local.zip(node)
+            local
+                .zip(node)
                 .is_some_and(|(local, node)| part(local) == part(node))
         };
         let same_region = same(|node| &node.region);

@@ -85,14 +85,19 @@ impl GroupClient {
     ) -> Result<Vec<(Key, Record)>, Failure> {
         if self.serves(group, consistency).await {
             let (local, start) = (self.view(group, consistency, caller.deadline), from.clone());
-            let read =
-                async { read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await };
+            let read = async {
+                read_blocking(move |view| collect(view, &start, in_range, limit), local.await?.0).await
+            };
             match read.await {
                 Err(Failure::Storage(error)) => self.on_local_read_error(group, &error),
                 result => return result,
             }
         }
-        let scan = Scan { from, in_range, limit };
+        let scan = Scan {
+            from,
+            in_range,
+            limit,
+        };
         self.scan_remote(caller, group, &scan, consistency).await
     }
 

@@ -143,7 +143,8 @@ pub fn consistency_of(group: GroupId, wire: Option<&v1::Consistency>) -> Consist
                 .positions
                 .iter()
                 .filter(|position| position.group == group.get());
-            in_group.map(|position| position.index)
+            in_group
+                .map(|position| position.index)
                 .max()
                 .map_or(Consistency::Local, Consistency::AtLeast)
         }
@@ -155,9 +156,7 @@ const NUMBERED: u8 = 0xff;
 
 /// Encodes a key or a feature read for another node.
 pub fn encode<T: serde::Serialize>(value: &T) -> Bytes {
-    Bytes::from(
-        postcard::to_allocvec(value).expect("peer messages are serializable with postcard"),
-    )
+    Bytes::from(postcard::to_allocvec(value).expect("peer messages are serializable with postcard"))
 }
 
 /// The inverse of [`encode`].

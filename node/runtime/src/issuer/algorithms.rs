@@ -15,7 +15,8 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     // Nothing is signed here.
     signer_factory: |_, _| Err(new_error(ErrorKind::UnsupportedAlgorithm)),
     verifier_factory: |algorithm, key| {
-        let how = SignatureScheme::for_algorithm(*algorithm).ok_or_else(|| new_error(ErrorKind::UnsupportedAlgorithm))?;
+        let how = SignatureScheme::for_algorithm(*algorithm)
+            .ok_or_else(|| new_error(ErrorKind::UnsupportedAlgorithm))?;
         if key.family() != algorithm.family() {
             return Err(new_error(ErrorKind::InvalidKeyFormat));
         }

@@ -39,7 +39,8 @@ impl Keys {
     /// Reads the keys of a file.
     pub(super) fn open(path: &Path) -> Result<Self, String> {
         let location = path.display().to_string();
-        let text = fs::read(path).map_err(|error| format!("`{location}` cannot be read: {}", chain(&error)))?;
+        let text =
+            fs::read(path).map_err(|error| format!("`{location}` cannot be read: {}", chain(&error)))?;
         Self::parse(&text, &location)
     }
 
@@ -68,14 +69,14 @@ impl Keys {
             })
             .collect();
         match keys.len() {
-            0 => Err(format!(
-                "`{location}` has no RSA, ECDSA or EdDSA signing key"
-            )),
+            0 => Err(format!("`{location}` has no RSA, ECDSA or EdDSA signing key")),
             1..=KEYS_MAX => Ok(Self {
                 keys,
                 digest: Digest::of(text),
             }),
-            count => Err(format!("`{location}` has {count} keys, at most {KEYS_MAX} are allowed")),
+            count => Err(format!(
+                "`{location}` has {count} keys, at most {KEYS_MAX} are allowed"
+            )),
         }
     }
 

@@ -134,7 +134,11 @@ fn an_unverified_email_address_identifies_no_user() {
 fn token_signed_by_provider_identifies_the_user() {
     let provider = Provider::new();
     let issuer = Issuer::open(provider.settings()).unwrap();
-    for signed in [EDDSA_HEADER, r#"{"alg": "ES256", "kid": "p"}"#, r#"{"alg": "ES256"}"#] {
+    for signed in [
+        EDDSA_HEADER,
+        r#"{"alg": "ES256", "kid": "p"}"#,
+        r#"{"alg": "ES256"}"#,
+    ] {
         let token = provider.token(&header(signed), &provider.claims());
         // The second result comes from the cache.
         for _ in 0..2 {
@@ -205,12 +209,12 @@ fn forged_or_tampered_token_is_rejected() {
 fn file_without_public_key_is_rejected() {
     let provider = Provider::new();
     let secret = json!({"keys": [provider.keys()["keys"][2]]});
-    for (keys, expected) in [(secret, "no RSA, ECDSA or EdDSA signing key"), (json!({}), "not a JSON Web Key Set")] {
+    for (keys, expected) in [
+        (secret, "no RSA, ECDSA or EdDSA signing key"),
+        (json!({}), "not a JSON Web Key Set"),
+    ] {
         provider.publish(&keys);
         let error = Issuer::open(provider.settings()).unwrap_err().to_string();
-        assert!(
-            error.contains(expected) && error.contains("keys.json"),
-            "{error}"
-        );
+        assert!(error.contains(expected) && error.contains("keys.json"), "{error}");
     }
 }

@@ -139,12 +139,20 @@ impl Budget {
     }
 
     /// Adds `additional` bytes to a lease.
-    fn add(&self, reservations: &mut Reservations, lease: &Lease, (purpose, additional): (Purpose, u64)) -> Result<(), Failure> {
+    fn add(
+        &self,
+        reservations: &mut Reservations,
+        lease: &Lease,
+        (purpose, additional): (Purpose, u64),
+    ) -> Result<(), Failure> {
         if additional == 0 {
             return Ok(());
         }
         let Shared {
-            name, total, caller_limit, ..
+            name,
+            total,
+            caller_limit,
+            ..
         } = &*self.0;
         let request_bytes = reservations.requests.get(&lease.request).copied().unwrap_or(0);
         let needed = request_bytes.saturating_add(additional);
@@ -160,7 +168,9 @@ impl Budget {
         let caller_bytes = reservations.callers.get(&lease.caller).copied().unwrap_or(0);
         let (full, limit) = match reservations.total + additional > *total {
             true => (format!("the memory for {name} of this node"), *total),
-            false if caller_bytes + additional > *caller_limit => (format!("the memory for {name} of one caller"), *caller_limit),
+            false if caller_bytes + additional > *caller_limit => {
+                (format!("the memory for {name} of one caller"), *caller_limit)
+            }
             false => {
                 reservations.total += additional;
                 *reservations.callers.entry(Arc::clone(&lease.caller)).or_default() += additional;
@@ -287,16 +297,24 @@ mod tests {
     #[test]
     fn oversized_request_is_rejected_with_limit_and_hint() {
         let budget = Budget::new("requests", 4 << 20, 2 << 20);
-        let error = budget.reserve(LeaseOwner::unique("ann"), READING, 3 << 20).unwrap_err();
+        let error = budget
+            .reserve(LeaseOwner::unique("ann"), READING, 3 << 20)
+            .unwrap_err();
         assert!(!error.is_transient());
         assert_eq!(
             error.to_string(),
             "reading these features needs 3MiB of memory, more than the 2MiB that one caller may take here: \
              ask for fewer rows, or give the node more with --memory"
         );
-        let _other = budget.reserve(LeaseOwner::unique("bob"), READING, 2 << 20).unwrap();
-        let _more = budget.reserve(LeaseOwner::unique("eve"), READING, 1 << 20).unwrap();
-        let error = budget.reserve(LeaseOwner::unique("ann"), READING, 2 << 20).unwrap_err();
+        let _other = budget
+            .reserve(LeaseOwner::unique("bob"), READING, 2 << 20)
+            .unwrap();
+        let _more = budget
+            .reserve(LeaseOwner::unique("eve"), READING, 1 << 20)
+            .unwrap();
+        let error = budget
+            .reserve(LeaseOwner::unique("ann"), READING, 2 << 20)
+            .unwrap_err();
         assert!(error.is_transient());
         for part in [
             "memory for requests of this node",

@@ -87,7 +87,9 @@ fn cgroup_limit(root: &Path, membership: &str) -> Option<u64> {
 /// the root has the file.
 fn smallest_limit(root: &Path, path: &str, file: &str) -> Option<u64> {
     let own = root.join(path.trim_start_matches('/'));
-    let ancestors = own.ancestors().take_while(|directory| directory.starts_with(root));
+    let ancestors = own
+        .ancestors()
+        .take_while(|directory| directory.starts_with(root));
     let limit = |directory: &Path| {
         fs::read_to_string(directory.join(file))
             .ok()?

@@ -101,9 +101,15 @@ fn count_prediction(deployments: &mut BTreeMap<String, v1::DeploymentActivity>, 
 }
 
 /// The entry for the version in a metric's labels.
-fn version_entry<'a>(deployment: &'a mut v1::DeploymentActivity, metric: &Metric) -> &'a mut v1::VersionActivity {
+fn version_entry<'a>(
+    deployment: &'a mut v1::DeploymentActivity,
+    metric: &Metric,
+) -> &'a mut v1::VersionActivity {
     let number = label(metric, "version").parse().unwrap_or(0);
-    let index = match deployment.versions.binary_search_by_key(&number, |entry| entry.version) {
+    let index = match deployment
+        .versions
+        .binary_search_by_key(&number, |entry| entry.version)
+    {
         Ok(index) => index,
         Err(index) => {
             let new = v1::VersionActivity {

@@ -197,13 +197,16 @@ impl InferenceMetrics {
         );
         let [request, queue, input, infer, output, hit, miss] = RequestPhase::ALL.map(duration);
         Ok(Self {
-            success: counter("nv_inference_request_success", "Successful requests.").map_err(metrics_error)?,
+            success: counter("nv_inference_request_success", "Successful requests.")
+                .map_err(metrics_error)?,
             failure: IntCounterVec::new(failure, &[LABELS[0], LABELS[1], "reason"]).map_err(metrics_error)?,
             inferences: counter("nv_inference_count", "Rows scored by the model.").map_err(metrics_error)?,
             executions: counter("nv_inference_exec_count", "Model executions.").map_err(metrics_error)?,
-            computed: counter("nv_computed_requests", "Requests scored by the model.").map_err(metrics_error)?,
+            computed: counter("nv_computed_requests", "Requests scored by the model.")
+                .map_err(metrics_error)?,
             pending: IntGaugeVec::new(pending, &LABELS).map_err(metrics_error)?,
-            cache_hits: counter("nv_cache_num_hits_per_model", "Cache hits, in rows.").map_err(metrics_error)?,
+            cache_hits: counter("nv_cache_num_hits_per_model", "Cache hits, in rows.")
+                .map_err(metrics_error)?,
             cache_misses: counter("nv_cache_num_misses_per_model", "Cache misses, in rows.")
                 .map_err(metrics_error)?,
             durations: [request?, queue?, input?, infer?, output?, hit?, miss?],
@@ -263,7 +266,14 @@ impl Meter {
             self.cache_hits.inc_by(stats.cached);
             self.cache_misses.inc_by(stats.rows - stats.cached);
             let all_cached = stats.cached == stats.rows;
-            self.add(if all_cached { RequestPhase::CacheHit } else { RequestPhase::CacheMiss }, lookup);
+            self.add(
+                if all_cached {
+                    RequestPhase::CacheHit
+                } else {
+                    RequestPhase::CacheMiss
+                },
+                lookup,
+            );
         }
         if stats.cached < stats.rows {
             self.inferences.inc_by(stats.rows - stats.cached);

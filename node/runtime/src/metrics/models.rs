@@ -41,8 +41,12 @@ impl ModelMetrics {
     }
 
     pub(super) fn register(&self, registry: &Registry) -> Result<(), Failure> {
-        registry.register(Box::new(self.loaded.clone())).map_err(metrics_error)?;
-        registry.register(Box::new(self.faults.clone())).map_err(metrics_error)
+        registry
+            .register(Box::new(self.loaded.clone()))
+            .map_err(metrics_error)?;
+        registry
+            .register(Box::new(self.faults.clone()))
+            .map_err(metrics_error)
     }
 
     /// Counts one more model in memory.

@@ -35,7 +35,13 @@ impl AddressBook {
         if before.is_some_and(|before| before.discovered.incarnation > discovered.incarnation) {
             return false;
         }
-        self.0.insert(discovered.peer.node, AddressEntry { discovered, outdated: None });
+        self.0.insert(
+            discovered.peer.node,
+            AddressEntry {
+                discovered,
+                outdated: None,
+            },
+        );
         true
     }
 

@@ -15,7 +15,8 @@ use crate::error::Failure;
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Starts an actor under a supervisor; it can be called any number of times.
-pub(super) type ActorFactory = Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorId, SpawnErr>> + Send + Sync>;
+pub(super) type ActorFactory =
+    Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorId, SpawnErr>> + Send + Sync>;
 
 /// A function that starts `actor` with the same name and arguments each time.
 pub fn actor_factory<A, C>(name: String, make: fn() -> A, arguments: C) -> ActorFactory

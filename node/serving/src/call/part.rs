@@ -9,8 +9,8 @@ use covey_runtime::error::Failure;
 use tokio::time::Instant;
 
 use crate::cache::{self, Vector};
-use crate::loaded::LoadedVersion;
 use crate::failed_rows;
+use crate::loaded::LoadedVersion;
 
 /// Requests with at most this many rows are looked up in the cache.
 const ROWS_CACHED_MAX: usize = 16;
@@ -49,7 +49,11 @@ pub(crate) struct ScoredRows {
 
 impl ScoredRows {
     /// The result of an unbatched call.
-    pub(super) fn new(loaded: &LoadedVersion, inputs: &Frame, (mut scores, compute_time): (ModelScores, Duration)) -> Self {
+    pub(super) fn new(
+        loaded: &LoadedVersion,
+        inputs: &Frame,
+        (mut scores, compute_time): (ModelScores, Duration),
+    ) -> Self {
         Self {
             reasons: failed_rows::reasons(loaded, inputs, &mut scores),
             scores,

@@ -93,7 +93,9 @@ async fn batching_does_not_change_result_bits() {
         assert!(batched.is_batchable());
         let requests: Vec<Arc<Frame>> = (0..20).map(|seed| rows(&unbatched, 1 + seed % 3, seed)).collect();
         // Some of the rows are already cached.
-        score(&batched, &[&requests[4], &requests[9]], deadline()).await.unwrap();
+        score(&batched, &[&requests[4], &requests[9]], deadline())
+            .await
+            .unwrap();
         let all: Vec<&Arc<Frame>> = requests.iter().collect();
         let scored = score(&batched, &all, deadline()).await.unwrap();
         assert_eq!(scored.iter().map(|scored| scored.executions).sum::<u64>(), 1);
@@ -151,7 +153,9 @@ async fn only_the_rejected_or_panicking_row_fails() {
         ("2*return->1*off->1*return->off", "injected failure"),
     ] {
         fail::cfg("serving::call", faults).unwrap();
-        let ScoredRows { scores, reasons, .. } = score_row_by_row(&loaded, &inputs, deadline().into()).await.unwrap();
+        let ScoredRows { scores, reasons, .. } = score_row_by_row(&loaded, &inputs, deadline().into())
+            .await
+            .unwrap();
         assert!(reasons[1].starts_with(expected), "{reasons:?}");
         assert!([0, 2, 3].iter().all(|row: &usize| reasons[*row].is_empty()));
         assert!(scores.predictions[1].is_nan() && !scores.predictions[2].is_nan());
@@ -166,7 +170,9 @@ async fn interdependent_rows_are_scored_separately_in_row_by_row_mode() {
     let loaded = Arc::new(load_model(REGRESSION));
     loaded.finish_warm_up(false, CostModel::default());
     let inputs = rows(&loaded, 3, 1);
-    let scored = score_row_by_row(&loaded, &inputs, deadline().into()).await.unwrap();
+    let scored = score_row_by_row(&loaded, &inputs, deadline().into())
+        .await
+        .unwrap();
     assert_eq!((scored.executions, scored.scores.predictions.len()), (3, 3));
     assert!(scored.reasons.is_empty());
 }
@@ -230,7 +236,9 @@ async fn version_that_rejects_synthetic_rows_is_probed_with_real_rows() {
     let loaded = Arc::new(load_without_warm_up(REGRESSION));
     for seed in 0..8 {
         assert!(!loaded.is_batchable(), "{seed} rows are too few");
-        let scored = score(&loaded, &[&rows(&loaded, 1, seed)], deadline()).await.unwrap();
+        let scored = score(&loaded, &[&rows(&loaded, 1, seed)], deadline())
+            .await
+            .unwrap();
         assert_eq!(scored[0].lookup_time, None);
     }
     while !loaded.is_batchable() {
@@ -251,7 +259,9 @@ async fn nan_is_not_a_prediction() {
     numbers[1] = f64::NAN;
     columns[0] = Column::float("x0", numbers);
     let inputs = Arc::new(Frame::new(columns).unwrap());
-    let ScoredRows { scores, reasons, .. } = score_row_by_row(&loaded, &inputs, deadline().into()).await.unwrap();
+    let ScoredRows { scores, reasons, .. } = score_row_by_row(&loaded, &inputs, deadline().into())
+        .await
+        .unwrap();
     let expected = "version 3 of model `m` returns NaN without `x0`";
     assert_eq!(reasons, ["", expected, ""]);
     let is_nan: Vec<bool> = scores.predictions.iter().map(|score| score.is_nan()).collect();

@@ -9,13 +9,13 @@ use covey_runtime::error::Failure;
 use covey_runtime::metrics::Meter;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::ensemble::{EnsembleStrategy, Ensemble, Member};
+use covey_state::ensemble::{Ensemble, EnsembleStrategy, Member};
 use covey_state::registry::ModelVersion;
 
 use super::entries::entry;
 use super::signature;
 use crate::loaded::LoadedVersion;
-use crate::replica_table::{ReplicaTable, ServingVersion, ServedDeployment};
+use crate::replica_table::{ReplicaTable, ServedDeployment, ServingVersion};
 use crate::rollout::TrafficSplit;
 
 /// An ensemble whose models are loaded and compatible.
@@ -91,7 +91,10 @@ impl ModelRouting {
     pub(super) fn ensemble(&self) -> Option<Arc<LoadedEnsemble>> {
         match &self.state().mode {
             ServingMode::Ensemble(active) => Some(Arc::clone(active)),
-            ServingMode::Primary | ServingMode::Previous(_) | ServingMode::NotReady(_) | ServingMode::Rollout(_) => None,
+            ServingMode::Primary
+            | ServingMode::Previous(_)
+            | ServingMode::NotReady(_)
+            | ServingMode::Rollout(_) => None,
         }
     }
 
@@ -99,7 +102,10 @@ impl ModelRouting {
     pub(crate) fn split(&self) -> Option<Arc<TrafficSplit>> {
         match &self.state().mode {
             ServingMode::Rollout(split) => Some(Arc::clone(split)),
-            ServingMode::Primary | ServingMode::Previous(_) | ServingMode::NotReady(_) | ServingMode::Ensemble(_) => None,
+            ServingMode::Primary
+            | ServingMode::Previous(_)
+            | ServingMode::NotReady(_)
+            | ServingMode::Ensemble(_) => None,
         }
     }
 
@@ -144,8 +150,16 @@ impl ModelRouting {
         let mut state = self.state();
         match (&mut state.mode, primary) {
             (ServingMode::NotReady(current), _) => current.clone_from(&reason),
-            (mode @ (ServingMode::Primary | ServingMode::Rollout(_)), Some(primary)) => *mode = ServingMode::Previous(primary),
-            (ServingMode::Primary | ServingMode::Previous(_) | ServingMode::Ensemble(_) | ServingMode::Rollout(_), _) => {}
+            (mode @ (ServingMode::Primary | ServingMode::Rollout(_)), Some(primary)) => {
+                *mode = ServingMode::Previous(primary)
+            }
+            (
+                ServingMode::Primary
+                | ServingMode::Previous(_)
+                | ServingMode::Ensemble(_)
+                | ServingMode::Rollout(_),
+                _,
+            ) => {}
         }
         state.pending_reason = reason;
     }
@@ -173,10 +187,14 @@ pub(crate) fn update_routing(
     let mode = match (desired_ensemble(spec), local.routing.mode()) {
         (None, mode @ (ServingMode::Primary | ServingMode::Rollout(_))) => Ok(mode),
         // The primary model may have depended on other models' outputs.
-        (None, ServingMode::Previous(_) | ServingMode::NotReady(_) | ServingMode::Ensemble(_)) => match &primary {
-            Some((primary, _)) if is_target(&primary.version, &spec.primary()) => Ok(ServingMode::Primary),
-            _ => Err(format!("{} is not loaded yet", spec.primary())),
-        },
+        (None, ServingMode::Previous(_) | ServingMode::NotReady(_) | ServingMode::Ensemble(_)) => {
+            match &primary {
+                Some((primary, _)) if is_target(&primary.version, &spec.primary()) => {
+                    Ok(ServingMode::Primary)
+                }
+                _ => Err(format!("{} is not loaded yet", spec.primary())),
+            }
+        }
         (Some(ensemble), _) => {
             let current = local.routing.ensemble();
             assemble(catalog, replica_table, (spec, ensemble), current).map(ServingMode::Ensemble)
@@ -228,12 +246,19 @@ fn assemble(
     let versions: Vec<&ModelVersion> = parts.iter().map(|part| &part.loaded.version).collect();
     check_output_schemas(
         ensemble,
-        &models.iter().map(|model| OutputSchema::from_model(model)).collect::<Vec<_>>(),
+        &models
+            .iter()
+            .map(|model| OutputSchema::from_model(model))
+            .collect::<Vec<_>>(),
     )
     .and_then(|()| combined_version(catalog, spec, &versions))
     .map(|combined| {
         let spec = spec.clone();
-        Arc::new(LoadedEnsemble { spec, members: parts, combined })
+        Arc::new(LoadedEnsemble {
+            spec,
+            members: parts,
+            combined,
+        })
     })
     .map_err(|failure| failure.to_string())
 }
@@ -244,7 +269,9 @@ pub(super) fn combined_version(
     spec: &Deployment,
     versions: &[&ModelVersion],
 ) -> Result<ModelVersion, Failure> {
-    let service = versions.first().and_then(|primary| signature::service(spec, primary));
+    let service = versions
+        .first()
+        .and_then(|primary| signature::service(spec, primary));
     let plan = service
         .map(|service| ServicePlan::from_catalog(catalog, service))
         .transpose()?;

@@ -56,7 +56,9 @@ async fn inspect_member(
         other => other,
     };
     let id = resolve(context, caller, member).await.map_err(map_error)?;
-    let pinned = PinnedVersion::load(context, caller, &id).await.map_err(map_error)?;
+    let pinned = PinnedVersion::load(context, caller, &id)
+        .await
+        .map_err(map_error)?;
     Ok((pinned.version().clone(), OutputSchema::from_model(pinned.model())))
 }
 
@@ -82,7 +84,10 @@ async fn check_fallback(
         );
         return Err(Failure::invalid(field, reason));
     }
-    let (needed, provided) = (required_columns(context, &version)?, required_columns(context, combined)?);
+    let (needed, provided) = (
+        required_columns(context, &version)?,
+        required_columns(context, combined)?,
+    );
     let missing: Vec<&String> = needed.iter().filter(|name| !provided.contains(name)).collect();
     if missing.is_empty() {
         return Ok(());
@@ -98,7 +103,10 @@ async fn check_fallback(
 fn check_value(value: f64, primary: &OutputSchema) -> Result<(), Failure> {
     let field = "ensemble.fallback.value";
     if !primary.outputs.is_empty() {
-        let reason = format!("the deployment's own model returns {}; use a model as the fallback", primary.describe());
+        let reason = format!(
+            "the deployment's own model returns {}; use a model as the fallback",
+            primary.describe()
+        );
         return Err(Failure::invalid(field, reason));
     }
     if primary.output == covey_ml::Output::Probability && !(0.0..=1.0).contains(&value) {

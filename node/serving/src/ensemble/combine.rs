@@ -117,7 +117,10 @@ mod tests {
             make_scores(&[0.3], &[5.0, 6.0]),
         );
         let outputs = gather_scores((3, 2), [(&[2, 0][..], &one), (&[1][..], &two)].into_iter());
-        assert_eq!(outputs, make_scores(&[0.2, 0.3, 0.1], &[3.0, 4.0, 5.0, 6.0, 1.0, 2.0]));
+        assert_eq!(
+            outputs,
+            make_scores(&[0.2, 0.3, 0.1], &[3.0, 4.0, 5.0, 6.0, 1.0, 2.0])
+        );
     }
 
     #[test]
@@ -130,7 +133,11 @@ mod tests {
             make_scores(&[2.0], &[0.1, 0.4, 0.5]),
         );
         let mixed = mean(&[(1.0, &one), (1.0, &two)], (3, true));
-        assert_eq!(mixed.predictions, [1.0], "neither model predicts this class alone");
+        assert_eq!(
+            mixed.predictions,
+            [1.0],
+            "neither model predicts this class alone"
+        );
         let missing = make_scores(&[f64::NAN], &[f64::NAN; 3]);
         let mixed = mean(&[(1.0, &one), (1.0, &missing)], (3, true));
         assert!(mixed.predictions[0].is_nan(), "NaN yields no class");

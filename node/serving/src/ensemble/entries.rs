@@ -49,11 +49,18 @@ pub(crate) fn records(
         let routing = local.as_ref().map(|local| &local.routing);
         let active = routing.and_then(ModelRouting::ensemble);
         let specs = [Some(&record.spec), active.as_deref().map(|active| &active.spec)];
-        let candidates = routing.and_then(ModelRouting::split).map(|split| split.member.clone());
+        let candidates = routing
+            .and_then(ModelRouting::split)
+            .map(|split| split.member.clone());
         let candidates = [record.candidate(), candidates];
         let candidates = candidates.iter().flatten();
         let candidates = candidates.map(|member| (member_entry(&record.spec.name, member), member));
-        for (entry, member) in specs.into_iter().flatten().flat_map(additional_models).chain(candidates) {
+        for (entry, member) in specs
+            .into_iter()
+            .flatten()
+            .flat_map(additional_models)
+            .chain(candidates)
+        {
             let spec = Deployment {
                 name: entry.clone(),
                 model: member.model.clone(),

@@ -17,20 +17,20 @@ use covey_runtime::memory;
 use covey_runtime::metrics::InferenceGuard;
 use covey_runtime::rows::TableRows;
 use covey_state::Value;
-use covey_state::ensemble::{EnsembleStrategy, Ensemble};
+use covey_state::ensemble::{Ensemble, EnsembleStrategy};
 use covey_state::registry::VersionId;
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
+use super::active::{LoadedEnsemble, LoadedMember};
 use super::combine::{assign_rows, gather_scores, mean};
-use super::active::{LoadedMember, LoadedEnsemble};
-use crate::adapt::{check_version, adapt_query_by_name};
+use crate::adapt::{adapt_query_by_name, check_version};
 use crate::preparation::{self, INPUT_BYTES, PREDICTING};
 use crate::query::{PredictQuery, Prediction};
-use crate::scoring::ScoreInput;
-use crate::replica_table::{ReplicaTable, ServedDeployment};
 use crate::queue_slot::{QueueSlot, replica_of};
-use crate::{inputs, validation, failed_rows};
+use crate::replica_table::{ReplicaTable, ServedDeployment};
+use crate::scoring::ScoreInput;
+use crate::{failed_rows, inputs, validation};
 
 /// A request to an ensemble.
 struct EnsembleRequest<'a> {
@@ -90,7 +90,11 @@ fn empty_prediction(context: &Context, models: &LoadedEnsemble) -> Prediction {
 
 impl EnsembleRequest<'_> {
     /// Predicts only the valid rows, if the request is in row-by-row mode.
-    async fn validate_and_predict(self, caller: &Caller, queue_slot: QueueSlot<'_>) -> Result<Prediction, Failure> {
+    async fn validate_and_predict(
+        self,
+        caller: &Caller,
+        queue_slot: QueueSlot<'_>,
+    ) -> Result<Prediction, Failure> {
         let (context, models, query) = (self.context, self.models, self.query);
         check_version(query, &models.combined)?;
         if !query.row_by_row {
@@ -126,10 +130,14 @@ impl EnsembleRequest<'_> {
         request
             .caller
             .reserve(&context.memory.requests, PREDICTING, values * INPUT_BYTES)?;
-        let read = preparation::fetch_features(context, &request.caller, request.query, &request.models.combined).await?;
+        let read =
+            preparation::fetch_features(context, &request.caller, request.query, &request.models.combined)
+                .await?;
         if request.is_logged() {
             let copies = memory::estimate_table(request.query.rows.len(), read.features.names().len());
-            request.caller.reserve(&context.memory.requests, PREDICTING, copies)?;
+            request
+                .caller
+                .reserve(&context.memory.requests, PREDICTING, copies)?;
         }
         let slot = Arc::clone(&queue_slot.reservation.replica_slot);
         let (mut features, mut primary_slot) = (read.features.into_owned(), Some(queue_slot));
@@ -183,7 +191,10 @@ impl EnsembleRequest<'_> {
                 .collect(),
             EnsembleStrategy::Switch { feature, cases } => {
                 let values = features.column(feature).ok_or_else(|| {
-                    let reason = format!("column `{feature}` is missing; given: {}", features.quoted_names());
+                    let reason = format!(
+                        "column `{feature}` is missing; given: {}",
+                        features.quoted_names()
+                    );
                     Failure::invalid("rows", reason)
                 })?;
                 assign_rows(values, cases, &self.models.spec.primary())

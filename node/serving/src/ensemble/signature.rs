@@ -85,8 +85,9 @@ impl SignatureBuilder<'_> {
             if let Some((service, features)) = self.provided {
                 match features.get(name.as_str()) {
                     None => {
-                        let reason =
-                            format!(", which neither feature service `{service}` nor an earlier step provides");
+                        let reason = format!(
+                            ", which neither feature service `{service}` nor an earlier step provides"
+                        );
                         return reject(reason);
                     }
                     Some(found) if found != kind => {
@@ -105,7 +106,10 @@ impl SignatureBuilder<'_> {
     fn add(&mut self, field: &str, name: &str, kind: FeatureKind) -> Result<(), Failure> {
         match self.signature.iter().find(|existing| existing.name == name) {
             Some(existing) if existing.kind != kind => {
-                let reason = format!("`{name}` is {kind:?} here and {:?} to another model", existing.kind);
+                let reason = format!(
+                    "`{name}` is {kind:?} here and {:?} to another model",
+                    existing.kind
+                );
                 Err(Failure::invalid(field, reason))
             }
             Some(_) => Ok(()),
@@ -125,7 +129,10 @@ impl SignatureBuilder<'_> {
             true => FeatureKind::Categorical,
             false => FeatureKind::Numeric,
         };
-        let step = self.step_outputs.iter_mut().find(|(output, _)| *output == feature);
+        let step = self
+            .step_outputs
+            .iter_mut()
+            .find(|(output, _)| *output == feature);
         let found = match (&step, self.provided) {
             (Some(_), _) => FeatureKind::Numeric,
             (None, None) => kind,
@@ -244,7 +251,11 @@ mod tests {
 
     fn fit(spec: &Deployment, inputs: [&[&str]; 3]) -> Result<Vec<String>, String> {
         let [primary, risk, other] = inputs;
-        let versions = [version_with_inputs("fraud", primary), version_with_inputs("risk", risk), version_with_inputs("other", other)];
+        let versions = [
+            version_with_inputs("fraud", primary),
+            version_with_inputs("risk", risk),
+            version_with_inputs("other", other),
+        ];
         let features = [
             ("amount", FeatureKind::Numeric),
             ("country", FeatureKind::Categorical),

@@ -23,9 +23,9 @@ use super::{RolloutRequest, Side};
 use crate::adapt::adapt_query;
 use crate::preparation::prepare;
 use crate::query::{PredictQuery, Prediction};
-use crate::scoring::{ScoreResponse, ScoreInput};
-use crate::replica_table::ServedDeployment;
 use crate::queue_slot::QueueSlot;
+use crate::replica_table::ServedDeployment;
+use crate::scoring::{ScoreInput, ScoreResponse};
 
 /// The upper bound on the second version's timeout.
 const SHADOW_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,7 +60,11 @@ impl ShadowComparison {
     }
 
     /// Serves a request. The other version runs afterwards in the background, so the caller does not wait for it.
-    pub(super) async fn predict(self, request: RolloutRequest<'_>, query: &PredictQuery) -> Result<Prediction, Failure> {
+    pub(super) async fn predict(
+        self,
+        request: RolloutRequest<'_>,
+        query: &PredictQuery,
+    ) -> Result<Prediction, Failure> {
         let (started, timeout) = (Instant::now(), request.caller.remaining().min(SHADOW_TIMEOUT));
         let result = request.predict_with(self.side, &query.with_features()).await;
         let first = Outcome {
@@ -71,10 +75,12 @@ impl ShadowComparison {
             elapsed: started.elapsed(),
         };
         let features = result.as_ref().ok().and_then(|result| result.features.clone());
-        let (context, local, shadow_query) = (request.context.clone(), Arc::clone(request.local), query.clone());
+        let (context, local, shadow_query) =
+            (request.context.clone(), Arc::clone(request.local), query.clone());
         tokio::spawn(async move {
             let shadow_input = (&shadow_query, features);
-            self.compare(&context, &local, (first, timeout), shadow_input).await;
+            self.compare(&context, &local, (first, timeout), shadow_input)
+                .await;
         });
         result.map(|result| Prediction {
             features: result.features.filter(|_| query.return_features),
@@ -107,7 +113,9 @@ impl ShadowComparison {
             Side::Stable => (second, first),
         };
         if let Some(baseline) = stable.predictions {
-            self.split.counts.record(&candidate, &baseline, has_continuous_output(&loaded.model));
+            self.split
+                .counts
+                .record(&candidate, &baseline, has_continuous_output(&loaded.model));
         }
     }
 }
@@ -136,7 +144,13 @@ async fn score_shadow(
         let times = query.as_of.clone();
         PredictQuery::from_rows(&query.deployment, (features, true), times, Freshness::Local)
     });
-    let query = adapt_query(context, caller, raw_query.as_ref().unwrap_or(query), &loaded.version).await?;
+    let query = adapt_query(
+        context,
+        caller,
+        raw_query.as_ref().unwrap_or(query),
+        &loaded.version,
+    )
+    .await?;
     let (inputs, _) = prepare(context, caller, &query, &loaded).await?;
     let input = ScoreInput {
         inputs: Arc::new(inputs),
@@ -160,7 +174,10 @@ impl ComparisonCounts {
     /// Records a request for which the stable version predicted `baseline`.
     fn record(&self, candidate: &Outcome, baseline: &[f64], is_continuous: bool) {
         let predictions = candidate.predictions.as_deref().unwrap_or_default();
-        let pairs = predictions.iter().zip(baseline).filter(|(_, baseline)| !baseline.is_nan());
+        let pairs = predictions
+            .iter()
+            .zip(baseline)
+            .filter(|(_, baseline)| !baseline.is_nan());
         let (mut rows, mut sum, mut has_failed) = (0, 0, candidate.predictions.is_none());
         for (candidate, baseline) in pairs {
             if candidate.is_nan() {
@@ -204,7 +221,9 @@ impl ComparisonCounts {
 )]
 fn difference(candidate: f64, stable: f64, is_continuous: bool) -> u64 {
     match is_continuous {
-        true => ((candidate - stable).abs() * f64::from(PPM_SCALE)).min(1e12).round() as u64,
+        true => ((candidate - stable).abs() * f64::from(PPM_SCALE))
+            .min(1e12)
+            .round() as u64,
         false if candidate.to_bits() == stable.to_bits() => 0,
         false => u64::from(PPM_SCALE),
     }

@@ -81,7 +81,11 @@ async fn check_rollout(context: &Context, record: &DeploymentRecord) {
         Err(Failure::Rejected(
             Rejection::Conflict { .. } | Rejection::NotFound { .. } | Rejection::WrongState { .. },
         )) => {}
-        Err(error) => tracing::warn!(deployment = name, error = chain(&error), "cannot check the rollout"),
+        Err(error) => tracing::warn!(
+            deployment = name,
+            error = chain(&error),
+            "cannot check the rollout"
+        ),
     }
 }
 
@@ -110,7 +114,13 @@ async fn next_change(
         Verdict::Wait(_) => None,
         Verdict::Advance(reason) | Verdict::RollBack(reason) => {
             let (version, step) = (current.version, current.step);
-            tracing::info!(deployment = spec.name, version, ?step, reason, "rollout step decided");
+            tracing::info!(
+                deployment = spec.name,
+                version,
+                ?step,
+                reason,
+                "rollout step decided"
+            );
             Some(RolloutChange::Judge {
                 number: progress.number,
                 step,

@@ -7,7 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::deployment::DeploymentRecord;
-use covey_state::rollout::{ActiveRollout, Evidence, Quality, Verdict, PPM_SCALE, evaluate};
+use covey_state::rollout::{ActiveRollout, Evidence, PPM_SCALE, Quality, Verdict, evaluate};
 
 use crate::Reports;
 

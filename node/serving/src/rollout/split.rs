@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::Side;
 use super::comparison::{ComparisonCounts, ShadowComparison};
-use crate::ensemble::{OutputSchema, member_entry, deployment_of};
+use crate::ensemble::{OutputSchema, deployment_of, member_entry};
 use crate::loaded::LoadedVersion;
 use crate::query::PredictQuery;
 use crate::replica_table::{ReplicaTable, ServedDeployment};
@@ -69,7 +69,12 @@ pub(crate) fn update_split(
     let catalog = context.control.current();
     let split = current.and_then(|current| {
         let primary = local.loaded()?;
-        TrafficSplit::for_step(&catalog, replica_table, (record, &primary), (current, existing.as_ref()))
+        TrafficSplit::for_step(
+            &catalog,
+            replica_table,
+            (record, &primary),
+            (current, existing.as_ref()),
+        )
     });
     let stable = progress.map(|progress| progress.stable);
     if let (None, Some(existing)) = (&split, &existing)
@@ -99,7 +104,9 @@ impl TrafficSplit {
         let entry = member_entry(&record.spec.name, &member);
         let candidate = replica_table.local(&entry)?;
         let step_id = (number, current.step);
-        let is_same = |existing: &&Arc<Self>| existing.step_id == step_id && Arc::ptr_eq(&existing.candidate, &candidate);
+        let is_same = |existing: &&Arc<Self>| {
+            existing.step_id == step_id && Arc::ptr_eq(&existing.candidate, &candidate)
+        };
         if let Some(existing) = existing.filter(is_same) {
             return Some(Arc::clone(existing));
         }
@@ -170,7 +177,11 @@ impl TrafficSplit {
 
     /// Starts a comparison if this request qualifies and the rate limit allows. Requests that the candidate serves qualify, and
     /// in a shadow step all requests do.
-    pub(super) fn try_compare(self: &Arc<Self>, side: Side, query: &PredictQuery) -> Option<ShadowComparison> {
+    pub(super) fn try_compare(
+        self: &Arc<Self>,
+        side: Side,
+        query: &PredictQuery,
+    ) -> Option<ShadowComparison> {
         let is_shadow = self.share == 0 && self.step_id.1.is_some();
         let qualifies = (side == Side::Candidate || is_shadow) && query.version().is_none();
         if !qualifies || self.candidate.loaded().is_none() || !self.is_due() {
@@ -180,12 +191,17 @@ impl TrafficSplit {
         let acquired = self
             .comparisons
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, increment);
-        acquired.ok().map(|_| ShadowComparison::new(Arc::clone(self), side))
+        acquired
+            .ok()
+            .map(|_| ShadowComparison::new(Arc::clone(self), side))
     }
 
     fn is_due(&self) -> bool {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let (now, next) = (micros(self.started_at.elapsed()), self.next_comparison.load(Ordering::Relaxed));
+        let (now, next) = (
+            micros(self.started_at.elapsed()),
+            self.next_comparison.load(Ordering::Relaxed),
+        );
         let after = now.saturating_add(micros(COMPARISON_INTERVAL));
         let claim = || {
             self.next_comparison
@@ -217,7 +233,11 @@ impl TrafficSplit {
         let [new, stable] = [new, primary].map(|loaded| OutputSchema::from_model(&loaded.model));
         match new == stable {
             true => String::new(),
-            false => format!("it returns {}, but the previous version returns {}", new.describe(), stable.describe()),
+            false => format!(
+                "it returns {}, but the previous version returns {}",
+                new.describe(),
+                stable.describe()
+            ),
         }
     }
 }

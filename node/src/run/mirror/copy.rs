@@ -37,7 +37,12 @@ pub(super) async fn group(
         .into_inner();
     let (mut files, mut referenced, mut open, mut written) = (Vec::new(), Vec::new(), None::<NewFile>, 0);
     let end = loop {
-        match parts.message().await.map_err(status_error)?.and_then(|part| part.part) {
+        match parts
+            .message()
+            .await
+            .map_err(status_error)?
+            .and_then(|part| part.part)
+        {
             Some(Part::File(file)) => {
                 check_name(&file.name)?;
                 let next = stores.statedb.encryption().create(&staging.join(&file.name))?;

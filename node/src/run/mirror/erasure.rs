@@ -33,7 +33,11 @@ pub(super) fn clean(stores: &NodeStores) -> anyhow::Result<()> {
     let referenced = referenced_chunks(stores)?;
     for first in 0..=u8::MAX {
         for chunk in stores.artifacts.list_prefix(first)? {
-            if let Some(put_at) = stores.artifacts.put_at(chunk).filter(|_| !referenced.contains(&chunk)) {
+            if let Some(put_at) = stores
+                .artifacts
+                .put_at(chunk)
+                .filter(|_| !referenced.contains(&chunk))
+            {
                 stores.artifacts.remove(chunk, put_at)?;
             }
         }

@@ -43,10 +43,15 @@ const TARGETS: &[(&str, &str)] = &[
 /// Returns `filter` with an equivalent directive added for each one that names a former target.
 pub(super) fn translate(filter: &str) -> String {
     let mut translated = filter.to_owned();
-    for directive in filter.split(',').filter(|directive| directive.starts_with("covey::")) {
+    for directive in filter
+        .split(',')
+        .filter(|directive| directive.starts_with("covey::"))
+    {
         let (target, rest) = directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
         for (former, current) in TARGETS {
-            let suffix = target.strip_prefix(former).or(former.starts_with(target).then_some(""));
+            let suffix = target
+                .strip_prefix(former)
+                .or(former.starts_with(target).then_some(""));
             if let Some(suffix) = suffix {
                 translated += &format!(",{current}{suffix}{rest}");
             }

@@ -343,7 +343,10 @@ mod tests {
     fn finished_job_records_its_model_and_every_loss() {
         let tracked = TrackedRun::from_job(&job(JobState::Succeeded { version: 4 }));
         assert_eq!(tracked.tags["covey.model"], "delay/4");
-        assert_eq!(tracked.end, Some((RunStatus::Finished, Timestamp::from_micros(9))));
+        assert_eq!(
+            tracked.end,
+            Some((RunStatus::Finished, Timestamp::from_micros(9)))
+        );
         let points = tracked
             .points
             .iter()
@@ -356,7 +359,8 @@ mod tests {
 
     #[test]
     fn the_next_leader_writes_the_same_points() {
-        let [running, ended] = [JobState::Running, JobState::Cancelled].map(|state| TrackedRun::from_job(&job(state)));
+        let [running, ended] =
+            [JobState::Running, JobState::Cancelled].map(|state| TrackedRun::from_job(&job(state)));
         assert_eq!((&running.id, &running.points), (&ended.id, &ended.points));
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_registry::external::{JobProcess, JobConnection};
+use covey_registry::external::{JobConnection, JobProcess};
 use covey_registry::registry::external::EXTERNAL_DIR;
 use covey_runtime::error::{Failure, chain};
 use covey_state::Command;
@@ -91,12 +91,19 @@ pub(super) async fn execute(claim: Claim) {
     }
 }
 
-async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken) -> Result<AttemptOutcome, Failure> {
+async fn run(
+    claim: &Claim,
+    secret: &Secret,
+    log: &Log,
+    lost: &CancellationToken,
+) -> Result<AttemptOutcome, Failure> {
     let (context, job) = (&claim.context, &claim.job);
     let program = job.spec.run.as_deref();
     let program = program.ok_or_else(|| Failure::invalid("job", "it has no program"))?;
     if job.epoch > ATTEMPTS_MAX {
-        return Ok(AttemptOutcome::Failed(format!("it was interrupted {ATTEMPTS_MAX} times")));
+        return Ok(AttemptOutcome::Failed(format!(
+            "it was interrupted {ATTEMPTS_MAX} times"
+        )));
     }
     // The node that ran the previous attempt may have died.
     token::revoke_all(context, job).await?;
@@ -138,13 +145,16 @@ async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken
 }
 
 /// Creates the token and returns the settings with which the job connects to this node.
-async fn create_api_access(claim: &Claim, program: &Program, secret: &Secret) -> Result<JobConnection, Failure> {
+async fn create_api_access(
+    claim: &Claim,
+    program: &Program,
+    secret: &Secret,
+) -> Result<JobConnection, Failure> {
     let config = &claim.context.config;
     let (scheme, authority) = match &config.tls {
         Some(identity) => {
             let read = tokio::fs::read(&identity.files().ca).await;
-            let read =
-                read.map_err(|error| Failure::internal("reading the CA certificate", error))?;
+            let read = read.map_err(|error| Failure::internal("reading the CA certificate", error))?;
             ("https", Some(read.into()))
         }
         None => ("http", None),
@@ -182,7 +192,8 @@ async fn renew_lease(claim: &Claim, log: &Log, ended: &CancellationToken) -> Res
         match timeout_at(deadline, claim.propose(renew)).await {
             Ok(Ok(())) if is_last => return Ok(()),
             Ok(Ok(())) => (stored, step, deadline) = (text, step + 1, sent_at + RENEW_TIMEOUT),
-            Ok(Err(error)) if error.is_transient() && !is_last && Instant::now() + RENEW_INTERVAL < deadline => {}
+            Ok(Err(error))
+                if error.is_transient() && !is_last && Instant::now() + RENEW_INTERVAL < deadline => {}
             Ok(Err(error)) => return Err(error),
             Err(_) => return Err(Failure::unavailable("the job's group")),
         }

@@ -35,7 +35,10 @@ impl Log {
         let length = self.secret.len();
         let mut from = text.len().saturating_sub(length);
         text.extend_from_slice(bytes);
-        while let Some(at) = text[from..].windows(length).position(|window| window == self.secret) {
+        while let Some(at) = text[from..]
+            .windows(length)
+            .position(|window| window == self.secret)
+        {
             text[from + at..][..length].fill(b'*');
             from += at + length;
         }

@@ -4,13 +4,13 @@
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_runtime::catalog_sync::wait_for_propagation;
 use covey_runtime::error::Failure;
 use covey_state::access::{AccessCommand, Secret, TokenSpec};
-use covey_state::job::Job;
 use covey_state::custom_job::Program;
+use covey_state::job::Job;
 use covey_state::window::MINUTE;
 use covey_state::{Command, Digest, GroupId, Key, Record};
 

@@ -12,8 +12,8 @@ use covey_state::pipeline::Pipeline;
 use covey_state::{GroupId, Key, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 
-use super::schedule;
 use super::run::{AdvanceRun, Runner, RunnerState};
+use super::schedule;
 
 /// How often the groups are checked for open runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -38,7 +38,11 @@ impl Actor for Driver {
     type State = State;
     type Arguments = Context;
 
-    async fn pre_start(&self, myself: ActorRef<PollRuns>, context: Context) -> Result<State, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        myself: ActorRef<PollRuns>,
+        context: Context,
+    ) -> Result<State, ActorProcessingErr> {
         cast!(myself, PollRuns)?;
         Ok(State {
             groups: LedGroups::new(context.groups.clone()),

@@ -26,7 +26,9 @@ pub(super) async fn unseen_rows(
         Err(Failure::NotFound { .. }) => return Ok(all),
         trained_on => trained_on?,
     };
-    let (Some(training_span), Some(holdout_span)) = (span(context, &trained_on).await?, span(context, holdout).await?) else {
+    let (Some(training_span), Some(holdout_span)) =
+        (span(context, &trained_on).await?, span(context, holdout).await?)
+    else {
         return Ok(all);
     };
     if training_span.1 < holdout_span.0 || holdout_span.1 < training_span.0 {
@@ -37,10 +39,7 @@ pub(super) async fn unseen_rows(
 }
 
 /// The longer of the two ranges of rows before and after the known time range. The rows must be sorted by time.
-#[allow(
-    clippy::cast_precision_loss,
-    reason = "frames store timestamps as floats"
-)]
+#[allow(clippy::cast_precision_loss, reason = "frames store timestamps as floats")]
 fn rows_outside(times: &[f64], (first, last): (i64, i64)) -> Range<u64> {
     let before = times.partition_point(|time| *time < first as f64) as u64;
     let after = times.partition_point(|time| *time <= last as f64) as u64;

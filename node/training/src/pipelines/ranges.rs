@@ -18,7 +18,11 @@ pub(super) struct RunDatasets {
 }
 
 /// The datasets of a run as of `as_of`, with the same specification as the newest version of the pipeline's dataset.
-pub(super) fn split(pipeline: &Pipeline, newest: &DatasetSpec, as_of: Timestamp) -> Result<RunDatasets, Failure> {
+pub(super) fn split(
+    pipeline: &Pipeline,
+    newest: &DatasetSpec,
+    as_of: Timestamp,
+) -> Result<RunDatasets, Failure> {
     let from = match &newest.spine {
         Spine::View { from, .. } | Spine::Served { from, .. } => *from,
         Spine::File { .. } => {
@@ -34,10 +38,7 @@ pub(super) fn split(pipeline: &Pipeline, newest: &DatasetSpec, as_of: Timestamp)
         .lookback_micros
         .map_or(from, |lookback| as_of.plus_micros(-lookback));
     if from >= cutoff {
-        let reason = format!(
-            "{}us leaves no data to train on",
-            pipeline.holdout_micros
-        );
+        let reason = format!("{}us leaves no data to train on", pipeline.holdout_micros);
         return Err(Failure::invalid("holdout_micros", reason));
     }
     let set = |name: String, first, end| {

@@ -15,7 +15,7 @@ use covey_state::{Command, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
 
-use super::{deterministic_caller, gate, ranges, leakage};
+use super::{deterministic_caller, gate, leakage, ranges};
 use crate::custom_jobs;
 
 /// How often the state of a running training job is checked.
@@ -197,7 +197,11 @@ impl RunnerState {
             None => 0..holdout.rows,
         };
         if rows.is_empty() {
-            return Ok(failed_step(&no_unseen_rows_reason(pipeline, (candidate, champion), &holdout)));
+            return Ok(failed_step(&no_unseen_rows_reason(
+                pipeline,
+                (candidate, champion),
+                &holdout,
+            )));
         }
         let measure = async |version: &ModelVersion| {
             crate::evaluate(&self.context, version, &holdout, rows.clone()).await

@@ -121,7 +121,10 @@ fn invalid_expressions_are_rejected_with_a_reason() {
         ),
         ("ln()", "`ln` does not take ()"),
         ("coalesce()", "`coalesce` does not take ()"),
-        ("sum(small)", "unknown function `sum`; supported functions: now, coalesce"),
+        (
+            "sum(small)",
+            "unknown function `sum`; supported functions: now, coalesce",
+        ),
         ("cast(small as date)", "cannot cast to `date`"),
         ("1 << 2", "`<<` is not supported in transformations"),
         ("taste", "it gives vector(2), which no model reads"),

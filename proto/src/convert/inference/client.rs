@@ -5,9 +5,9 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use covey_state::Value;
 
-use super::response::dimensions;
 use super::datatype::Datatype;
 use super::error::{InferError, Input};
+use super::response::dimensions;
 use super::tensor::{Data, Tensor};
 use crate::inference::model_infer_request::{InferInputTensor, InferRequestedOutputTensor};
 use crate::inference::{ModelInferRequest, ModelInferResponse};
@@ -61,7 +61,9 @@ impl From<RemoteInferRequest<'_>> for ModelInferRequest {
         if let Some(name) = remote.single_tensor {
             let width = remote.inputs.len();
             request.inputs.push(tensor(name, Datatype::Fp64, width));
-            request.raw_input_contents.push(encode_row_major(rows, &remote.inputs));
+            request
+                .raw_input_contents
+                .push(encode_row_major(rows, &remote.inputs));
         } else {
             for (name, column) in &remote.inputs {
                 let (datatype, bytes) = match column {
@@ -117,7 +119,11 @@ impl OutputMatrix {
     ///
     /// # Errors
     /// An [`InferError`], whose message refers to the remote outputs as inputs.
-    pub fn read(response: ModelInferResponse, rows: usize, requested: Option<&str>) -> Result<Self, InferError> {
+    pub fn read(
+        response: ModelInferResponse,
+        rows: usize,
+        requested: Option<&str>,
+    ) -> Result<Self, InferError> {
         let model = response.model_name;
         let mut raw = response.raw_output_contents.into_iter();
         let mut columns = Vec::new();

@@ -36,12 +36,22 @@ pub(super) fn decode_raw(
     let values = match datatype {
         Datatype::Bool => decode_fixed_width(bytes, |[byte]| Ok(Value::Bool(byte != 0))),
         Datatype::Uint8 => decode_fixed_width(bytes, |[byte]| Ok(Value::Int64(byte.into()))),
-        Datatype::Uint16 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(u16::from_le_bytes(bytes).into()))),
-        Datatype::Uint32 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(u32::from_le_bytes(bytes).into()))),
+        Datatype::Uint16 => {
+            decode_fixed_width(bytes, |bytes| Ok(Value::Int64(u16::from_le_bytes(bytes).into())))
+        }
+        Datatype::Uint32 => {
+            decode_fixed_width(bytes, |bytes| Ok(Value::Int64(u32::from_le_bytes(bytes).into())))
+        }
         Datatype::Uint64 => decode_fixed_width(bytes, |bytes| unsigned(u64::from_le_bytes(bytes))),
-        Datatype::Int8 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i8::from_le_bytes(bytes).into()))),
-        Datatype::Int16 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i16::from_le_bytes(bytes).into()))),
-        Datatype::Int32 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i32::from_le_bytes(bytes).into()))),
+        Datatype::Int8 => {
+            decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i8::from_le_bytes(bytes).into())))
+        }
+        Datatype::Int16 => {
+            decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i16::from_le_bytes(bytes).into())))
+        }
+        Datatype::Int32 => {
+            decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i32::from_le_bytes(bytes).into())))
+        }
         Datatype::Int64 => decode_fixed_width(bytes, |bytes| Ok(Value::Int64(i64::from_le_bytes(bytes)))),
         Datatype::Fp16 => decode_fixed_width(bytes, |bytes| number(decode_f16(u16::from_le_bytes(bytes)))),
         Datatype::Bf16 => decode_fixed_width(bytes, |[low, high]| {
@@ -130,10 +140,7 @@ pub(super) fn decode_json(
         (_, Value::Null) => Ok(Value::Null),
         (Datatype::Bool, Value::Int64(number @ (0 | 1))) => Ok(Value::Bool(number == 1)),
         (Datatype::Bool, value @ Value::Bool(_)) | (Datatype::Bytes, value @ Value::String(_)) => Ok(value),
-        #[allow(
-            clippy::cast_precision_loss,
-            reason = "the client declared a float type"
-        )]
+        #[allow(clippy::cast_precision_loss, reason = "the client declared a float type")]
         (Datatype::Fp32 | Datatype::Fp64, Value::Int64(number)) => rounded(datatype, number as f64),
         (Datatype::Fp32 | Datatype::Fp64, Value::Float64(float)) => rounded(datatype, float),
         (Datatype::Bool | Datatype::Bytes | Datatype::Fp32 | Datatype::Fp64, value) => {

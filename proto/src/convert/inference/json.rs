@@ -1,13 +1,13 @@
 //! The HTTP binding: JSON followed by any binary tensor data. Also implements the KServe V1 protocol.
 
-mod response;
-mod params;
 mod instances;
 mod messages;
+mod params;
 mod request;
+mod response;
 mod scalars;
 
-pub use response::infer_response;
-pub use instances::{predict_response, predict_request};
+pub use instances::{predict_request, predict_response};
 pub use messages::{config, index, metadata, statistics};
 pub use request::{infer_request, raw_request};
+pub use response::infer_response;

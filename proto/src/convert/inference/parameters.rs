@@ -90,14 +90,19 @@ mod tests {
             let options = Options::from_parameters(&parameters("timeout", choice)).unwrap();
             assert_eq!(options.timeout, Some(Duration::from_micros(7)));
         }
-        assert_eq!(Options::from_parameters(&Parameters::new()), Ok(Options::default()));
+        assert_eq!(
+            Options::from_parameters(&Parameters::new()),
+            Ok(Options::default())
+        );
     }
 
     #[test]
     fn parameter_of_wrong_type_is_rejected() {
         let text = || ParameterChoice::StringParam("yes".to_owned());
         assert_eq!(
-            Options::from_parameters(&parameters("raw", text())).unwrap_err().to_string(),
+            Options::from_parameters(&parameters("raw", text()))
+                .unwrap_err()
+                .to_string(),
             "invalid value type for 'raw' parameter, expected bool_param."
         );
         assert!(Options::from_parameters(&parameters("priority", text())).is_err());

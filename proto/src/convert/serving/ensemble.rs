@@ -2,9 +2,9 @@
 
 use covey_state::Value;
 use covey_state::deployment::Target;
-use covey_state::ensemble::{Case, EnsembleStrategy, Ensemble, Fallback, Member, Step, WeightedMember};
+use covey_state::ensemble::{Case, Ensemble, EnsembleStrategy, Fallback, Member, Step, WeightedMember};
 
-use crate::convert::{InvalidField, convert_all, try_convert_all, non_empty, required};
+use crate::convert::{InvalidField, convert_all, non_empty, required, try_convert_all};
 use crate::v1;
 use crate::v1::ensemble as wire;
 
@@ -234,6 +234,9 @@ mod tests {
             fallback: Some(wire::Fallback::default()),
             ..v1::Ensemble::default()
         };
-        assert_eq!(Ensemble::try_from(incomplete).unwrap_err().field, "fallback.answer");
+        assert_eq!(
+            Ensemble::try_from(incomplete).unwrap_err().field,
+            "fallback.answer"
+        );
     }
 }

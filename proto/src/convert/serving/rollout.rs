@@ -1,6 +1,8 @@
 //! Rollouts. Traffic shares and differences are floats on the wire and integer millionths in the domain.
 
-use covey_state::rollout::{Evidence, Limits, RolloutTransition, ManualAction, Progress, Rollout, Stage, Step, PPM_SCALE};
+use covey_state::rollout::{
+    Evidence, Limits, ManualAction, PPM_SCALE, Progress, Rollout, RolloutTransition, Stage, Step,
+};
 
 use crate::convert::{InvalidField, convert_all, try_convert_all};
 use crate::v1;
@@ -61,7 +63,10 @@ impl TryFrom<wire::Limits> for Limits {
 
     fn try_from(limits: wire::Limits) -> Result<Self, InvalidField> {
         let or_default = |number, default| if number == 0 { default } else { number };
-        let errors = limits.errors.map(|errors| fraction_millionths("errors", errors)).transpose()?;
+        let errors = limits
+            .errors
+            .map(|errors| fraction_millionths("errors", errors))
+            .transpose()?;
         let difference = limits
             .difference
             .map(|difference| millionths("difference", difference));
@@ -236,11 +241,7 @@ mod tests {
             (50_000, 100)
         );
         let wire = v1::Rollout::from(rollout.clone());
-        assert_eq!(
-            wire.steps,
-            sample_rollout().steps,
-            "shares round-trip exactly"
-        );
+        assert_eq!(wire.steps, sample_rollout().steps, "shares round-trip exactly");
         assert_eq!(Rollout::try_from(wire), Ok(rollout));
     }
 

@@ -1,6 +1,8 @@
 //! Replica autoscaling.
 
-use covey_state::scaling::{ScalingMetric, STABILIZATION_MICROS_DEFAULT, AutoscalingState, ScalingRecord, Scaling};
+use covey_state::scaling::{
+    AutoscalingState, STABILIZATION_MICROS_DEFAULT, Scaling, ScalingMetric, ScalingRecord,
+};
 
 use super::rollout::{from_fixed_point, millionths};
 use crate::convert::{InvalidField, convert_all, required};
@@ -17,8 +19,12 @@ impl TryFrom<v1::Scaling> for Scaling {
         let target = match required(scaling.target, "target")? {
             wire::Target::QueueMicros(micros) => ScalingMetric::Queue(micros),
             wire::Target::LatencyMicros(micros) => ScalingMetric::Latency(micros),
-            wire::Target::InFlight(requests) => ScalingMetric::InFlight(millionths("in_flight", requests)? / 1_000),
-            wire::Target::Processor(share) => ScalingMetric::Processor(millionths("processor", share)? / 1_000),
+            wire::Target::InFlight(requests) => {
+                ScalingMetric::InFlight(millionths("in_flight", requests)? / 1_000)
+            }
+            wire::Target::Processor(share) => {
+                ScalingMetric::Processor(millionths("processor", share)? / 1_000)
+            }
         };
         Ok(Self {
             min: scaling.min,
@@ -34,8 +40,12 @@ impl From<Scaling> for v1::Scaling {
         let target = match scaling.aim {
             ScalingMetric::Queue(micros) => wire::Target::QueueMicros(micros),
             ScalingMetric::Latency(micros) => wire::Target::LatencyMicros(micros),
-            ScalingMetric::InFlight(thousandths) => wire::Target::InFlight(from_fixed_point(thousandths, THOUSAND)),
-            ScalingMetric::Processor(thousandths) => wire::Target::Processor(from_fixed_point(thousandths, THOUSAND)),
+            ScalingMetric::InFlight(thousandths) => {
+                wire::Target::InFlight(from_fixed_point(thousandths, THOUSAND))
+            }
+            ScalingMetric::Processor(thousandths) => {
+                wire::Target::Processor(from_fixed_point(thousandths, THOUSAND))
+            }
         };
         Self {
             min: scaling.min,

@@ -5,14 +5,17 @@ use std::collections::BTreeSet;
 use crate::catalog::{Column, FeatureView, JoinKey, Rule};
 use crate::event::DELETED;
 use crate::plan::catalog::{AGGREGATES_MAX, COLUMNS_MAX, ONE_OF_MAX};
-use crate::plan::field::{check_column_name, check_finite, check_text, ensure, invalid, abbreviate, check_limit};
+use crate::plan::field::{
+    abbreviate, check_column_name, check_finite, check_limit, check_text, ensure, invalid,
+};
 use crate::rejection::Rejection;
 use crate::tile::Layout;
 use crate::value::vector::DIMENSION_MAX;
 use crate::value::{DataType, Value};
 use crate::window::condition::CONDITIONS_MAX;
 use crate::window::{
-    Aggregate, DAY, Function, LIST_LENGTH_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN, format_time_span,
+    Aggregate, DAY, Function, LIST_LENGTH_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN,
+    format_time_span,
 };
 
 /// Maximum TTL and future tolerance: 100 years.
@@ -126,7 +129,9 @@ pub(super) fn check_compatible(previous: &FeatureView, next: &FeatureView) -> Re
     })?;
     for (position, column) in previous.columns.iter().enumerate() {
         let counterpart = next.columns.get(position);
-        let same = counterpart.is_some_and(|counterpart| counterpart.name == column.name && counterpart.data_type == column.data_type);
+        let same = counterpart.is_some_and(|counterpart| {
+            counterpart.name == column.name && counterpart.data_type == column.data_type
+        });
         ensure(same, &format!("columns[{position}]"), || {
             format!(
                 "`{}` ({}) must stay where it is: columns can only be appended; declare a new view for another shape",

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use crate::catalog::{FeatureService, FeatureView, InstalledView};
 use crate::key::Key;
 use crate::plan::draft::{Draft, PlanError};
-use crate::plan::field::{check_column_name, check_text, ensure, invalid, check_limit};
+use crate::plan::field::{check_column_name, check_limit, check_text, ensure, invalid};
 use crate::record::Record;
 use crate::transformation::{Formula, TRANSFORMATIONS_MAX};
 use crate::value::DataType;
@@ -106,7 +106,10 @@ fn resolve_inputs(
                 types.insert(selection.name_of(feature), view.feature_type(position));
             }
         }
-        let names = installed.join_keys.iter().map(|key| selection.key_name(&key.name));
+        let names = installed
+            .join_keys
+            .iter()
+            .map(|key| selection.key_name(&key.name));
         keys.extend(names.map(str::to_owned));
     }
     Ok((types, keys))

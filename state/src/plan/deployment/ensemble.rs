@@ -1,8 +1,10 @@
 //! Static validation of ensemble declarations.
 
-use crate::ensemble::{Case, EnsembleStrategy, Ensemble, Fallback, MEMBERS_MAX, Member, Step, WeightedMember};
+use crate::ensemble::{
+    Case, Ensemble, EnsembleStrategy, Fallback, MEMBERS_MAX, Member, Step, WeightedMember,
+};
 use crate::plan::deployment::check_target;
-use crate::plan::field::{check_finite, check_name, check_text, ensure, invalid, check_limit};
+use crate::plan::field::{check_finite, check_limit, check_name, check_text, ensure, invalid};
 use crate::rejection::Rejection;
 
 /// Validates an ensemble whose primary model is `primary`.

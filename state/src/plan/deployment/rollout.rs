@@ -1,19 +1,23 @@
 //! Handles rollout transitions. See [`crate::rollout`] for the invariants.
 
-use crate::output::CommandOutput;
 use crate::deployment::{Deployment, DeploymentRecord, Target};
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft};
-use crate::plan::field::{check_text, conflict, ensure, check_limit, wrong_state};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanResult};
+use crate::plan::field::{check_limit, check_text, conflict, ensure, wrong_state};
 use crate::rejection::Rejection;
 use crate::rollout::{
-    ROUTING_COLUMNS_MAX, ActiveRollout, Evidence, TRANSITION_HISTORY_MAX, RolloutTransition, ManualAction, Progress, Rollout, RolloutChange, STEPS_MAX,
-    Stage, Verdict, PPM_SCALE, evaluate,
+    ActiveRollout, Evidence, ManualAction, PPM_SCALE, Progress, ROUTING_COLUMNS_MAX, Rollout, RolloutChange,
+    RolloutTransition, STEPS_MAX, Stage, TRANSITION_HISTORY_MAX, Verdict, evaluate,
 };
 
 /// Advances a deployment's rollout. Returns the number of the latest rollout.
-pub(in crate::plan) fn update_rollout(draft: &mut Draft<'_>, name: &str, change: &RolloutChange) -> PlanResult {
+pub(in crate::plan) fn update_rollout(
+    draft: &mut Draft<'_>,
+    name: &str,
+    change: &RolloutChange,
+) -> PlanResult {
     let key = Key::Deployment(name.to_owned());
     let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
     let Some(plan) = record.spec.rollout.clone() else {
@@ -89,7 +93,11 @@ pub(super) fn check(spec: &Deployment, plan: &Rollout) -> Result<(), Rejection> 
             format!("{hold} is below zero")
         })?;
     }
-    check_limit(plan.by.len(), ROUTING_COLUMNS_MAX, "columns that decide which version answers")?;
+    check_limit(
+        plan.by.len(),
+        ROUTING_COLUMNS_MAX,
+        "columns that decide which version answers",
+    )?;
     for (index, column) in plan.by.iter().enumerate() {
         check_text(&format!("rollout.by[{index}]"), column)?;
     }
@@ -158,7 +166,12 @@ impl RolloutUpdate<'_> {
                 format!("rollout {number}, {step}")
             };
             let found = describe(self.progress.number, current.step);
-            return Err(conflict("rollout of deployment", name, describe(number, step), found));
+            return Err(conflict(
+                "rollout of deployment",
+                name,
+                describe(number, step),
+                found,
+            ));
         }
         match evaluate(current, evidence, self.at) {
             Verdict::Wait(_) => {}
@@ -184,7 +197,9 @@ impl RolloutUpdate<'_> {
         }
         let is_loading = self.current(name)?.step.is_none();
         match order {
-            ManualAction::Pause | ManualAction::Resume => self.pause(order == ManualAction::Pause, (reason, evidence)),
+            ManualAction::Pause | ManualAction::Resume => {
+                self.pause(order == ManualAction::Pause, (reason, evidence))
+            }
             ManualAction::Promote if is_loading => {
                 let hint = "wait until its first step, or promote it fully";
                 return Err(wrong_state("rollout of deployment", name, "loading", hint));

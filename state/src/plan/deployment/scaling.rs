@@ -1,13 +1,13 @@
 //! Applies autoscaling decisions. [`crate::scaling`] computes the replica count.
 
-use crate::output::CommandOutput;
 use crate::deployment::DeploymentRecord;
 use crate::key::Key;
+use crate::output::CommandOutput;
 use crate::plan::deployment::REPLICAS_MAX;
-use crate::plan::draft::{PlanResult, Draft};
+use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::{check_text, conflict, ensure, wrong_state};
 use crate::rejection::Rejection;
-use crate::scaling::{ScalingMetric, SCALING_HISTORY_MAX, ScalingRecord, Scaling, ScalingChange};
+use crate::scaling::{SCALING_HISTORY_MAX, Scaling, ScalingChange, ScalingMetric, ScalingRecord};
 
 /// Sets the replica count, if it still has the expected value.
 pub(in crate::plan) fn scale(draft: &mut Draft<'_>, name: &str, change: &ScalingChange) -> PlanResult {
@@ -52,8 +52,10 @@ pub(super) fn check(scaling: &Scaling) -> Result<(), Rejection> {
     ensure(scaling.min <= scaling.max, "scaling.min", || {
         format!("{} is above the {} of `max`", scaling.min, scaling.max)
     })?;
-    let (ScalingMetric::Queue(target) | ScalingMetric::InFlight(target) | ScalingMetric::Latency(target) | ScalingMetric::Processor(target)) =
-        scaling.aim;
+    let (ScalingMetric::Queue(target)
+    | ScalingMetric::InFlight(target)
+    | ScalingMetric::Latency(target)
+    | ScalingMetric::Processor(target)) = scaling.aim;
     ensure(target > 0, "scaling.target", || "it is not above zero".to_owned())?;
     ensure(scaling.calm_micros >= 0, "scaling.calm_micros", || {
         format!("{} is below zero", scaling.calm_micros)

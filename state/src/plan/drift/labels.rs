@@ -9,16 +9,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::predictions::oldest_keys;
-use super::{read_summary, check_window};
-use crate::output::CommandOutput;
+use super::{check_window, read_summary};
 use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::monitor::{DriftBook, PredictionRecord, Outcome};
-use crate::plan::draft::{PlanResult, Draft, PlanError};
-use crate::plan::field::{TEXT_BYTES_MAX, ensure, check_limit};
+use crate::monitor::{DriftBook, Outcome, PredictionRecord};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{TEXT_BYTES_MAX, check_limit, ensure};
+use crate::prediction_log::{
+    EARLY_LABEL_BUCKET_MICROS, EarlyLabel, EarlyLabels, JoinedLabel, ServedPrediction,
+};
 use crate::rejection::Rejection;
-use crate::prediction_log::{EARLY_LABEL_BUCKET_MICROS, EarlyLabel, EarlyLabels, JoinedLabel, ServedPrediction};
 use crate::version::ClusterVersion;
 
 /// Maximum number of labels per command.
@@ -64,7 +66,12 @@ pub(in crate::plan) fn record_labels(
             repeated: None,
         }
     } else {
-        let waiting = put_early(draft, deployment, &mut summary, (window_micros, &classified.early));
+        let waiting = put_early(
+            draft,
+            deployment,
+            &mut summary,
+            (window_micros, &classified.early),
+        );
         CommandOutput::Labels {
             joined: count(joined),
             unmatched: count(classified.early.len() as u64),
@@ -109,9 +116,12 @@ fn classify<'a>(
                 classified.early.push((id, *label));
                 continue;
             }
-            Some(PredictionRecord::Waiting(prediction)) if is_first => {
-                (prediction.version, prediction.score, prediction.at, PredictionRecord::Labelled)
-            }
+            Some(PredictionRecord::Waiting(prediction)) if is_first => (
+                prediction.version,
+                prediction.score,
+                prediction.at,
+                PredictionRecord::Labelled,
+            ),
             Some(PredictionRecord::Served(prediction)) if is_first && prediction.label.is_none() => {
                 let label = Some(JoinedLabel {
                     label: *label,
@@ -129,7 +139,8 @@ fn classify<'a>(
                 )
             }
             None
-            | Some(PredictionRecord::Waiting(_) | PredictionRecord::Served(_) | PredictionRecord::Labelled) => {
+            | Some(PredictionRecord::Waiting(_) | PredictionRecord::Served(_) | PredictionRecord::Labelled) =>
+            {
                 classified.repeated += 1;
                 continue;
             }

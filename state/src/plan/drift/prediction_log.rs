@@ -10,11 +10,11 @@ use super::labels::{EarlyLabelMap, find_early, put_outcomes};
 use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::monitor::{DriftBook, PredictionRecord, Outcome};
+use crate::monitor::{DriftBook, Outcome, PredictionRecord};
 use crate::plan::draft::{Draft, PlanError};
-use crate::plan::field::{TEXT_BYTES_MAX, ensure, check_limit};
-use crate::rejection::Rejection;
+use crate::plan::field::{TEXT_BYTES_MAX, check_limit, ensure};
 use crate::prediction_log::{EarlyLabel, JoinedLabel, ServedBatch, ServedPrediction, ServedRows};
+use crate::rejection::Rejection;
 use crate::window::{DAY, HOUR, format_time_span};
 
 /// Maximum days of event time per flush. Equals the number of scheduled deletions per entry, so that expiry keeps up with
@@ -40,9 +40,11 @@ fn check(batch: &ServedBatch) -> Result<(), Rejection> {
     check_limit(count, PREDICTIONS_MAX, "predictions of one flush")?;
     let days: BTreeSet<_> = batch.rows.iter().map(ServedRows::day).collect();
     check_limit(days.len(), FLUSH_DAYS_MAX, "days of one flush")?;
-    ensure(batch.rows.iter().all(ServedRows::is_consistent), "served.rows", || {
-        "columns are not equally long, or times not of one day".to_owned()
-    })
+    ensure(
+        batch.rows.iter().all(ServedRows::is_consistent),
+        "served.rows",
+        || "columns are not equally long, or times not of one day".to_owned(),
+    )
 }
 
 /// Stores predictions with unused ids, and joins their early labels. One that could never be joined to a label is skipped rather
@@ -77,7 +79,10 @@ pub(super) fn put(
         }
     }
     for day in days {
-        draft.schedule_deletion(batch.kept_micros, Expiry::Served(deployment.to_owned(), day, index));
+        draft.schedule_deletion(
+            batch.kept_micros,
+            Expiry::Served(deployment.to_owned(), day, index),
+        );
     }
     put_outcomes(draft, deployment, summary, outcomes)?;
     Ok(())

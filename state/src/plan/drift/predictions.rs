@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::monitor::{DriftBook, PredictionRecord, LoggedPrediction};
+use crate::monitor::{DriftBook, LoggedPrediction, PredictionRecord};
 use crate::plan::draft::{Draft, PlanError};
 use crate::plan::field::TEXT_BYTES_MAX;
 use crate::record::Record;
@@ -58,7 +58,12 @@ pub(super) fn put(
 }
 
 /// The first `count` keys of the kind and deployment of `from`.
-pub(super) fn oldest_keys(draft: &Draft<'_>, deployment: &str, count: u64, from: &Key) -> Result<Vec<Key>, PlanError> {
+pub(super) fn oldest_keys(
+    draft: &Draft<'_>,
+    deployment: &str,
+    count: u64,
+    from: &Key,
+) -> Result<Vec<Key>, PlanError> {
     let mut oldest = Vec::new();
     if count == 0 {
         return Ok(oldest);

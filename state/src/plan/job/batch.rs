@@ -1,7 +1,7 @@
 //! Validates batch prediction jobs.
 
 use crate::job::{BatchPrediction, JobSpec, RowTime};
-use crate::plan::field::{check_name, check_text, ensure, check_limit};
+use crate::plan::field::{check_limit, check_name, check_text, ensure};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
 

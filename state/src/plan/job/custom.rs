@@ -2,12 +2,11 @@
 //!
 //! Invariant: no accepted image, variable or file name can be mistaken for a flag or escape the job's directory.
 
-use crate::job::JobSpec;
-use crate::plan::field::{check_name, ensure, abbreviate, check_limit};
 use crate::custom_job::{
-    MEMORY_BYTES_MIN, Network, PARTS_MAX, CPUS_MAX, PROGRAM_BYTES_MAX, Program, Resources,
-    TIME_MICROS_MAX,
+    CPUS_MAX, MEMORY_BYTES_MIN, Network, PARTS_MAX, PROGRAM_BYTES_MAX, Program, Resources, TIME_MICROS_MAX,
 };
+use crate::job::JobSpec;
+use crate::plan::field::{abbreviate, check_limit, check_name, ensure};
 use crate::rejection::Rejection;
 use crate::window::{SECOND, format_time_span};
 
@@ -93,11 +92,9 @@ fn check_resources(resources: Resources) -> Result<(), Rejection> {
     ensure(memory_bytes >= MEMORY_BYTES_MIN, "run.resources.memory", || {
         format!("{memory_bytes} bytes are less than {MEMORY_BYTES_MIN}")
     })?;
-    ensure(
-        (1..=CPUS_MAX).contains(&cpus),
-        "run.resources.processors",
-        || format!("{cpus} is not a number from 1 to {CPUS_MAX}"),
-    )?;
+    ensure((1..=CPUS_MAX).contains(&cpus), "run.resources.processors", || {
+        format!("{cpus} is not a number from 1 to {CPUS_MAX}")
+    })?;
     ensure(
         (SECOND..=TIME_MICROS_MAX).contains(&time_micros),
         "run.resources.time",

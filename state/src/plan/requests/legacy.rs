@@ -9,7 +9,7 @@ use crate::id::Timestamp;
 use crate::key::Key;
 use crate::plan::draft::Draft;
 use crate::record::Record;
-use crate::request::{EVICTIONS_PER_REQUEST, RETENTION_MICROS, LegacyResponse, RequestId};
+use crate::request::{EVICTIONS_PER_REQUEST, LegacyResponse, RETENTION_MICROS, RequestId};
 use crate::state_reader::Fault;
 
 /// Stores the outcome and deletes a few old ones.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::expiry::{RESPONSE_BUCKET_MICROS, Expiry, PRODUCER_RETENTION_MICROS, response_bucket};
+use crate::expiry::{Expiry, PRODUCER_RETENTION_MICROS, RESPONSE_BUCKET_MICROS, response_bucket};
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::plan::draft::Draft;
@@ -69,14 +69,16 @@ impl Producers {
             let producer = record.map_or(Ok(initial), |record| read(record, self.now))?;
             self.by_name.insert(name.to_owned(), producer);
         }
-        Ok(self
-            .by_name
-            .get_mut(name)
-            .expect("inserted above if missing"))
+        Ok(self.by_name.get_mut(name).expect("inserted above if missing"))
     }
 
     /// Records a response to this sequence number.
-    pub(super) fn record_response(&mut self, draft: &mut Draft<'_>, name: &str, sequence: u64) -> Result<(), Fault> {
+    pub(super) fn record_response(
+        &mut self,
+        draft: &mut Draft<'_>,
+        name: &str,
+        sequence: u64,
+    ) -> Result<(), Fault> {
         let (now, bucket) = (self.now, response_bucket(self.now));
         let producer = self.get_or_insert(draft, name)?;
         producer.answered_at = now;
@@ -100,11 +102,7 @@ impl Producers {
     }
 
     /// Deletes a producer that has been idle for [`PRODUCER_RETENTION_MICROS`]; otherwise schedules the next check.
-    pub(in crate::plan) fn expire_if_idle(
-        &mut self,
-        draft: &mut Draft<'_>,
-        name: &str,
-    ) -> Result<(), Fault> {
+    pub(in crate::plan) fn expire_if_idle(&mut self, draft: &mut Draft<'_>, name: &str) -> Result<(), Fault> {
         let now = self.now;
         let expires_at = self
             .get_or_insert(draft, name)?
@@ -114,7 +112,10 @@ impl Producers {
             self.by_name.remove(name);
             draft.delete(Key::ProducerFloor(name.to_owned()));
         } else {
-            draft.schedule_deletion(expires_at.micros() - now.micros(), Expiry::Producer(name.to_owned()));
+            draft.schedule_deletion(
+                expires_at.micros() - now.micros(),
+                Expiry::Producer(name.to_owned()),
+            );
         }
         Ok(())
     }

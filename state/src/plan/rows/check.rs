@@ -228,9 +228,12 @@ fn check_value(column: &Column, value: &Value, limits: Limits) -> Result<Value, 
         Value::Float64(number) if is_float(expected) && !number.is_finite() => {
             return Err(format!("column `{name}` must be a finite number, found {number}"));
         }
-        found => found
-            .stored_as(expected)
-            .ok_or_else(|| format!("column `{name}` must be {expected}, found {}", describe_value(found)))?,
+        found => found.stored_as(expected).ok_or_else(|| {
+            format!(
+                "column `{name}` must be {expected}, found {}",
+                describe_value(found)
+            )
+        })?,
     };
     let bytes = stored.content_bytes();
     if bytes > limits.bytes {

@@ -43,7 +43,9 @@ pub(super) fn visit_remaining(
 ) -> Result<(), Fault> {
     let from = Key::history_from(entity.clone(), schema.id, newest);
     view.glance(&from, &mut |key, record| match (key, record) {
-        (Key::History(key_entity, key_view, version), Record::Row(row)) if key_entity == entity && *key_view == schema.id => {
+        (Key::History(key_entity, key_view, version), Record::Row(row))
+            if key_entity == entity && *key_view == schema.id =>
+        {
             match removed.contains(&version.0) {
                 true => ControlFlow::Continue(()),
                 false => visit(row),
@@ -98,7 +100,10 @@ pub(super) fn resolve_versions(
     for (entity, replacement) in replacements {
         let key = Key::Replacement(batch.entities[entity].clone(), schema.id);
         let last = draft.get::<Replacement>(&key)?;
-        draft.put(key, last.map_or(replacement, |last| last.fieldwise_max(replacement)));
+        draft.put(
+            key,
+            last.map_or(replacement, |last| last.fieldwise_max(replacement)),
+        );
     }
     Ok(changes)
 }
@@ -106,7 +111,12 @@ pub(super) fn resolve_versions(
 type Events = BTreeMap<(usize, EntityKey), EventUpdate>;
 
 /// Loads the stored state of the batch's events.
-fn load_events(draft: &Draft<'_>, view: ViewId, batch: &Batch, positions: &[usize]) -> Result<Events, PlanError> {
+fn load_events(
+    draft: &Draft<'_>,
+    view: ViewId,
+    batch: &Batch,
+    positions: &[usize],
+) -> Result<Events, PlanError> {
     let event = |valid: &ValidRow| {
         (
             valid.entity,
@@ -200,7 +210,10 @@ impl EventUpdate {
                 .find(|existing| existing.row == row.version())
         };
         for row in self.stored {
-            let (was_current, is_retained) = (Some(row.version()) == self.previous_current, version(&row).is_some());
+            let (was_current, is_retained) = (
+                Some(row.version()) == self.previous_current,
+                version(&row).is_some(),
+            );
             if was_current && row.version() != current {
                 draft.delete(row_key(&entity, view, row.version(), was_current));
                 changes.removed.entry(index).or_default().insert(row.version());
@@ -217,7 +230,9 @@ impl EventUpdate {
                     batch.rows.push(ValidRow { entity: index, row });
                     continue;
                 }
-                Some(existing) if !existing.deleted => draft.put(row_key(&entity, view, existing.row, false), row),
+                Some(existing) if !existing.deleted => {
+                    draft.put(row_key(&entity, view, existing.row, false), row)
+                }
                 Some(_) | None => {}
             }
             changes.non_current += 1;

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::output::CommandOutput;
 use crate::expiry::Expiry;
 use crate::id::Timestamp;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{check_limit, wrong_state};
 use crate::plan::topology;
 use crate::plan::tracking::{check_length, check_tag, check_title};
 use crate::rejection::Rejection;
 use crate::tracking::{
-    SOFT_DELETE_RETENTION_MICROS, EXPERIMENT_TAGS_MAX, EXPERIMENTS_MAX, Experiment, ExperimentChange,
+    EXPERIMENT_TAGS_MAX, EXPERIMENTS_MAX, Experiment, ExperimentChange, SOFT_DELETE_RETENTION_MICROS,
 };
 
 /// The object kind used in rejections.
@@ -59,7 +59,9 @@ pub(super) fn create(
 pub(super) fn change(draft: &mut Draft<'_>, id: u64, change: &ExperimentChange) -> PlanResult {
     let mut experiment = require_experiment(draft, id)?;
     match (experiment.deleted_at, change) {
-        (None, ExperimentChange::Restore) | (Some(_), ExperimentChange::Delete) => return Ok(CommandOutput::Done),
+        (None, ExperimentChange::Restore) | (Some(_), ExperimentChange::Delete) => {
+            return Ok(CommandOutput::Done);
+        }
         (Some(_), ExperimentChange::Restore) | (None, _) => {}
         (Some(_), _) => return Err(wrong_state(KIND, &experiment.name, "deleted", "restore it first").into()),
     }

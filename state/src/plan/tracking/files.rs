@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use crate::key::Key;
 use crate::plan::draft::PlanError;
-use crate::plan::field::{ensure, abbreviate, wrong_state};
+use crate::plan::field::{abbreviate, ensure, wrong_state};
 use crate::plan::registry::check_artifact;
 use crate::plan::tracking::edit::RunEditor;
 use crate::plan::tracking::log::check_total;
@@ -22,7 +22,11 @@ impl RunEditor<'_, '_> {
         let keys: Vec<Key> = directories.iter().copied().chain([path]).map(file).collect();
         let mut existing = self.draft.view().get_many(&keys)?;
         let exists = existing.pop().flatten().is_some();
-        if let Some((directory, _)) = directories.iter().zip(&existing).find(|(_, existing)| existing.is_some()) {
+        if let Some((directory, _)) = directories
+            .iter()
+            .zip(&existing)
+            .find(|(_, existing)| existing.is_some())
+        {
             return Err(wrong_state("path", directory, "a file", "store the new file beside it").into());
         }
         if !exists {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::key::Key;
 use crate::plan::draft::PlanError;
-use crate::plan::field::{check_label, ensure, check_limit};
+use crate::plan::field::{check_label, check_limit, ensure};
 use crate::plan::tracking::edit::RunEditor;
 use crate::plan::tracking::log::check_total;
 use crate::plan::tracking::{check_length, check_line, check_tag};
@@ -35,7 +35,10 @@ impl RunEditor<'_, '_> {
         }
         let keys: Vec<Key> = requested.keys().map(|part| self.key(part.clone())).collect();
         let existing = self.draft.view().get_many(&keys)?;
-        let new = requested.into_iter().zip(existing).filter(|(_, existing)| existing.is_none());
+        let new = requested
+            .into_iter()
+            .zip(existing)
+            .filter(|(_, existing)| existing.is_none());
         for ((part, record), _) in new {
             self.run.counts.links += 1;
             self.put(part, None, record);

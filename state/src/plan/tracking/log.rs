@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::key::Key;
 use crate::plan::draft::PlanError;
-use crate::plan::field::{check_label, abbreviate, check_limit, wrong_state};
+use crate::plan::field::{abbreviate, check_label, check_limit, wrong_state};
 use crate::plan::tracking::edit::RunEditor;
 use crate::plan::tracking::{check_length, check_line, check_tag};
 use crate::rejection::Rejection;
@@ -43,7 +43,9 @@ impl RunEditor<'_, '_> {
         let existing: Vec<Option<String>> = self.draft.get_many(&keys.collect::<Vec<_>>())?;
         for ((name, value), existing) in logged.into_iter().zip(existing) {
             match existing {
-                Some(existing) if existing != *value => return Err(immutable_param_error(name, &existing, value).into()),
+                Some(existing) if existing != *value => {
+                    return Err(immutable_param_error(name, &existing, value).into());
+                }
                 Some(_) => {}
                 None => {
                     self.run.counts.params += 1;
@@ -91,7 +93,11 @@ impl RunEditor<'_, '_> {
         let maybe_stored = logged.iter().filter(|(_, point)| !is_newer(point));
         let maybe_stored: Vec<Key> = maybe_stored.map(|(key, _)| key.clone()).collect();
         let existing: Vec<Option<Point>> = self.draft.get_many(&maybe_stored)?;
-        for (key, _) in maybe_stored.iter().zip(existing).filter(|(_, existing)| existing.is_some()) {
+        for (key, _) in maybe_stored
+            .iter()
+            .zip(existing)
+            .filter(|(_, existing)| existing.is_some())
+        {
             logged.remove(key);
         }
         let mut newest: BTreeMap<&String, &Point> = BTreeMap::new();
@@ -115,7 +121,10 @@ impl RunEditor<'_, '_> {
     ) {
         for (name, point) in newest {
             let existing = current.remove(name).flatten();
-            if existing.as_ref().is_none_or(|existing| existing.recency() < point.recency()) {
+            if existing
+                .as_ref()
+                .is_none_or(|existing| existing.recency() < point.recency())
+            {
                 self.run.counts.metrics += u64::from(existing.is_none());
                 self.put(RunPart::Metric((*name).clone()), existing, (*point).clone());
             }
@@ -142,7 +151,12 @@ fn immutable_param_error(name: &str, existing: &str, value: &str) -> Rejection {
         "a parameter is written once; log `{}` under another name",
         abbreviate(value)
     );
-    wrong_state("parameter", name, format!("`{}` already", abbreviate(existing)), hint)
+    wrong_state(
+        "parameter",
+        name,
+        format!("`{}` already", abbreviate(existing)),
+        hint,
+    )
 }
 
 /// Rejects more than `limit` parts of a run.

@@ -1,16 +1,17 @@
 //! Handles the run lifecycle.
 
-use crate::output::CommandOutput;
 use crate::expiry::Expiry;
 use crate::key::Key;
-use crate::plan::draft::{PlanResult, Draft, PlanError};
-use crate::plan::field::{check_token, ensure, abbreviate, wrong_state};
+use crate::output::CommandOutput;
+use crate::plan::draft::{Draft, PlanError, PlanResult};
+use crate::plan::field::{abbreviate, check_token, ensure, wrong_state};
 use crate::plan::tracking::edit::RunEditor;
 use crate::plan::tracking::experiment::check_restorable;
 use crate::plan::tracking::{check_length, check_title};
 use crate::rejection::Rejection;
 use crate::tracking::{
-    SOFT_DELETE_RETENTION_MICROS, NAME_CHARS_MAX, Run, RunChange, RunCounts, RunPart, RunSpec, RunStatus, RunUpdate,
+    NAME_CHARS_MAX, Run, RunChange, RunCounts, RunPart, RunSpec, RunStatus, RunUpdate,
+    SOFT_DELETE_RETENTION_MICROS,
 };
 
 /// The object kind used in rejections.
@@ -102,8 +103,10 @@ impl RunEditor<'_, '_> {
     fn delete(&mut self) {
         let now = self.draft.now;
         self.run.deleted_at = Some(now);
-        self.draft
-            .schedule_deletion(SOFT_DELETE_RETENTION_MICROS, Expiry::Run(self.run.id.clone(), now));
+        self.draft.schedule_deletion(
+            SOFT_DELETE_RETENTION_MICROS,
+            Expiry::Run(self.run.id.clone(), now),
+        );
     }
 
     fn restore(&mut self) -> Result<(), Rejection> {
@@ -119,11 +122,15 @@ fn check_id(id: &str) -> Result<(), Rejection> {
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
     let has_valid_start = id.starts_with(|first: char| first.is_ascii_alphanumeric());
-    ensure(has_valid_chars && has_valid_start && id.len() <= NAME_CHARS_MAX, "id", || {
-        format!(
-            "`{}` must start with a letter or digit, go on with letters, digits, `-` and `_`, and have at most \
+    ensure(
+        has_valid_chars && has_valid_start && id.len() <= NAME_CHARS_MAX,
+        "id",
+        || {
+            format!(
+                "`{}` must start with a letter or digit, go on with letters, digits, `-` and `_`, and have at most \
              {NAME_CHARS_MAX} characters",
-            abbreviate(id).escape_debug()
-        )
-    })
+                abbreviate(id).escape_debug()
+            )
+        },
+    )
 }

@@ -56,7 +56,10 @@ impl<'t> Parser<'t> {
         }
         match self.is_at_end() {
             true => Ok((name, descending)),
-            false => Err(self.error(&format!("'{}' is not expected; write ASC or DESC", self.token_text()))),
+            false => Err(self.error(&format!(
+                "'{}' is not expected; write ASC or DESC",
+                self.token_text()
+            ))),
         }
     }
 
@@ -101,7 +104,10 @@ impl<'t> Parser<'t> {
                 Entity::Attribute => format!("numeric attribute: {}", name.key),
                 _ => name.entity.name().to_owned(),
             };
-            let reason = format!("Expected numeric value type for {what}. Found {}", self.token_text());
+            let reason = format!(
+                "Expected numeric value type for {what}. Found {}",
+                self.token_text()
+            );
             return Err(self.error(&reason));
         };
         self.next += 1;
@@ -112,20 +118,29 @@ impl<'t> Parser<'t> {
         let can_be_missing = matches!(name.entity, Entity::Param | Entity::Tag);
         match self.peek() {
             Some(Token::Comparison(Comparison::Equal)) => return Ok(ValuePredicate::Is(self.value(name)?)),
-            Some(Token::Comparison(Comparison::Unequal)) => return Ok(ValuePredicate::IsNot(self.value(name)?)),
+            Some(Token::Comparison(Comparison::Unequal)) => {
+                return Ok(ValuePredicate::IsNot(self.value(name)?));
+            }
             _ => {}
         }
         for (word, ignore_case) in [("LIKE", false), ("ILIKE", true)] {
             if self.is_word(word) {
                 let pattern = self.value(name)?;
-                return Ok(ValuePredicate::Like { pattern, any_case: ignore_case });
+                return Ok(ValuePredicate::Like {
+                    pattern,
+                    any_case: ignore_case,
+                });
             }
         }
         let start = self.next;
         if can_be_missing && self.eat_word("IS") {
             let is_not_null = self.eat_word("NOT");
             if self.eat_word("NULL") {
-                return Ok(if is_not_null { ValuePredicate::Present } else { ValuePredicate::Missing });
+                return Ok(if is_not_null {
+                    ValuePredicate::Present
+                } else {
+                    ValuePredicate::Missing
+                });
             }
         } else if !can_be_missing {
             let is_negated = self.eat_word("NOT");
@@ -179,7 +194,10 @@ impl<'t> Parser<'t> {
             expected = Token::Comma;
         }
         let reason = "While parsing a list in the query, expected a non-empty list of string values";
-        Err(self.error(&format!("{reason}, as ('a', 'b'), but got '{}'", self.token_text())))
+        Err(self.error(&format!(
+            "{reason}, as ('a', 'b'), but got '{}'",
+            self.token_text()
+        )))
     }
 
     fn invalid_comparator(&self, name: &Name, supported: &str) -> String {

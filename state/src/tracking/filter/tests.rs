@@ -35,7 +35,10 @@ fn metrics_are_compared_with_numbers() {
             assert_eq!(found.test, ValuePredicate::Number(comparison, -0.0015));
         }
     }
-    assert_eq!(parse_one("metrics.a>-1").test, ValuePredicate::Number(Comparison::More, -1.0));
+    assert_eq!(
+        parse_one("metrics.a>-1").test,
+        ValuePredicate::Number(Comparison::More, -1.0)
+    );
     assert_eq!(
         parse_error("metrics.rmse > 'x'"),
         "Expected numeric value type for metric. Found 'x' (at character 16)"
@@ -68,7 +71,10 @@ fn parameters_and_tags_are_compared_with_quoted_strings() {
     }
     assert!(parse_error("params.a = 0.1").starts_with("Expected a quoted string value for parameter"));
     for invalid in ["params.a > '1'", "tags.a IN ('1')", "tags.a IS 'x'", "tags.a"] {
-        assert!(parse_error(invalid).starts_with("Invalid comparator '"), "{invalid}");
+        assert!(
+            parse_error(invalid).starts_with("Invalid comparator '"),
+            "{invalid}"
+        );
     }
 }
 
@@ -86,7 +92,10 @@ fn keys_with_other_characters_are_quoted() {
         parse_one("tags.`it``s` = 'it''s'").column,
         Column::Tag("it`s".to_owned())
     );
-    assert_eq!(parse_one("tags.a = 'it''s'").test, ValuePredicate::Is("it's".to_owned()));
+    assert_eq!(
+        parse_one("tags.a = 'it''s'").test,
+        ValuePredicate::Is("it's".to_owned())
+    );
     assert!(parse_error("tags.a = 'x").starts_with("the quote ' is not closed"));
 }
 
@@ -102,7 +111,10 @@ fn a_name_without_an_entity_is_an_attribute() {
     ] {
         let found = parse_one(&format!("{name} IN ('a', \"b\")"));
         assert_eq!(found.column, Column::Attribute(attribute));
-        assert_eq!(found.test, ValuePredicate::OneOf(vec!["a".to_owned(), "b".to_owned()]));
+        assert_eq!(
+            found.test,
+            ValuePredicate::OneOf(vec!["a".to_owned(), "b".to_owned()])
+        );
     }
     for (name, attribute) in [
         ("start_time", Attribute::Started),

@@ -127,7 +127,10 @@ impl Vocabulary {
         let found = entities.find(|entity| entity.names().contains(&name));
         found.ok_or_else(|| {
             let known = self.entities.iter().map(|entity| entity.name());
-            format!("Invalid entity type '{name}'. Valid values are {}", quote_list(known))
+            format!(
+                "Invalid entity type '{name}'. Valid values are {}",
+                quote_list(known)
+            )
         })
     }
 

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use super::matcher::RunMatcher;
 use super::prefilter::Prefilter;
-use super::source::{RangeScan, DescendingScan, IndexEntry, Scope, Source};
+use super::source::{DescendingScan, IndexEntry, RangeScan, Scope, Source};
 use crate::state_reader::{Fault, StateReader};
-use crate::tracking::{IndexValue, Lifecycle, MetricValue, RunSortKey, Rank};
+use crate::tracking::{IndexValue, Lifecycle, MetricValue, Rank, RunSortKey};
 
 /// Bounds on the runs evaluated per step. The minimum amortizes a step's fixed cost.
 const RUNS_PER_STEP_MAX: usize = 100;
@@ -62,12 +62,20 @@ impl AccessPath {
 
     /// Scans an index range that contains every run.
     pub(super) fn full_scan(scope: Scope, range: Range<IndexValue>) -> Self {
-        Self::new(scope, PathKind::Unordered, Source::Ascending(RangeScan::new(range)))
+        Self::new(
+            scope,
+            PathKind::Unordered,
+            Source::Ascending(RangeScan::new(range)),
+        )
     }
 
     /// Scans the index range of one condition's candidates.
     pub(super) fn condition_scan(scope: Scope, range: Range<IndexValue>) -> Self {
-        Self::new(scope, PathKind::Condition, Source::Ascending(RangeScan::new(range)))
+        Self::new(
+            scope,
+            PathKind::Condition,
+            Source::Ascending(RangeScan::new(range)),
+        )
     }
 
     /// Looks up these run ids, which need not exist.
@@ -82,7 +90,11 @@ impl AccessPath {
 
     /// Scans an index range that is in result order.
     pub(super) fn ordered_scan(scope: Scope, range: Range<IndexValue>) -> Self {
-        Self::new(scope, PathKind::ResultOrder, Source::Ascending(RangeScan::new(range)))
+        Self::new(
+            scope,
+            PathKind::ResultOrder,
+            Source::Ascending(RangeScan::new(range)),
+        )
     }
 
     /// Scans the sort metric's index. `None` if only runs without a value remain.
@@ -127,7 +139,9 @@ impl AccessPath {
                 return Ok(self.is_complete(page.limit));
             }
             PathKind::Unordered | PathKind::Condition => {}
-            PathKind::ResultOrder | PathKind::Metric { .. } => self.fill_buffer(view, prefilter, batch_size)?,
+            PathKind::ResultOrder | PathKind::Metric { .. } => {
+                self.fill_buffer(view, prefilter, batch_size)?
+            }
         }
         let mut candidates = Vec::with_capacity(batch_size);
         while candidates.len() < batch_size
@@ -149,9 +163,15 @@ impl AccessPath {
     }
 
     /// Reads until there are enough runs to evaluate, which takes many keys if the prefilter is selective.
-    fn fill_buffer(&mut self, view: &dyn StateReader, prefilter: &Prefilter, batch_size: usize) -> Result<(), Fault> {
+    fn fill_buffer(
+        &mut self,
+        view: &dyn StateReader,
+        prefilter: &Prefilter,
+        batch_size: usize,
+    ) -> Result<(), Fault> {
         let mut keys = 0;
-        while self.runs.len() < batch_size && keys < batch_size * KEYS_PER_RUN && !self.source.is_exhausted() {
+        while self.runs.len() < batch_size && keys < batch_size * KEYS_PER_RUN && !self.source.is_exhausted()
+        {
             let read = self.source.read(view, self.scope, batch_size)?;
             // Even an empty read has a cost.
             keys += read.len().max(1);

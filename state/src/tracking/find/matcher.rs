@@ -8,7 +8,8 @@ use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::{Fault, StateReader};
 use crate::tracking::{
-    Attribute, Column, DatasetField, DatasetInput, MetricValue, RunSortKey, Rank, Run, RunPart, Search, ValuePredicate,
+    Attribute, Column, DatasetField, DatasetInput, MetricValue, Rank, Run, RunPart, RunSortKey, Search,
+    ValuePredicate,
 };
 
 /// Matches a group's runs, reading only the parts that the search needs.
@@ -55,7 +56,11 @@ impl<'a> RunMatcher<'a> {
     }
 
     /// The sort keys of the runs that are in scope and match all conditions, each with whether it is deleted.
-    pub(super) fn matching_keys(&self, scope: Scope, runs: &[String]) -> Result<Vec<(RunSortKey, bool)>, Fault> {
+    pub(super) fn matching_keys(
+        &self,
+        scope: Scope,
+        runs: &[String],
+    ) -> Result<Vec<(RunSortKey, bool)>, Fault> {
         let parts = || std::iter::once(&RunPart::Head).chain(&self.parts);
         let keys = runs
             .iter()
@@ -182,7 +187,10 @@ fn attribute_of(run: &Run, attribute: Attribute) -> ColumnValue<'_> {
         Attribute::Name => ColumnValue::Text(&run.name),
         Attribute::User => ColumnValue::Text(&run.user),
         Attribute::Status => ColumnValue::Text(run.status.name()),
-        Attribute::Source => run.source.as_deref().map_or(ColumnValue::Missing, ColumnValue::Text),
+        Attribute::Source => run
+            .source
+            .as_deref()
+            .map_or(ColumnValue::Missing, ColumnValue::Text),
         Attribute::ModelType => ColumnValue::Text(&run.model_type),
         Attribute::Started => time(run.started_at),
         Attribute::Ended => run.ended_at.map_or(ColumnValue::Missing, time),

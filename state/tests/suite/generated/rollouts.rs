@@ -6,7 +6,7 @@ use proptest::sample::select;
 use covey_state::Command;
 use covey_state::deployment::Deployment;
 use covey_state::rollout::{Evidence, ManualAction, RolloutChange};
-use covey_state::scaling::{ScalingMetric, Scaling, ScalingChange};
+use covey_state::scaling::{Scaling, ScalingChange, ScalingMetric};
 
 use crate::suite::{rollouts, samples};
 

@@ -97,7 +97,10 @@ fn terms(after: &Placements, cost: fn(u64, u64) -> u64) -> BTreeMap<GroupId, u64
     );
     let term = |amount: u64, mean: u64| (amount * BASE / mean).min(64 * BASE) / 250 * 250;
     let cost_of = |placed: &Placement| cost(term(placed.weight.bytes, bytes), term(placed.weight.load, load));
-    after.iter().map(|(group, placed)| (*group, cost_of(placed))).collect()
+    after
+        .iter()
+        .map(|(group, placed)| (*group, cost_of(placed)))
+        .collect()
 }
 
 /// The cost of the voters of every open node.
@@ -209,7 +212,10 @@ fn home_policy_is_satisfied_where_feasible(problem: &Problem, after: &Placements
         let mut available_zones: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for node in nodes(problem, &open) {
-            available_zones.entry(&node.region).or_default().insert(&node.zone);
+            available_zones
+                .entry(&node.region)
+                .or_default()
+                .insert(&node.zone);
             *counts.entry(&node.region).or_default() += 1;
         }
         let mut placed: BTreeMap<&str, usize> = BTreeMap::new();
@@ -222,7 +228,10 @@ fn home_policy_is_satisfied_where_feasible(problem: &Problem, after: &Placements
             Policy::Anywhere => {}
             Policy::SurviveZone { home } => {
                 let count = placement.voters.len();
-                if available_zones.get(home.as_str()).is_some_and(|zones| zones.len() >= count) {
+                if available_zones
+                    .get(home.as_str())
+                    .is_some_and(|zones| zones.len() >= count)
+                {
                     prop_assert_eq!(
                         placed.get(home.as_str()),
                         Some(&count),
@@ -235,7 +244,12 @@ fn home_policy_is_satisfied_where_feasible(problem: &Problem, after: &Placements
             Policy::SurviveRegion { home } if placement.voters.len() == 5 => {
                 let full = counts.values().filter(|count| **count >= 2).count();
                 if full >= 3 && counts.get(home.as_str()).is_some_and(|count| *count >= 2) {
-                    prop_assert_eq!(placed.get(home.as_str()), Some(&2), "{} is not in its home region", group);
+                    prop_assert_eq!(
+                        placed.get(home.as_str()),
+                        Some(&2),
+                        "{} is not in its home region",
+                        group
+                    );
                     prop_assert!(
                         placed.len() >= 3 && placed.values().all(|count| *count <= 2),
                         "{placed:?}"
@@ -314,14 +328,23 @@ fn leaders_are_eligible_and_balanced(problem: &Problem, after: &Placements) -> C
         let home = problem.groups[group].policy.home();
         let home_voters = nodes(problem, &voters).filter(|node| home == Some(node.region.as_str()));
         let home_voters: BTreeSet<NodeId> = home_voters.map(|node| node.id).collect();
-        if home_voters.is_empty() { voters } else { home_voters }
+        if home_voters.is_empty() {
+            voters
+        } else {
+            home_voters
+        }
     };
     let mut led: BTreeMap<NodeId, u64> = open.iter().map(|node| (*node, 0)).collect();
     for (group, placement) in after {
         let eligible = eligible(group, placement);
         match placement.preferred_leader {
             Some(leader) => {
-                prop_assert!(eligible.contains(&leader), "{} prefers ineligible leader {}", group, leader);
+                prop_assert!(
+                    eligible.contains(&leader),
+                    "{} prefers ineligible leader {}",
+                    group,
+                    leader
+                );
                 *led.entry(leader).or_default() += costs[group];
             }
             None => prop_assert!(eligible.is_empty(), "{} has no leader", group),

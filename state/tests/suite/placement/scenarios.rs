@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::id::{GroupId, NodeId};
 use covey_state::namespace::Policy;
-use covey_state::placement::{Problem, MoveReason, feasible, moves, place};
+use covey_state::placement::{MoveReason, Problem, feasible, moves, place};
 use covey_state::topology::{NodeState, Pins, Placement, Weight};
 
 use super::clusters::{Placements, node, plain};
@@ -59,7 +59,10 @@ fn region_survival_puts_two_voters_and_the_leader_in_the_home_region() {
     assert!(shapes.is_subset(&BTreeSet::from(two_two_one)), "{shapes:?}");
     for (group, placement) in placed.iter().filter(|(group, _)| **group != GroupId::CONTROL) {
         let leader = placement.preferred_leader.expect("the group has a leader");
-        assert!(leader.get() <= 3, "{group} is led by {leader}, outside the home region");
+        assert!(
+            leader.get() <= 3,
+            "{group} is led by {leader}, outside the home region"
+        );
     }
 }
 
@@ -98,7 +101,10 @@ fn policy_change_moves_voters_to_the_home_region_with_a_reason() {
     let moved = moves(&problem, &before, &after);
     let voters: Vec<_> = moved.iter().filter(|each| each.role == "voter").collect();
     assert_eq!(voters.len(), 16);
-    assert!(voters.iter().all(|each| each.reason == MoveReason::Policy), "{voters:?}");
+    assert!(
+        voters.iter().all(|each| each.reason == MoveReason::Policy),
+        "{voters:?}"
+    );
 }
 
 #[test]
@@ -273,7 +279,10 @@ fn pinned_leader_leads_again_after_an_outage_or_drain() {
         let meanwhile = place(&without, &placed);
         let others_lead =
             |placed: &Placement| placed.preferred_leader.is_some() && placed.preferred_leader != Some(chosen);
-        assert!(meanwhile.values().all(others_lead), "another node leads meanwhile");
+        assert!(
+            meanwhile.values().all(others_lead),
+            "another node leads meanwhile"
+        );
         assert_eq!(place(&without, &meanwhile), meanwhile);
         for (group, placement) in place(&problem, &meanwhile) {
             let led = (placement.preferred_leader, placement.pins.leader);
@@ -293,7 +302,10 @@ fn uncreated_group_has_one_voter_which_is_replaced_if_dead() {
         ..Placement::default()
     };
     placed.insert(GroupId::new(1), uncreated.clone());
-    assert_eq!(place(&problem, &placed)[&GroupId::new(1)].voters, uncreated.voters);
+    assert_eq!(
+        place(&problem, &placed)[&GroupId::new(1)].voters,
+        uncreated.voters
+    );
     problem.dead.insert(NodeId::new(2));
     let voters = place(&problem, &placed)[&GroupId::new(1)].voters.clone();
     assert!(

@@ -141,7 +141,10 @@ fn placement_must_be_consistent_and_match_the_current_revision() {
         world.rejection(set_placement(1, 1, &[1], &[1])),
         "placement.learners is invalid: n1 is a voter too"
     );
-    assert_eq!(world.rejection(set_placement(1, 1, &[5], &[])), "node `n5` does not exist");
+    assert_eq!(
+        world.rejection(set_placement(1, 1, &[5], &[])),
+        "node `n5` does not exist"
+    );
 }
 
 #[test]

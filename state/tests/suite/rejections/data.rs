@@ -1,9 +1,9 @@
 //! Bad input to models, datasets, jobs, drift windows and pipelines.
 
-use covey_state::output::CommandOutput;
 use covey_state::id::{Digest, NodeId};
 use covey_state::job::BatchPrediction;
 use covey_state::monitor::{DriftReport, FlushSource, LoggedPrediction};
+use covey_state::output::CommandOutput;
 use covey_state::pipeline::Stage;
 use covey_state::plan::BATCH_CHUNKS_MAX;
 use covey_state::window::HOUR;
@@ -131,7 +131,10 @@ fn unclaimed_job_cannot_advance() {
         world.rejection(samples::advance_job(1, 1)),
         "job `job-1` has changed: expected epoch 1, found epoch 0"
     );
-    assert_eq!(world.rejection(samples::submit_job()), "job `job-1` exists already");
+    assert_eq!(
+        world.rejection(samples::submit_job()),
+        "job `job-1` exists already"
+    );
 }
 
 #[test]
@@ -218,7 +221,9 @@ fn batch_prediction_validates_its_rows_chunks_and_file() {
         rejection(|batch| batch.version = 0),
         "batch.version is invalid: versions count from 1"
     );
-    assert!(rejection(|batch| batch.rows = 2 * BATCH_CHUNKS_MAX + 1).contains("pieces of a batch prediction"));
+    assert!(
+        rejection(|batch| batch.rows = 2 * BATCH_CHUNKS_MAX + 1).contains("pieces of a batch prediction")
+    );
     assert!(rejection(|batch| batch.file = vec![batch.file[0].clone(); 17]).contains("parts of a file"));
 }
 
@@ -305,7 +310,10 @@ fn only_one_run_is_open_and_runs_respect_the_cooldown() {
         world.rejection(samples::start_pipeline(59)),
         "pipeline `retrain` is cooling down after run 1: the next run may be as of 1700003600000000us or later"
     );
-    assert_eq!(world.execute(samples::start_pipeline(60)), Ok(CommandOutput::Number(2)));
+    assert_eq!(
+        world.execute(samples::start_pipeline(60)),
+        Ok(CommandOutput::Number(2))
+    );
 }
 
 #[test]
@@ -360,7 +368,9 @@ fn run_advances_only_forward_from_its_current_stage() {
         )),
         "pipeline run `retrain/1` has changed: expected stage 1, found stage 0"
     );
-    world.execute(advance(1, 0, training())).expect("training comes next");
+    world
+        .execute(advance(1, 0, training()))
+        .expect("training comes next");
     assert_eq!(
         world.rejection(advance(1, 1, training())),
         "stage is invalid: training does not come after training"

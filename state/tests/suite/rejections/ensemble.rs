@@ -1,7 +1,9 @@
 //! Validation and storage of ensembles.
 
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::ensemble::{Case, EnsembleStrategy, Ensemble, Fallback, MEMBERS_MAX, Member, Step, WeightedMember};
+use covey_state::ensemble::{
+    Case, Ensemble, EnsembleStrategy, Fallback, MEMBERS_MAX, Member, Step, WeightedMember,
+};
 use covey_state::{ClusterVersion, Command, Key, Record, Request, Value};
 
 use crate::suite::samples;
@@ -81,7 +83,9 @@ fn invalid_ensemble_error_names_the_field() {
         let error = world.rejection(declare(change));
         assert!(error.starts_with(expected), "{error}");
     }
-    world.execute(declare(|_| {})).expect("the unmodified ensemble is valid");
+    world
+        .execute(declare(|_| {}))
+        .expect("the unmodified ensemble is valid");
 }
 
 #[test]

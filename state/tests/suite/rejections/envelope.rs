@@ -1,7 +1,7 @@
 //! Retries, late requests and expired responses.
 
-use covey_state::output::CommandOutput;
 use covey_state::clock::GroupClock;
+use covey_state::output::CommandOutput;
 use covey_state::request::RETENTION_MICROS;
 use covey_state::window::SECOND;
 use covey_state::{ClusterVersion, Command, Key, Record, Request, RequestId};
@@ -131,14 +131,10 @@ fn responses_from_before_the_upgrade_are_cached_until_they_expire() {
         Some(Record::Time(START.plus_micros(SECOND)))
     );
     let day = RETENTION_MICROS / SECOND;
-    let upgraded = world
-        .apply(&unique(5_000, 2, samples::create_version()))
-        .outcome;
+    let upgraded = world.apply(&unique(5_000, 2, samples::create_version())).outcome;
     assert_eq!(upgraded, Ok(CommandOutput::Number(1_999)));
     assert_eq!(
-        world
-            .apply(&unique(2, day, samples::create_version()))
-            .outcome,
+        world.apply(&unique(2, day, samples::create_version())).outcome,
         Ok(CommandOutput::Number(1)),
         "a retry of a request from before the upgrade"
     );

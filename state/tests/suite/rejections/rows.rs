@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::output::{CommandOutput, RefusedRow};
 use covey_state::entity::EntityKey;
+use covey_state::output::{CommandOutput, RefusedRow};
 use covey_state::row::IncomingRow;
 use covey_state::{Command, Key, Record, Value};
 
@@ -71,7 +71,10 @@ fn key_must_be_present_and_correctly_typed() {
         rejection_reason(|row| row.key[0] = Value::Int64(7)),
         "join key `card_id` must be string, found int64 7"
     );
-    assert_eq!(rejection_reason(|row| row.key.clear()), "0 key values for 1 join keys");
+    assert_eq!(
+        rejection_reason(|row| row.key.clear()),
+        "0 key values for 1 join keys"
+    );
     assert_eq!(
         rejection_reason(|row| row.key[0] = Value::String("x".repeat(2_000))),
         "join key `card_id` has 2000 bytes, at most 1024 are taken"

@@ -61,9 +61,17 @@ impl CachingReader {
         let windows = requested.aggregates.iter().enumerate();
         let wanted = windows.filter_map(|(index, window)| (window.window_micros <= longest).then_some(index));
         let (wanted, card): (Vec<usize>, _) = (wanted.collect(), EntityKey::text("c0"));
-        requested.aggregates.retain(|window| window.window_micros <= longest);
+        requested
+            .aggregates
+            .retain(|window| window.window_micros <= longest);
         let (moment, through) = (ReadTime::Before(START.plus_micros(after)), None);
-        let (map, as_of) = (&self.world.map, AsOf { read_time: moment, through });
+        let (map, as_of) = (
+            &self.world.map,
+            AsOf {
+                read_time: moment,
+                through,
+            },
+        );
         let plan = WindowPlan::new(map, &self.view, &wanted, &[]).expect("in-memory read");
         let mut windows = Windows::new(self, &card, &plan, through).with_row_scan();
         let from_sums = windows.at(&plan.cover(moment)).expect("in-memory read");
@@ -100,10 +108,16 @@ proptest! {
 
 #[test]
 fn recently_read_entity_needs_no_scan_for_any_service() {
-    let map = CachingReader::new(dense_history(&every_window()), samples::installed(every_window(), 1));
+    let map = CachingReader::new(
+        dense_history(&every_window()),
+        samples::installed(every_window(), 1),
+    );
     // A five-minute boundary at which all rows are visible.
     let at = START.plus_micros(HOUR).floor_to(5 * MINUTE).micros() - START.micros();
     assert!(map.scans(90 * DAY, at + 1) > 1 && map.scans(DAY, at + 2) > 1);
     assert_eq!((map.scans(90 * DAY, at + MINUTE), map.scans(DAY, at + 1)), (0, 0));
-    assert!(map.scans(DAY, at + 5 * MINUTE + 1) > 1, "another tile is complete");
+    assert!(
+        map.scans(DAY, at + 5 * MINUTE + 1) > 1,
+        "another tile is complete"
+    );
 }

@@ -15,7 +15,7 @@ use covey_state::window::condition::from_text;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE, SECOND};
 use covey_state::{ClusterVersion, Command, DataType, Request, Row, Value};
 
-use super::{as_of, assert_same_bits, every_window, facts, is_visible, read, row, rows_of, ingest};
+use super::{as_of, assert_same_bits, every_window, facts, ingest, is_visible, read, row, rows_of};
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup};
 

@@ -9,14 +9,19 @@ use covey_state::window::{DAY, HOUR, MINUTE, SECOND};
 use covey_state::{Command, Row, Timestamp, Value};
 
 use super::extended::extended_windows;
-use super::{Fact, assert_same_bits, every_window, facts, read, ingest};
+use super::{Fact, assert_same_bits, every_window, facts, ingest, read};
 use crate::suite::samples;
 use crate::suite::world::{START, TestGroup};
 
 /// The latest row and the aggregates for each timestamp.
 type SweepResults = Vec<(Option<Row>, Vec<Value>)>;
 
-fn run_sweep(world: &TestGroup, view: &InstalledView, moments: &[ReadTime], through: Option<u64>) -> Option<SweepResults> {
+fn run_sweep(
+    world: &TestGroup,
+    view: &InstalledView,
+    moments: &[ReadTime],
+    through: Option<u64>,
+) -> Option<SweepResults> {
     let wanted: Vec<usize> = (0..view.definition.aggregates.len()).collect();
     let plan = WindowPlan::new(&world.map, view, &wanted, &[0, 1]).expect("in-memory read");
     let sweep = Sweep::read(&world.map, (&EntityKey::text("c0"), &plan), moments, through);
@@ -39,7 +44,10 @@ fn assert_matches_tiles(
     let results = run_sweep(world, &view, moments, through).expect("there are few rows");
     prop_assert_eq!(results.len(), moments.len());
     for (&moment, (row, values)) in moments.iter().zip(results) {
-        let as_of = AsOf { read_time: moment, through };
+        let as_of = AsOf {
+            read_time: moment,
+            through,
+        };
         prop_assert_eq!(
             row,
             latest_row(&world.map, &card, &view, as_of).expect("in-memory read")
@@ -103,14 +111,18 @@ fn sweep_matches_tiles_with_many_window_starts_and_late_rows() {
         .rev()
         .map(|number| ReadTime::Before(START.plus_micros(-number * 23 * SECOND)));
     let moments: Vec<ReadTime> = moments.collect();
-    assert_matches_tiles(&dense_history(&definition), definition, &moments, None).expect("sweep matches tiles");
+    assert_matches_tiles(&dense_history(&definition), definition, &moments, None)
+        .expect("sweep matches tiles");
 }
 
 #[test]
 fn few_timestamps_over_many_rows_fall_back_to_tiles() {
     let moments = [-HOUR, 0].map(|later| ReadTime::Before(START.plus_micros(later)));
     let view = samples::installed(every_window(), 1);
-    assert_eq!(run_sweep(&dense_history(&view.definition), &view, &moments, None), None);
+    assert_eq!(
+        run_sweep(&dense_history(&view.definition), &view, &moments, None),
+        None
+    );
 }
 
 #[test]

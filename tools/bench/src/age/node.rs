@@ -45,8 +45,7 @@ impl AgingNode {
         let node = Self {
             binary: binary.to_owned(),
             directory: directory.to_owned(),
-            library: library
-                .context("libfaketime is not installed; run `apt-get install libfaketime`")?,
+            library: library.context("libfaketime is not installed; run `apt-get install libfaketime`")?,
             api: free_address()?,
             peer: free_address()?,
             child: None,
@@ -90,7 +89,9 @@ impl AgingNode {
         command.stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
         self.child = Some(command.spawn().context("cannot start the node")?);
         let fleet = self.fleet()?;
-        wait_until_settled(&fleet, 1).await.context("the node is not serving")?;
+        wait_until_settled(&fleet, 1)
+            .await
+            .context("the node is not serving")?;
         declare(&fleet).await
     }
 

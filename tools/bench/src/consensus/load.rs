@@ -101,7 +101,12 @@ impl Clients {
     }
 
     /// Runs `count` clients, spread over all nodes, that repeat the operation.
-    pub(super) async fn run(&self, count: usize, operation: Operation, duration: RunDuration) -> Result<RunStats> {
+    pub(super) async fn run(
+        &self,
+        count: usize,
+        operation: Operation,
+        duration: RunDuration,
+    ) -> Result<RunStats> {
         let nodes = self.endpoints.len();
         let per_node = count.div_ceil(nodes).div_ceil(CLIENTS_PER_CONNECTION).max(1);
         let mut channels = Vec::new();
@@ -143,7 +148,10 @@ async fn client(
 ) -> Result<Vec<f64>> {
     let mut client = KvClient::new(channel);
     let mut rng = SmallRng::seed_from_u64(seed);
-    let (begin, end) = (started + duration.warm_up, started + duration.warm_up + duration.measured);
+    let (begin, end) = (
+        started + duration.warm_up,
+        started + duration.warm_up + duration.measured,
+    );
     let mut latencies = Vec::new();
     loop {
         let sent_at = Instant::now();

@@ -169,7 +169,9 @@ async fn fetch_received_bytes(address: &str) -> Result<f64> {
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;
-    let line = text.lines().find_map(|line| line.strip_prefix(RECEIVED_BYTES_METRIC));
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(RECEIVED_BYTES_METRIC));
     line.context("the counter is missing")?
         .trim()
         .parse()

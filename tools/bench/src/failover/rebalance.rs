@@ -8,7 +8,7 @@ use covey_demo::{DemoCluster, wait_until_settled};
 
 use super::load::{Load, rows};
 use super::{NODES, group_count};
-use crate::process::{reset_peak, read_usage};
+use crate::process::{read_usage, reset_peak};
 
 /// How long the writers run before the change, to measure baseline throughput.
 const BASELINE_DURATION: Duration = Duration::from_secs(5);
@@ -70,7 +70,10 @@ fn dip(acknowledged: &[Duration]) -> (f64, f64) {
 }
 
 /// Fills the cluster, then replaces the first node by a new one. Returns the duration and the memory use.
-pub(super) async fn move_gibibyte(cluster: &mut DemoCluster, root: &Path) -> Result<Vec<(&'static str, f64)>> {
+pub(super) async fn move_gibibyte(
+    cluster: &mut DemoCluster,
+    root: &Path,
+) -> Result<Vec<(&'static str, f64)>> {
     fill(cluster).await?;
     let mut before = 0.0_f64;
     for id in cluster.process_ids() {

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Result;
 use serde::Deserialize;
 
-use super::values::{COLUMNS, ENTITIES, name, entity_values};
+use super::values::{COLUMNS, ENTITIES, entity_values, name};
 use crate::serving::feast::FeastServer;
 use crate::serving::http::Http;
 use crate::serving::target::ONLINE_FEATURES;
@@ -67,9 +67,7 @@ impl FeastClient {
                 continue;
             };
             let slots = values.iter_mut().skip(position).step_by(COLUMNS);
-            slots
-                .zip(column.values)
-                .for_each(|(slot, number)| *slot = number);
+            slots.zip(column.values).for_each(|(slot, number)| *slot = number);
         }
         Ok(values)
     }

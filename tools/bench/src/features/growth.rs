@@ -90,7 +90,9 @@ async fn read(store: &Store, cache_mode: CacheMode) -> Result<Vec<(String, f64)>
             let reader = Session::Windows(WindowReader(store.features()?, *shape, cache_mode));
             cell.measure(vec![reader], BATCH_ENTITIES, &processes).await?;
             let increases = peaks(&processes)?.into_iter().zip(before);
-            *max_increase = increases.map(|(after, before)| after - before).fold(*max_increase, f64::max);
+            *max_increase = increases
+                .map(|(after, before)| after - before)
+                .fold(*max_increase, f64::max);
         }
     }
     let micros = |shape: &Shape, cell: &Cell| {

@@ -41,18 +41,19 @@ pub(super) async fn measure(root: &Path) -> Result<Vec<(String, f64)>> {
 }
 
 async fn measure_joins(cluster: &DemoCluster, baselines: &Baselines<'_>) -> Result<Vec<(String, f64)>> {
-    let endpoint = cluster
-        .endpoints()
-        .into_iter()
-        .next()
-        .context("no nodes")?;
+    let endpoint = cluster.endpoints().into_iter().next().context("no nodes")?;
     let definitions = baselines.directory.join("join.yaml");
     std::fs::write(&definitions, DEFINITIONS)?;
     command::apply(&endpoint, &definitions).await?;
     let started = Instant::now();
     for key in KEYS {
         let args = ["feature", "push", &format!("by_{key}"), "--file"];
-        command::run_with(&endpoint, &args, &baselines.directory.join(format!("{key}.parquet"))).await?;
+        command::run_with(
+            &endpoint,
+            &args,
+            &baselines.directory.join(format!("{key}.parquet")),
+        )
+        .await?;
     }
     let ingestion = started.elapsed().as_secs_f64();
     let examples = baselines.directory.join("examples.parquet");

@@ -99,10 +99,7 @@ impl Cell {
         self.cpu_seconds * 1e3 / self.requests()
     }
 
-    #[allow(
-        clippy::cast_precision_loss,
-        reason = "the count is exact in an f64"
-    )]
+    #[allow(clippy::cast_precision_loss, reason = "the count is exact in an f64")]
     fn requests(&self) -> f64 {
         self.latencies.len() as f64
     }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::values::{COLUMNS, ENTITIES, name, entity_values};
+use super::values::{COLUMNS, ENTITIES, entity_values, name};
 use crate::serving::baselines::BaselineServer;
 
 /// Timeout for a response.

@@ -11,7 +11,7 @@ use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::value::Kind;
 
-use super::values::{COLUMNS, ENTITIES, name, entity_values};
+use super::values::{COLUMNS, ENTITIES, entity_values, name};
 
 /// The name of the view and of its service.
 const READ_VIEW: &str = "numbers";
@@ -109,9 +109,7 @@ fn table(entities: std::ops::Range<u64>) -> v1::Table {
     for column in 0..COLUMNS {
         table = table.numbers(&name(column), rows.iter().map(|row| Some(row[column])));
     }
-    table
-        .times("event_time", rows.iter().map(|_| EVENT_TIME))
-        .build()
+    table.times("event_time", rows.iter().map(|_| EVENT_TIME)).build()
 }
 
 fn definition() -> String {
@@ -148,9 +146,7 @@ impl Reader {
             };
             ensure!(feature.statuses.is_empty(), "{} has missing values", feature.name);
             let slots = numbers.iter_mut().skip(column).step_by(COLUMNS);
-            slots
-                .zip(list.values)
-                .for_each(|(slot, number)| *slot = number);
+            slots.zip(list.values).for_each(|(slot, number)| *slot = number);
         }
         Ok(numbers)
     }

@@ -6,10 +6,7 @@ pub(super) const COLUMNS: usize = 50;
 pub(super) const ENTITIES: u64 = 10_000;
 
 /// An entity's unique feature values. They are exact in decimal, because not every system parses other floats losslessly.
-#[allow(
-    clippy::cast_precision_loss,
-    reason = "both terms are exact in an f64"
-)]
+#[allow(clippy::cast_precision_loss, reason = "both terms are exact in an f64")]
 pub(super) fn entity_values(entity: u64) -> [f64; COLUMNS] {
     std::array::from_fn(|column| {
         let mixed = (entity + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (column % 20);
@@ -37,7 +34,10 @@ mod tests {
     #[test]
     fn entities_in_a_request_have_distinct_values() {
         let entities: Vec<u64> = entities(3, 100).collect();
-        let numbers: BTreeSet<u64> = entities.iter().map(|entity| entity_values(*entity)[0].to_bits()).collect();
+        let numbers: BTreeSet<u64> = entities
+            .iter()
+            .map(|entity| entity_values(*entity)[0].to_bits())
+            .collect();
         assert_eq!(numbers.len(), 100);
     }
 }

@@ -8,13 +8,13 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, TimestampMicrosecondArray};
 use covey_demo::command;
-use covey_files::{UndeclaredColumns, TableFile, ColumnTypes, ColumnSelection};
+use covey_files::{ColumnSelection, ColumnTypes, TableFile, UndeclaredColumns};
 use covey_state::Value;
 use tokio::sync::{Mutex, mpsc};
 
-use super::values::{COLUMNS, name, entity_values};
 use super::redis::{Layout, Redis, RedisClient, Sync, Writes};
 use super::store::{Store, WRITE_VIEW};
+use super::values::{COLUMNS, entity_values, name};
 
 /// Rows in the file, one per entity.
 const ROWS: u32 = 100_000;
@@ -29,7 +29,12 @@ pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f
     let file = root.join("written.parquet");
     std::fs::write(&file, covey_files::encode::parquet(&[rows()?])?)?;
     let started = Instant::now();
-    command::run_with(&store.endpoint()?, &["feature", "push", WRITE_VIEW, "--file"], &file).await?;
+    command::run_with(
+        &store.endpoint()?,
+        &["feature", "push", WRITE_VIEW, "--file"],
+        &file,
+    )
+    .await?;
     let covey_rate = per_second(started);
     let mut results = vec![("covey_written_per_second".to_owned(), covey_rate)];
     for (system, layout) in [("redis", Layout::Hash), ("redis_packed", Layout::Packed)] {

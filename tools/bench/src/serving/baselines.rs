@@ -71,7 +71,8 @@ impl BaselineServer {
         command.arg("start").arg(&directory).env("OMP_NUM_THREADS", "1");
         let mut server = Self::spawn(command, &directory, port)?;
         let target = server.target(Call::Inputs)?;
-        server.wait_until_ready(async || target.connect().await?.query(0).await.map(drop))
+        server
+            .wait_until_ready(async || target.connect().await?.query(0).await.map(drop))
             .await?;
         Ok(server)
     }
@@ -92,7 +93,8 @@ impl BaselineServer {
         command.arg("--dir").arg(directory).args(options);
         let mut server = Self::spawn(command, directory, port)?;
         let address = server.address.clone();
-        server.wait_until_ready(async || Ok(TcpStream::connect(&address).await.map(drop)?))
+        server
+            .wait_until_ready(async || Ok(TcpStream::connect(&address).await.map(drop)?))
             .await?;
         Ok(Some(server))
     }

@@ -8,8 +8,8 @@ use covey_demo::free_port;
 use futures::future::try_join_all;
 use tokio::process::Command;
 
-use super::http::Http;
 use super::baselines::{BaselineServer, find_bin_dir};
+use super::http::Http;
 use super::target::ONLINE_FEATURES;
 
 /// Creates the repository and fills the online store.
@@ -55,7 +55,9 @@ impl FeastServer {
         serve.current_dir(&directory).env("HOME", &directory);
         let mut server = BaselineServer::spawn(serve, &directory, port)?;
         let address = server.address.clone();
-        server.wait_until_ready(async || send(&address, request).await).await?;
+        server
+            .wait_until_ready(async || send(&address, request).await)
+            .await?;
         for _ in 0..WARM_UP_ROUNDS {
             try_join_all((0..WARM_UP_CONNECTIONS).map(|_| send(&address, request))).await?;
         }

@@ -84,10 +84,7 @@ mod tests {
         let mut http = Http::connect(&address).await.unwrap();
         assert_eq!(http.post("/features", "{}").await.unwrap(), b"{}");
         let error = http.post("/features", "{}").await.unwrap_err().to_string();
-        assert!(
-            error.contains("404") && error.contains("unknown"),
-            "{error}"
-        );
+        assert!(error.contains("404") && error.contains("unknown"), "{error}");
         server.await.unwrap();
     }
 }

@@ -48,7 +48,10 @@ impl Interference {
         let replaced = self.replaced as f64;
         let results = [
             ("p99_before_ms", self.before.latency(QUANTILE)),
-            ("p99_while_models_come_and_go_ms", self.replacing.latency(QUANTILE)),
+            (
+                "p99_while_models_come_and_go_ms",
+                self.replacing.latency(QUANTILE),
+            ),
             ("p99_after_ms", self.after.latency(QUANTILE)),
             ("models_that_came_and_went", replaced),
             ("p99_while_training_ms", self.training.latency(QUANTILE)),

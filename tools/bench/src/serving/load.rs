@@ -29,7 +29,12 @@ pub(super) struct Cell {
 
 impl Cell {
     /// Measures one more round.
-    pub(super) async fn measure(&mut self, target: &Target, clients: usize, counter: &RowCounter) -> Result<()> {
+    pub(super) async fn measure(
+        &mut self,
+        target: &Target,
+        clients: usize,
+        counter: &RowCounter,
+    ) -> Result<()> {
         let mut sessions = Vec::new();
         for _ in 0..clients {
             sessions.push(target.connect().await?);
@@ -81,7 +86,11 @@ fn cpu_seconds(target: &Target) -> Result<f64> {
 }
 
 /// Runs the clients for `time`. Returns the clients and all request latencies.
-async fn run(sessions: Vec<Session>, counter: &RowCounter, time: Duration) -> Result<(Vec<Session>, Vec<f64>)> {
+async fn run(
+    sessions: Vec<Session>,
+    counter: &RowCounter,
+    time: Duration,
+) -> Result<(Vec<Session>, Vec<f64>)> {
     let deadline = Instant::now() + time;
     let clients = sessions.into_iter().map(|mut session| {
         let counter = counter.clone();
@@ -92,7 +101,10 @@ async fn run(sessions: Vec<Session>, counter: &RowCounter, time: Duration) -> Re
                 let sent = Instant::now();
                 let prediction = session.query(number).await?;
                 latencies.push(sent.elapsed().as_secs_f64() * 1e3);
-                ensure!(prediction.is_finite(), "non-finite prediction {prediction} for row {number}");
+                ensure!(
+                    prediction.is_finite(),
+                    "non-finite prediction {prediction} for row {number}"
+                );
             }
             Ok::<_, anyhow::Error>((session, latencies))
         })

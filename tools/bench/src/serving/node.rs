@@ -21,11 +21,7 @@ impl Node {
     /// Starts the node, stores the features and a training set, and deploys the model at this path.
     pub(super) async fn start(root: &Path, model: &Path) -> Result<Self> {
         let cluster = DemoCluster::single_node(root, 1).await?;
-        let endpoint = cluster
-            .endpoints()
-            .into_iter()
-            .next()
-            .context("no nodes")?;
+        let endpoint = cluster.endpoints().into_iter().next().context("no nodes")?;
         let definitions = root.join("definitions.yaml");
         std::fs::write(&definitions, definition())?;
         command::apply(&endpoint, &definitions).await?;

@@ -47,9 +47,7 @@ pub(super) fn table() -> v1::Table {
     for position in 0..FEATURES {
         table = table.numbers(&feature(position), rows.iter().map(|row| Some(row[position])));
     }
-    table
-        .times("event_time", rows.iter().map(|_| EVENT_TIME))
-        .build()
+    table.times("event_time", rows.iter().map(|_| EVENT_TIME)).build()
 }
 
 /// The same as CSV, for Feast.

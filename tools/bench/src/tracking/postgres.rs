@@ -60,10 +60,7 @@ impl Postgres {
             .output()
             .await?;
         let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            output.status.success(),
-            "initdb failed: {stderr}"
-        );
+        ensure!(output.status.success(), "initdb failed: {stderr}");
         let port = free_port()?;
         let mut command = pg_command("postgres");
         command

@@ -12,8 +12,8 @@ use tokio::process::Command;
 
 use super::calls::{Call, Session, create_experiment};
 use super::postgres::Postgres;
-use crate::serving::http::Http;
 use crate::serving::baselines::BaselineServer;
+use crate::serving::http::Http;
 
 /// Inserts runs into an MLflow database.
 const FILL_SCRIPT: &str = include_str!("fill_mlflow.py");

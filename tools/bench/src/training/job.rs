@@ -16,8 +16,8 @@ use covey_ml::{Column, Frame, metrics};
 use super::native::name;
 use super::rows::{INPUTS, Rows};
 use super::trainer::{Cost, Request, Trainers};
-use super::{BOOSTING, LIGHTGBM, COVEY, synthetic};
-use crate::process::{reset_peak, read_usage};
+use super::{BOOSTING, COVEY, LIGHTGBM, synthetic};
+use crate::process::{read_usage, reset_peak};
 
 /// With fewer rows, the test set may have no positive label.
 const ROWS_MIN: usize = 1_000;

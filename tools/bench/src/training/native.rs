@@ -7,16 +7,16 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use covey_ml::boosting::coordinator::Coordinator;
-use covey_ml::boosting::message::{WorkerResponse, WorkerCommand};
+use covey_ml::boosting::message::{WorkerCommand, WorkerResponse};
 use covey_ml::training::execute::PartitionCache;
-use covey_ml::training::growing::{TreeTraining, PartitionSpan, shard};
+use covey_ml::training::growing::{PartitionSpan, TreeTraining, shard};
 use covey_ml::training::task::PreparedTask;
 use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, Partial, TrainedModel, Trainer, TrainingSpec};
 
 use super::rows::{self, INPUTS, Rows};
-use super::trainer::{PREDICTIONS_FILE, Cost, TRAIN_FILE, TEST_FILE, Request};
+use super::trainer::{Cost, PREDICTIONS_FILE, Request, TEST_FILE, TRAIN_FILE};
 use super::{BOOSTING, CLUSTERING, FOREST};
-use crate::process::{reset_peak, read_usage};
+use crate::process::{read_usage, reset_peak};
 
 /// Rows per partition, matching how nodes split a training set.
 const PARTITION_ROWS: usize = 8_192;
@@ -100,7 +100,12 @@ fn train(partitions: &[Frame], request: &Request) -> Result<TrainedModel> {
         }
     };
     let spec = TrainingSpec {
-        algorithm: Algorithm::from_parameters(&request.algorithm, &parameters.collect(), &BTreeMap::new(), 0)?,
+        algorithm: Algorithm::from_parameters(
+            &request.algorithm,
+            &parameters.collect(),
+            &BTreeMap::new(),
+            0,
+        )?,
         features: (0..INPUTS).map(feature).collect(),
         label: (request.algorithm != CLUSTERING).then(|| LABEL.to_owned()),
         weight: None,
@@ -124,7 +129,11 @@ fn train(partitions: &[Frame], request: &Request) -> Result<TrainedModel> {
 }
 
 /// Runs a task on all partitions and returns the results in order.
-fn run_task(task: &PreparedTask, partitions: &mut [WorkerPartition<'_>], threads: usize) -> Result<Vec<Partial>> {
+fn run_task(
+    task: &PreparedTask,
+    partitions: &mut [WorkerPartition<'_>],
+    threads: usize,
+) -> Result<Vec<Partial>> {
     let parts = partitions.chunks_mut(partitions.len().div_ceil(threads));
     let results = std::thread::scope(|scope| {
         let run_chunk = |part: &mut [WorkerPartition<'_>]| {

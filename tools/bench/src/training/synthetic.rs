@@ -119,10 +119,7 @@ fn nonlinear(x: &[f64; INPUTS]) -> f64 {
 
 /// Samples the normal distribution with the Box-Muller transform.
 fn normal(rng: &mut SmallRng) -> f64 {
-    let (length, angle): (f64, f64) = (
-        rng.gen_range(f64::MIN_POSITIVE..1.0),
-        rng.gen_range(0.0..TAU),
-    );
+    let (length, angle): (f64, f64) = (rng.gen_range(f64::MIN_POSITIVE..1.0), rng.gen_range(0.0..TAU));
     (-2.0 * length.ln()).sqrt() * angle.cos()
 }
 
@@ -140,10 +137,7 @@ mod tests {
     fn labels_have_the_configured_positive_rate() {
         for generator in [RARE, RAREST, CATEGORIES, TAILS, MISSING] {
             let [train, test] = generator.rows(40_000);
-            assert_eq!(
-                (train.0[INPUTS].len(), test.0[INPUTS].len()),
-                (40_000, 10_000)
-            );
+            assert_eq!((train.0[INPUTS].len(), test.0[INPUTS].len()), (40_000, 10_000));
             let positives: f64 = train.0[INPUTS].iter().chain(&test.0[INPUTS]).sum();
             assert!(
                 (positives / 50_000.0 - generator.positive_rate).abs() < 1e-4,

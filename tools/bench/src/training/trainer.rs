@@ -57,9 +57,7 @@ impl<'a> Trainers<'a> {
         let python = cache.unwrap_or_default().join("covey/peers/trees/bin/python");
         let python = python.exists().then_some(python);
         if python.is_none() {
-            println!(
-                "no libraries to compare with; install them with `deploy/prerequisites.sh --bench`"
-            );
+            println!("no libraries to compare with; install them with `deploy/prerequisites.sh --bench`");
         }
         Self { directory, python }
     }

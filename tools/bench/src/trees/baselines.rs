@@ -39,9 +39,7 @@ impl BaselineProcess {
         let environment = cache.unwrap_or_default().join("covey/peers/trees");
         let python = environment.join("bin/python");
         if !python.exists() {
-            println!(
-                "no libraries to compare with; install them with `deploy/prerequisites.sh --bench`"
-            );
+            println!("no libraries to compare with; install them with `deploy/prerequisites.sh --bench`");
             return Ok(None);
         }
         let directory = environment.join("ensembles");
@@ -78,7 +76,10 @@ impl BaselineProcess {
 
     /// Nanoseconds per row and tree, or why the library cannot do it.
     pub(super) fn measure(&mut self, library: &str, shape: &str, cell: Cell) -> Result<Result<f64, String>> {
-        match self.call(&format!("measure {library} {shape} {} {}", cell.rows, cell.threads))? {
+        match self.call(&format!(
+            "measure {library} {shape} {} {}",
+            cell.rows, cell.threads
+        ))? {
             ScriptResponse::Nanoseconds(nanoseconds) => Ok(Ok(nanoseconds)),
             ScriptResponse::Refused { error } => Ok(Err(error)),
             ScriptResponse::Done(()) => bail!("{library} measured nothing"),

@@ -9,7 +9,7 @@ use prost::Message as _;
 use tonic::body::Body;
 
 use super::pipe::Item;
-use super::{Direction, Network, Delivery, Stream};
+use super::{Delivery, Direction, Network, Stream};
 
 /// Length of the gRPC message prefix: a compression flag and the message length.
 const PREFIX_BYTES: usize = 5;

@@ -5,7 +5,7 @@ use std::future::Future;
 use covey_state::NodeId;
 use tokio::sync::oneshot;
 
-use super::{KEEP_ALIVE_MS, Network, Delivery};
+use super::{Delivery, KEEP_ALIVE_MS, Network};
 
 impl Network {
     /// Runs `work` on another node and returns its result, or `None` if the connection breaks or the node is down.
@@ -17,7 +17,11 @@ impl Network {
         let (reply_tx, reply_rx) = oneshot::channel();
         let network = self.clone();
         let on_arrival = move || {
-            let runtime = network.lock().listeners.get(&to).map(|listener| listener.runtime.clone());
+            let runtime = network
+                .lock()
+                .listeners
+                .get(&to)
+                .map(|listener| listener.runtime.clone());
             let Some(runtime) = runtime else { return };
             runtime.spawn(async move {
                 let value = work.await;

@@ -24,7 +24,10 @@ impl Property for CommitStability {
             let Some(end) = node.status.committed_index else {
                 continue;
             };
-            let checked = self.checked_through.entry((node.node, node.incarnation)).or_default();
+            let checked = self
+                .checked_through
+                .entry((node.node, node.incarnation))
+                .or_default();
             if end <= *checked {
                 continue;
             }

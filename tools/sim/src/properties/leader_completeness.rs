@@ -29,10 +29,13 @@ impl Property for LeaderCompleteness {
             }
             let bounds = node.log.bounds().map_err(|error| error.to_string())?;
             let end = bounds.last.as_ref().map_or(0, |last| last.index);
-            let stored: BTreeMap<u64, Fingerprint> = fingerprints(node, bounds.first_index, end)?.into_iter().collect();
+            let stored: BTreeMap<u64, Fingerprint> =
+                fingerprints(node, bounds.first_index, end)?.into_iter().collect();
             let purged = |index: u64| index < bounds.first_index;
             let missing = self.committed.iter().find(|(index, fingerprint)| {
-                fingerprint.election < (term, node.node) && !purged(**index) && stored.get(index) != Some(fingerprint)
+                fingerprint.election < (term, node.node)
+                    && !purged(**index)
+                    && stored.get(index) != Some(fingerprint)
             });
             if let Some((index, fingerprint)) = missing {
                 let stored = stored.get(index);
@@ -46,10 +49,15 @@ impl Property for LeaderCompleteness {
             let Some(end) = node.status.committed_index else {
                 continue;
             };
-            let checked_through = self.checked_through.entry((node.node, node.incarnation)).or_default();
+            let checked_through = self
+                .checked_through
+                .entry((node.node, node.incarnation))
+                .or_default();
             if end > *checked_through {
                 let newly_committed = fingerprints(node, *checked_through + 1, end)?;
-                *checked_through = newly_committed.last().map_or(*checked_through, |(index, _)| *index);
+                *checked_through = newly_committed
+                    .last()
+                    .map_or(*checked_through, |(index, _)| *index);
                 self.committed.extend(newly_committed);
             }
         }

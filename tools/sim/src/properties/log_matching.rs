@@ -65,10 +65,10 @@ impl LogMatching {
         fingerprint: Fingerprint,
         previous: Option<Fingerprint>,
     ) -> Result<(), String> {
-        let known = self
-            .entries
-            .entry((index, fingerprint.election))
-            .or_insert((fingerprint, previous, node));
+        let known =
+            self.entries
+                .entry((index, fingerprint.election))
+                .or_insert((fingerprint, previous, node));
         if known.0 != fingerprint {
             return Err(format!(
                 "entry {index} of {:?} is {:?} on {} and {fingerprint:?} on {node}",

@@ -81,11 +81,17 @@ mod tests {
             ..MembershipSafety::default()
         };
         assert!(property.check_membership(1, voter_configs([&[1, 2, 3]])).is_ok());
-        assert!(property.check_membership(2, voter_configs([&[1, 2, 3], &[1, 2]])).is_ok());
+        assert!(
+            property
+                .check_membership(2, voter_configs([&[1, 2, 3], &[1, 2]]))
+                .is_ok()
+        );
         assert!(property.check_membership(3, voter_configs([&[1, 2]])).is_ok());
         let error = property.check_membership(4, voter_configs([&[1]])).unwrap_err();
         assert!(error.contains("never requested"), "{error}");
-        let error = property.check_membership(4, voter_configs([&[3, 4]])).unwrap_err();
+        let error = property
+            .check_membership(4, voter_configs([&[3, 4]]))
+            .unwrap_err();
         assert!(error.contains("may not intersect"), "{error}");
     }
 }

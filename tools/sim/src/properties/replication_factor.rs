@@ -55,7 +55,12 @@ impl MinimumVoters {
         Ok(())
     }
 
-    fn check_membership(&mut self, index: u64, configs: &BTreeSet<VoterConfig>, replication: usize) -> Result<(), String> {
+    fn check_membership(
+        &mut self,
+        index: u64,
+        configs: &BTreeSet<VoterConfig>,
+        replication: usize,
+    ) -> Result<(), String> {
         for config in configs.iter().filter(|_| self.fully_replicated) {
             let missing = self.evicted.iter().map(|(node, _)| *node);
             let counted: BTreeSet<NodeId> = config.iter().copied().chain(missing).collect();
@@ -81,13 +86,27 @@ mod tests {
     #[test]
     fn replica_may_be_missing_only_between_eviction_and_rejoining() {
         let mut property = MinimumVoters::default();
-        assert!(property.check_membership(1, &voter_configs([&[1, 2, 3]]), 3).is_ok());
+        assert!(
+            property
+                .check_membership(1, &voter_configs([&[1, 2, 3]]), 3)
+                .is_ok()
+        );
         property.evicted.push((NodeId::new(3), false));
-        assert!(property.check_membership(2, &voter_configs([&[1, 2, 3], &[1, 2]]), 3).is_ok());
+        assert!(
+            property
+                .check_membership(2, &voter_configs([&[1, 2, 3], &[1, 2]]), 3)
+                .is_ok()
+        );
         assert!(property.check_membership(3, &voter_configs([&[1, 2]]), 3).is_ok());
-        assert!(property.check_membership(4, &voter_configs([&[1, 2, 3]]), 3).is_ok());
+        assert!(
+            property
+                .check_membership(4, &voter_configs([&[1, 2, 3]]), 3)
+                .is_ok()
+        );
         assert!(property.evicted.is_empty());
-        let error = property.check_membership(5, &voter_configs([&[1, 2, 3], &[2, 3]]), 3).unwrap_err();
+        let error = property
+            .check_membership(5, &voter_configs([&[1, 2, 3], &[2, 3]]), 3)
+            .unwrap_err();
         assert!(error.contains("entry 5"), "{error}");
     }
 }

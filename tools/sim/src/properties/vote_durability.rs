@@ -115,7 +115,11 @@ mod tests {
     fn vote_survives_a_restart_and_never_regresses() {
         let mut property = VoteDurability::default();
         assert!(check(&mut property, granted(5)).is_ok());
-        assert!(check(&mut property, started(4)).unwrap_err().contains("has granted"));
+        assert!(
+            check(&mut property, started(4))
+                .unwrap_err()
+                .contains("has granted")
+        );
         assert!(check(&mut property, started(5)).is_ok());
         assert!(
             check(&mut property, granted(4))

@@ -70,7 +70,8 @@ impl WindowCountConsistency {
             return Err(format!("{applied:?} does not match any request"));
         }
         if !self.request_indices.contains_key(&applied.request) {
-            self.request_indices.insert(applied.request.clone(), applied.index);
+            self.request_indices
+                .insert(applied.request.clone(), applied.index);
             self.entries.insert(applied.index, counts.clone());
         }
         Ok(())
@@ -332,6 +333,11 @@ mod tests {
         assert!(fixture.acknowledge("too late", None).is_err());
         // The last acknowledged entry is the sixth.
         let behind = fixture.state.clone();
-        assert!(fixture.read(5, behind).unwrap_err().contains("acknowledged before"));
+        assert!(
+            fixture
+                .read(5, behind)
+                .unwrap_err()
+                .contains("acknowledged before")
+        );
     }
 }

@@ -13,8 +13,8 @@ use covey_state::window::{DAY, HOUR, SECOND};
 use covey_state::{ClusterVersion, Command, DataType, Digest, Request, RequestId, Timestamp, Value};
 
 use super::MODELS;
-use crate::rng::SimRng;
 use crate::ledger::{EVENTS_END, KEYS, SCHEMA_VERSION, VIEW, WINDOWS, window_aggregates};
+use crate::rng::SimRng;
 use crate::sim_time::Moment;
 
 /// The deployment whose drift is counted.

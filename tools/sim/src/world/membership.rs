@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep};
 use self::peer_calls::{Decisions, SimPeerCalls};
 use super::Simulation;
 use crate::event::Event;
-use crate::sim_time::Moment;
 use crate::network::Network;
 use crate::node::{GROUP, Node};
+use crate::sim_time::Moment;
 use crate::trace::Trace;
 use crate::workload::Workload;
 
@@ -86,7 +86,11 @@ impl Membership {
         }
         let down_for = |limit: u64| -> BTreeSet<NodeId> {
             let expired = |(_, last_seen): &(&NodeId, &Moment)| now.ms_since(**last_seen) >= limit;
-            self.last_seen.iter().filter(expired).map(|(node, _)| *node).collect()
+            self.last_seen
+                .iter()
+                .filter(expired)
+                .map(|(node, _)| *node)
+                .collect()
         };
         let problem = Problem {
             nodes: nodes.iter().map(|node| self.describe(node)).collect(),
@@ -145,7 +149,9 @@ impl Membership {
             let members = covey_cluster::Membership::new(host.clone(), peer_calls);
             self.decisions.lock().members.insert(node.id, members.clone());
             repeat(runtime, members.clone(), async |members| members.reconcile());
-            repeat(runtime, members.clone(), async |members| members.bootstrap_groups().await);
+            repeat(runtime, members.clone(), async |members| {
+                members.bootstrap_groups().await
+            });
             repeat(runtime, members.clone(), async |members| members.release().await);
             repeat(runtime, members, async |members| members.repair().await);
         }
@@ -164,10 +170,7 @@ impl Membership {
         let host = host.clone();
         runtime.spawn(async move {
             for request in Workload::setup_requests() {
-                drop(
-                    host.propose(GROUP, request, Instant::now() + SETUP_TIMEOUT)
-                        .await,
-                );
+                drop(host.propose(GROUP, request, Instant::now() + SETUP_TIMEOUT).await);
             }
         });
     }
@@ -196,7 +199,8 @@ impl Simulation {
         if let Some(voters) = self.membership.replan(self.now, &self.nodes) {
             self.trace.event(Event::Placed { voters });
         }
-        self.membership.start_passes(&self.nodes, &self.network, &self.trace);
+        self.membership
+            .start_passes(&self.nodes, &self.network, &self.trace);
         self.membership.send_setup(&self.nodes);
         self.report_corruption();
         let mut decisions = self.membership.decisions.lock();

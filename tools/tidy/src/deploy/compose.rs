@@ -130,12 +130,7 @@ fn check_bootstrap(document: &Map<String, Value>) -> Vec<Problem> {
 fn unknown_keys(map: &Map<String, Value>, owner: &str, known: impl Fn(&str) -> bool) -> Vec<Problem> {
     let unknown = map.keys().filter(|key| !known(key));
     unknown
-        .map(|key| {
-            (
-                format!("{key}:"),
-                format!("{owner}: `{key}` is not a known key"),
-            )
-        })
+        .map(|key| (format!("{key}:"), format!("{owner}: `{key}` is not a known key")))
         .collect()
 }
 
@@ -172,11 +167,7 @@ fn check_service(name: &str, service: &Map<String, Value>) -> Vec<Problem> {
     require(health.is_some(), name, "needs a healthcheck");
     for (key, value) in health.into_iter().flatten() {
         let known = HEALTH_KEYS.contains(&key.as_str());
-        require(
-            known,
-            key,
-            &format!("healthcheck: `{key}` is not a known key"),
-        );
+        require(known, key, &format!("healthcheck: `{key}` is not a known key"));
         let is_valid = !HEALTH_DURATIONS.contains(&key.as_str()) || is_duration(value);
         require(is_valid, key, &format!("healthcheck: {key} is not a duration"));
     }

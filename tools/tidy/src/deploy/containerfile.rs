@@ -94,7 +94,9 @@ fn check_each(instructions: &[Instruction]) -> Vec<Problem> {
         if ["CMD", "ENTRYPOINT"].contains(&name.as_str()) && words_of(arguments).is_none() {
             problems.push((
                 *line,
-                format!("{name} needs the form [\"program\", \"argument\"]: a shell does not forward signals"),
+                format!(
+                    "{name} needs the form [\"program\", \"argument\"]: a shell does not forward signals"
+                ),
             ));
         }
         if name == "EXPOSE"

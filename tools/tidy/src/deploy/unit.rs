@@ -174,7 +174,8 @@ pub(super) fn run_systemd_analyze(file: &SourceFile) -> Vec<Violation> {
     }
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let messages = stderr.lines().filter(|line| line.contains("covey.service"));
-    messages.map(|line| violation(&file.path, 1, format!("systemd-analyze: {line}")))
+    messages
+        .map(|line| violation(&file.path, 1, format!("systemd-analyze: {line}")))
         .collect()
 }
 

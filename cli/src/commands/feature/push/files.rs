@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use covey_cli_core::error::CliError;
-use covey_files::{FileReadError, TableFile, ColumnSelection};
+use covey_files::{ColumnSelection, FileReadError, TableFile};
 use covey_sources::{Address, DataFile, StorageLocation, Table};
 
 /// Data files, addressed by index.
@@ -25,7 +25,9 @@ impl Files {
         let directory = match path.to_str().filter(|text| text.contains("://")).map(str::parse) {
             None if path.is_dir() => StorageLocation::Local(path.to_owned()),
             None => return Ok(Self::One(path.to_owned())),
-            Some(Ok(Address::Directory(StorageLocation::Local(path)))) if !path.is_dir() => return Ok(Self::One(path)),
+            Some(Ok(Address::Directory(StorageLocation::Local(path)))) if !path.is_dir() => {
+                return Ok(Self::One(path));
+            }
             Some(Ok(Address::Directory(directory))) => directory,
             Some(Ok(Address::Topic(_))) => {
                 return Err(CliError::usage(

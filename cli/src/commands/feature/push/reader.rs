@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use covey_cli_core::error::CliError;
-use covey_files::{EVENT_TIME, IngestFilter, FilteredBatch, ColumnSelection};
+use covey_files::{ColumnSelection, EVENT_TIME, FilteredBatch, IngestFilter};
 use covey_state::Timestamp;
 use covey_state::producer::UPLOAD_DIGITS;
 use sha2::{Digest as _, Sha256};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, print_notice, print_line, warn};
+use covey_cli_core::output::{Card, Listing, Output, print_line, print_notice, warn};
 use covey_files::{Batch, RowLocation};
 use covey_proto::v1;
 

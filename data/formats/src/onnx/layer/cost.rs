@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tract_onnx::pb::{AttributeProto, NodeProto};
 
 use crate::onnx::operator::{Inputs, unsupported};
-use crate::onnx::tensor::{OperatorResult, Meter, Tensor};
+use crate::onnx::tensor::{Meter, OperatorResult, Tensor};
 
 /// Cost of preparing a layer, in elementary operations. Limits a graph to 256 layers.
 pub(super) const PREPARE_WORK: usize = 1 << 19;
@@ -53,7 +53,9 @@ pub(super) fn charge(
             let weights = inputs.get(1)?.values.len() + inputs.get(2)?.values.len();
             // The gates of all steps are computed from the inputs at once.
             meter.reserve(&[length, batch, size(inputs.get(1)?, 1)])?;
-            meter.work(length.saturating_mul(batch.saturating_mul(weights).saturating_add(RECURRENT_STEP_WORK)))
+            meter.work(
+                length.saturating_mul(batch.saturating_mul(weights).saturating_add(RECURRENT_STEP_WORK)),
+            )
         }
         "Einsum" => meter.work(summands(node, inputs)?),
         _ => Ok(()),

@@ -266,7 +266,9 @@ fn topological_order(parts: &[RawNode], root: u32) -> OperatorResult<Vec<u32>> {
                 *state = VisitState::InProgress;
                 for child in [passed, failed] {
                     match states.get(*child as usize) {
-                        Some(VisitState::InProgress) => return wrong(format!("node {part} leads back to node {child}")),
+                        Some(VisitState::InProgress) => {
+                            return wrong(format!("node {part} leads back to node {child}"));
+                        }
                         Some(VisitState::Done) => {}
                         Some(VisitState::Unvisited) | None => path.push(*child),
                     }

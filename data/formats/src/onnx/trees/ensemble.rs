@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use covey_ml::forest::Precision;
 
-use super::builder::{ForestBuilder, RawNode, Comparison};
+use super::builder::{Comparison, ForestBuilder, RawNode};
 use crate::onnx::message::Node;
-use crate::onnx::tensor::{OperatorResult, OperatorError, Values, wrong};
+use crate::onnx::tensor::{OperatorError, OperatorResult, Values, wrong};
 use crate::onnx::wire::Malformed;
 
 /// Maximum outputs of an ensemble.
@@ -48,7 +48,12 @@ pub(super) fn numbers(node: &Node<'_>, single: &str, double: &str) -> OperatorRe
 }
 
 /// Reads all trees; `double` is the input precision. Also returns whether any weight is negative and which outputs have weights.
-pub(super) fn read(node: &Node<'_>, outputs: usize, names: WeightAttributes, double: bool) -> OperatorResult<(ForestBuilder, Weights)> {
+pub(super) fn read(
+    node: &Node<'_>,
+    outputs: usize,
+    names: WeightAttributes,
+    double: bool,
+) -> OperatorResult<(ForestBuilder, Weights)> {
     if outputs > OUTPUTS_MAX {
         return wrong(format!("{outputs} outputs, more than {OUTPUTS_MAX}"));
     }
@@ -169,7 +174,10 @@ struct Row {
 }
 
 /// Iterates over the nodes in order, each with its tree ID.
-fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> OperatorResult<impl Iterator<Item = OperatorResult<(i64, Row)>>> {
+fn rows<'a>(
+    node: &Node<'a>,
+    values: &'a [f64],
+) -> OperatorResult<impl Iterator<Item = OperatorResult<(i64, Row)>>> {
     let names = [
         "nodes_treeids",
         "nodes_nodeids",

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use covey_ml::forest::Precision;
 
-use super::builder::{ForestBuilder, RawNode, Comparison};
+use super::builder::{Comparison, ForestBuilder, RawNode};
 use crate::onnx::message::Node;
 use crate::onnx::operator::unsupported;
 use crate::onnx::tensor::{OperatorResult, Values, wrong};

@@ -119,7 +119,12 @@ fn look_up<const W: usize>(indices: __m512i, row: &Row<W>) -> __m512i {
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512vbmi")]
 #[inline]
-fn leaves<const W: usize>(page: &Page<64>, row: &Row<W>, starts: &[u8; 16], course: &PageTraversal) -> [u8; 16] {
+fn leaves<const W: usize>(
+    page: &Page<64>,
+    row: &Row<W>,
+    starts: &[u8; 16],
+    course: &PageTraversal,
+) -> [u8; 16] {
     // SAFETY: the load is within the array.
     let load = |bytes: &[u8; 64]| -> __m512i { unsafe { _mm512_loadu_si512(bytes.as_ptr().cast()) } };
     let bytes = look_up(load(&page.byte_index), row);

@@ -5,8 +5,8 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
-use covey_http::body::{json_response, reply};
 use covey_http::admission::Guard;
+use covey_http::body::{json_response, reply};
 use covey_proto::convert::inference::{json, repository};
 use covey_proto::inference::{
     ModelRepositoryParameter, ModelStatisticsResponse, RepositoryModelLoadRequest,
@@ -16,7 +16,7 @@ use covey_runtime::caller::Caller;
 use serde_json::{Value as Json, json};
 
 use super::settings::read_object;
-use super::{Model, InferenceHttpError};
+use super::{InferenceHttpError, Model};
 use crate::InferenceApi;
 
 /// The names of all models.
@@ -33,7 +33,9 @@ pub(super) async fn metadata(
     extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
     let pii_policy = Guard::pii_policy(&extensions);
-    let model = api.model(&caller, (&path.model, &path.version), &pii_policy).await?;
+    let model = api
+        .model(&caller, (&path.model, &path.version), &pii_policy)
+        .await?;
     Ok(reply(&json::metadata(&(&model).into())))
 }
 
@@ -44,7 +46,9 @@ pub(super) async fn config(
     extensions: Extensions,
 ) -> Result<Response, InferenceHttpError> {
     let pii_policy = Guard::pii_policy(&extensions);
-    let model = api.model(&caller, (&path.model, &path.version), &pii_policy).await?;
+    let model = api
+        .model(&caller, (&path.model, &path.version), &pii_policy)
+        .await?;
     Ok(reply(&json::config(&(&model).into())))
 }
 

@@ -7,15 +7,15 @@ use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use covey_auth::PiiPolicy;
-use covey_http::body::{compress, receive, reply, text, with_length};
 use covey_http::admission::Guard;
+use covey_http::body::{compress, receive, reply, text, with_length};
 use covey_proto::convert::inference::json;
 use covey_proto::convert::inference::request::InferRequest;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use tonic::Status;
 
-use super::{Model, InferenceHttpError};
+use super::{InferenceHttpError, Model};
 use crate::InferenceApi;
 use crate::infer::ELEMENT_BYTES;
 
@@ -57,7 +57,9 @@ async fn parse_request(
     let header = Some(text(headers, &JSON_LENGTH)).filter(|header| !header.is_empty());
     if header == Some("0") {
         // A caller that may predict sees all of the metadata.
-        let model = api.model(caller, (&model, &version), &PiiPolicy::unrestricted()).await?;
+        let model = api
+            .model(caller, (&model, &version), &PiiPolicy::unrestricted())
+            .await?;
         return Ok(json::raw_request(&model, &version, body)?);
     }
     let (elements, header) = (estimate_elements(&body, header), header.map(str::to_owned));
@@ -119,7 +121,9 @@ pub(super) async fn call(
             &api.explain((&caller, &Guard::pii_policy(&extensions)), request)
                 .await?,
         )),
-        _ => Ok(reply(&json::predict_response(&api.infer(&caller, request).await?))),
+        _ => Ok(reply(&json::predict_response(
+            &api.infer(&caller, request).await?,
+        ))),
     }
 }
 
@@ -151,7 +155,8 @@ mod tests {
 
     #[test]
     fn estimate_covers_tiny_rows_and_small_elements() {
-        let estimate = |body: &[u8], header: Option<&str>| estimate_elements(body, header) * VALUE_BYTES as usize;
+        let estimate =
+            |body: &[u8], header: Option<&str>| estimate_elements(body, header) * VALUE_BYTES as usize;
         let rows = 1_000;
         // The initial capacity of four values, plus a name.
         let row = 4 * size_of::<(String, Value)>() + 16;

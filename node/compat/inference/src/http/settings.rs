@@ -12,7 +12,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use serde_json::{Map, Value as Json, json};
 
-use super::{Model, InferenceHttpError};
+use super::{InferenceHttpError, Model};
 use crate::{InferenceApi, settings};
 
 /// The maximum size of a settings body. Parsing can expand it a hundredfold.
@@ -91,7 +91,10 @@ async fn set_trace(
     Ok(trace().await)
 }
 
-async fn model_trace(State(api): State<InferenceApi>, Path(path): Path<Model>) -> Result<Response, InferenceHttpError> {
+async fn model_trace(
+    State(api): State<InferenceApi>,
+    Path(path): Path<Model>,
+) -> Result<Response, InferenceHttpError> {
     api.check_exists(&path.model)?;
     Ok(trace().await)
 }
@@ -166,10 +169,7 @@ pub(super) async fn read_object(
         return Ok(Map::new());
     }
     if body.len() > OBJECT_BYTES_MAX {
-        let reason = format!(
-            "it has {} bytes; the limit is {OBJECT_BYTES_MAX}",
-            body.len()
-        );
+        let reason = format!("it has {} bytes; the limit is {OBJECT_BYTES_MAX}", body.len());
         return Err(Failure::invalid("the body", reason).into());
     }
     let object = serde_json::from_slice(&body);

@@ -4,7 +4,7 @@ use arrow_array::Array;
 use arrow_array::cast::AsArray;
 use arrow_cast::cast;
 use arrow_schema::{DataType as ArrowType, Schema};
-use covey_files::{self, UndeclaredColumns, ColumnTypes, ColumnSelection, cells, infer_type};
+use covey_files::{self, ColumnSelection, ColumnTypes, UndeclaredColumns, cells, infer_type};
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{self, Lease};
 use covey_runtime::rows::{TableRows, quoted};
@@ -50,7 +50,10 @@ pub(super) struct Columns {
 
 impl Columns {
     /// Opens the columns with these names.
-    pub(super) fn open<T: ChunkReader + 'static>(file: T, required: &[RequiredColumn]) -> Result<Self, Failure> {
+    pub(super) fn open<T: ChunkReader + 'static>(
+        file: T,
+        required: &[RequiredColumn],
+    ) -> Result<Self, Failure> {
         let head = covey_files::read_parquet_metadata(&file).map_err(|error| unreadable(&error))?;
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
         let (columns, positions) = find(builder.schema(), required)?;
@@ -124,7 +127,9 @@ fn find(schema: &Schema, required: &[RequiredColumn]) -> Result<(Vec<Column>, Ve
     let names = names.map_err(|error| Failure::invalid("spine.file", error.to_string()))?;
     let mut positions = Vec::with_capacity(required.len());
     for (name, _) in required {
-        let position = names.iter().position(|candidate| candidate.as_ref() == Some(name));
+        let position = names
+            .iter()
+            .position(|candidate| candidate.as_ref() == Some(name));
         positions.push(position.ok_or_else(|| {
             let reason = format!("it has no column `{name}`; given: {}", quoted(&found));
             Failure::invalid("spine.file", reason)

@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn time_span_covers_all_entities() {
-        let row = |(name, at): (&str, i64)| (EntityKey::text(name), ReadTime::AsOf(Timestamp::from_micros(at)));
+        let row =
+            |(name, at): (&str, i64)| (EntityKey::text(name), ReadTime::AsOf(Timestamp::from_micros(at)));
         let rows = [("JFK", 5), ("LGA", 9), ("BOS", 2)].map(row).into();
         let read = ViewRead::from_rows(Arc::new(sample::weather()), [].into(), rows);
         assert!(read.is_within(7) && !read.is_within(6));
@@ -137,7 +138,8 @@ mod tests {
             sources: Vec<FeatureSource>,
             rows: Vec<(EntityKey, ReadTime)>,
         }
-        let row = |(name, at): (&str, i64)| (EntityKey::text(name), ReadTime::AsOf(Timestamp::from_micros(at)));
+        let row =
+            |(name, at): (&str, i64)| (EntityKey::text(name), ReadTime::AsOf(Timestamp::from_micros(at)));
         let released = LegacyViewRead {
             view: sample::weather(),
             sources: vec![FeatureSource::Column(1)],

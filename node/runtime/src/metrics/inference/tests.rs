@@ -24,7 +24,11 @@ const STATS: InferenceStats = InferenceStats {
 fn computed_rows_are_inferences_and_each_call_is_one_execution() {
     let actual = statistics(&STATS);
     assert_eq!(
-        (actual.inference_count, actual.execution_count, actual.last_inference),
+        (
+            actual.inference_count,
+            actual.execution_count,
+            actual.last_inference
+        ),
         (2, 1, 5)
     );
     let durations = actual.inference_stats.unwrap();

@@ -9,9 +9,9 @@ use covey_state::ensemble::EnsembleStrategy;
 use covey_state::prediction_log::ServedColumn;
 use covey_state::{DataType, Timestamp};
 
-use super::{MemberResult, EnsembleRequest};
-use crate::logged_inputs;
+use super::{EnsembleRequest, MemberResult};
 use crate::loaded::LoadedVersion;
+use crate::logged_inputs;
 
 impl EnsembleRequest<'_> {
     /// Counts the rows of all models that contributed to the result. If any row failed, `reasons` has an entry per row.
@@ -67,7 +67,8 @@ impl EnsembleRequest<'_> {
         for result in finals.iter().take(if is_average { 1 } else { finals.len() }) {
             let rows = &result.rows;
             let features = features.select(rows);
-            let mut logged = logged_inputs::collect(plan, &query.rows.select(rows), &features, &result.inputs);
+            let mut logged =
+                logged_inputs::collect(plan, &query.rows.select(rows), &features, &result.inputs);
             if plan.is_some() {
                 self.add_steps(&mut logged, &features);
             }

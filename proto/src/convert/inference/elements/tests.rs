@@ -77,7 +77,9 @@ fn datatype_size(datatype: Datatype, bytes: &[u8]) -> usize {
 fn unsupported_elements_are_reported_with_their_position() {
     let error = |datatype, bytes: &[u8]| {
         let count = datatype_size(datatype, bytes);
-        decode_raw(&input(), datatype, bytes, count).unwrap_err().to_string()
+        decode_raw(&input(), datatype, bytes, count)
+            .unwrap_err()
+            .to_string()
     };
     let infinite = [0f64.to_le_bytes(), f64::INFINITY.to_le_bytes()].concat();
     assert_eq!(
@@ -116,7 +118,9 @@ fn typed_contents_are_in_the_field_of_their_type() {
         [Value::Float64(0.5), Value::Null]
     );
     assert_eq!(
-        decode_typed(&input(), Datatype::Int64, floats).unwrap_err().to_string(),
+        decode_typed(&input(), Datatype::Int64, floats)
+            .unwrap_err()
+            .to_string(),
         "unexpected explicit tensor data for input tensor 'x' for model 'm' of type 'FP32', expected datatype 'INT64'"
     );
     let strings = InferTensorContents {

@@ -6,11 +6,11 @@ use serde_json::{Value as Json, json};
 
 use super::params::{JsonParameters, to_grpc_parameters};
 use super::scalars::{Instance, read};
-use crate::convert::inference::response::InferResponse;
 use crate::convert::inference::error::InferError;
 use crate::convert::inference::outputs::OutputData;
 use crate::convert::inference::parameters::Options;
 use crate::convert::inference::request::{Columns, InferRequest, TENSORS_MAX};
+use crate::convert::inference::response::InferResponse;
 
 /// The request body, with rows in `instances` or `inputs`.
 #[derive(Deserialize)]
@@ -61,7 +61,9 @@ pub fn predict_response(response: &InferResponse) -> Json {
 fn columns(instances: Vec<Instance>) -> Result<Columns, InferError> {
     let names: Vec<String> = match instances.first() {
         None => return Err(InferError::Json("`instances` is empty".to_owned())),
-        Some(Instance::Positional(values)) => (0..values.len()).map(|position| format!("input[{position}]")).collect(),
+        Some(Instance::Positional(values)) => (0..values.len())
+            .map(|position| format!("input[{position}]"))
+            .collect(),
         Some(Instance::Named(fields)) => fields.iter().map(|(name, _)| name.clone()).collect(),
     };
     if names.is_empty() || names.len() > TENSORS_MAX {

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::convert::inference::response::InferResponse;
 use crate::convert::inference::outputs::{Output, OutputData};
+use crate::convert::inference::response::InferResponse;
 
 #[derive(Serialize)]
 struct Body<'a> {

@@ -62,7 +62,10 @@ fn each_input_must_have_its_data() {
     );
     incomplete.inputs.truncate(1);
     incomplete.raw_input_contents.push(Bytes::new());
-    assert_eq!(error_message(incomplete), "unexpected additional input data for model 'm'");
+    assert_eq!(
+        error_message(incomplete),
+        "unexpected additional input data for model 'm'"
+    );
     let mut both = request(&[("a", 2)]);
     both.inputs[0].contents = Some(InferTensorContents::default());
     assert!(error_message(both).starts_with("contents field must not be specified"));
@@ -100,7 +103,10 @@ fn duplicate_output_is_rejected() {
         outputs: vec![output; 2],
         ..request(&[("a", 1)])
     };
-    assert_eq!(error_message(twice), "output 'prediction' already exists in request");
+    assert_eq!(
+        error_message(twice),
+        "output 'prediction' already exists in request"
+    );
 }
 
 #[test]

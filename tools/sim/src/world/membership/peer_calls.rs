@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use covey_cluster::membership::{MembershipAction, MembershipError, MemberStatus, PeerReport};
+use covey_cluster::membership::{MemberStatus, MembershipAction, MembershipError, PeerReport};
 use covey_cluster::{Membership, Peer, PeerCalls, Probation, Step};
 use covey_state::topology::Placement;
 use covey_state::{GroupId, NodeId};
@@ -78,7 +78,10 @@ impl SimPeerCalls {
     {
         let decisions = self.decisions.clone();
         let work = async move { Some(handler(decisions.members_of(node)?).await) };
-        self.network.run_remote((self.local.node, node), work).await.flatten()
+        self.network
+            .run_remote((self.local.node, node), work)
+            .await
+            .flatten()
     }
 }
 
@@ -141,7 +144,12 @@ impl PeerCalls for SimPeerCalls {
         part.unwrap_or(MemberStatus::Unknown)
     }
 
-    async fn dismiss(&self, leader: NodeId, group: GroupId, deadline: Instant) -> Result<(), MembershipError> {
+    async fn dismiss(
+        &self,
+        leader: NodeId,
+        group: GroupId,
+        deadline: Instant,
+    ) -> Result<(), MembershipError> {
         let local = self.local.node;
         let limit = deadline.saturating_duration_since(Instant::now());
         let call = self.call_peer(leader, async move |members| {
