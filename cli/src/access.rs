@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The default client endpoint of a node.
 const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:7400";
 
-/// How to reach the cluster and how to print what it says; the same for every client verb.
+/// How to reach the cluster and how to print what it says; the same for every client subcommand.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub struct Access {

@@ -8,7 +8,7 @@ use covey_state::{Timestamp, Value};
 
 /// Parses a timestamp option, in any notation that is accepted in data files.
 pub(crate) fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
-    covey_files::moment_of_text(text).map_err(|reason| format!("`{text}` {reason}"))
+    covey_files::parse_timestamp(text).map_err(|reason| format!("`{text}` {reason}"))
 }
 
 /// Parses a `key=value` argument.

@@ -114,7 +114,7 @@ pub(crate) trait LeaderCall: Sync {
     const NAME: &'static str;
 
     /// How long the target may show no leader activity before another node is tried.
-    fn patience(&self, config: &HostConfig) -> Duration;
+    fn attempt_timeout(&self, config: &HostConfig) -> Duration;
 
     /// Executes the request on the local replica.
     fn here(
@@ -142,7 +142,7 @@ pub(crate) async fn call_leader<C: LeaderCall>(
     let mut search = LeaderSearch::new(inner, group);
     loop {
         let target = search.next();
-        let idle_timeout = search.idle_timeout(call.patience(&inner.config));
+        let idle_timeout = search.idle_timeout(call.attempt_timeout(&inner.config));
         let attempt = call_node(inner, group, call, target, deadline);
         let outcome = search
             .await_response(target, attempt, idle_timeout, deadline)

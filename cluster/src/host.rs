@@ -238,7 +238,7 @@ impl Host {
     /// before the node has caught up: see [`GroupStatus::replication`].
     ///
     /// # Errors
-    /// [`Error::Refused`] when the change is not possible, [`Error::Deadline`] on timeout.
+    /// [`Error::Rejected`] when the change is not possible, [`Error::Deadline`] on timeout.
     pub async fn add_learner(
         &self,
         group: GroupId,
@@ -254,7 +254,7 @@ impl Host {
     /// must have the node open the group again: its log may hold memberships that this probation does not cover.
     ///
     /// # Errors
-    /// [`Error::Refused`] when this node is no longer the leader in that term.
+    /// [`Error::Rejected`] when this node is no longer the leader in that term.
     pub async fn admit_learner(&self, group: GroupId, peer: Peer, probation: Probation) -> Result<(), Error> {
         self.inner.transport.add_peer_if_unknown(&peer);
         members::admit(&*self.inner.hosted(group)?, peer, probation.term).await
@@ -269,7 +269,7 @@ impl Host {
     /// until the deadline, so it may undo a decision made in the meantime; see [`LeaderTerm`].
     ///
     /// # Errors
-    /// [`Error::Refused`] when the change is not possible, [`Error::Deadline`] on timeout.
+    /// [`Error::Rejected`] when the change is not possible, [`Error::Deadline`] on timeout.
     pub async fn change_voters(
         &self,
         group: GroupId,
@@ -291,7 +291,7 @@ impl Host {
     /// Removes a node that does not vote.
     ///
     /// # Errors
-    /// [`Error::Refused`] when it votes, [`Error::Deadline`] on timeout.
+    /// [`Error::Rejected`] when it votes, [`Error::Deadline`] on timeout.
     pub async fn remove_learner(
         &self,
         group: GroupId,
@@ -305,7 +305,7 @@ impl Host {
     /// Hands leadership to a voter and returns when that voter leads.
     ///
     /// # Errors
-    /// [`Error::Refused`] when it is not a voter, [`Error::Deadline`] on timeout.
+    /// [`Error::Rejected`] when it is not a voter, [`Error::Deadline`] on timeout.
     pub async fn transfer_leader(
         &self,
         group: GroupId,

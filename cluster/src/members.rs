@@ -59,7 +59,7 @@ impl LeaderCall for ChangeCall {
 
     const NAME: &'static str = "membership change";
 
-    fn patience(&self, _: &HostConfig) -> Duration {
+    fn attempt_timeout(&self, _: &HostConfig) -> Duration {
         // Catching up can take arbitrarily long, so only the caller's deadline applies.
         Duration::from_secs(24 * 3_600)
     }

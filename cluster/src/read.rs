@@ -190,7 +190,7 @@ impl LeaderCall for ReadIndex {
 
     const NAME: &'static str = "linearizable read";
 
-    fn patience(&self, config: &HostConfig) -> Duration {
+    fn attempt_timeout(&self, config: &HostConfig) -> Duration {
         config.election_min
     }
 

@@ -21,7 +21,7 @@ const ABORTS_MAX: usize = 3;
 #[command(name = "covey-jepsen", version)]
 pub(crate) struct Options {
     #[command(subcommand)]
-    verb: JepsenCommand,
+    subcommand: JepsenCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -115,7 +115,7 @@ struct Soak {
 impl Options {
     /// Runs the command; returns false if it found an error.
     pub(crate) async fn execute(self) -> Result<bool> {
-        match self.verb {
+        match self.subcommand {
             JepsenCommand::Run(run) => run.execute().await,
             JepsenCommand::Soak(soak) => soak.execute().await,
             JepsenCommand::Bugs(bugs) => bugs.execute().await,

@@ -2,6 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod checker;
 mod analysis;
+mod checker;
 mod short_mix;

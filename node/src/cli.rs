@@ -40,7 +40,7 @@ struct Cli {
     #[command(flatten)]
     access: Access,
     #[command(subcommand)]
-    verb: NodeCommand,
+    subcommand: NodeCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -118,23 +118,23 @@ fn run(cli: Cli) -> Result<(), CliError> {
 }
 
 async fn dispatch(cli: Cli) -> Result<(), CliError> {
-    let Cli { access, verb } = cli;
-    match verb {
-        NodeCommand::Init(verb) => verb.run(access.output),
-        NodeCommand::Restore(verb) => verb.run(access.output).await,
-        NodeCommand::Recover(verb) => verb.run(access.output).await,
-        NodeCommand::Mirror(verb) => verb.run(&access).await,
-        NodeCommand::Start(verb) => verb.run(access.token).await,
-        NodeCommand::Client(verb) => verb.run(&access).await,
+    let Cli { access, subcommand } = cli;
+    match subcommand {
+        NodeCommand::Init(subcommand) => subcommand.run(access.output),
+        NodeCommand::Restore(subcommand) => subcommand.run(access.output).await,
+        NodeCommand::Recover(subcommand) => subcommand.run(access.output).await,
+        NodeCommand::Mirror(subcommand) => subcommand.run(&access).await,
+        NodeCommand::Start(subcommand) => subcommand.run(access.token).await,
+        NodeCommand::Client(subcommand) => subcommand.run(&access).await,
         #[cfg(feature = "demo")]
-        NodeCommand::Demo(verb) => verb.run().await,
+        NodeCommand::Demo(subcommand) => subcommand.run().await,
         #[cfg(feature = "bench")]
-        NodeCommand::Bench(verb) => verb.run().await,
+        NodeCommand::Bench(subcommand) => subcommand.run().await,
         #[cfg(feature = "bench")]
-        NodeCommand::KvNode(verb) => verb.run().await,
-        NodeCommand::Fit(verb) => verb.run(),
-        NodeCommand::RunExternal(verb) => verb.run().await,
-        NodeCommand::Completion(verb) => verb.run(),
+        NodeCommand::KvNode(subcommand) => subcommand.run().await,
+        NodeCommand::Fit(subcommand) => subcommand.run(),
+        NodeCommand::RunExternal(subcommand) => subcommand.run().await,
+        NodeCommand::Completion(subcommand) => subcommand.run(),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Write};
 
 use comfy_table::{ContentArrangement, Table, presets};
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use serde_json::{Map, Value as Json};
 
 /// How results are printed.
@@ -204,7 +204,7 @@ pub fn timestamp_json(micros: i64) -> Json {
     if micros == 0 {
         Json::Null
     } else {
-        Json::String(moment_text(micros))
+        Json::String(format_timestamp(micros))
     }
 }
 

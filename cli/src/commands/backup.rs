@@ -16,7 +16,7 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json};
 use covey_cli_core::progress;
 use covey_client::Client;
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
 
@@ -223,7 +223,7 @@ async fn create(
     (root, keys): (&Path, &Keys),
     history: LogHistory,
 ) -> Result<String, CliError> {
-    let begun_at = moment_text(covey_cli_core::clock::now().micros());
+    let begun_at = format_timestamp(covey_cli_core::clock::now().micros());
     // Some file systems do not allow colons in names.
     let name = begun_at
         .split('.')

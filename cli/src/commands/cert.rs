@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_state::TimeSpan;
 use covey_tls::{CertificateAuthority, Files, Holder, Identity, Invitation, IssuedCertificate};
 
@@ -206,7 +206,10 @@ impl CertDirectory {
             .with("certificate", self.path(name, "crt").display().to_string())
             .with("key", self.path(name, "key").display().to_string())
             .with("for", subject.to_string())
-            .with("ends", moment_text(subject.expires_at.saturating_mul(1_000_000)))
+            .with(
+                "ends",
+                format_timestamp(subject.expires_at.saturating_mul(1_000_000)),
+            )
             .print(output);
         Ok(())
     }

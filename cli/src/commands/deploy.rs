@@ -41,7 +41,7 @@ use ensemble::EnsembleOptions;
 )]
 pub struct Deploy {
     #[command(subcommand)]
-    verb: Option<DeployCommand>,
+    subcommand: Option<DeployCommand>,
     /// Name of the deployment, used in prediction requests
     #[arg(required = true)]
     name: Option<String>,
@@ -108,7 +108,7 @@ enum DeployCommand {
 
 impl Deploy {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
-        match self.verb {
+        match self.subcommand {
             Some(DeployCommand::Apply { file }) => return Apply::for_path(file).run(access).await,
             Some(DeployCommand::List) => {
                 let client = access.connect().await?;

@@ -15,7 +15,7 @@ use super::status::state_text;
 use crate::access::Access;
 use evacuation::{Evacuation, wait_until_evacuated};
 
-/// How a verb that moves replicas waits for the end of it.
+/// How a subcommand that moves replicas waits for the end of it.
 #[derive(Debug, clap::Args)]
 pub struct WaitOptions {
     /// How long to wait for the operation to finish. Use 0s to return immediately
@@ -57,7 +57,7 @@ pub enum Node {
         /// Node ID, such as n2
         node: String,
         #[command(flatten)]
-        patience: WaitOptions,
+        wait_options: WaitOptions,
     },
     /// Move leadership and model replicas off a node, leaving its data in place
     #[command(
@@ -67,7 +67,7 @@ pub enum Node {
         /// Node ID, such as n2
         node: String,
         #[command(flatten)]
-        patience: WaitOptions,
+        wait_options: WaitOptions,
     },
     /// Return a drained or decommissioning node to service
     #[command(after_help = "Examples:\n  covey node undrain n2")]
@@ -83,7 +83,7 @@ pub enum Node {
         /// Node ID, such as n2
         node: String,
         #[command(flatten)]
-        patience: WaitOptions,
+        wait_options: WaitOptions,
     },
     /// Permanently remove a decommissioned node
     #[command(
@@ -122,15 +122,15 @@ impl Node {
                     None => Ok(()),
                 }
             }
-            Self::Wait { node, patience } => wait_settled(&client, &node, patience.wait).await,
-            Self::Drain { node, patience } => {
+            Self::Wait { node, wait_options } => wait_settled(&client, &node, wait_options.wait).await,
+            Self::Drain { node, wait_options } => {
                 set_state(&client, &node, v1::NodeState::Draining).await?;
-                wait_until_evacuated(&client, &node, patience.wait, Evacuation::Leadership).await
+                wait_until_evacuated(&client, &node, wait_options.wait, Evacuation::Leadership).await
             }
             Self::Undrain { node } => set_state(&client, &node, v1::NodeState::Active).await,
-            Self::Decommission { node, patience } => {
+            Self::Decommission { node, wait_options } => {
                 set_state(&client, &node, v1::NodeState::Decommissioning).await?;
-                wait_until_evacuated(&client, &node, patience.wait, Evacuation::Replicas).await
+                wait_until_evacuated(&client, &node, wait_options.wait, Evacuation::Replicas).await
             }
             Self::Remove {
                 node,

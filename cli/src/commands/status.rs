@@ -3,7 +3,7 @@
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_line, print_notice};
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_proto::v1;
 use covey_state::ClusterVersion;
 use covey_state::window::DAY;
@@ -87,7 +87,7 @@ fn advise(status: &v1::ClusterStatus) {
         print_notice(&format!(
             "the certificate of node {} expires at {}: renew it with `covey cert create-node {} --host HOST`, and replace its files on the node",
             node.id,
-            moment_text(node.certificate_ends_at_micros),
+            format_timestamp(node.certificate_ends_at_micros),
             node.certificate
         ));
     }

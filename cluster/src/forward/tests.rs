@@ -43,7 +43,7 @@ impl LeaderCall for ScriptedCall {
 
     const NAME: &'static str = "a test's call";
 
-    fn patience(&self, _: &HostConfig) -> Duration {
+    fn attempt_timeout(&self, _: &HostConfig) -> Duration {
         TIMEOUT
     }
 

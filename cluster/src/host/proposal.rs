@@ -33,7 +33,7 @@ impl LeaderCall for Proposal {
 
     const NAME: &'static str = "proposal";
 
-    fn patience(&self, config: &HostConfig) -> Duration {
+    fn attempt_timeout(&self, config: &HostConfig) -> Duration {
         config.election_max + Duration::from_secs_f64(self.entry.len() as f64 / LINK_BYTES_PER_SECOND_MIN)
     }
 

@@ -137,7 +137,7 @@ impl LeaderCall for MarkCall {
 
     const NAME: &'static str = "mark";
 
-    fn patience(&self, config: &HostConfig) -> Duration {
+    fn attempt_timeout(&self, config: &HostConfig) -> Duration {
         config.election_max
     }
 

@@ -69,11 +69,11 @@ async fn write_until(cluster: &Cluster, done: impl Future<Output = ()>) -> (Dura
     let (begun, mut slowest) = (Instant::now(), Duration::ZERO);
     let mut done = std::pin::pin!(done);
     loop {
-        let asked = Instant::now();
+        let started_at = Instant::now();
         let mut write = std::pin::pin!(put(cluster, "meanwhile=1"));
         tokio::select! {
             () = &mut done => return (begun.elapsed(), slowest),
-            () = &mut write => slowest = slowest.max(asked.elapsed()),
+            () = &mut write => slowest = slowest.max(started_at.elapsed()),
         }
     }
 }

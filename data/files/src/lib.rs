@@ -36,7 +36,7 @@ pub use regroup::regroup;
 pub use row_filter::{EVENT_TIME, FilteredBatch, IngestFilter};
 pub use selection::{ColumnMapping, ColumnSelection, ColumnTypes, UndeclaredColumns};
 pub use table_file::{TableFile, is_table};
-pub use timestamp::{parse as moment_of_text, to_text as moment_text};
+pub use timestamp::{parse as parse_timestamp, to_text as format_timestamp};
 
 #[cfg(test)]
 mod tests;

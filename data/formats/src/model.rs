@@ -217,11 +217,11 @@ impl ImportedModel {
     }
 
     /// Borrows the columns into the buffer if they fit and need no conversion. This saves two allocations per call.
-    fn borrow_columns<'frame, 'room>(
+    fn borrow_columns<'frame, 'buffer>(
         &self,
         frame: &'frame Frame,
-        buffer: &'room mut [&'frame [f64]],
-    ) -> Option<&'room [&'frame [f64]]> {
+        buffer: &'buffer mut [&'frame [f64]],
+    ) -> Option<&'buffer [&'frame [f64]]> {
         let is_plain = matches!(self.scorer, Scorer::Forest(_)) && frame.columns().len() == self.inputs.len();
         let buffer = buffer.get_mut(..self.inputs.len()).filter(|_| is_plain)?;
         for (slot, column) in buffer.iter_mut().zip(frame.columns()) {

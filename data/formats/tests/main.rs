@@ -8,6 +8,6 @@ mod exported;
 mod flights;
 mod hostile;
 mod lightgbm_broken;
-mod onnx_refusals;
+mod onnx_rejections;
 mod parity;
 mod xgboost_broken;

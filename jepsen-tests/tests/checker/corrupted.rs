@@ -153,7 +153,11 @@ fn assert_list_corruption_detected(corrupt: impl Fn(&mut Vec<u64>)) {
         }
         corrupt(long[chosen]);
         corrupted += 1;
-        let verdict = check(&AppendList, &AppendList::resolve_unknown(history), Limits::default());
+        let verdict = check(
+            &AppendList,
+            &AppendList::resolve_unknown(history),
+            Limits::default(),
+        );
         assert!(
             matches!(verdict, Verdict::Violation(_)),
             "seed {seed}: {verdict:?}"

@@ -85,7 +85,8 @@ fn history<M: Model>(
 ) -> Vec<Operation<M::Call, M::Answer>> {
     let mut rng = seeded_rng(seed);
     let mut state = model.initial();
-    let mut clients: Vec<ClientState<M::Call, M::Answer>> = (0..shape.clients).map(|_| ClientState::Idle).collect();
+    let mut clients: Vec<ClientState<M::Call, M::Answer>> =
+        (0..shape.clients).map(|_| ClientState::Idle).collect();
     let mut history = Vec::new();
     let mut started = 0;
     let mut now = 0;
@@ -105,7 +106,9 @@ fn history<M: Model>(
             }
             ClientState::Called(call, at) => {
                 let response = respond(&state, &call);
-                state = model.step(&state, &call, Some(&response)).expect("the response is valid");
+                state = model
+                    .step(&state, &call, Some(&response))
+                    .expect("the response is valid");
                 ClientState::Done(call, at, response)
             }
             ClientState::Done(call, at, _) if rng.gen_bool(shape.unknown / 2.0) => {

@@ -66,7 +66,9 @@ fn violation_reports_the_stuck_operation_and_the_linearized_prefix() {
         ),
     ];
     match check(&Counter, &history, Limits::default()) {
-        Verdict::Violation(violation) => assert_eq!((violation.order, violation.stuck_at), (vec![0, 1, 2], 3)),
+        Verdict::Violation(violation) => {
+            assert_eq!((violation.order, violation.stuck_at), (vec![0, 1, 2], 3))
+        }
         other => panic!("{other:?}"),
     }
 }

@@ -169,11 +169,11 @@ impl NodePeer for NodePeerApi {
         ))
     }
 
-    async fn tell_progress(
+    async fn local_progress(
         &self,
         request: Request<node_v1::TellProgressRequest>,
     ) -> Result<Response<node_v1::TellProgressReply>, Status> {
-        let progress = covey_training::tell_progress(&self.context, &request.into_inner().job);
+        let progress = covey_training::local_progress(&self.context, &request.into_inner().job);
         Ok(Response::new(node_v1::TellProgressReply { progress }))
     }
 

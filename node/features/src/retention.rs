@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
@@ -72,8 +72,8 @@ fn earliest_readable<'a>(
 fn expired_error(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Failure {
     let reason = format!(
         "view `{view}` has limited retention: its features can be read as of {} or later, not as of {}",
-        moment_text(since.micros()),
-        moment_text(at.micros())
+        format_timestamp(since.micros()),
+        format_timestamp(at.micros())
     );
     Failure::invalid(field, reason)
 }

@@ -83,7 +83,6 @@ fn policy_violation(catalog: &ControlState, namespace: &Namespace) -> Option<Str
             Policy::SurviveZone { .. } => in_primary == required && within >= 3,
             Policy::SurviveRegion { .. } => in_primary == 2 && within == placed.voters.len(),
         };
-        (!satisfied || placed.voters.len() < required)
-            .then(|| format!("group {group} is not yet placed according to the policy"))
+        (!satisfied || placed.voters.len() < required).then(|| format!("group {group} is not placed so yet"))
     })
 }

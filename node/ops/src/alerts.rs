@@ -157,7 +157,7 @@ impl AlertLoop {
         }
         for command in changes {
             if let AlertCommand::Raise { rule, subject, what } = &command {
-                tracing::warn!(rule, subject, what, "alert raised");
+                tracing::warn!(rule, subject, what, "an alert is raised");
             }
             change(&self.context, &caller, command).await?;
         }

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_of_bytes_is_refused_with_an_example() {
+    fn an_invalid_size_is_rejected_with_an_example() {
         for text in [
             "",
             "4",

@@ -8,7 +8,7 @@ use std::fmt::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
@@ -46,7 +46,7 @@ impl<S: Subscriber> Layer<S> for RecentLog {
 
 fn format_event(event: &Event<'_>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = moment_text(i64::try_from(now.as_micros()).unwrap_or(i64::MAX));
+    let now = format_timestamp(i64::try_from(now.as_micros()).unwrap_or(i64::MAX));
     let metadata = event.metadata();
     let mut line = Line(format!("{now} {} {}:", metadata.level(), metadata.target()));
     event.record(&mut line);

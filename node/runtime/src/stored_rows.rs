@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_state::{GroupId, Key, Record, Rejection, Timestamp};
 use futures::stream::{self, StreamExt as _};
 use tokio::time::Instant;
@@ -113,7 +113,7 @@ impl RowTotal {
     fn quota_error(&self, sender: &str, rows: u64, limit: u64) -> Rejection {
         let mut hint = "ask an admin for a higher limit".to_owned();
         if self.first_expiry < Timestamp::MAX {
-            let expiry = moment_text(self.first_expiry.micros());
+            let expiry = format_timestamp(self.first_expiry.micros());
             hint.push_str(&format!(
                 ", or try again when the oldest rows expire, at {expiry}"
             ));

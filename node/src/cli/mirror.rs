@@ -5,7 +5,7 @@ use std::path::Path;
 use covey_cli::access::Access;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_proto::v1;
 use covey_runtime::config::{Config, Options};
 use tokio::signal::unix::{SignalKind, signal};
@@ -116,7 +116,7 @@ fn status(data_dir: &Path, output: Output) -> Result<(), CliError> {
     let lag = as_of_micros.map(|micros| (now.saturating_sub(micros) / 1_000) as f64 / 1e3);
     Card::default()
         .with("cluster", cluster_id)
-        .with("as of", as_of_micros.map(moment_text))
+        .with("as of", as_of_micros.map(format_timestamp))
         .with("lag seconds", lag)
         .print(output);
     Ok(())
@@ -148,7 +148,7 @@ async fn promote(config: Config, access: &Access, accept_loss: bool) -> Result<(
     Card::default()
         .with("cluster", identity.cluster_id.to_string())
         .with("node", identity.node_id.to_string())
-        .with("as of", moment_text(as_of.micros()))
+        .with("as of", format_timestamp(as_of.micros()))
         .with("complete", is_complete)
         .print(access.output);
     print_notice(&format!(

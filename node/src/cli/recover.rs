@@ -2,7 +2,7 @@
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_json, print_line, print_notice};
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_runtime::config::{Config, Options};
 use serde_json::{Value as Json, json};
 
@@ -60,7 +60,7 @@ fn show(survey: &RecoveryReport, output: Output) {
             "{}: up to entry {}, written {}; the last {uncommitted} may never have been acknowledged",
             found.group,
             found.last,
-            moment_text(at.micros())
+            format_timestamp(at.micros())
         ));
     }
     for group in &survey.missing {
@@ -85,7 +85,7 @@ fn survey_json(survey: &RecoveryReport) -> Json {
             "group": found.group.to_string(),
             "last": found.last,
             "committed": found.committed,
-            "at": moment_text(at.micros()),
+            "at": format_timestamp(at.micros()),
             "voters": voters,
         })
     });

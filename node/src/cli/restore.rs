@@ -6,7 +6,7 @@ use covey_backup::RestorePoint;
 use covey_backup::encryption::KeyFile;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, print_notice};
-use covey_files::{moment_of_text, moment_text};
+use covey_files::{format_timestamp, parse_timestamp};
 use covey_runtime::config::{Config, Options};
 use covey_state::Timestamp;
 
@@ -25,7 +25,7 @@ pub(super) struct Restore {
     /// Path or s3://BUCKET/PREFIX of a backup, or of a directory of backups
     backup: PathBuf,
     /// Restore the cluster to this point in time, which must fall between two backups in the directory
-    #[arg(long, value_name = "TIME", value_parser = moment_of_text)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     as_of: Option<Timestamp>,
     #[command(flatten)]
     key: KeyFile,
@@ -49,7 +49,7 @@ impl Restore {
         })?;
         Card::default()
             .with("backup", point.base.name.clone())
-            .with("as of", point.at.map(|at| moment_text(at.micros())))
+            .with("as of", point.at.map(|at| format_timestamp(at.micros())))
             .with("cluster", identity.cluster_id.to_string())
             .with("node", identity.node_id.to_string())
             .with("data dir", data_dir.clone())

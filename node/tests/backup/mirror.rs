@@ -1,6 +1,6 @@
 //! A mirror follows its source across restarts and log truncation, and can be promoted whether or not the source is reachable.
 
-use covey_files::moment_of_text;
+use covey_files::parse_timestamp;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_testkit::nodes::{Node, Nodes, until};
 use tokio::process::{Child, Command};
@@ -50,7 +50,7 @@ async fn caught_up(node: &Node) -> i64 {
             node.dir().to_str().unwrap(),
         ]);
         let status: serde_json::Value = serde_json::from_slice(&status.stdout).ok()?;
-        let as_of = moment_of_text(status["as_of"].as_str()?).unwrap().micros();
+        let as_of = parse_timestamp(status["as_of"].as_str()?).unwrap().micros();
         (as_of >= now && status["lag_seconds"].is_number()).then_some(now)
     })
     .await

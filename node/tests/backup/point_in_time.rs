@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use covey_files::{moment_of_text, moment_text};
+use covey_files::{format_timestamp, parse_timestamp};
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_testkit::nodes::{Nodes, until};
 
@@ -46,7 +46,7 @@ async fn a_restore_contains_exactly_the_rows_written_before_the_restore_point() 
     succeeds(&["backup", "verify", directory]);
     let listed = json(&["backup", "list", directory]);
     assert_eq!(listed[1]["from"], listed[0]["until"], "{listed}");
-    let cut = moment_of_text(listed[1]["until"].as_str().unwrap())
+    let cut = parse_timestamp(listed[1]["until"].as_str().unwrap())
         .unwrap()
         .micros();
 
@@ -57,7 +57,7 @@ async fn a_restore_contains_exactly_the_rows_written_before_the_restore_point() 
         (writer.acknowledged_before(cut)..=writer.acknowledged_before(cut) + 1).contains(&found),
         "{found}"
     );
-    let cluster = restore_cluster(backups.path(), &["--as-of", &moment_text(restore_point)]).await;
+    let cluster = restore_cluster(backups.path(), &["--as-of", &format_timestamp(restore_point)]).await;
     let (found, written) = (
         writer.stored_rows(cluster.node(0)).await,
         writer.acknowledged_before(restore_point),

@@ -9,7 +9,7 @@ use arrow_cast::cast;
 use arrow_schema::DataType;
 use covey_proto::v1;
 use covey_proto::v1::spine::{Kind, ViewSpine};
-use covey_proto::v1::value::Kind as Held;
+use covey_proto::v1::value::Kind as ValueKind;
 use covey_testkit::nodes::{Nodes, until};
 
 use covey_proto::v1::registry_client::RegistryClient;
@@ -115,8 +115,8 @@ impl Fleet {
             })
             .await;
         let number = |name: &&str| match crate::features::column(&reply, name)[0].kind {
-            Some(Held::Float64Value(number)) => Some(number),
-            Some(Held::Int64Value(number)) => Some(number as f64),
+            Some(ValueKind::Float64Value(number)) => Some(number),
+            Some(ValueKind::Int64Value(number)) => Some(number as f64),
             None => None,
             ref other => panic!("{name} was served as {other:?}"),
         };

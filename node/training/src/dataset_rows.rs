@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_features::frames::DatasetFile;
 use covey_ml::frame::Frame;
-use covey_ml::training::execute::PartitionCache as KeptRows;
+use covey_ml::training::execute::PartitionCache;
 use covey_ml::training::growing::PartitionSpan;
 use covey_ml::training::task::Task;
 use covey_runtime::artifacts::{CHUNK_CACHE_BYTES, LocalArtifact};
@@ -45,7 +45,7 @@ enum Source {
 }
 
 /// One for each partition.
-pub(super) type PartitionCaches = Arc<Vec<Mutex<KeptRows>>>;
+pub(super) type PartitionCaches = Arc<Vec<Mutex<PartitionCache>>>;
 
 /// The rows of a partition while they are used.
 pub(super) struct Partition<'a> {

@@ -43,7 +43,7 @@ pub use claim::{Claim, unfinished};
 pub use evaluate::{column, evaluate, time_column};
 pub use fitting::serve as serve_fit;
 pub use grower::grow;
-pub use progress::{collect as progress, local_progress as tell_progress};
+pub use progress::{collect as progress, local_progress};
 pub use supervisor::spawn;
 pub use worker::train;
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use covey_features::frames::DatasetFile;
 use covey_ml::local::FitProgress;
-use covey_ml::training::execute::PartitionCache as KeptRows;
+use covey_ml::training::execute::PartitionCache;
 use covey_ml::training::task::{Partial, PreparedTask, Task};
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::artifacts::LocalArtifact;
@@ -314,7 +314,7 @@ async fn fit(context: &Context, job: &str, order: WorkerTask) -> Result<Bytes, F
 
 fn compute_partial(
     task: &PreparedTask,
-    (rows, cache): (&TrainingRows, &[Mutex<KeptRows>]),
+    (rows, cache): (&TrainingRows, &[Mutex<PartitionCache>]),
     partition: u32,
 ) -> Result<Bytes, Failure> {
     let range = rows.locate(partition)?;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_proto::v1;
 use covey_state::{Digest, Timestamp};
 use prost::Message as _;
@@ -44,7 +44,7 @@ impl RestorePoint {
             Some((base.manifest.cut_micros?..=next.manifest.cut_micros?, base, next))
         });
         let Some((_, base, next)) = spans.rev().find(|(span, ..)| span.contains(&at.micros())) else {
-            let (at, root) = (moment_text(at.micros()), root.display());
+            let (at, root) = (format_timestamp(at.micros()), root.display());
             return Err(BackupError::rejected(
                 format!("no two backups in `{root}` have logs that cover {at}"),
                 "`covey backup list` shows the time range of each backup; to restore to a time after the newest one, create another backup",

@@ -8,7 +8,7 @@ use covey_cluster::Consistency;
 use covey_state::NodeId;
 
 use crate::ledger::{Counts, Ledger};
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 
 /// An event in a simulation step.
 #[derive(Debug, Clone, PartialEq)]
@@ -33,7 +33,7 @@ pub enum Event {
         node: NodeId,
     },
     /// A change of the group's voters was requested.
-    VotersAsked {
+    VotersRequested {
         /// The new voters.
         voters: BTreeSet<NodeId>,
     },
@@ -61,7 +61,7 @@ pub enum Event {
     /// A client's append was acknowledged.
     Appended(Appended),
     /// A client sends a push of rows or a flush of drift counters.
-    Asked {
+    Requested {
         /// The request.
         request: String,
         /// The rows or counters in the request.
@@ -121,9 +121,9 @@ pub struct Appended {
     /// The version's number.
     pub number: u64,
     /// When the client first sent the request.
-    pub invoked: Moment,
+    pub invoked: SimTime,
     /// When the client received the response.
-    pub answered: Moment,
+    pub answered: SimTime,
 }
 
 /// A push or a flush that was acknowledged.
@@ -134,7 +134,7 @@ pub struct Counted {
     /// The number of accepted rows in the response; `None` for a flush.
     pub accepted: Option<u64>,
     /// When the client received the response.
-    pub answered: Moment,
+    pub answered: SimTime,
 }
 
 /// The counts of a node when it was read.
@@ -149,7 +149,7 @@ pub struct Recounted {
     /// The counts.
     pub ledger: Ledger,
     /// When they were requested.
-    pub invoked: Moment,
+    pub invoked: SimTime,
 }
 
 /// A completed read.
@@ -170,9 +170,9 @@ pub struct Read {
     /// The staleness bound of the state.
     pub staleness: Duration,
     /// When the client sent the request.
-    pub invoked: Moment,
+    pub invoked: SimTime,
     /// When the client received the response.
-    pub answered: Moment,
+    pub answered: SimTime,
 }
 
 impl fmt::Display for Event {

@@ -21,7 +21,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
 
 use crate::rng::SimRng;
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 use crate::trace::Trace;
 use pipe::{Item, Pipe};
 
@@ -53,13 +53,13 @@ impl Weather {
 pub(crate) struct Network(Arc<Mutex<State>>);
 
 struct State {
-    now: Moment,
+    now: SimTime,
     rng: SimRng,
     conditions: Weather,
     listeners: BTreeMap<NodeId, Listener>,
     /// Partitioned (from, to) links.
     blocked_links: BTreeSet<(NodeId, NodeId)>,
-    due: BTreeMap<(Moment, u64), Delivery>,
+    due: BTreeMap<(SimTime, u64), Delivery>,
     sequence: u64,
     streams: BTreeMap<u64, Arc<Stream>>,
     trace: Trace,
@@ -104,7 +104,7 @@ impl Network {
     /// Creates a healthy network.
     pub(crate) fn new(seed: u64, trace: Trace) -> Self {
         Self(Arc::new(Mutex::new(State {
-            now: Moment::START,
+            now: SimTime::START,
             rng: SimRng::new(seed, "network"),
             conditions: Weather::HEALTHY,
             listeners: BTreeMap::new(),
@@ -160,7 +160,7 @@ impl Network {
     }
 
     /// Delivers all messages that are due.
-    pub(crate) fn deliver(&self, now: Moment) {
+    pub(crate) fn deliver(&self, now: SimTime) {
         loop {
             let delivery = {
                 let mut state = self.lock();

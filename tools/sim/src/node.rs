@@ -22,7 +22,7 @@ use crate::ledger::Ledger;
 use crate::machine::TracedMachine;
 use crate::network::Network;
 use crate::rng::SimRng;
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 use crate::trace::Trace;
 use crate::workload::MODELS;
 
@@ -60,8 +60,8 @@ struct RunningNode {
     statedb: StateDb,
     committer: Committer,
     /// The batch that is being synced, and when the sync completes.
-    written: Option<(UnsyncedBatch, Moment)>,
-    started_at: Moment,
+    written: Option<(UnsyncedBatch, SimTime)>,
+    started_at: SimTime,
     origin: Instant,
     synced: Lengths,
     syncs: u64,
@@ -123,7 +123,7 @@ impl Node {
     }
 
     /// Starts the node with the contents of its disk.
-    pub(crate) fn start(&mut self, now: Moment, peers: &[Peer]) -> anyhow::Result<()> {
+    pub(crate) fn start(&mut self, now: SimTime, peers: &[Peer]) -> anyhow::Result<()> {
         let directory = self.directory();
         let (raftdb, committer) = RaftDb::open_manual(&directory.join("raft"), log_config())?;
         let statedb = StateDb::open(&directory.join("state"), state_config())?;
@@ -221,7 +221,7 @@ impl Node {
     }
 
     /// Advances the node's clock to the simulation time, and runs everything on the node that is due.
-    pub(crate) fn advance(&mut self, now: Moment) -> anyhow::Result<()> {
+    pub(crate) fn advance(&mut self, now: SimTime) -> anyhow::Result<()> {
         let directory = self.directory();
         let Some(running) = &mut self.running else {
             return Ok(());

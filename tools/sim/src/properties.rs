@@ -23,7 +23,7 @@ use covey_state::NodeId;
 use covey_storage::GroupLog;
 
 use crate::event::{Appended, Event, Read};
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 
 /// A property violation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +50,7 @@ pub struct ObservedNode {
 /// The state of the simulation after a step.
 pub struct StepView<'a> {
     /// The time.
-    pub now: Moment,
+    pub now: SimTime,
     /// The events of the step, in order.
     pub events: &'a [Event],
     /// The running nodes.
@@ -110,11 +110,11 @@ impl Properties {
 
 /// For each model, the highest version that had been acknowledged or read at each point in time.
 #[derive(Debug, Default)]
-struct HighWaterMarks(BTreeMap<String, BTreeMap<Moment, u64>>);
+struct HighWaterMarks(BTreeMap<String, BTreeMap<SimTime, u64>>);
 
 impl HighWaterMarks {
     /// Records that version `number` was known at time `at`.
-    fn record(&mut self, model: &str, at: Moment, number: u64) {
+    fn record(&mut self, model: &str, at: SimTime, number: u64) {
         let floors = self.0.entry(model.to_owned()).or_default();
         if floors.last_key_value().is_none_or(|(_, floor)| *floor < number) {
             floors.insert(at, number);
@@ -122,7 +122,7 @@ impl HighWaterMarks {
     }
 
     /// The highest version known before `at`.
-    fn before(&self, model: &str, at: Moment) -> u64 {
+    fn before(&self, model: &str, at: SimTime) -> u64 {
         let floors = self.0.get(model);
         let floor = floors.and_then(|floors| floors.range(..at).next_back());
         floor.map_or(0, |(_, floor)| *floor)

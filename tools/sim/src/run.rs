@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::entropy;
 use crate::schedule::Schedule;
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 use crate::trace::Trace;
 use crate::world::{Failure, Simulation, Summary};
 
@@ -42,7 +42,7 @@ pub fn run(schedule: Schedule, verbosity: Verbosity) -> Report {
             .prefix("covey-sim-")
             .tempdir_in(directory());
         let root_dir = root_dir.map_err(|error| Failure::Stuck {
-            at: Moment::START,
+            at: SimTime::START,
             cause: error.into(),
         })?;
         let trace = Trace::new(verbosity == Verbosity::Verbose);
@@ -50,7 +50,7 @@ pub fn run(schedule: Schedule, verbosity: Verbosity) -> Report {
     });
     let outcome = result.unwrap_or_else(|_| {
         Err(Failure::Stuck {
-            at: Moment::START,
+            at: SimTime::START,
             cause: anyhow::anyhow!("the simulation panicked"),
         })
     });

@@ -7,7 +7,7 @@ use covey_state::NodeId;
 
 use crate::network::Weather;
 use crate::rng::SimRng;
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 
 /// A fault.
 #[derive(Debug, Clone, PartialEq)]
@@ -81,7 +81,7 @@ pub struct Schedule {
     /// The duration of the fault injection phase.
     pub fault_phase_ms: u64,
     /// The faults, each with the time at which it begins.
-    pub faults: Vec<(Moment, Fault)>,
+    pub faults: Vec<(SimTime, Fault)>,
 }
 
 /// The time of the first fault: the group has to exist before that.
@@ -114,7 +114,7 @@ impl Schedule {
             } else {
                 random_fault(&mut rng, nodes)
             };
-            faults.push((Moment::from_ms(at), next));
+            faults.push((SimTime::from_ms(at), next));
             at += rng.gen_range(1, 2 * pause_ms) + if only_leases { REELECTION_MS } else { 0 };
         }
         Self {

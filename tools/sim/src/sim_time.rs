@@ -4,9 +4,9 @@ use std::fmt;
 
 /// Microseconds since the start of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Moment(u64);
+pub struct SimTime(u64);
 
-impl Moment {
+impl SimTime {
     /// The start of the run.
     pub const START: Self = Self(0);
 
@@ -31,7 +31,7 @@ impl Moment {
     }
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for SimTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:9.3}s", self.0 as f64 / 1e6)
     }

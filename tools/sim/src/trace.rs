@@ -10,7 +10,7 @@ use covey_state::NodeId;
 
 use crate::event::Event;
 use crate::network::Direction;
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 
 /// The trace of a run. Clones share it.
 #[derive(Debug, Clone)]
@@ -18,7 +18,7 @@ pub(crate) struct Trace(Arc<Mutex<TraceState>>);
 
 #[derive(Debug)]
 struct TraceState {
-    now: Moment,
+    now: SimTime,
     hash: u64,
     /// Whether lines are printed.
     verbose: bool,
@@ -35,7 +35,7 @@ impl Trace {
     /// Creates an empty trace. `verbose` prints each line as it is added.
     pub(crate) fn new(verbose: bool) -> Self {
         Self(Arc::new(Mutex::new(TraceState {
-            now: Moment::START,
+            now: SimTime::START,
             hash: FNV_BASIS,
             verbose,
             events: Vec::new(),
@@ -48,7 +48,7 @@ impl Trace {
         self.lock().hash
     }
 
-    pub(crate) fn set_now(&self, now: Moment) {
+    pub(crate) fn set_now(&self, now: SimTime) {
         self.lock().now = now;
     }
 

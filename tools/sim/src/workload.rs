@@ -23,7 +23,7 @@ use crate::ledger::{Counts, Ledger};
 use crate::machine::decode_success;
 use crate::node::{GROUP, Node, count, position};
 use crate::rng::SimRng;
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 use crate::trace::Trace;
 
 /// The models that are appended to.
@@ -74,7 +74,7 @@ struct PendingOp {
     incarnation: u64,
     task: Task,
     /// When the client first sent it.
-    invoked: Moment,
+    invoked: SimTime,
     /// True during an attempt; otherwise it waits for the next one.
     in_flight: bool,
 }
@@ -118,7 +118,7 @@ impl Workload {
     }
 
     /// Processes completed attempts, and starts an operation on each idle client with probability `start_probability`.
-    pub(crate) fn step(&mut self, now: Moment, nodes: &[Node], start_probability: f64) {
+    pub(crate) fn step(&mut self, now: SimTime, nodes: &[Node], start_probability: f64) {
         let completions =
             std::mem::take(&mut *self.completions.lock().unwrap_or_else(PoisonError::into_inner));
         for (attempt, outcome) in completions {
@@ -148,7 +148,7 @@ impl Workload {
         }
     }
 
-    fn finish(&mut self, now: Moment, attempt: u64, outcome: Outcome) {
+    fn finish(&mut self, now: SimTime, attempt: u64, outcome: Outcome) {
         let found = self.clients.iter().position(|client| {
             client
                 .pending
@@ -204,7 +204,7 @@ impl Workload {
 
     fn on_acknowledged(
         &mut self,
-        (invoked, answered): (Moment, Moment),
+        (invoked, answered): (SimTime, SimTime),
         request: &Request,
         response: &[u8],
         repeat: bool,
@@ -247,7 +247,7 @@ impl Workload {
     }
 
     /// Retries an operation unless it has timed out, in which case a write's outcome remains unknown.
-    fn retry(&mut self, now: Moment, mut op: PendingOp) -> Option<PendingOp> {
+    fn retry(&mut self, now: SimTime, mut op: PendingOp) -> Option<PendingOp> {
         if now.ms_since(op.invoked) < RETRY_TIMEOUT_MS {
             if let Task::Write(request) = &mut op.task
                 && matches!(request.command, Command::FlushDrift { .. })
@@ -263,7 +263,7 @@ impl Workload {
         None
     }
 
-    fn begin(&mut self, now: Moment, client_index: usize, start_probability: f64) -> Option<PendingOp> {
+    fn begin(&mut self, now: SimTime, client_index: usize, start_probability: f64) -> Option<PendingOp> {
         if !self.rng.gen_bool(start_probability) {
             return None;
         }
@@ -303,7 +303,7 @@ impl Workload {
     fn report_request(&self, request: &Request) {
         if let Some(counts) = Counts::from_command(&request.command) {
             let request = request.id.to_string();
-            self.trace.event(Event::Asked { request, counts });
+            self.trace.event(Event::Requested { request, counts });
         }
     }
 

@@ -18,7 +18,7 @@ use crate::node::{Node, SimEnv, position};
 use crate::properties::{ObservedNode, Properties, StepView, Violation};
 use crate::rng::SimRng;
 use crate::schedule::{Fault, Schedule};
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 use crate::trace::Trace;
 use crate::workload::{Tally, Workload};
 
@@ -47,7 +47,7 @@ pub enum Failure {
     #[error("at {at}: {violation}")]
     Violated {
         /// The time of the violation.
-        at: Moment,
+        at: SimTime,
         /// The property, and what was observed.
         violation: Violation,
     },
@@ -55,7 +55,7 @@ pub enum Failure {
     #[error("at {at}: {cause:#}")]
     Stuck {
         /// The time of the failure.
-        at: Moment,
+        at: SimTime,
         /// The underlying error.
         cause: anyhow::Error,
     },
@@ -75,7 +75,7 @@ impl Failure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
     /// The simulated duration.
-    pub duration: Moment,
+    pub duration: SimTime,
     /// The outcomes of client operations.
     pub tally: Tally,
     /// The number of faults.
@@ -89,14 +89,14 @@ pub struct Summary {
 /// The state of a simulation run.
 pub(crate) struct Simulation {
     schedule: Schedule,
-    now: Moment,
+    now: SimTime,
     trace: Trace,
     network: Network,
     nodes: Vec<Node>,
     workload: Workload,
     properties: Properties,
     /// Active faults and their end times.
-    active_faults: Vec<(Moment, Fault)>,
+    active_faults: Vec<(SimTime, Fault)>,
     next_fault: usize,
     initialized: bool,
     membership: Membership,
@@ -123,7 +123,7 @@ impl Simulation {
             nodes: nodes.collect(),
             workload: Workload::new(seed, CLIENTS, trace.clone()),
             properties: Properties::default(),
-            now: Moment::START,
+            now: SimTime::START,
             active_faults: Vec::new(),
             next_fault: 0,
             initialized: false,
@@ -138,7 +138,7 @@ impl Simulation {
     /// Runs the simulation to completion.
     pub(crate) fn run(mut self) -> Result<Summary, Failure> {
         self.start_all().map_err(|cause| self.stuck(cause))?;
-        let end = Moment::from_ms(self.schedule.fault_phase_ms);
+        let end = SimTime::from_ms(self.schedule.fault_phase_ms);
         while self.now < end {
             self.step(START_PROBABILITY)?;
         }

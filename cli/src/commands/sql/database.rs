@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, number};
-use covey_files::{moment_text, to_json};
+use covey_files::{format_timestamp, to_json};
 use covey_state::Value;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
@@ -241,7 +241,9 @@ fn to_sqlite(value: &Value) -> Stored {
         Value::Int32(number) => Stored::Integer((*number).into()),
         Value::Float64(number) => Stored::Real(*number),
         Value::Float32(number) => Stored::Real((*number).into()),
-        Value::Timestamp(at) => Stored::Text(moment_text(at.micros()).replace('T', " ").replace('Z', "")),
+        Value::Timestamp(at) => {
+            Stored::Text(format_timestamp(at.micros()).replace('T', " ").replace('Z', ""))
+        }
         Value::Bytes(bytes) => Stored::Blob(bytes.to_vec()),
         Value::String(_) | Value::Date(_) | Value::Vector(_) | Value::List(_) => match to_json(value) {
             Json::String(text) => Stored::Text(text),

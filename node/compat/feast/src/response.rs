@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use covey_auth::PiiPolicy;
 use covey_features::group::FeatureStatus;
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_http::body::{compress, text, with_length};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -118,7 +118,7 @@ fn format_event_time(value: &Value) -> Cow<'static, str> {
     let Value::Timestamp(at) = value else {
         return EPOCH.into();
     };
-    let text = moment_text(at.micros());
+    let text = format_timestamp(at.micros());
     let Some((seconds, digits)) = text.strip_suffix('Z').and_then(|text| text.split_once('.')) else {
         return text.into();
     };

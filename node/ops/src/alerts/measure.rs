@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_features::profile;
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_membership::activity;
 use covey_proto::v1;
 use covey_proto::v1::Severity;
@@ -265,7 +265,7 @@ async fn stale_views(
         if let Some(newest) = newest.filter(|newest| (*newest as f64) < oldest) {
             found.push(RuleViolation {
                 subject: format!("view/{name}"),
-                description: format!("its newest row is from {}", moment_text(newest)),
+                description: format!("its newest row is from {}", format_timestamp(newest)),
             });
         }
     }

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_runtime::config::{AlertFormat, Receiver};
 use covey_state::Timestamp;
 use covey_state::alerting::{AlertInstance, AlertRuleState, Urgency};
@@ -78,10 +78,10 @@ impl Message {
             ..
         } = self;
         let (state, until) = match raised.ended {
-            Some(ended) => ("resolved", format!(" until {}", moment_text(ended.micros()))),
+            Some(ended) => ("resolved", format!(" until {}", format_timestamp(ended.micros()))),
             None => (self.severity(), String::new()),
         };
-        let since = moment_text(raised.since.micros());
+        let since = format_timestamp(raised.since.micros());
         let text = format!(
             "{subject}: {}\n\nSince {since}{until}.\nAlert {id} of rule {rule}.\n",
             raised.what
@@ -105,8 +105,8 @@ impl Message {
             "subject": self.subject,
             "what": self.raised.what,
             "cluster": self.cluster,
-            "since": moment_text(self.raised.since.micros()),
-            "ended": self.raised.ended.map(|ended| moment_text(ended.micros())),
+            "since": format_timestamp(self.raised.since.micros()),
+            "ended": self.raised.ended.map(|ended| format_timestamp(ended.micros())),
         })
     }
 
@@ -123,8 +123,8 @@ impl Message {
                 "cluster": self.cluster,
             },
             "annotations": {"summary": self.raised.what, "id": self.id},
-            "startsAt": moment_text(self.raised.since.micros()),
-            "endsAt": moment_text(ends.micros()),
+            "startsAt": format_timestamp(self.raised.since.micros()),
+            "endsAt": format_timestamp(ends.micros()),
         }])
     }
 
@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(body[0]["labels"]["alertname"], json!("full-disks"));
         assert_eq!(
             body[0]["endsAt"],
-            json!(moment_text(2_000_000 + ALERTMANAGER_RESOLVE_TIMEOUT))
+            json!(format_timestamp(2_000_000 + ALERTMANAGER_RESOLVE_TIMEOUT))
         );
         let (_, body) = render(&message(Some(3)), AlertFormat::Slack);
         let text = body["text"].as_str().unwrap();

@@ -1,6 +1,6 @@
 //! Per-node findings: reachability, disks, clocks, limits, memory and certificates. Pure.
 
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_proto::node::v1::Machine;
 use covey_proto::v1::{Finding, Node, Severity};
 use covey_runtime::byte_count::ByteCount;
@@ -85,7 +85,7 @@ fn certificate(now: Timestamp, node: &Node) -> Option<Finding> {
         true => (Severity::Critical, "expired"),
         false => (Severity::Warning, "expires"),
     };
-    let what = format!("its certificate {verb} at {}", moment_text(expires_at));
+    let what = format!("its certificate {verb} at {}", format_timestamp(expires_at));
     let next = format!(
         "create a new one with `covey cert create-node {}`, and replace the files on the node",
         node.certificate

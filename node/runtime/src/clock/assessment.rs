@@ -133,8 +133,8 @@ mod tests {
             clocks in prop::collection::vec(-5 * LIMIT..5 * LIMIT, 1..9)
         ) {
             let doubted = suspects(&clocks);
-            let believed = || clocks.iter().zip(&doubted).filter(|(_, doubted)| !**doubted);
-            for ((one, _), (other, _)) in believed().flat_map(|one| believed().map(move |other| (one, other))) {
+            let trusted_clocks = || clocks.iter().zip(&doubted).filter(|(_, doubted)| !**doubted);
+            for ((one, _), (other, _)) in trusted_clocks().flat_map(|one| trusted_clocks().map(move |other| (one, other))) {
                 prop_assert!((one - other).abs() <= 2 * LIMIT, "{clocks:?}");
             }
         }

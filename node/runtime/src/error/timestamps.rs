@@ -3,7 +3,7 @@
 //! A group's responses are replicated state, so their text cannot change. It has timestamps in Unix microseconds, which are
 //! converted to RFC 3339 when the text leaves the cluster.
 
-use covey_files::moment_text;
+use covey_files::format_timestamp;
 use covey_state::window::format_time_span;
 
 /// The text before a duration, which is also in microseconds but is not a timestamp.
@@ -18,7 +18,7 @@ pub fn format_timestamps(text: &str) -> String {
         let micros = bare.strip_suffix("us").and_then(|digits| digits.parse().ok());
         let formatted = match micros {
             Some(micros) if output.ends_with(DURATION_PREFIX) => format_time_span(micros),
-            Some(micros) => moment_text(micros),
+            Some(micros) => format_timestamp(micros),
             None => bare.to_owned(),
         };
         match word.split_once(bare) {

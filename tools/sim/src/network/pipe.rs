@@ -10,7 +10,7 @@ use http_body::{Body, Frame};
 use tonic::Status;
 
 use super::{Network, Stream};
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 
 /// A frame of a stream.
 #[derive(Debug, Clone)]
@@ -36,7 +36,7 @@ struct PipeState {
     abandoned: bool,
     reader: Option<Waker>,
     /// The arrival time of the last in-order item.
-    last: Moment,
+    last: SimTime,
 }
 
 impl Pipe {
@@ -61,7 +61,7 @@ impl Pipe {
     }
 
     /// A delay of at least `delay_ms` milliseconds that preserves ordering.
-    pub(super) fn in_order(&self, now: Moment, delay_ms: u64) -> u64 {
+    pub(super) fn in_order(&self, now: SimTime, delay_ms: u64) -> u64 {
         let mut state = self.lock();
         let at = now.plus_ms(delay_ms).max(state.last);
         state.last = at;

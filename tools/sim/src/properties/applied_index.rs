@@ -48,12 +48,12 @@ impl Property for AppliedIndexConsistency {
                 }
                 Event::Forgot { node } => drop(self.positions.remove(node)),
                 Event::Stopped { .. }
-                | Event::VotersAsked { .. }
+                | Event::VotersRequested { .. }
                 | Event::Placed { .. }
                 | Event::LetGo { .. }
                 | Event::Granted { .. }
                 | Event::Appended(_)
-                | Event::Asked { .. }
+                | Event::Requested { .. }
                 | Event::Counted(_)
                 | Event::Read(_)
                 | Event::Recounted(_) => {}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 
 use super::{HighWaterMarks, Property, StepView, appends, reads};
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 
 /// Compares the reads with the appends that were acknowledged before.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Property for BoundedReads {
             // Leader and follower each measure their part of the age with their own clock.
             let skew_ms = (age_ms as f64 * 3.0 * step.skew).ceil() as u64;
             let age_ms = age_ms + skew_ms + SLACK_MS;
-            let cutoff = Moment::from_ms(read.answered.ms_since(Moment::from_ms(age_ms)));
+            let cutoff = SimTime::from_ms(read.answered.ms_since(SimTime::from_ms(age_ms)));
             let floor = self.floors.before(&read.model, cutoff);
             if read.staleness > Duration::ZERO && read.count < floor {
                 return Err(format!(

@@ -23,7 +23,7 @@ impl Property for MembershipSafety {
 
     fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
         for event in step.events {
-            if let Event::VotersAsked { voters } = event {
+            if let Event::VotersRequested { voters } = event {
                 self.requested.insert(voters.clone());
             }
         }

@@ -58,12 +58,12 @@ impl Property for VoteDurability {
                     self.at_start.remove(node);
                 }
                 Event::Stopped { .. }
-                | Event::VotersAsked { .. }
+                | Event::VotersRequested { .. }
                 | Event::Placed { .. }
                 | Event::LetGo { .. }
                 | Event::Applied(_)
                 | Event::Appended(_)
-                | Event::Asked { .. }
+                | Event::Requested { .. }
                 | Event::Counted(_)
                 | Event::Read(_)
                 | Event::Recounted(_) => {}
@@ -77,13 +77,13 @@ impl Property for VoteDurability {
 mod tests {
     use super::*;
     use crate::event::Durable;
-    use crate::sim_time::Moment;
+    use crate::sim_time::SimTime;
 
     const NODE: NodeId = NodeId::new(1);
 
     fn check(property: &mut VoteDurability, event: Event) -> Result<(), String> {
         property.check(&StepView {
-            now: Moment::START,
+            now: SimTime::START,
             events: &[event],
             nodes: &[],
             skew: 0.0,

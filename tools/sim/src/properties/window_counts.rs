@@ -37,7 +37,7 @@ impl Property for WindowCountConsistency {
     fn check(&mut self, step: &StepView<'_>) -> Result<(), String> {
         for event in step.events {
             match event {
-                Event::Asked { request, counts } => {
+                Event::Requested { request, counts } => {
                     self.requested.insert(request.clone(), counts.clone());
                 }
                 Event::Applied(applied) => self.record_applied(applied)?,
@@ -48,7 +48,7 @@ impl Property for WindowCountConsistency {
                 }
                 Event::Recounted(read) => self.check_read(read)?,
                 Event::Stopped { .. }
-                | Event::VotersAsked { .. }
+                | Event::VotersRequested { .. }
                 | Event::Placed { .. }
                 | Event::LetGo { .. }
                 | Event::Forgot { .. }
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
     use crate::event::Durable;
     use crate::ledger::{Counters, Fact};
-    use crate::sim_time::Moment;
+    use crate::sim_time::SimTime;
 
     /// The property under test, and the log whose entries are reported to it.
     #[derive(Default)]
@@ -159,7 +159,7 @@ mod tests {
     impl Fixture {
         fn emit(&mut self, event: Event) -> Result<(), String> {
             let step = StepView {
-                now: Moment::START,
+                now: SimTime::START,
                 events: &[event],
                 nodes: &[],
                 skew: 0.0,
@@ -170,7 +170,7 @@ mod tests {
 
         fn submit(&mut self, request: &str, counts: &Counts) {
             let (request, counts) = (request.to_owned(), counts.clone());
-            self.emit(Event::Asked { request, counts }).unwrap();
+            self.emit(Event::Requested { request, counts }).unwrap();
         }
 
         fn apply(&mut self, request: &str, counts: &Counts) -> Result<(), String> {
@@ -191,7 +191,7 @@ mod tests {
             self.emit(Event::Counted(Counted {
                 request: request.to_owned(),
                 accepted,
-                answered: Moment::from_ms(1),
+                answered: SimTime::from_ms(1),
             }))
         }
 
@@ -214,7 +214,7 @@ mod tests {
                 consistency: Consistency::Linearizable,
                 index,
                 ledger,
-                invoked: Moment::from_ms(2),
+                invoked: SimTime::from_ms(2),
             }))
         }
     }

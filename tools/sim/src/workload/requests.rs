@@ -15,7 +15,7 @@ use covey_state::{ClusterVersion, Command, DataType, Digest, Request, RequestId,
 use super::MODELS;
 use crate::ledger::{EVENTS_END, KEYS, SCHEMA_VERSION, VIEW, WINDOWS, window_aggregates};
 use crate::rng::SimRng;
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 
 /// The deployment whose drift is counted.
 const DEPLOYMENT: &str = "larch-live";
@@ -66,7 +66,7 @@ impl RequestGenerator {
     }
 
     /// Appends a version to a model.
-    pub(super) fn append(&mut self, now: Moment, model: String) -> Request {
+    pub(super) fn append(&mut self, now: SimTime, model: String) -> Request {
         let spec = VersionSpec {
             artifacts: vec![Artifact {
                 name: "model.json".to_owned(),
@@ -85,7 +85,7 @@ impl RequestGenerator {
     }
 
     /// Pushes rows of the view, anywhere in event time.
-    pub(super) fn push(&mut self, now: Moment) -> Request {
+    pub(super) fn push(&mut self, now: SimTime) -> Request {
         let count = self.rng.gen_range(1, ROWS_MAX);
         let command = Command::PushRows {
             view: VIEW,
@@ -114,7 +114,7 @@ impl RequestGenerator {
     }
 
     /// Flushes the drift counters of a client.
-    pub(super) fn flush(&mut self, now: Moment, client: usize) -> Request {
+    pub(super) fn flush(&mut self, now: SimTime, client: usize) -> Request {
         let mark = &mut self.marks[client];
         if self.rng.gen_bool(RESTART_PROBABILITY) {
             *mark = (mark.0 + 1, 0);
@@ -166,7 +166,7 @@ impl RequestGenerator {
         request.id = RequestId::Unique(u128::from(self.last_id), 0);
     }
 
-    fn request(&mut self, now: Moment, command: Command) -> Request {
+    fn request(&mut self, now: SimTime, command: Command) -> Request {
         self.last_id += 1;
         Request {
             id: RequestId::Unique(u128::from(self.last_id), 0),

@@ -19,7 +19,7 @@ use super::Simulation;
 use crate::event::Event;
 use crate::network::Network;
 use crate::node::{GROUP, Node};
-use crate::sim_time::Moment;
+use crate::sim_time::SimTime;
 use crate::trace::Trace;
 use crate::workload::Workload;
 
@@ -40,7 +40,7 @@ pub(super) struct Membership {
     /// Nodes that must give up their replicas.
     pub(super) leaving: BTreeSet<NodeId>,
     /// When each node was last seen running.
-    last_seen: BTreeMap<NodeId, Moment>,
+    last_seen: BTreeMap<NodeId, SimTime>,
     /// The last incarnation of each node whose passes were started.
     started_incarnations: BTreeMap<NodeId, u64>,
     /// Whether the setup requests were sent.
@@ -77,7 +77,7 @@ impl Membership {
     }
 
     /// Plans the placement again. Returns the voters if it has changed.
-    fn replan(&mut self, now: Moment, nodes: &[Node]) -> Option<BTreeSet<NodeId>> {
+    fn replan(&mut self, now: SimTime, nodes: &[Node]) -> Option<BTreeSet<NodeId>> {
         for node in nodes {
             let last_seen = self.last_seen.entry(node.id).or_insert(now);
             if node.is_up() {
@@ -85,7 +85,7 @@ impl Membership {
             }
         }
         let down_for = |limit: u64| -> BTreeSet<NodeId> {
-            let expired = |(_, last_seen): &(&NodeId, &Moment)| now.ms_since(**last_seen) >= limit;
+            let expired = |(_, last_seen): &(&NodeId, &SimTime)| now.ms_since(**last_seen) >= limit;
             self.last_seen
                 .iter()
                 .filter(expired)

@@ -164,11 +164,11 @@ impl PeerCalls for SimPeerCalls {
         self.trace.line(format_args!("{node}: {act:?}"));
         match act.clone() {
             MembershipAction::Take(Step::Vote(voters)) | MembershipAction::Begin(voters) => {
-                self.trace.event(Event::VotersAsked { voters });
+                self.trace.event(Event::VotersRequested { voters });
             }
             MembershipAction::LetGo(node, voters) => {
                 self.trace.event(Event::LetGo { node });
-                self.trace.event(Event::VotersAsked { voters });
+                self.trace.event(Event::VotersRequested { voters });
             }
             MembershipAction::Erased => {
                 self.decisions.lock().corrupt.take_if(|corrupt| *corrupt == node);

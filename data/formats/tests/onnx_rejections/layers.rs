@@ -1,7 +1,7 @@
 //! Layers that `tract` would compute incorrectly or at unbounded cost.
 
-use crate::onnx_refusals::assert_rejected;
-use crate::onnx_refusals::message::{AttributeProto, TensorProto, file, floats, ints, node};
+use crate::onnx_rejections::assert_rejected;
+use crate::onnx_rejections::message::{AttributeProto, TensorProto, file, floats, ints, node};
 
 fn named(name: &str) -> AttributeProto {
     AttributeProto {

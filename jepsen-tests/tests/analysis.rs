@@ -1,7 +1,7 @@
 //! Small histories of each workload: a correct one that passes, and the same with one error that must be found.
 
-use covey_jepsen::history::{OpResponse, Call, Event, ReadConsistency, Outcome};
 use covey_jepsen::analysis::{Findings, check_workload};
+use covey_jepsen::history::{Call, Event, OpResponse, Outcome, ReadConsistency};
 use covey_jepsen::workload::WorkloadKind;
 
 const LINEARIZABLE: Call = Call::Read {
@@ -104,7 +104,11 @@ fn set_check_detects_lost_duplicate_and_rejected_elements() {
     assert_eq!(added(ok(OpResponse::Done), 0).lost, 1);
     assert_eq!(added(unknown(), 2).duplicated, 1);
     assert_eq!(added(failed(), 1).duplicated, 1);
-    let unseen = history(kind, "element-1", &[(Call::Add { size: 1 }, ok(OpResponse::Done))]);
+    let unseen = history(
+        kind,
+        "element-1",
+        &[(Call::Add { size: 1 }, ok(OpResponse::Done))],
+    );
     assert_eq!(check_workload(kind, &unseen).undecided, 1);
 }
 
@@ -138,7 +142,13 @@ fn bank_check_detects_lost_money_torn_transfers_and_stale_reads() {
     };
     let done = || ok(OpResponse::Done);
     let first = transfer(1, done());
-    assert!(analyze(kind, &[first.clone(), read(ReadConsistency::Linearizable, 90, 110, 1)]).passes());
+    assert!(
+        analyze(
+            kind,
+            &[first.clone(), read(ReadConsistency::Linearizable, 90, 110, 1)]
+        )
+        .passes()
+    );
     assert!(analyze(kind, &[first.clone(), read(ReadConsistency::Local, 100, 100, 0)]).passes());
     assert!(
         analyze(
@@ -156,7 +166,11 @@ fn bank_check_detects_lost_money_torn_transfers_and_stale_reads() {
         read(ReadConsistency::Local, 100, 100, 1),
         read(ReadConsistency::Linearizable, 100, 100, 0),
     ] {
-        assert_eq!(analyze(kind, &[first.clone(), wrong.clone()]).stale, 1, "{wrong:?}");
+        assert_eq!(
+            analyze(kind, &[first.clone(), wrong.clone()]).stale,
+            1,
+            "{wrong:?}"
+        );
     }
     assert_eq!(analyze(kind, &[transfer(2, done())]).undecided, 1);
 }

@@ -1,12 +1,12 @@
 //! Graphs whose time or memory cost is far larger than their file.
 
-use crate::onnx_refusals::assert_rejected;
-use crate::onnx_refusals::message::{
+use crate::onnx_rejections::assert_rejected;
+use crate::onnx_rejections::message::{
     AttributeProto, GraphProto, TensorProto, file, floats, ints, matrix, node,
 };
 
 /// A constant of that shape, as an input of the other operators.
-fn large(shape: &[i64]) -> (crate::onnx_refusals::message::NodeProto, TensorProto) {
+fn large(shape: &[i64]) -> (crate::onnx_rejections::message::NodeProto, TensorProto) {
     (
         node("ConstantOfShape", &["size"], "large"),
         ints("size", shape.to_vec()),
