@@ -109,13 +109,8 @@ impl Replica {
         // A state that was lost as a whole is restored from the snapshot, if there is one.
         let saved = snapshots.saved().and_then(|saved| saved.meta.last_log_id);
         check_no_gap(&log, machine.last_applied().max(saved), corruption)?;
-        let append_bytes_max = inner.config.append_bytes_max;
-        let log_store = LogStore::new(
-            log.clone(),
-            inner.flush.clone(),
-            corruption.clone(),
-            append_bytes_max,
-        );
+        let (flush, append_bytes_max) = (inner.flush.clone(), inner.config.append_bytes_max);
+        let log_store = LogStore::new(log.clone(), flush, corruption.clone(), append_bytes_max);
         let acks = Arc::new(QuorumAcks::default());
         let freshness = Arc::new(Freshness::new(Arc::clone(&acks)));
         let confirming = Arc::new(AtomicBool::new(false));

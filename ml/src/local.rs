@@ -106,15 +106,9 @@ fn fit(
                 column_share: *column_share,
                 seed: *seed,
             };
-            (
-                trees::fit_forest(
-                    &binary_dataset(design, labels)?,
-                    (*trees, *depth_max),
-                    sampling,
-                    on_progress,
-                )?,
-                BTreeMap::new(),
-            )
+            let dataset = binary_dataset(design, labels)?;
+            let forest = trees::fit_forest(&dataset, (*trees, *depth_max), sampling, on_progress)?;
+            (forest, BTreeMap::new())
         }
         Algorithm::NaiveBayes { variance_smoothing } => (
             naive_bayes::fit(&binary_dataset(design, labels)?, *variance_smoothing)?,

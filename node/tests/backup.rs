@@ -167,12 +167,8 @@ async fn a_lost_cluster_is_fully_restored_from_its_backup() {
     let listed: serde_json::Value = serde_json::from_slice(&listed.stdout).unwrap();
     let number = |field: &str| listed[1][field].as_u64().unwrap();
     assert!(number("bytes_added") < number("bytes"), "{listed}");
-    let rejected = covey(&verify);
-    assert!(
-        combined_output(&rejected).contains("--backup-key-file"),
-        "{}",
-        combined_output(&rejected)
-    );
+    let message = combined_output(&covey(&verify));
+    assert!(message.contains("--backup-key-file"), "{message}");
     for position in 0..3 {
         lost.node_mut(position).kill();
     }

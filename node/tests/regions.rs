@@ -178,13 +178,10 @@ const AIRPORTS: [&str; 6] = ["JFK", "LGA", "EWR", "BOS", "SFO", "TXL"];
 async fn leadership_fails_over_when_the_primary_region_is_lost_and_returns_with_it() {
     let locations = [("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b"), ("ap", "a")];
     let mut fixture = Fixture::start(&locations).await;
-    let error = put_namespace(
-        fixture.node_in("us"),
-        ("payments", 2),
-        ("ap", v1::Survival::Region),
-    )
-    .await
-    .unwrap_err();
+    let policy = ("ap", v1::Survival::Region);
+    let error = put_namespace(fixture.node_in("us"), ("payments", 2), policy)
+        .await
+        .unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
     assert!(error.message().contains("1 nodes at home"), "{}", error.message());
 

@@ -158,31 +158,21 @@ pub async fn admit(
     let mut caller = parse_caller(request.headers(), request_id, streams, started);
     let mut digits = Uuid::encode_buffer();
     let id = &*request_id.simple().encode_lower(&mut digits);
-    let parent = request
-        .headers()
-        .get(PARENT)
-        .and_then(|value| value.to_str().ok());
+    let AdmissionControl { authorizer, port, .. } = &*admission;
+    let parent = request.headers().get(PARENT);
+    let parent = parent.and_then(|value| value.to_str().ok());
     // Background peer requests do not start traces.
-    let may_trace = parent.is_some() || admission.port == PortKind::Clients;
+    let may_trace = parent.is_some() || *port == PortKind::Clients;
     let (hop, trace) = may_trace
         .then(|| admission.tracer.start_request(method, id, parent))
         .flatten()
         .unzip();
     caller.trace = trace;
     let (deadline, delivery) = (caller.deadline, request.extensions().get::<Delivery>().cloned());
-    let is_allowed = id_error.map_or_else(
-        || csrf::check(&request, admission.authorizer.is_auth_enabled()),
-        Err,
-    );
+    let is_allowed = id_error.map_or_else(|| csrf::check(&request, authorizer.is_auth_enabled()), Err);
     let admitted = match is_allowed.and_then(|()| admission.acquire_slot(&call)) {
         Ok(slot) => {
-            let guard = Guard::for_request(
-                (&admission.authorizer, admission.port),
-                &call,
-                &mut request,
-                &mut caller,
-            )
-            .await;
+            let guard = Guard::for_request((authorizer, *port), &call, &mut request, &mut caller).await;
             guard.and_then(|guard| Ok((admission.apply_rate_limit(slot, guard.as_deref())?, guard)))
         }
         Err(failure) => Err(failure),
@@ -202,18 +192,14 @@ pub async fn admit(
             handled.map(|response| slot.send(response, (caller, delivery), streams))
         }
     };
-    let deadline_error = || Failure::DeadlineExceeded {
-        what: method.to_owned(),
-    };
-    let mut response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error()));
+    let mut response = result.unwrap_or_else(|_| error_response(&admission, &call, deadline_error(method)));
     if let Ok(id) = HeaderValue::from_str(id) {
         response.headers_mut().insert(REQUEST_ID, id);
     }
     let code = code_of(&response);
     let seconds = started.elapsed().as_secs_f64();
-    admission
-        .outcomes
-        .count(&admission.context.metrics, (&call, &code), seconds);
+    let metrics = &admission.context.metrics;
+    admission.outcomes.count(metrics, (&call, &code), seconds);
     if let Some(hop) = hop {
         hop.end(&code);
     }
@@ -348,6 +334,12 @@ fn parse_grpc_timeout(text: &str) -> Option<Duration> {
         "u" => Some(Duration::from_micros(number)),
         "n" => Some(Duration::from_nanos(number)),
         _ => None,
+    }
+}
+
+fn deadline_error(method: &str) -> Failure {
+    Failure::DeadlineExceeded {
+        what: method.to_owned(),
     }
 }
 

@@ -115,13 +115,9 @@ impl RunningNode {
         let tls = context.config.tls.clone();
         let observed = AuditBuffer::default();
         let authorizer = Authorizer::new(context.clone(), observed.clone(), identity.authentication);
-        let gate = AdmissionControl::new(
-            context.clone(),
-            membership.clone(),
-            authorizer,
-            covey_mlflow::error_response,
-        );
-        let peer_routes = services::peer_routes(&context, &membership, gate.clone());
+        let mlflow_error = covey_mlflow::error_response;
+        let admission = AdmissionControl::new(context.clone(), membership.clone(), authorizer, mlflow_error);
+        let peer_routes = services::peer_routes(&context, &membership, admission.clone());
         listeners
             .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)
             .await;
@@ -133,7 +129,7 @@ impl RunningNode {
         spawn_seed_persistence(&context, &root, &data, identity);
         membership.spawn(&root, seeds);
         services::spawn(&context, &root, observed).await?;
-        let (health, api_routes) = services::public_routes(&context, gate).await?;
+        let (health, api_routes) = services::public_routes(&context, admission).await?;
         listeners
             .serve((ports.api, tls), Audience::Clients, api_routes)
             .await;

@@ -81,10 +81,8 @@ async fn one_two_and_three_nodes_train_the_same_trees_even_after_a_node_failure(
     assert!(rejected.message().contains("on more nodes"), "{rejected}");
     drop(one);
     let two = Nodes::start(2, 4).await;
-    assert_eq!(
-        train(&TrainingFixture::prepare(&two, 0).await, "both").await,
-        expected
-    );
+    let fixture = TrainingFixture::prepare(&two, 0).await;
+    assert_eq!(train(&fixture, "both").await, expected);
     drop(two);
 
     let mut three = start_slow_cluster(3, 4).await;
@@ -105,11 +103,8 @@ async fn one_two_and_three_nodes_train_the_same_trees_even_after_a_node_failure(
             let before_kill = connect_to_survivor(&three, victim).job(&id).await;
             three.node_mut(victim).kill();
             let fixture = connect_to_survivor(&three, victim);
-            assert_eq!(
-                fixture.wait_for_model(&id).await,
-                expected,
-                "the model of job {id}"
-            );
+            let model = fixture.wait_for_model(&id).await;
+            assert_eq!(model, expected, "the model of job {id}");
             let job = fixture.job(&id).await.expect("the job");
             interrupted = match lost {
                 "coordinator" => job.epoch > 1,
@@ -153,11 +148,8 @@ async fn five_nodes_match_one_despite_a_join_and_simultaneous_coordinator_and_wo
         // Together they may be the majority of a group.
         victims.iter().for_each(|at| nodes.node_mut(*at).start(None));
         nodes.settled(5).await;
-        assert_eq!(
-            fixture.wait_for_model(&id).await,
-            expected,
-            "the model of job {id}"
-        );
+        let model = fixture.wait_for_model(&id).await;
+        assert_eq!(model, expected, "the model of job {id}");
         if fixture.job(&id).await.expect("the job").epoch > 1 {
             return;
         }

@@ -247,12 +247,8 @@ fn summarize(scenarios: &[Scenario]) -> Vec<(String, f64)> {
         .into_iter()
         .filter_map(|(name, ratio)| Some((name.to_owned(), ratio?)));
     let measured = scenarios.iter().flat_map(|scenario| {
-        let name = format!(
-            "{}_{}x50_c{}",
-            scenario.workload.name(),
-            scenario.entities,
-            scenario.clients
-        );
+        let workload = scenario.workload.name();
+        let name = format!("{workload}_{}x50_c{}", scenario.entities, scenario.clients);
         [
             (format!("{name}_per_second"), scenario.cell.per_second()),
             (format!("{name}_p50_ms"), scenario.cell.latency(0.5)),

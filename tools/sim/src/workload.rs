@@ -343,9 +343,8 @@ impl Workload {
             Task::Read(model, consistency) => {
                 let (model, consistency, statedb) = (model.clone(), *consistency, node.statedb());
                 runtime.spawn(async move {
-                    let read = host
-                        .read(GROUP, consistency, Instant::now() + ATTEMPT_TIMEOUT)
-                        .await;
+                    let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+                    let read = host.read(GROUP, consistency, deadline).await;
                     let seen = statedb.map(|statedb| count(&statedb.group(GROUP).read(), &model));
                     end(match (read, seen) {
                         (Ok(point), _) if !host.is_read_valid(&point) => {
@@ -361,9 +360,8 @@ impl Workload {
             Task::Recount(consistency) => {
                 let (consistency, statedb) = (*consistency, node.statedb());
                 runtime.spawn(async move {
-                    let read = host
-                        .read(GROUP, consistency, Instant::now() + ATTEMPT_TIMEOUT)
-                        .await;
+                    let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+                    let read = host.read(GROUP, consistency, deadline).await;
                     let counted = statedb.map(|statedb| read_ledger(&statedb));
                     end(match (read, counted) {
                         (Ok(point), _) if !host.is_read_valid(&point) => {
