@@ -1,23 +1,22 @@
 //! `covey dataset`: point-in-time training sets.
 
-mod examples;
-
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json, warn};
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_client::with_long_timeout;
+use covey_files::{ColumnSelection, UndeclaredColumns};
 use covey_proto::v1;
 use covey_proto::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
-use covey_state::Timestamp;
+use covey_state::{DataType, Timestamp};
 use serde_json::{Map, Value as Json};
 
-use super::artifact;
+use super::feature::{catalog, request_types};
+use super::{artifact, table_upload};
 use crate::access::Access;
 use crate::cell;
-use examples::Examples;
 
 /// Subcommands of `covey dataset`.
 #[derive(Debug, clap::Subcommand)]
@@ -213,6 +212,31 @@ impl Build {
             spine,
             label: self.label.unwrap_or_default(),
         })
+    }
+}
+
+/// The column roles in a file of examples.
+struct Examples<'a> {
+    service: &'a str,
+    timestamp: &'a str,
+    label: Option<&'a str>,
+}
+
+impl Examples<'_> {
+    /// Uploads a file of examples as Parquet. The label gets the narrowest type that holds all of its values.
+    async fn upload(&self, client: &Client, path: &Path) -> Result<v1::Artifact, CliError> {
+        let mut types = request_types(&catalog(client).await?, self.service);
+        types.insert(self.timestamp.to_owned(), DataType::Timestamp);
+        let columns = ColumnSelection {
+            types,
+            renames: self
+                .label
+                .iter()
+                .map(|&label| (label.to_owned(), label.to_owned()))
+                .collect(),
+            undeclared: UndeclaredColumns::Ignore,
+        };
+        table_upload::upload(client, path, columns).await
     }
 }
 

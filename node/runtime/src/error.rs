@@ -1,19 +1,21 @@
 //! The error type for all layers above the Raft host, and its conversion to a gRPC status.
 
 mod consensus;
-mod panics;
 mod retry;
-mod status;
 #[cfg(test)]
 mod tests;
 mod timestamps;
 
+use std::any::Any;
+use std::error::Error as _;
 use std::time::Duration;
 
 use covey_files::encode::EncodeError;
 use covey_proto::convert::InvalidField;
+use covey_proto::details::Detail;
 use covey_proto::metadata;
 use covey_state::{Fault, NodeId, Rejection};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use crate::byte_count::ByteCount;
@@ -23,6 +25,9 @@ pub use timestamps::format_timestamps;
 
 /// The retry delay when a consensus queue is full.
 const OVERLOAD_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The longest error message that is repeated in the field details, because response headers are limited in size.
+const DETAILED_MAX: usize = 1_000;
 
 /// Error names that cannot be derived from the gRPC code, because several share it.
 const FORWARDED_NAMES: [&str; 6] = [
@@ -195,6 +200,17 @@ impl Failure {
         }
     }
 
+    /// Converts a caught panic, keeping its message.
+    pub fn panicked(what: impl Into<String>, panic: Box<dyn Any + Send>) -> Self {
+        let text = match panic.downcast::<String>() {
+            Ok(text) => *text,
+            Err(other) => other
+                .downcast::<&'static str>()
+                .map_or_else(|_| "no message".to_owned(), |text| (*text).to_owned()),
+        };
+        Self::internal(what, format!("it panicked: {text}"))
+    }
+
     /// Converts a peer's error status.
     pub fn from_peer(node: NodeId, status: Status) -> Self {
         match status.code() {
@@ -338,6 +354,34 @@ impl From<Fault> for Failure {
             Ok(failure) => *failure,
             Err(source) => Self::internal("reading the state of a group", source),
         }
+    }
+}
+
+impl From<Failure> for Status {
+    fn from(failure: Failure) -> Self {
+        let (code, name) = failure.code();
+        let text = format_timestamps(&chain(&failure));
+        let mut status = match (&failure, failure.field()) {
+            (Failure::Busy { retry_after, .. }, _) => retry::busy(text, *retry_after),
+            (_, Some(fault)) if text.len() <= DETAILED_MAX => {
+                let details = Detail::Field(fault).encode_status(code, &text);
+                Self::with_details(code, text, details)
+            }
+            _ => Self::new(code, text),
+        };
+        status
+            .metadata_mut()
+            .insert(metadata::CODE, MetadataValue::from_static(name));
+        if let Some(missing) = failure.source().and_then(|source| source.downcast_ref()) {
+            let value = match missing {
+                MissingChunk::Lost => metadata::ARTIFACT_LOST,
+                MissingChunk::Unreachable => "unreachable",
+            };
+            status
+                .metadata_mut()
+                .insert(metadata::MISSING_ARTIFACT, MetadataValue::from_static(value));
+        }
+        status
     }
 }
 

@@ -3,7 +3,6 @@
 
 mod activity;
 mod artifacts;
-mod disk;
 mod inference;
 mod models;
 mod usage;
@@ -17,11 +16,11 @@ use prometheus::{
 };
 
 use crate::clock::Offset;
+use crate::disk::Volume;
 use crate::error::Failure;
 use crate::memory::PoolUsage;
 pub use activity::PROBES;
 pub use artifacts::ArtifactMetrics;
-pub use disk::DiskMetrics;
 pub use inference::{InferenceGuard, InferenceMetrics, InferenceStats, Meter};
 pub use models::{LoadedModelGuard, ModelFault, ModelMetrics};
 pub use usage::{Account, UsageAccounts};
@@ -112,6 +111,14 @@ pub struct ServingMetrics {
     pub drift_dropped: IntCounterVec,
 }
 
+/// Gauges for the data volume.
+#[derive(Debug)]
+pub struct DiskMetrics {
+    bytes: IntGauge,
+    free: IntGauge,
+    full: IntGauge,
+}
+
 impl Metrics {
     /// Creates all metrics in a new registry.
     pub fn new() -> Result<Self, Failure> {
@@ -199,6 +206,33 @@ impl MemoryMetrics {
                 self.used.with_label_values(&[name]).set(bytes(*used));
             }
         }
+    }
+}
+
+impl DiskMetrics {
+    fn new() -> Result<Self, Failure> {
+        let gauge = |name: &str, help: &str| IntGauge::new(name, help).map_err(metrics_error);
+        Ok(Self {
+            bytes: gauge("covey_disk_bytes", "Size of the data volume in bytes.")?,
+            free: gauge("covey_disk_free_bytes", "Free space on the data volume in bytes.")?,
+            full: gauge(
+                "covey_disk_full",
+                "1 if this node is rejecting new data because its disk is full.",
+            )?,
+        })
+    }
+
+    fn register(&self, registry: &Registry) -> Result<(), Failure> {
+        let mut gauges = [&self.bytes, &self.free, &self.full].into_iter();
+        gauges.try_for_each(|gauge| registry.register(Box::new(gauge.clone())).map_err(metrics_error))
+    }
+
+    /// Sets the gauges.
+    pub fn update(&self, volume: Volume, is_full: bool) {
+        let number = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
+        self.bytes.set(number(volume.bytes));
+        self.free.set(number(volume.free));
+        self.full.set(i64::from(is_full));
     }
 }
 

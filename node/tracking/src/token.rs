@@ -32,6 +32,7 @@ pub(super) fn decode<P: DeserializeOwned>(
 
 /// A hash that identifies a query.
 fn fingerprint(query: &impl std::fmt::Debug) -> u32 {
+    // The `Debug` output of queries such as `Search` must stay stable, or tokens from other releases are rejected.
     let digest = Digest::of(format!("{query:?}").as_bytes());
     let [first, second, third, fourth, ..] = *digest.as_bytes();
     u32::from_be_bytes([first, second, third, fourth])

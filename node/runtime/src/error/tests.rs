@@ -1,8 +1,5 @@
 //! Tests which failures are temporary, and which status codes clients receive.
 
-use covey_proto::details::Detail;
-
-use super::status::DETAILED_MAX;
 use super::*;
 
 fn from_peer(failure: Failure) -> Failure {

@@ -155,6 +155,7 @@ impl Reader {
         let read_error = |error: std::io::Error| CliError::file(path, &error);
         let mut hash = Sha256::new();
         let batch_size = u32::try_from(self.rows_per_batch).unwrap_or(u32::MAX);
+        // The `Debug` output hashed here must stay stable, or a push repeated after an upgrade is not deduplicated.
         let batching = (&self.view, batch_size, &self.columns.renames, self.event_time);
         hash.update(format!("{batching:?}"));
         self.files
