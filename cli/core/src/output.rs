@@ -75,6 +75,11 @@ impl Listing {
         self.rows.len()
     }
 
+    /// Whether there are no rows.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// Prints the rows. A table without rows prints `no results`.
     pub fn print(&self, output: Output) {
         match output {

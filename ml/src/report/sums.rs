@@ -247,10 +247,7 @@ fn slices(
                 (loss, f64::from(u8::from(is_correct)), (prediction, label))
             }
             Output::Class => {
-                let probability = outputs.probabilities[row * width..][..width]
-                    .get(label as usize)
-                    .copied()
-                    .unwrap_or(0.0);
+                let probability = class_probability(&outputs.probabilities, width, row, label as usize);
                 let loss = metrics::row_log_loss(1.0, probability);
                 (loss, f64::from(u8::from(label == prediction)), (0.0, 0.0))
             }
@@ -283,4 +280,22 @@ fn slices(
         slices.push(feature_slices);
     }
     Ok(slices)
+}
+
+/// The probability of `class` in a row of `width` classes. A class that the model does not know has probability 0.
+fn class_probability(probabilities: &[f64], width: usize, row: usize, class: usize) -> f64 {
+    let row = &probabilities[row * width..][..width];
+    row.get(class).copied().unwrap_or(0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::class_probability;
+
+    #[test]
+    fn an_unknown_class_does_not_read_the_next_row() {
+        let probabilities = [0.25, 0.75, 0.5, 0.5];
+        assert_eq!(class_probability(&probabilities, 2, 0, 1), 0.75);
+        assert_eq!(class_probability(&probabilities, 2, 0, 2), 0.0);
+    }
 }

@@ -169,7 +169,7 @@ impl NodePeer for NodePeerApi {
         ))
     }
 
-    async fn local_progress(
+    async fn tell_progress(
         &self,
         request: Request<node_v1::TellProgressRequest>,
     ) -> Result<Response<node_v1::TellProgressReply>, Status> {

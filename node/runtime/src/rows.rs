@@ -144,6 +144,11 @@ impl TableRows {
         self.rows
     }
 
+    /// Whether there are no rows.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// The names of the columns.
     pub fn names(&self) -> &[String] {
         let numbers = 0..self.columns.len();
