@@ -127,7 +127,7 @@ impl Host {
     }
 
     /// Marks the local replica as corrupt on behalf of a reader. The replica keeps running until it hits the corruption itself,
-    /// because the group may need its vote; see [`GroupStatus::damaged`].
+    /// because the group may need its vote; see [`GroupStatus::corruption`].
     pub fn mark_corrupt(&self, group: GroupId, reason: &str) {
         if let Some(replica) = self.inner.replica(group) {
             replica.mark_corrupt(reason);

@@ -1,6 +1,6 @@
 //! Client workloads that run during faults. Each has guarantees that its history must satisfy.
 //!
-//! A workload only produces histories. [`crate::judge`] checks the guarantees from the history alone.
+//! A workload only produces histories. [`crate::analysis`] checks the guarantees from the history alone.
 
 mod append;
 mod artifact;

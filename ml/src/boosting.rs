@@ -1,7 +1,7 @@
 //! Trees grown from histograms: gradient boosting, random forests and decision trees.
 //!
-//! Workers hold the rows, the coordinator grows the trees, and they exchange only [`message::Order`]s and
-//! [`message::Answer`]s:
+//! Workers hold the rows, the coordinator grows the trees, and they exchange only [`message::WorkerCommand`]s and
+//! [`message::WorkerResponse`]s:
 //!
 //! ```text
 //! every partition   Summary::of ──────────── add in any order ──▶ Summary::bins ─▶ Plan, the same for all
@@ -15,7 +15,7 @@
 //! 1. The forest depends on the plan, the rows and their partition numbers, but not on the number of workers, the order of
 //!    responses or coordinator failovers. Workers send only integer sums and maxima.
 //! 2. Finished [`coordinator::Round`]s are the only state to persist: any coordinator can resume from the plan and the rounds.
-//! 3. A new worker catches up through [`coordinator::Coordinator::past`], even in the middle of a tree.
+//! 3. A new worker catches up through [`coordinator::Coordinator::replay_commands`], even in the middle of a tree.
 //! 4. A forest predicts the same for values as its trees did for their bins, except for training rows in [`pools`].
 
 mod accumulator;

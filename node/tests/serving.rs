@@ -18,8 +18,6 @@ mod scaling;
 mod traces;
 pub(crate) mod world;
 
-// The shared alert receiver imports `until` from a module with this name.
-use cluster as nodes;
 use cluster::Cluster;
 use covey_proto::v1;
 use world::trips;

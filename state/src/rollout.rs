@@ -3,7 +3,7 @@
 //! Invariants, maintained by `plan/deployment/rollout.rs`:
 //! - at every log position, exactly one version serves each entity;
 //! - a rollout advances through its steps, one entry each, and ends once, by promotion or rollback;
-//! - only [`judge`] interprets evidence, and the state machine calls it regardless of who proposed the entry;
+//! - only [`evaluate`] interprets evidence, and the state machine calls it regardless of who proposed the entry;
 //! - evidence applies only to the rollout and step in which it was gathered;
 //! - a rolled-back version is not retried until the target changes or a user requests it;
 //! - every transition is recorded in the history, with its evidence.

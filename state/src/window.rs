@@ -89,7 +89,7 @@ pub enum Function {
     #[n(8)]
     DistinctCount,
     /// The smallest value that a given fraction of the values does not exceed; null if there are none. See
-    /// [`crate::tile::Ranked`] for accuracy.
+    /// [`crate::tile::QuantileSketch`] for accuracy.
     #[n(9)]
     Quantile,
     /// The values that are most frequent, as a list; see [`crate::tile::Frequent`] for its limit.

@@ -54,7 +54,7 @@ impl Cost {
         } else {
             let listings = [objects, teams, idle, nodes].into_iter();
             let tables: Vec<String> = listings
-                .filter(|each| each.len() > 0)
+                .filter(|each| !each.is_empty())
                 .map(|each| each.table())
                 .collect();
             print_line(&tables.join("\n\n"));

@@ -48,7 +48,7 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         voters: &BTreeSet<NodeId>,
     ) -> impl Future<Output = Result<(), MembershipError>> + Send;
 
-    /// Asks another node whether this one belongs to a group; see [`super::Membership::part_of`].
+    /// Asks another node whether this one belongs to a group; see [`super::Membership::member_status`].
     fn part_here(
         &self,
         leader: NodeId,

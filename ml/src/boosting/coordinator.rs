@@ -1,7 +1,7 @@
 //! Drives tree growth: issues the next command to the workers and advances on their responses.
 //!
 //! Nothing here depends on the identity or number of workers. Another coordinator needs only the plan and the finished rounds; a
-//! new or restarted worker catches up through [`Coordinator::past`].
+//! new or restarted worker catches up through [`Coordinator::replay_commands`].
 //!
 //! Invariant: the same responses, summed in any order, lead to the same state.
 

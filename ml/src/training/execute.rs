@@ -64,7 +64,7 @@ impl PreparedTask {
     /// Executes the task on one partition of a dataset.
     ///
     /// # Errors
-    /// As [`PreparedTask::answer`].
+    /// As [`PreparedTask::execute`].
     pub fn execute_in(
         &self,
         (partition, span): (&Frame, &PartitionSpan),

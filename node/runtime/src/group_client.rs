@@ -114,7 +114,7 @@ impl GroupClient {
     /// [`Failure::Rejected`].
     ///
     /// The host finds the leader and retries with the same id until the caller's deadline. If this node's clock is untrusted,
-    /// nothing is sent, and the result is [`Failure::Clock`]; if too many disks are full, it is [`Failure::NoRoom`].
+    /// nothing is sent, and the result is [`Failure::Clock`]; if too many disks are full, it is [`Failure::DiskFull`].
     ///
     /// A command is proposed only after a majority of the group's voters stores the files that it references.
     pub async fn propose(

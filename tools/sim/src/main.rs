@@ -12,7 +12,7 @@ use clap::{Parser, Subcommand};
 use covey_sim::run::{Report, Verbosity, run};
 use covey_sim::{Schedule, shrink};
 
-/// Number of [`WATCH`] periods after which a run counts as stuck. A run takes seconds, so by then it must be waiting for
+/// Number of [`WATCHDOG_INTERVAL`] periods after which a run counts as stuck. A run takes seconds, so by then it must be waiting for
 /// something that the simulation does not advance.
 const RUN_TIMEOUT_TICKS: u32 = 300;
 

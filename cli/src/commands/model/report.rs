@@ -27,7 +27,7 @@ pub(super) async fn print(client: &Client, which: VersionChoice, output: Output)
         Output::Table => {
             card(&report).print(output);
             for (title, listing) in listings(&report) {
-                if listing.len() > 0 {
+                if !listing.is_empty() {
                     print_line(&format!("\n{title}"));
                     listing.print(output);
                 }

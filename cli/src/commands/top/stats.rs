@@ -84,7 +84,7 @@ impl IntervalStats {
             self.nodes.table()
         );
         for listing in [&self.deployments, &self.moving] {
-            if listing.len() > 0 {
+            if !listing.is_empty() {
                 text = format!("{text}\n\n{}", listing.table());
             }
         }

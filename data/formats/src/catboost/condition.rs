@@ -46,7 +46,7 @@ impl SplitCondition {
 /// Returns all conditions in index order, and the derived columns they need.
 ///
 /// # Errors
-/// [`crate::ImportError::Broken`] for unsorted borders, and CTRs without a matching table.
+/// [`crate::ImportError::Corrupt`] for unsorted borders, and CTRs without a matching table.
 pub(super) fn read_conditions(
     features: &Features,
     tables: BTreeMap<String, Table>,

@@ -25,7 +25,7 @@ impl Inputs {
     /// Collects the inputs. The file may omit inputs that no tree uses.
     ///
     /// # Errors
-    /// [`ImportError::Broken`] when two features share an input, [`ImportError::Limit`] when there are too many.
+    /// [`ImportError::Corrupt`] when two features share an input, [`ImportError::Limit`] when there are too many.
     pub(super) fn from_features(features: &Features) -> Result<Inputs> {
         let mut known = BTreeMap::new();
         let mut add = |index: u32, names: [&Option<String>; 2], kind| {

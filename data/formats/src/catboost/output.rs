@@ -57,7 +57,7 @@ impl OutputSpec {
     /// Derives the model's outputs from those of the forest.
     ///
     /// # Errors
-    /// [`ImportError::Unsupported`] for an unknown loss function, [`ImportError::Broken`] if the classes are inconsistent.
+    /// [`ImportError::Unsupported`] for an unknown loss function, [`ImportError::Corrupt`] if the classes are inconsistent.
     pub(super) fn from_model_info(info: &ModelInfo, outputs: usize) -> Result<OutputSpec> {
         check_count(outputs)?;
         let (transform, meaning) = interpret_loss(info, outputs)?;

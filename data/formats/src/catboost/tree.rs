@@ -17,7 +17,7 @@ const NODES_MAX: u64 = 1 << 25;
 /// Converts the file's trees. All must have as many outputs as the first.
 ///
 /// # Errors
-/// [`ImportError::Broken`] with the tree, and [`ImportError::Limit`].
+/// [`ImportError::Corrupt`] with the tree, and [`ImportError::Limit`].
 pub(super) fn convert_trees(
     symmetric: Vec<Symmetric>,
     asymmetric: Vec<Asymmetric>,

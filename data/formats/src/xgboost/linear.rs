@@ -24,7 +24,7 @@ impl Linear {
     /// Reads a booster with `columns` inputs and base margins `base`.
     ///
     /// # Errors
-    /// [`crate::ImportError::Broken`] if a weight is missing or not finite.
+    /// [`crate::ImportError::Corrupt`] if a weight is missing or not finite.
     pub(super) fn read(model: Model, columns: usize, base: &[f64], transform: Transform) -> Result<Linear> {
         let mut weights = model.weights;
         let (outputs, count) = (base.len(), weights.len());

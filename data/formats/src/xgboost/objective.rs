@@ -83,7 +83,7 @@ impl Objective {
     /// The base margin of each output. `scores` is one number for all, or since version 3.1 a list: `[5E-1]`.
     ///
     /// # Errors
-    /// [`crate::ImportError::Broken`] if an output has no base score, or it is outside the objective's range.
+    /// [`crate::ImportError::Corrupt`] if an output has no base score, or it is outside the objective's range.
     pub(super) fn base(&self, scores: &str, outputs: usize) -> Result<Vec<f64>> {
         let json = Json::new(scores.as_bytes());
         let mut scores: Vec<f32> = if scores.starts_with('[') {

@@ -59,7 +59,7 @@ impl Scikit {
     /// The number of trees used for prediction.
     ///
     /// # Errors
-    /// [`crate::ImportError::Broken`] if the best round is not in the model.
+    /// [`crate::ImportError::Corrupt`] if the best round is not in the model.
     pub(super) fn trees(&self, model: &Model, outputs: usize) -> Result<usize> {
         let trees = model.trees.len();
         let Some(rounds) = self.rounds else {

@@ -29,7 +29,7 @@ pub(super) struct Target {
 impl Target {
     /// Finds the declared entities that have exactly these join keys, and their views.
     pub(super) fn resolve(catalog: &ControlState, table: &TableRows) -> Result<Self, Failure> {
-        if table.len() == 0 {
+        if table.is_empty() {
             return Err(Failure::invalid("entities", "it names no entity"));
         }
         if table.len() > ENTITIES_MAX {
@@ -108,7 +108,7 @@ impl Target {
     }
 }
 
-/// See [`Target::known_as`].
+/// See [`Target::aliases`].
 fn key_aliases(
     catalog: &ControlState,
     names: &[String],

@@ -161,7 +161,7 @@ impl Tally {
             Output::Json => card.with("reasons", reasons.json()).print(output),
             Output::Table => {
                 card.print(output);
-                if reasons.len() > 0 {
+                if !reasons.is_empty() {
                     print_line("");
                     reasons.print(output);
                 }
