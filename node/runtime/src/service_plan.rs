@@ -90,7 +90,7 @@ impl PlanCache {
         let mut cache = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         if !Arc::ptr_eq(&cache.catalog, &catalog) {
             *cache = CachedPlans {
-                catalog: catalog,
+                catalog,
                 plans: BTreeMap::new(),
             };
         }
