@@ -47,9 +47,7 @@ async fn fetch(context: &Context, node: NodeId, job: &str) -> Option<v1::JobProg
     let mut peer = context.peers.node_peer(node).ok()?;
     let request = node_v1::TellProgressRequest { job: job.to_owned() };
     // A node that is unreachable, or of release 0.1, reports nothing.
-    let response = timeout(REQUEST_TIMEOUT, peer.tell_progress(request))
-        .await
-        .ok()?;
+    let response = timeout(REQUEST_TIMEOUT, peer.tell_progress(request)).await.ok()?;
     response.ok()?.into_inner().progress
 }
 
