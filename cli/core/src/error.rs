@@ -86,6 +86,14 @@ impl CliError {
         self
     }
 
+    /// Corrects the hint for a command whose earlier requests succeeded. `applied` describes their effect.
+    #[must_use]
+    pub fn after_partial_change(self, applied: &str) -> Self {
+        let advice = self.hint.trim_start_matches("nothing has changed; ");
+        let hint = format!("{applied}; {advice}");
+        self.with_hint(hint)
+    }
+
     /// The code that the process exits with.
     pub fn exit_code(&self) -> ExitCode {
         match self.kind {
@@ -140,7 +148,10 @@ impl From<Status> for CliError {
                 "log in with `covey login`, or pass a token with --token or COVEY_TOKEN",
             ),
             Code::PermissionDenied => Self::rejected(what, "ask an admin for one of these roles"),
-            Code::NotFound => Self::rejected(what, "use the `list` subcommand to see what exists"),
+            Code::NotFound => Self::rejected(
+                what,
+                "check the name; commands such as `covey model list` and `covey deploy list` show what exists",
+            ),
             Code::InvalidArgument => Self::rejected(what, "nothing has changed; correct the value and retry"),
             Code::AlreadyExists => Self::rejected(
                 what,
@@ -210,6 +221,12 @@ impl From<FileReadError> for CliError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partial_change_is_not_reported_as_no_change() {
+        let error = CliError::from(Status::invalid_argument("bad")).after_partial_change("one was applied");
+        assert_eq!(error.hint, "one was applied; correct the value and retry");
+    }
 
     #[test]
     fn retryable_errors_are_distinguished_from_permanent_ones() {

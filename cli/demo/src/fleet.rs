@@ -58,7 +58,7 @@ impl Fleet {
         }
     }
 
-    /// Adds an endpoint such as `http://127.0.0.1:7400`. It is used after [`Fleet::is_up`].
+    /// Adds an endpoint such as `http://127.0.0.1:7400`. It is used after [`Fleet::mark_up`].
     pub fn add(&self, endpoint: &str) -> Result<()> {
         let mut client = Client::builder(endpoint)
             .timeout(ATTEMPT_TIMEOUT)

@@ -102,7 +102,7 @@ fn quality(report: &Report) -> Vec<String> {
     ] {
         if by_month.len() != months {
             violations.push(format!(
-                "{} months of the model {model}, not {months}",
+                "{} months for the {model} model, expected {months}",
                 by_month.len()
             ));
         }

@@ -79,10 +79,13 @@ impl Apply {
         if outcome.is_ok() {
             outcome = self.prune_undefined(&client, &objects, &mut listing).await;
         }
-        if outcome.is_ok() || access.output == Output::Table {
+        if outcome.is_ok() || (access.output == Output::Table && !listing.is_empty()) {
             listing.print(access.output);
         }
-        outcome
+        outcome.map_err(|error| match listing.is_empty() {
+            true => error,
+            false => error.after_partial_change("earlier definitions were applied"),
+        })
     }
 
     /// Removes and lists the objects that the files do not define.

@@ -31,7 +31,10 @@ pub(super) struct AlertDefinition {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
-#[serde(untagged)]
+#[serde(
+    untagged,
+    expecting = "expected a number, or a duration with one unit such as 90m"
+)]
 enum Limit {
     Number(f64),
     Time(TimeSpan),

@@ -2,7 +2,7 @@
 //! process, which this node starts, queries and stops. A custom job runs the same way, once, as a [`JobProcess`].
 //!
 //! A version's first file is the model's [`Description`]. Its other files are placed in the process's directory. The process runs
-//! under a [`guard`](mod@guard): a hidden subcommand of this binary that stops it when the node exits.
+//! under a `guard`(mod@guard): a hidden subcommand of this binary that stops it when the node exits.
 //!
 //! Invariants: nothing runs unless the operator has allowed it on this node. A process inherits only `PATH` from the node's
 //! environment, and never outlives its node. Waiting for a process uses no CPU. While a process restarts, its requests are

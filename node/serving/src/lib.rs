@@ -1,7 +1,7 @@
 //! Serving: places deployments on nodes, runs their replicas under supervision, and handles prediction requests.
 //!
 //! The control group stores the desired state of each deployment. The leader of the control group decides the placement
-//! ([`placement`]). Every node reconciles its part into actors: one that follows the target version, and one for each replica. A
+//! (`placement`). Every node reconciles its part into actors: one that follows the target version, and one for each replica. A
 //! prediction reads its features from one snapshot and scores them, on this node if it has a replica, otherwise on a node that
 //! has one.
 //!

@@ -28,7 +28,7 @@ const CONFINED: [(&str, &[&str]); 9] = [
     ("openraft", &["cluster"]),
     ("rocksdb", &["storage"]),
     ("ractor", &["node/"]),
-    ("axum", &["node/"]),
+    ("axum", &["node/", "bench"]),
     ("rustls", &["tls"]),
     ("rcgen", &["tls"]),
     (

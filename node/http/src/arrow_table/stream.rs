@@ -1,6 +1,6 @@
 //! An Arrow IPC stream from a client. The Arrow library trusts stream metadata, so it is validated before any batch is read.
 //!
-//! Invariant: opening a stream takes time and memory in proportion to its bytes, and reading it no more than [`Stream::memory_bytes`].
+//! Invariant: opening a stream takes time and memory in proportion to its bytes, and reading it no more than `Stream::memory_bytes`.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

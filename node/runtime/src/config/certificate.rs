@@ -99,7 +99,7 @@ mod tests {
         assert!(message.starts_with("allow-tls12 is invalid"), "{message}");
         for (files, expected) in [
             (["", "n1.crt", "n1.key"], "must be used together"),
-            (["ca.crt", "n1.crt", "ada.key"], "do not fit"),
+            (["ca.crt", "n1.crt", "ada.key"], "do not match"),
             (["ca.crt", "ada.crt", "ada.key"], "user ada of cluster test"),
             (["ca.crt", "nobody.crt", "n1.key"], "nobody.crt"),
         ] {

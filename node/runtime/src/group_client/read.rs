@@ -102,7 +102,7 @@ impl GroupClient {
     }
 
     /// All records of one group, in key order, beginning at `from` and ending when `in_range` is false. They are read page by page,
-    /// and each page has at least the given consistency. More than [`LIST_RECORDS_MAX`] records are rejected.
+    /// and each page has at least the given consistency. More than `LIST_RECORDS_MAX` records are rejected.
     #[allow(clippy::too_many_arguments, reason = "a range has a start and an end")]
     pub async fn scan_all(
         &self,
