@@ -40,7 +40,7 @@ pub struct Deployment {
     /// Whether predictions are logged so that late labels can be joined to them.
     #[n(5)]
     pub log_predictions: bool,
-    /// Prediction log retention, in microseconds; `None`: [`crate::effective_spec::PREDICTION_LOG_RETENTION_MICROS`].
+    /// Prediction log retention, in microseconds; `None`: [`crate::prediction_log::PREDICTION_LOG_RETENTION_MICROS`].
     #[n(6)]
     #[serde(skip)]
     pub log_retention_micros: Option<i64>,

@@ -46,7 +46,7 @@ pub struct DeadLetter {
     pub at: Timestamp,
 }
 
-/// A cached response; see [`crate::Key::CommandOutput`].
+/// A cached response; see [`crate::Key::Answer`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Answered {
     /// The response or rejection.
@@ -153,7 +153,7 @@ pub enum Record {
     /// See [`crate::Key::Clock`].
     #[n(31)]
     Clock(#[n(0)] GroupClock),
-    /// See [`crate::Key::CommandOutput`].
+    /// See [`crate::Key::Answer`].
     #[n(32)]
     Answered(#[n(0)] Answered),
     /// See [`crate::Key::ProducerFloor`].

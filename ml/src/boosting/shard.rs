@@ -95,7 +95,7 @@ impl Shard {
     /// Builds a shard from `partitions`.
     ///
     /// # Errors
-    /// As [`ShardBuilder::take`].
+    /// As [`ShardBuilder::add_partition`].
     pub fn new(plan: Plan, partitions: &[Partition<'_>]) -> Result<Shard> {
         let capacity = partitions.iter().map(|partition| partition.frame.rows()).sum();
         let mut builder = ShardBuilder::new(plan, capacity, BinStorage::InMemory)?;

@@ -39,7 +39,7 @@ struct Selection {
 
 impl WindowSums {
     /// The entity and view whose sums may include the record at `key`, and its last event time. Changing the record invalidates
-    /// sums that [cover](Self::reach) that time.
+    /// sums that [cover](Self::covers) that time.
     pub const fn affected_by(key: &Key) -> Option<((&EntityKey, ViewId), Timestamp)> {
         if let Key::History(entity, view, version) = key {
             Some(((entity, *view), version.0.event_time))

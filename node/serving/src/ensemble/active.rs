@@ -263,7 +263,7 @@ fn assemble(
     .map_err(|failure| failure.to_string())
 }
 
-/// Combines the versions into one; see [`signature::front`].
+/// Combines the versions into one; see [`signature::combine_versions`].
 pub(super) fn combined_version(
     catalog: &ControlState,
     spec: &Deployment,
