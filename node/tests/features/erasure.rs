@@ -148,7 +148,7 @@ async fn an_erasure_without_valid_join_keys_is_rejected() {
     assert_eq!(status.code(), Code::InvalidArgument);
     assert_eq!(
         code_and_message(&status).1,
-        "entities.origin is invalid: 3 of row 1 is no string"
+        "entities.origin is invalid: 3 in row 1 is not of type string"
     );
     let unknown = v1::EraseEntitiesRequest {
         entities: Some(table([("airline", vec![text("UA")])])),
