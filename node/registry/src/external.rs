@@ -1,7 +1,7 @@
 //! External models: commands and container images that implement the Open Inference Protocol. Each loaded version has its own
 //! process, which this node starts, queries and stops. A custom job runs the same way, once, as a [`JobProcess`].
 //!
-//! A version's first file is the model's [`Description`]. Its other files are placed in the process's directory. The process runs
+//! A version's first file is the model's `Description`. Its other files are placed in the process's directory. The process runs
 //! under a `guard`(mod@guard): a hidden subcommand of this binary that stops it when the node exits.
 //!
 //! Invariants: nothing runs unless the operator has allowed it on this node. A process inherits only `PATH` from the node's
