@@ -90,6 +90,7 @@ impl Python {
             .arg(script)
             .args([source, target].map(|node| format!("http://{node}")))
             .env("PYTHONPYCACHEPREFIX", &self.bytecode)
+            .env_remove("PYTHONDONTWRITEBYTECODE")
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
             .env("GIT_PYTHON_REFRESH", "quiet");
         succeed(&mut command);
@@ -101,6 +102,7 @@ impl Python {
         let mut command = Command::new(&self.interpreter);
         command
             .env("PYTHONPYCACHEPREFIX", &self.bytecode)
+            .env_remove("PYTHONDONTWRITEBYTECODE")
             .env("MLFLOW_TRACKING_URI", format!("http://{node}"))
             // Keep the tests from sending telemetry.
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
