@@ -166,7 +166,7 @@ fn list_array(name: &str, item_type: DataType, values: &[Value]) -> Result<Array
     Ok(Arc::new(lists.map_err(ParquetError::from)?))
 }
 
-/// The values of an [`arrow_array`] as a model reads them; see [`Value::as_input`].
+/// The values of an [`arrow_array()`] as a model reads them; see [`Value::as_input`].
 pub fn inputs(array: &dyn Array) -> Result<Float64Array, ArrowError> {
     let numbers = match array.data_type() {
         ArrowType::Date32 => &cast(array, &ArrowType::Int32)?,
