@@ -180,7 +180,7 @@ def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(shell
     shell.run(f"{page.take('node add')} >> added 2>&1 &")
     shell.wait_for("cat added", "covey start")
     join(4, "eu", "d")
-    shell.wait_for("cat added", "node n4 takes part")
+    shell.wait_for("cat added", "node n4 is ready")
     for absent in {"n1", "n2", "n3"} - set(shell.json("covey group show g3")["voters"]):
         shell.run(f"covey group move g3 --from n4 --to {absent}")
     page.run("group list", "group show", "group move", "group transfer-leader")

@@ -103,7 +103,7 @@ async fn large_entries_delay_no_small_write_of_another_group_and_cut_no_connecti
     let before = Calm::of(&cluster);
     let entries = async {
         let host = cluster.nodes[0].host();
-        let entry = |number: usize| Bytes::from(format!("large={number:0>width$}", width = 8 << 20));
+        let entry = |number: usize| Bytes::from(format!("large={}{number}", "0".repeat(8 << 20)));
         let writes = (0..MEGABYTES / 8).map(|number| host.propose(GROUP, entry(number), deadline()));
         for written in futures::future::join_all(writes).await {
             written.unwrap();

@@ -159,7 +159,7 @@ const INVALID_FIELDS: &[(&str, &str, &str)] = &[
         "1 numbers are missing",
     ),
     ("split_feature=0 1", "split_feature=0 2", "reads column 2 of 2"),
-    ("leaf_value=1 2 3", "leaf_value=1 2 inf", "answers inf"),
+    ("leaf_value=1 2 3", "leaf_value=1 2 inf", "non-finite value inf"),
     (
         "num_features=0 0 1",
         "num_features=0 0 1000000000",

@@ -114,7 +114,10 @@ fn error_names_the_location() {
             with("[5E-1,-1E0,1E0]", "[NaN,-1E0,1E0]"),
             "node 0 compares with NaN",
         ),
-        (with("[5E-1,-1E0,1E0]", "[5E-1,-1E0,Infinity]"), "answers inf"),
+        (
+            with("[5E-1,-1E0,1E0]", "[5E-1,-1E0,Infinity]"),
+            "non-finite value inf",
+        ),
         (
             with("[5E-1,-1E0,1E0]", "[5E-1,-1E0]"),
             "3 nodes and 2 split_conditions",
