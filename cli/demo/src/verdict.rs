@@ -178,7 +178,10 @@ mod tests {
     #[test]
     fn the_short_period_expects_two_months() {
         let error = violations_after(|report| report.period = super::super::period::Period::Short);
-        assert!(error.contains("9 months") && error.contains("not 2"), "{error}");
+        assert!(
+            error.contains("9 months for the retrained model, expected 2"),
+            "{error}"
+        );
     }
 
     #[test]
