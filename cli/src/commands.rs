@@ -11,6 +11,7 @@ pub(crate) mod context;
 pub(crate) mod cost;
 pub(crate) mod dataset;
 pub(crate) mod debug;
+pub(crate) mod delete;
 pub(crate) mod deploy;
 pub(crate) mod doctor;
 pub(crate) mod drift;
@@ -20,6 +21,7 @@ pub(crate) mod feature;
 pub(crate) mod group;
 pub(crate) mod job;
 pub(crate) mod label;
+pub(crate) mod lineage;
 pub(crate) mod model;
 pub(crate) mod namespace;
 pub(crate) mod node;
@@ -177,6 +179,8 @@ pub enum ClientCommand {
             covey rollout abort fraud --reason 'too many false alarms'"
     )]
     Rollout(rollout::Rollout),
+    /// Return a deployment to its previous model version
+    Rollback(rollout::Rollback),
     /// Request predictions from a deployment
     Predict(predict::Predict),
     /// Export logged predictions
@@ -218,6 +222,15 @@ pub enum ClientCommand {
     Pipeline(pipeline::Pipeline),
     /// Create or update resources from YAML files
     Apply(apply::Apply),
+    /// Show what applying YAML files would change, and what depends on it
+    #[command(
+        after_help = "Examples:\n  covey plan -f definitions\n  covey plan -f definitions --atomic --output json"
+    )]
+    Plan(apply::Definitions),
+    /// Show which objects depend on which
+    Lineage(lineage::Lineage),
+    /// Permanently delete a view, entity, dataset, model or namespace
+    Delete(delete::Delete),
     /// Save a cluster's endpoint and credentials as the current context
     Login(context::Login),
     /// Manage saved cluster contexts
@@ -301,6 +314,10 @@ impl ClientCommand {
             Self::Predictions(command) => command.run(access).await,
             Self::Pipeline(command) => command.run(access).await,
             Self::Apply(command) => command.run(access).await,
+            Self::Plan(definitions) => definitions.plan(access).await,
+            Self::Lineage(command) => command.run(access).await,
+            Self::Delete(command) => command.run(access).await,
+            Self::Rollback(command) => command.run(access).await,
             Self::Login(command) => command.run(access).await,
             Self::Context(command) => command.run(access),
             Self::Cert(command) => command.run(access.output),

@@ -101,6 +101,7 @@ async fn populate(features: &mut FeaturesClient<Channel>) {
         timestamp: "departure".to_owned(),
         from_micros: NOON - HOUR,
         until_micros: NOON + HOUR,
+        keep_ties: false,
     };
     let spec = v1::DatasetSpec {
         name: "late_flights".to_owned(),

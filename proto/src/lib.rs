@@ -7,6 +7,7 @@ pub mod access;
 pub mod connect;
 pub mod convert;
 pub mod details;
+pub mod diff;
 pub mod flight;
 pub mod json;
 pub mod metadata;

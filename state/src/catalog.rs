@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::evolution::StorageSchema;
 use crate::id::{Timestamp, ViewId};
 use crate::load::Loads;
 use crate::slot::Span;
@@ -97,6 +98,10 @@ pub struct Column {
     #[cbor(skip_if = "is_unmarked")]
     #[serde(skip)]
     pub pii: bool,
+    /// The previous name of a renamed column.
+    #[n(5)]
+    #[serde(skip)]
+    pub renamed_from: Option<String>,
 }
 
 #[allow(
@@ -194,6 +199,10 @@ pub struct InstalledView {
     #[cbor(skip_if = "Loads::is_empty")]
     #[serde(skip)]
     pub loads: Loads,
+    /// The storage schema; `None` while it equals the declaration.
+    #[n(9)]
+    #[serde(skip)]
+    pub storage: Option<Box<StorageSchema>>,
 }
 
 /// A feature supplied by the caller with the request, not read from the store.
@@ -299,6 +308,11 @@ impl FeatureView {
         self.ttl_micros.map(|ttl| windows.fold(ttl, i64::max))
     }
 
+    /// Whether it needs cluster version 3.
+    pub(crate) fn has_renames(&self) -> bool {
+        self.columns.iter().any(|column| column.renamed_from.is_some())
+    }
+
     /// The positions of the [`Self::event_key`] columns in a row.
     pub fn event_positions(&self) -> Vec<usize> {
         let names = self.event_key.iter();
@@ -318,9 +332,14 @@ impl FeatureView {
         self.columns.iter().position(|column| column.name == name)
     }
 
-    /// The PII columns that a feature exposes: the column itself, or the aggregated column and the filter columns. A count does
-    /// not expose the aggregated column.
+    /// The PII columns that a feature exposes.
     pub fn pii_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
+        self.exposed_columns(feature).filter(|column| column.pii)
+    }
+
+    /// The columns that a feature exposes: the column itself, or the aggregated column and the filter columns. A count does not
+    /// expose the aggregated column.
+    pub(crate) fn exposed_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
         let mut windows = self.aggregates.iter();
         let window = windows.find(|window| window.name() == feature);
         let is_exposed = move |name: &str| match window {
@@ -332,7 +351,7 @@ impl FeatureView {
             }
         };
         let columns = self.columns.iter();
-        columns.filter(move |column| column.pii && is_exposed(&column.name))
+        columns.filter(move |column| is_exposed(&column.name))
     }
 
     /// The names of all features it yields: its columns, then its aggregates.
@@ -359,7 +378,7 @@ impl FeatureView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Removable {
-    /// A feature service that no deployment's model uses.
+    /// A feature service. Its pinned revisions remain.
     #[n(0)]
     Service,
     /// A deployment.

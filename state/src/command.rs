@@ -130,6 +130,8 @@ pub enum Command {
         #[cbor(n(5), skip_if = "BTreeSet::is_empty")]
         #[serde(skip)]
         deleted: BTreeSet<u32>,
+        /// Positions of the columns that the client did not send, in a view that has changed.
+        #[cbor(n(6), skip_if = "BTreeSet::is_empty")] #[serde(skip)] omitted: BTreeSet<usize>,
     },
     /// Data: registers a model.
     #[n(18)]
@@ -336,4 +338,6 @@ pub enum Command {
     /// Data: protects an alias, or approves moving it.
     #[n(46)]
     Protect(#[n(0)] crate::registry::ProtectionCommand),
+    /// Pins, changes or deletes definitions.
+    #[n(47)] Lifecycle(#[n(0)] crate::lifecycle::LifecycleCommand),
 }

@@ -68,6 +68,10 @@ pub struct DatasetSpec {
     /// The label column of the spine; `None` for a set without labels.
     #[n(3)]
     pub label: Option<String>,
+    /// Whether all rows of a view spine that share an entity and event time are examples, instead of only the last.
+    #[cbor(n(4), skip_if = "std::ops::Not::not")]
+    #[serde(skip)]
+    pub keep_ties: bool,
 }
 
 /// A built training set. `partitions` are fixed here, for every later job on any number of nodes.
@@ -117,4 +121,8 @@ pub struct DatasetManifest {
     #[n(12)]
     #[serde(skip)]
     pub erased_at: Option<Timestamp>,
+    /// The service revision that it was built with; see [`Self::pinned_service`].
+    #[n(13)]
+    #[serde(skip)]
+    pub service_revision: Option<u64>,
 }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ensemble::{Ensemble, Member};
 use crate::id::{NodeId, Timestamp};
+use crate::revision::ServiceRef;
 use crate::rollout::{Progress, Rollout};
 use crate::scaling::{AutoscalingState, Scaling};
 
@@ -79,6 +80,11 @@ impl Deployment {
         });
         is_match(&self.model, &self.target) || others.any(|member| is_match(&member.model, &member.target))
     }
+
+    /// Whether both declare the same models, combined in the same way.
+    pub fn has_models_of(&self, other: &Self) -> bool {
+        self.primary() == other.primary() && self.ensemble == other.ensemble
+    }
 }
 
 /// A stored deployment.
@@ -96,7 +102,7 @@ pub struct DeploymentRecord {
     /// When it last changed.
     #[n(3)]
     pub changed_at: Timestamp,
-    /// Rollout state, if a rollout is declared.
+    /// Rollout state, if a rollout is declared or a version was rolled back.
     #[n(4)]
     #[serde(skip)]
     pub progress: Option<Progress>,
@@ -104,6 +110,14 @@ pub struct DeploymentRecord {
     #[n(5)]
     #[serde(skip)]
     pub scaled: Option<AutoscalingState>,
+    /// The last version change that the alias history does not record: old and new version.
+    #[n(6)]
+    #[serde(skip)]
+    pub last_switch: Option<(u64, u64)>,
+    /// The revision of the service that the ensemble names, as of its last change.
+    #[n(7)]
+    #[serde(skip)]
+    pub service_revision: Option<u64>,
 }
 
 impl DeploymentRecord {
@@ -135,5 +149,11 @@ impl DeploymentRecord {
             model: self.spec.model.clone(),
             target: Target::Version(current.version),
         })
+    }
+
+    /// The definitions of the service that the ensemble names, if any.
+    pub fn pinned_service(&self) -> Option<ServiceRef<'_>> {
+        let name = self.spec.ensemble.as_ref()?.service.as_ref()?;
+        Some(ServiceRef::pinned(name, self.service_revision))
     }
 }

@@ -42,7 +42,20 @@ impl<'a> DryRunState<'a> {
     pub fn apply(&mut self, request: &Request) -> Result<Result<CommandOutput, Rejection>, Fault> {
         self.last.index += 1;
         let decision = plan(self, self.last, request)?;
-        for change in decision.changes {
+        self.record(decision.changes);
+        Ok(decision.outcome)
+    }
+
+    /// The records that the overlay adds or replaces.
+    pub(crate) fn into_puts(self) -> impl Iterator<Item = (Key, Record)> {
+        self.changed
+            .into_iter()
+            .filter_map(|(key, record)| Some((key, record?)))
+    }
+
+    /// Adds changes to the overlay.
+    pub fn record(&mut self, changes: impl IntoIterator<Item = Change>) {
+        for change in changes {
             match change {
                 Change::Put(key, record) => drop(self.changed.insert(key, Some(record))),
                 Change::Delete(key) => drop(self.changed.insert(key, None)),
@@ -52,7 +65,6 @@ impl<'a> DryRunState<'a> {
                 }
             }
         }
-        Ok(decision.outcome)
     }
 
     /// Whether the overlay deletes or replaces the record at `key`.

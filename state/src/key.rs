@@ -167,6 +167,14 @@ pub enum Key {
     SourceMark(String, String),
     /// Data: the state of the rows under a view id retired by a load.
     Retired(ViewId),
+    /// Control: a revision of a feature service.
+    Revision(String, u64),
+    /// Control: a deleted view whose rows or PII marks remain.
+    DeletedView(ViewId),
+    /// Data: the position of a view's backfill.
+    Backfill(ViewId),
+    /// The last version number of an object whose versions may have gaps; see [`Key::last_number`].
+    LastNumber(String),
 }
 
 impl Key {
@@ -233,7 +241,11 @@ impl Key {
             | Self::Derived(..)
             | Self::Source(_)
             | Self::SourceMark(..)
-            | Self::StoredRows(..) => Table::Records,
+            | Self::StoredRows(..)
+            | Self::Revision(..)
+            | Self::DeletedView(_)
+            | Self::Backfill(_)
+            | Self::LastNumber(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
                 Table::History
@@ -286,14 +298,16 @@ impl Key {
             | Self::Derived(name, _)
             | Self::Source(name)
             | Self::SourceMark(name, _)
-            | Self::StoredRows(name, _) => Some(name),
+            | Self::StoredRows(name, _)
+            | Self::Revision(name, _) | Self::LastNumber(name) => Some(name),
             Self::Clock | Self::Request(_) | Self::RequestAge(..) | Self::Cluster
             | Self::Node(_) | Self::Placement(_) | Self::Schema(..) | Self::SchemaHead(_)
             | Self::Retired(_) | Self::DeadLetter(..) | Self::Latest(..) | Self::History(..)
             | Self::Tile(..) | Self::Plain(_) | Self::Answer(..) | Self::Due(..)
             | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) | Self::AccessSettings
             | Self::Audit(_) | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_)
-            | Self::NextExperiment | Self::RunIndex(..) => None,
+            | Self::NextExperiment | Self::RunIndex(..)
+            | Self::DeletedView(_) | Self::Backfill(_) => None,
         }
     }
 
@@ -311,5 +325,10 @@ impl Key {
             ordinal: u32::MAX,
         };
         Self::History(entity, view, Reverse(newest))
+    }
+
+    /// The key of an object's last version number.
+    pub(crate) fn last_number(kind: crate::graph::Kind, name: &str) -> Self {
+        Self::LastNumber(kind.named(name).to_string())
     }
 }

@@ -88,3 +88,15 @@ pub struct Namespace {
     #[n(3)]
     pub created_at: Timestamp,
 }
+
+impl Namespace {
+    /// The name that holds the empty groups of a deleted namespace until a new one reuses them. Users cannot declare it.
+    pub(crate) fn deleted_name(&self) -> String {
+        format!("(deleted {})", self.span.first)
+    }
+
+    /// Whether it only holds the groups of a deleted namespace.
+    pub fn is_deleted(&self) -> bool {
+        self.name == self.deleted_name()
+    }
+}

@@ -1,5 +1,7 @@
 //! Responses to applied commands, and their encoding for the proposer.
 
+use std::collections::BTreeMap;
+
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +18,18 @@ pub struct RefusedRow {
     /// The reason, naming field and value.
     #[n(1)]
     pub reason: String,
+}
+
+/// Why a valid row may not have the intended effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(index_only)]
+pub enum RowWarning {
+    /// It is stored already, and a later correction remains in effect.
+    #[n(0)]
+    Superseded,
+    /// It is a new event, although it differs from a stored one only by a null in an added column.
+    #[n(1)]
+    DiffersByNull,
 }
 
 /// The response to a successful command.
@@ -47,6 +61,10 @@ pub enum CommandOutput {
         #[cbor(skip_if = "is_zero")]
         #[serde(skip)]
         present: u32,
+        /// Likely mistakes, each with the number of rows and the position of the first.
+        #[cbor(n(3), skip_if = "BTreeMap::is_empty")]
+        #[serde(skip)]
+        warnings: BTreeMap<RowWarning, (u32, u32)>,
     },
     /// Labels joined, and labels without a prediction.
     #[n(5)]

@@ -6,8 +6,10 @@
 mod access;
 mod alerting;
 mod audit;
+mod backfill;
 mod catalog;
 mod dataset;
+mod deletion;
 mod deployment;
 mod draft;
 mod drift;
@@ -16,6 +18,7 @@ mod expire;
 mod fence;
 mod field;
 mod job;
+mod lifecycle;
 mod load;
 mod namespace;
 mod notes;
@@ -47,7 +50,7 @@ use crate::state_reader::{Fault, StateReader};
 pub use self::access::{
     GRANTS_MAX, PATTERNS_MAX, ROLES_MAX, SUBJECTS_MAX, TOKEN_LIFETIME_MICROS_MAX, TOKENS_MAX,
 };
-pub use self::audit::OBSERVATIONS_MAX;
+pub use self::audit::{OBSERVATIONS_MAX, target_key};
 pub use self::catalog::{AGGREGATES_MAX, COLUMNS_MAX, JOIN_KEYS_MAX, ONE_OF_MAX};
 pub use self::deployment::{QUEUE_LIMIT_MAX, REPLICAS_MAX, check as check_deployment};
 pub use self::drift::{
@@ -139,6 +142,7 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Alert(command) => alerting::decide(draft, command),
         Command::Source(command) => source::decide(draft, command),
         Command::Load(command) => load::decide(draft, command),
+        Command::Lifecycle(command) => lifecycle::decide(draft, command),
         Command::Observe(_) => Ok(CommandOutput::Done),
         Command::Erase(erasure) => erase::erase(draft, erasure),
         Command::Track(command) => tracking::decide(draft, command),
@@ -158,8 +162,8 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::Remove(Removable::Monitor, name) => drift::remove_monitor(draft, name),
         Command::Remove(Removable::Pipeline, name) => pipeline::remove(draft, name),
         Command::InstallSchema(schema) => catalog::install_schema(draft, schema),
-        Command::PushRows { view, schema_version, rows, faults, copies, deleted } => {
-            rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted })
+        Command::PushRows { view, schema_version, rows, faults, copies, deleted, omitted } => {
+            rows::push(draft, (*view, *schema_version), &PushInput { request: &request.id, rows, faults, copies, deleted, omitted })
         }
         Command::CreateModel { name, description } => registry::create_model(draft, name, description),
         Command::CreateVersion { model, spec } => registry::create_version(draft, model, spec),

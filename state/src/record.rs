@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::{AccessSettings, ApiToken, Role, RoleBinding};
 use crate::alerting::AlertRuleState;
 use crate::audit::{AuditBook, AuditRecord, SealedRecord};
+use crate::backfill::BackfillCursor;
 use crate::catalog::{Entity, FeatureService, InstalledView};
 use crate::clock::GroupClock;
 use crate::dataset::DatasetManifest;
@@ -26,6 +27,7 @@ use crate::prediction_log::{EarlyLabel, ServedRows};
 use crate::registry::{AliasMove, Model, ModelVersion};
 use crate::rejection::Rejection;
 use crate::request::{LegacyResponse, Producer};
+use crate::revision::ServiceRevision;
 use crate::row::{IncomingRow, Row};
 use crate::source::{Mark, SourceRecord};
 use crate::tile::Tile;
@@ -225,6 +227,12 @@ pub enum Record {
     /// See [`crate::Key::SourceMark`].
     #[n(55)]
     SourceMark(#[n(0)] Mark),
+    /// See [`crate::Key::Revision`].
+    #[n(56)]
+    Revision(#[n(0)] Box<ServiceRevision>),
+    /// See [`crate::Key::Backfill`].
+    #[n(57)]
+    Backfill(#[n(0)] BackfillCursor),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -306,6 +314,7 @@ kinds! {
     Notes(Notes);
     AlertRule(AlertRuleState);
     SourceMark(Mark);
+    Backfill(BackfillCursor);
 }
 
 kinds! {
@@ -322,6 +331,7 @@ kinds! {
     AuditCount(AuditRecord);
     Run(Run);
     Source(SourceRecord);
+    Revision(ServiceRevision);
 }
 
 const _: () = assert!(size_of::<Record>() <= size_of::<Tile>() + size_of::<u64>());

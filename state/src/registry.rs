@@ -28,6 +28,18 @@ pub struct Model {
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub protected: BTreeMap<String, Protection>,
+    /// The newest version after a deletion, or 0 if none remains. Reset by the next registration.
+    #[n(5)]
+    #[serde(skip)]
+    pub newest_remaining: Option<u64>,
+}
+
+impl Model {
+    /// The newest existing version; 0 if there is none.
+    pub fn newest_version(&self) -> u64 {
+        self.newest_remaining
+            .unwrap_or(self.next_version.saturating_sub(1))
+    }
 }
 
 /// The state of a protected alias.
@@ -161,6 +173,14 @@ pub struct VersionSpec {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub classes: Vec<String>,
+    /// The service revision that computes the inputs; see [`Self::pinned_service`].
+    #[n(8)]
+    #[serde(skip)]
+    pub service_revision: Option<u64>,
+    /// See [`crate::revision::ServiceRevision::inputs_digest`].
+    #[n(9)]
+    #[serde(skip)]
+    pub inputs_digest: Option<Digest>,
 }
 
 /// An immutable version of a model.

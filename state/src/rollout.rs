@@ -269,6 +269,22 @@ pub enum RolloutChange {
         #[n(2)]
         evidence: Evidence,
     },
+    /// Sends all traffic to an earlier version at once. It needs no declared rollout.
+    #[n(3)]
+    Revert {
+        /// The model of both versions.
+        #[n(0)]
+        model: String,
+        /// The target version, which stays out until it is promoted explicitly.
+        #[n(1)]
+        from: u64,
+        /// The version to serve.
+        #[n(2)]
+        to: u64,
+        /// Human-readable reason.
+        #[n(3)]
+        reason: String,
+    },
 }
 
 /// A manual rollout action.

@@ -68,6 +68,8 @@ impl Record {
             | Self::AlertRule(_)
             | Self::Source(_)
             | Self::SourceMark(_)
+            | Self::Revision(_)
+            | Self::Backfill(_)
             | Self::Notes(_) => Vec::new(),
         }
     }

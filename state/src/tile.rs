@@ -21,6 +21,7 @@ use crate::value::Value;
 
 pub use self::distinct::{DISTINCT_EXACT_MAX, Distinct};
 pub use self::frequent::{FREQUENT_MAX, Frequent};
+pub(crate) use self::layout::Shape;
 pub use self::layout::{Layout, Source};
 pub use self::quantiles::{QUANTILE_EXACT_MAX, QuantileSketch};
 pub use self::recent::Recent;
@@ -218,6 +219,12 @@ impl Tile {
     pub fn replace(&mut self, replacement: Replacement) {
         self.through = self.through.max(replacement.log_index);
         self.known = self.known.map(|known| known.max(replacement.created_time));
+    }
+
+    /// Carries over the replacements recorded in the tile that this one was rebuilt from.
+    pub(crate) fn keep_replacements_of(&mut self, stored: &Self) {
+        self.through = self.through.max(stored.through);
+        self.known = self.known.max(stored.known);
     }
 
     /// Copies `other` into this tile, reusing its allocations.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::{FeatureView, ViewSelection};
 use crate::command::Command;
 use crate::dataset::Spine;
+use crate::rollout::RolloutChange;
 use crate::window::Aggregate;
 
 /// A cluster version.
@@ -30,7 +31,8 @@ impl ClusterVersion {
     /// Since release 0.2: numbered fields in records and entries, responses that expire in 12-hour buckets, expiry of finished
     /// work and dead letters, view retention, the prediction log, and roles, tokens and audit.
     pub const V2: Self = Self(2);
-    /// Since release 0.3: a row records its producer, and equal rows from different producers are separate events.
+    /// Since release 0.3: a row records its producer, and equal rows from different producers are separate events. Also
+    /// service revisions, schema evolution, deletions and rollbacks.
     pub const V3: Self = Self(3);
     /// The newest version that this binary supports.
     pub const CURRENT: Self = Self::V3;
@@ -66,6 +68,9 @@ impl ClusterVersion {
 impl Command {
     /// The cluster version that the command needs, given the fields that it uses.
     pub(crate) fn required_version(&self) -> ClusterVersion {
+        if needs_v3(self) {
+            return ClusterVersion::V3;
+        }
         let needs_v2 = match self {
             Self::RaiseVersion | Self::Access(_) | Self::Observe(_) | Self::Erase(_) | Self::Source(_) => {
                 true
@@ -117,6 +122,20 @@ impl Command {
         } else {
             ClusterVersion::V1
         }
+    }
+}
+
+fn needs_v3(command: &Command) -> bool {
+    match command {
+        Command::Lifecycle(_) | Command::Rollout(_, RolloutChange::Revert { .. }) => true,
+        Command::PutView(view) => view.has_renames(),
+        Command::InstallSchema(view) => view.storage.is_some() || view.definition.has_renames(),
+        Command::PushRows { omitted, .. } => !omitted.is_empty(),
+        Command::PutDataset(manifest) => manifest.service_revision.is_some() || manifest.spec.keep_ties,
+        Command::CreateVersion { spec, .. } => {
+            spec.service_revision.is_some() || spec.inputs_digest.is_some()
+        }
+        _ => false,
     }
 }
 

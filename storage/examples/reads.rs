@@ -155,6 +155,7 @@ impl Writer {
             faults: BTreeMap::new(),
             copies: Vec::new(),
             deleted: BTreeSet::new(),
+            omitted: Default::default(),
         });
     }
 
@@ -204,6 +205,7 @@ fn installed(id: u32, columns: usize, aggregates: Vec<Aggregate>) -> InstalledVi
         nullable: false,
         rules: Vec::new(),
         pii: false,
+        renamed_from: None,
     };
     InstalledView {
         id: ViewId::new(id),
@@ -229,5 +231,6 @@ fn installed(id: u32, columns: usize, aggregates: Vec<Aggregate>) -> InstalledVi
         changed_at: Timestamp::from_micros(0),
         kept_since: None,
         loads: Default::default(),
+        storage: None,
     }
 }

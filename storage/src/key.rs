@@ -92,6 +92,10 @@ mod tag {
     pub(super) const SOURCE: u8 = 64;
     pub(super) const SOURCE_MARK: u8 = 65;
     pub(super) const RETIRED: u8 = 66;
+    pub(super) const REVISION: u8 = 67;
+    pub(super) const DELETED_VIEW: u8 = 68;
+    pub(super) const BACKFILL: u8 = 69;
+    pub(super) const LAST_NUMBER: u8 = 70;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -194,6 +198,10 @@ mod tests {
             Key::SourceMark(text("lake"), text("a.csv")),
             Key::SourceMark(text("lake\0"), text("")),
             Key::Retired(covey_state::ViewId::new(3)),
+            Key::Revision("risk".to_owned(), 2),
+            Key::DeletedView(covey_state::ViewId::new(3)),
+            Key::Backfill(covey_state::ViewId::new(3)),
+            Key::LastNumber("model/risk".to_owned()),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

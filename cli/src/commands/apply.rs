@@ -2,19 +2,18 @@
 
 mod compare;
 mod execute;
+mod plan;
 mod prune;
-mod validate;
 
 use std::path::PathBuf;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, print_notice};
+use covey_cli_core::output::{Listing, Output, print_line, print_notice};
 
 use crate::access::Access;
 use crate::definition::{self, Object};
 
 use covey_client::Client;
-pub(crate) use execute::apply_objects;
 
 use prune::Prunable;
 
@@ -32,12 +31,22 @@ use prune::Prunable;
     exists. A Model gets a new version only if its file, service or inputs have changed. File paths\n\
     are relative to the YAML file.")]
 pub struct Apply {
-    /// YAML file, or directory of YAML files
-    #[arg(short, long, value_name = "FILE_OR_DIR", required = true)]
-    file: Vec<PathBuf>,
+    #[command(flatten)]
+    definitions: Definitions,
     /// Show the changes without applying them, and fail if the cluster would reject any
     #[arg(long)]
     dry_run: bool,
+}
+
+/// The options that `covey apply` and `covey plan` share.
+#[derive(Debug, clap::Args)]
+pub struct Definitions {
+    /// YAML file, or directory of YAML files
+    #[arg(short, long, value_name = "FILE_OR_DIR", required = true)]
+    file: Vec<PathBuf>,
+    /// Commit all entities, feature views and feature services together, or none of them
+    #[arg(long)]
+    atomic: bool,
     /// Remove resources of these kinds that are not defined in the files
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     prune: Vec<Prunable>,
@@ -47,31 +56,52 @@ impl Apply {
     /// The command for this file or directory, with default options.
     pub(crate) fn for_path(file: PathBuf) -> Self {
         Self {
-            file: vec![file],
+            definitions: Definitions {
+                file: vec![file],
+                atomic: false,
+                prune: Vec::new(),
+            },
             dry_run: false,
-            prune: Vec::new(),
         }
     }
 
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        match self.dry_run {
+            // Scripts parse the standard output of a dry run, so it holds only the table.
+            true => plan::run(&self.definitions, access, print_notice).await,
+            false => self.definitions.apply(access).await,
+        }
+    }
+}
+
+impl Definitions {
+    /// Prints what applying the definitions would do.
+    pub(crate) async fn plan(self, access: &Access) -> Result<(), CliError> {
+        plan::run(&self, access, print_line).await
+    }
+
+    /// The defined objects, sorted by kind.
+    fn load(&self) -> Result<Vec<Object>, CliError> {
         let mut objects: Vec<Object> = Vec::new();
         for path in &self.file {
             objects.extend(definition::load(path)?);
         }
         objects.sort_by_key(Object::kind);
         definition::reject_duplicates(&objects)?;
-        if self.dry_run {
-            return dry_run(&objects, &self.prune, access).await;
-        }
+        Ok(objects)
+    }
+
+    async fn apply(self, access: &Access) -> Result<(), CliError> {
+        let objects = self.load()?;
         let client = access.connect().await?;
         let changes = compare::changes(&client, &objects).await?;
         let mut listing = Listing::new(&["kind", "name", "change", "version"]);
-        let mut outcome = apply_objects(&client, &objects, |position, version| {
+        let mut outcome = execute::apply_objects(&client, &objects, self.atomic, |position, version| {
             let object = &objects[position];
             listing.row([
                 object.kind().name().into(),
                 object.name().into(),
-                changes[position].text().into(),
+                changes[position].resulting_in(version).text().into(),
                 covey_cli_core::output::version(version),
             ]);
         })
@@ -114,35 +144,3 @@ impl Apply {
 
 /// The change label for pruned objects.
 const REMOVED: &str = "remove";
-
-/// Prints what would change; if the cluster cannot be reached, prints what the files define.
-async fn dry_run(objects: &[Object], prune: &[Prunable], access: &Access) -> Result<(), CliError> {
-    let (mut undefined, mut validation) = (Vec::new(), Ok(()));
-    let changes = match access.connect().await {
-        Ok(client) => {
-            if !prune.is_empty() {
-                undefined = prune::find_undefined(&client, prune, objects).await?;
-            }
-            validation = validate::validate_objects(&client, objects).await;
-            compare::changes(&client, objects).await?
-        }
-        Err(error) if error.is_unavailable() => {
-            print_notice("no cluster was reached, so the definitions were only validated locally");
-            vec![compare::Change::Unknown; objects.len()]
-        }
-        Err(error) => return Err(error),
-    };
-    let mut listing = Listing::new(&["kind", "name", "change"]);
-    for (object, change) in objects.iter().zip(changes) {
-        listing.row([
-            object.kind().name().into(),
-            object.name().into(),
-            change.text().into(),
-        ]);
-    }
-    for object in undefined {
-        listing.row([object.kind().name().into(), object.name().into(), REMOVED.into()]);
-    }
-    listing.print(access.output);
-    validation
-}

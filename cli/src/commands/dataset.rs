@@ -32,6 +32,12 @@ pub enum Dataset {
         timestamp. With --spine-deployment, rows keep the features that were served and use the labels\n\
         submitted with `covey label push`.")]
     Build(Build),
+    /// Build a new version from an existing one's specification, with the current rows and feature definitions
+    #[command(after_help = "Examples:\n  covey dataset rebuild flight_delay")]
+    Rebuild {
+        /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
+        dataset: VersionedName,
+    },
     /// List dataset versions
     #[command(after_help = "Examples:\n  covey dataset list\n  covey dataset list flight_delay")]
     List {
@@ -134,6 +140,9 @@ pub struct Build {
     /// Label column. With --spine-deployment, the name to give the label column
     #[arg(long, value_name = "COLUMN")]
     label: Option<String>,
+    /// Keep all rows of the spine view that share an entity and event time, instead of only the last
+    #[arg(long, requires = "spine_view")]
+    keep_ties: bool,
 }
 
 impl Dataset {
@@ -142,6 +151,10 @@ impl Dataset {
         match self {
             Self::Build(options) => {
                 let spec = options.spec(&client).await?;
+                card(&build(&client, spec).await?).print(access.output);
+            }
+            Self::Rebuild { dataset } => {
+                let spec = find(&client, &dataset).await?.spec.unwrap_or_default();
                 card(&build(&client, spec).await?).print(access.output);
             }
             Self::List { name } => {
@@ -184,6 +197,7 @@ impl Build {
                 until_micros: self.until.map(Timestamp::micros),
             }),
             (Some(view), _) => Kind::View(ViewSpine {
+                keep_ties: self.keep_ties,
                 view,
                 timestamp,
                 from_micros: self.from.map_or(i64::MIN, Timestamp::micros),
@@ -317,6 +331,32 @@ async fn verify(client: &Client, dataset: VersionedName, output: Output) -> Resu
     ))
 }
 
+/// The version that needs no rebuild, if any. Prints a warning if it lacks new rows.
+pub(crate) async fn up_to_date(
+    client: &Client,
+    request: v1::CheckDatasetRequest,
+) -> Result<Option<u64>, CliError> {
+    let spec = request.spec.clone().unwrap_or_default();
+    let reply = match client.features().check_dataset(request).await {
+        // Older servers have no revisions, and with authentication they deny unknown calls.
+        Err(status)
+            if matches!(
+                status.code(),
+                tonic::Code::Unimplemented | tonic::Code::PermissionDenied
+            ) =>
+        {
+            let built = versions(client, &spec.name).await?.into_iter();
+            return Ok(built
+                .filter(|it| it.spec.as_ref() == Some(&spec))
+                .map(|it| it.version)
+                .max());
+        }
+        reply => reply?.into_inner(),
+    };
+    reply.warnings.iter().for_each(|warning| warn(warning));
+    Ok(Some(reply.version).filter(|version| *version > 0))
+}
+
 fn listing(manifests: &[v1::DatasetManifest]) -> Listing {
     let mut headers = vec![
         "dataset", "version", "rows", "columns", "service", "label", "built", "sha256",
@@ -377,6 +417,11 @@ fn card(manifest: &v1::DatasetManifest) -> Card {
         .with("dataset", spec.name)
         .with("version", manifest.version)
         .with("service", spec.service)
+        .with(
+            "service revision",
+            covey_cli_core::output::version(manifest.service_revision),
+        )
+        .with("stale features", manifest.stale_features.clone())
         .with("spine", spine)
         .with("label", spec.label)
         .with("rows", manifest.rows)

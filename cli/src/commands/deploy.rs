@@ -23,6 +23,9 @@ use super::model::version_of;
 use crate::access::Access;
 use ensemble::EnsembleOptions;
 
+/// The queue limit of a new deployment.
+const QUEUE_LIMIT: u32 = 1_024;
+
 /// Options of `covey deploy`.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -30,6 +33,7 @@ use ensemble::EnsembleOptions;
     subcommand_negates_reqs = true,
     after_help = "Examples:\n  \
         covey deploy flight-delay --model flight_delay --alias champion --replicas 3\n  \
+        covey deploy flight-delay --replicas 5\n  \
         covey deploy pinned --model flight_delay --version 2\n  \
         covey deploy careful --model flight_delay --alias champion --fallback flight_delay/1\n  \
         covey deploy elastic --model flight_delay --alias champion --scale 0..20:queue_ms=5\n  \
@@ -45,24 +49,24 @@ pub struct Deploy {
     /// Name of the deployment, used in prediction requests
     #[arg(required = true)]
     name: Option<String>,
-    /// Model to serve
-    #[arg(long, required = true)]
+    /// Model to serve. Required for a new deployment
+    #[arg(long)]
     model: Option<String>,
-    /// Serve the version that this alias points to, and follow changes to it. Required unless --version is given
-    #[arg(long, required_unless_present = "version")]
+    /// Serve the version that this alias points to, and follow changes to it. With --model, required unless --version is given
+    #[arg(long)]
     alias: Option<String>,
     /// Pin the deployment to this model version
     #[arg(long, value_name = "VERSION", conflicts_with = "alias")]
     version: Option<u64>,
-    /// Number of replicas, spread across nodes
-    #[arg(long, default_value_t = 1)]
-    replicas: u32,
+    /// Number of replicas, spread across nodes [default for a new deployment: 1]
+    #[arg(long)]
+    replicas: Option<u32>,
     /// Autoscale between MIN and MAX replicas to meet a per-replica target: queue_ms, latency_ms, in_flight or cpu
     #[arg(long, value_name = "MIN..MAX:TARGET=NUMBER", conflicts_with = "replicas")]
     scale: Option<String>,
-    /// Maximum number of queued requests per replica
-    #[arg(long, default_value_t = 1024, value_name = "REQUESTS")]
-    queue_limit: u32,
+    /// Maximum number of queued requests per replica [default for a new deployment: 1024]
+    #[arg(long, value_name = "REQUESTS")]
+    queue_limit: Option<u32>,
     /// Log predictions that have an ID, including the request, feature values, result and label
     #[arg(long)]
     log_predictions: bool,
@@ -76,6 +80,9 @@ pub struct Deploy {
     /// the new version's predictions are compared but never returned. A step without a duration waits for `covey rollout promote`
     #[arg(long, value_name = "SHARE[:LENGTH],…")]
     rollout: Option<String>,
+    /// Reset the settings that are not given to their defaults. Without this, an existing deployment keeps them
+    #[arg(long, requires = "model")]
+    replace: bool,
     #[command(flatten)]
     ensemble: EnsembleOptions,
 }
@@ -134,19 +141,53 @@ impl Deploy {
             .alias
             .map(Target::Alias)
             .or(self.version.map(Target::Version));
-        let spec = v1::DeploymentSpec {
-            name: self.name.unwrap_or_default(),
-            model: self.model.unwrap_or_default(),
-            target,
-            replicas: self.replicas,
-            queue_limit: self.queue_limit,
-            log_predictions: self.log_predictions,
-            log_retention_micros: self.log_retention.map(TimeSpan::micros),
-            ensemble: self.ensemble.into_wire()?,
-            rollout: self.rollout.as_deref().map(rollout::steps).transpose()?,
-            scaling: self.scale.as_deref().map(scaling::parse).transpose()?,
-        };
+        if self.model.is_some() && target.is_none() {
+            return Err(CliError::usage(
+                "--model is given without a version",
+                "add --alias or --version",
+            ));
+        }
+        let (name, ensemble) = (self.name.unwrap_or_default(), self.ensemble.into_wire()?);
+        let rollout = self.rollout.as_deref().map(rollout::steps).transpose()?;
+        let scaling = self.scale.as_deref().map(scaling::parse).transpose()?;
         let client = access.connect().await?;
+        let base = if self.replace {
+            None
+        } else {
+            declared(&client, &name).await?
+        };
+        if base.is_none() && self.model.is_none() {
+            return Err(CliError::usage(
+                format!("deployment `{name}` does not exist"),
+                "add --model, and --alias or --version, to create it",
+            ));
+        }
+        let base = base.unwrap_or_else(|| v1::DeploymentSpec {
+            replicas: 1,
+            queue_limit: QUEUE_LIMIT,
+            ..Default::default()
+        });
+        let spec = v1::DeploymentSpec {
+            name,
+            model: self.model.unwrap_or(base.model),
+            target: target.or(base.target),
+            replicas: self.replicas.unwrap_or(base.replicas),
+            queue_limit: self.queue_limit.unwrap_or(base.queue_limit),
+            log_predictions: self.log_predictions || base.log_predictions,
+            log_retention_micros: self
+                .log_retention
+                .map(TimeSpan::micros)
+                .or(base.log_retention_micros),
+            ensemble: ensemble.or(base.ensemble),
+            rollout: match (rollout, base.rollout) {
+                (Some(given), Some(base)) => Some(v1::Rollout {
+                    steps: given.steps,
+                    ..base
+                }),
+                (given, base) => given.or(base),
+            },
+            scaling: scaling.or(base.scaling.filter(|_| self.replicas.is_none())),
+        };
         let request = v1::ApplyDeploymentRequest {
             spec: Some(spec.clone()),
         };
@@ -158,6 +199,25 @@ impl Deploy {
         let ready = wait_ready(&client, (&spec, declared.revision), self.wait);
         show(&ready.await?, access.output);
         Ok(())
+    }
+}
+
+/// The declaration of a deployment, if it exists.
+async fn declared(client: &Client, name: &str) -> Result<Option<v1::DeploymentSpec>, CliError> {
+    match client
+        .serving()
+        .list_deployments(v1::ListDeploymentsRequest {
+            name: name.to_owned(),
+        })
+        .await
+    {
+        Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
+        reply => Ok(reply?
+            .into_inner()
+            .deployments
+            .into_iter()
+            .filter_map(|it| it.spec)
+            .find(|it| it.name == name)),
     }
 }
 
@@ -178,6 +238,8 @@ async fn wait_ready(
                 target => target?,
             };
             let current = find(client, &spec.name).await?;
+            let rolled_back = current.rollout.as_ref().filter(|status| status.refused == target);
+            let target = rolled_back.map_or(target, |status| status.stable);
             let serves = |replica: &&v1::Replica| {
                 let is_current = replica.state == "ready" && replica.revision >= revision;
                 // During a rollout, the previous version keeps serving.
@@ -325,6 +387,10 @@ fn show(deployment: &v1::Deployment, output: Output) {
         .with("log predictions", spec.log_predictions)
         .with("log retention", log_retention(&spec))
         .with("revision", deployment.revision);
+    let card = match deployment.rollout.as_ref().filter(|status| status.refused > 0) {
+        Some(status) => card.with("rolled back version", status.refused),
+        None => card,
+    };
     let card = ensemble::add_to_card(card, spec.ensemble.as_ref());
     let card = rollout::add_to_card(card, spec.rollout.as_ref());
     let card = scaling::add_to_card(card, spec.scaling.as_ref(), deployment.scaled.as_ref());

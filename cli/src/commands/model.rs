@@ -289,6 +289,10 @@ fn card(version: &v1::ModelVersion, output: Output) -> Card {
         .with("version", version.number)
         .with("algorithm", spec.algorithm.clone())
         .with("service", spec.service.clone())
+        .with(
+            "service revision",
+            covey_cli_core::output::version(spec.service_revision),
+        )
         .with("inputs", inputs)
         .with("classes", spec.classes.clone())
         .with("metrics", metrics(&spec, output))

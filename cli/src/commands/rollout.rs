@@ -76,6 +76,40 @@ impl Rollout {
     }
 }
 
+/// Options of `covey rollback`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  covey rollback fraud --reason 'too many false alarms'\n  covey rollback fraud --to 3\n\n\
+    The rolled-back version stays out until `covey rollout retry`, or until the deployment's target changes."
+)]
+pub struct Rollback {
+    #[command(flatten)]
+    decision: RolloutDecisionArgs,
+    /// Model version to serve [default: the one that served before the current one]
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(1..))]
+    to: Option<u64>,
+}
+
+impl Rollback {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let RolloutDecisionArgs { deployment, reason } = self.decision;
+        let request = v1::RollBackRequest {
+            name: deployment.clone(),
+            version: self.to.unwrap_or(0),
+            reason,
+        };
+        let status = access
+            .connect()
+            .await?
+            .serving()
+            .roll_back(request)
+            .await?
+            .into_inner();
+        card(&deployment, &status, access.output).print(access.output);
+        Ok(())
+    }
+}
+
 async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
     let client = access.connect().await?;
     let found = find(&client, deployment).await?;

@@ -100,6 +100,7 @@ struct ColumnDefinition {
     one_of: Option<Vec<serde_json::Value>>,
     #[serde(default, deserialize_with = "empty_is_default")]
     pii: bool,
+    renamed_from: Option<String>,
 }
 
 impl ColumnDefinition {
@@ -112,6 +113,7 @@ impl ColumnDefinition {
             max,
             one_of,
             pii,
+            renamed_from,
         } = self;
         let mut kinds = Vec::new();
         kinds.extend(min.map(v1::rule::Kind::Min));
@@ -140,6 +142,7 @@ impl ColumnDefinition {
             nullable,
             rules: Vec::new(),
             pii,
+            renamed_from,
         };
         Ok(v1::Column {
             rules,

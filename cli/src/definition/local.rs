@@ -65,6 +65,7 @@ impl ModelDefinition {
                 files: files.collect::<Result<_, _>>()?,
             },
             service: self.service,
+            service_revision: None,
             inputs: self.inputs,
             reference: self
                 .reference

@@ -42,6 +42,8 @@ struct SpineDefinition {
     timestamp: Option<String>,
     from: Option<TimestampField>,
     until: Option<TimestampField>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    keep_ties: bool,
 }
 
 impl TryFrom<SpineDefinition> for spine::Kind {
@@ -55,6 +57,7 @@ impl TryFrom<SpineDefinition> for spine::Kind {
         let missing = |field: &str| format!("missing field `{field}` of the spine");
         match (spine.view, spine.deployment) {
             (Some(view), None) => Ok(Self::View(spine::ViewSpine {
+                keep_ties: spine.keep_ties,
                 view,
                 timestamp: spine.timestamp.unwrap_or_default(),
                 from_micros: from.ok_or_else(|| missing("from"))?,
@@ -64,6 +67,9 @@ impl TryFrom<SpineDefinition> for spine::Kind {
                 "a deployment spine has no field `timestamp`: it uses features as they were served"
                     .to_owned(),
             ),
+            (None, Some(_)) if spine.keep_ties => {
+                Err("only a view spine has the field `keep_ties`".to_owned())
+            }
             (None, Some(deployment)) => Ok(Self::Served(spine::ServedSpine {
                 deployment,
                 from_micros: from,

@@ -23,7 +23,11 @@ impl ColumnSelection {
             .map(|column| (column.name.as_str(), column.data_type));
         let times = [EVENT_TIME, CREATED_TIME].map(|name| (name, DataType::Timestamp));
         let deleted = (!view.event_key.is_empty()).then_some((DELETED, DataType::Bool));
-        let all = keys.chain(columns).chain(times).chain(deleted);
+        let former = view
+            .columns
+            .iter()
+            .filter_map(|column| Some((view.former_name(column)?, column.data_type)));
+        let all = former.chain(keys).chain(columns).chain(times).chain(deleted);
         Self {
             types: all
                 .map(|(name, data_type)| (name.to_owned(), data_type))

@@ -125,6 +125,7 @@ fn catalog() -> v1::ApplyCatalogRequest {
             },
         ],
         services: [CELLS, ACCOUNTS, COUNTED, LADDER].map(service).to_vec(),
+        atomic: false,
     }
 }
 

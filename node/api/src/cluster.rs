@@ -237,12 +237,11 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineReply>, Status> {
-        let findings = doctor::examine(
-            &self.context,
-            &Caller::of(&request),
-            doctor::ArtifactCounts::Fresh,
-        )
-        .await?;
+        let caller = Caller::of(&request);
+        let cluster = doctor::examine(&self.context, &caller, doctor::ArtifactCounts::Fresh);
+        let (cluster, deployments) = tokio::join!(cluster, covey_serving::findings(&self.context, &caller));
+        let mut findings = [cluster?, deployments].concat();
+        findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         Ok(Response::new(v1::ExamineReply { findings }))
     }
 

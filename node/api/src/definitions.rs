@@ -1,4 +1,4 @@
-//! The gRPC service `covey.v1.Definitions`: turns definitions into the commands that would apply them.
+//! The gRPC service `covey.v1.Definitions`: dry runs, impact analysis, lineage and deletion.
 
 use covey_proto::convert::InvalidField;
 use covey_proto::convert::cluster::policy;
@@ -10,10 +10,15 @@ use covey_runtime::error::Failure;
 use covey_state::Command;
 use covey_state::access::{ADMIN, AccessCommand};
 use covey_state::alerting::AlertCommand;
+use covey_state::lifecycle::Deletion;
 use covey_state::pipeline::Pipeline;
 use tonic::{Request, Response, Status};
 
-use crate::dry_run;
+use crate::dependencies::{self, Dependencies};
+use crate::dry_run::{self, Mode};
+use crate::impact::{Impact, may_discard_data};
+
+type DeleteResult = Result<Response<v1::DeleteReply>, Status>;
 
 /// The implementation of the service.
 pub struct DefinitionsApi {
@@ -25,6 +30,55 @@ impl DefinitionsApi {
     pub fn new(context: Context) -> Self {
         Self { context }
     }
+
+    /// Plans the definitions. The dependency graph is read only if a command satisfies `needs_graph`.
+    async fn plan(
+        &self,
+        request: Request<v1::CheckDefinitionsRequest>,
+        needs_graph: &(dyn Fn(&Command) -> bool + Sync),
+    ) -> Result<Vec<v1::PlannedChange>, Failure> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let mode = if request.atomic {
+            Mode::Atomic
+        } else {
+            Mode::Sequential
+        };
+        let commands = commands(request);
+        let valid: Vec<Command> = commands.iter().flatten().cloned().collect();
+        let dependencies = match valid.iter().any(needs_graph) {
+            true => Dependencies::read(&self.context, &caller).await?,
+            false => Dependencies::default(),
+        };
+        let run = dry_run::run(&self.context, &caller, valid, mode).await?;
+        let (impact, mut edits) = (
+            Impact {
+                run: &run,
+                dependencies,
+            },
+            run.edits.iter(),
+        );
+        let changes = commands.into_iter().map(|command| {
+            command.map_err(|error| Failure::from(error).to_string())?;
+            let edit = edits.next().expect("every valid command has an edit");
+            impact
+                .describe(edit.as_ref().map_err(ToString::to_string)?)
+                .map_err(|rejection| rejection.to_string())
+        });
+        Ok(changes
+            .map(|change| {
+                change.unwrap_or_else(|rejection| v1::PlannedChange {
+                    rejection,
+                    ..Default::default()
+                })
+            })
+            .collect())
+    }
+
+    async fn delete<T>(&self, request: Request<T>, object: fn(T) -> Deletion) -> DeleteResult {
+        let caller = Caller::of(&request);
+        dependencies::delete(&self.context, &caller, object(request.into_inner())).await?;
+        Ok(Response::new(v1::DeleteReply {}))
+    }
 }
 
 #[tonic::async_trait]
@@ -33,22 +87,56 @@ impl Definitions for DefinitionsApi {
         &self,
         request: Request<v1::CheckDefinitionsRequest>,
     ) -> Result<Response<v1::CheckDefinitionsReply>, Status> {
-        let caller = Caller::of(&request);
-        let commands = commands(request.into_inner());
-        let valid = commands.iter().flatten().cloned().collect();
-        let mut results = dry_run::validate(&self.context, &caller, valid)
+        let catalog = self.context.control.current();
+        let needs_graph =
+            |command: &Command| matches!(command, Command::PutView(view) if may_discard_data(&catalog, view));
+        let refusals = self
+            .plan(request, &needs_graph)
             .await?
-            .into_iter();
-        let refusals = commands.into_iter().map(|command| match command {
-            Ok(_) => results
-                .next()
-                .flatten()
-                .map(|rejection| rejection.to_string())
-                .unwrap_or_default(),
-            Err(error) => Failure::from(error).to_string(),
-        });
-        let refusals = refusals.collect();
+            .into_iter()
+            .map(|change| change.rejection)
+            .collect();
         Ok(Response::new(v1::CheckDefinitionsReply { refusals }))
+    }
+
+    async fn plan_definitions(
+        &self,
+        request: Request<v1::CheckDefinitionsRequest>,
+    ) -> Result<Response<v1::PlanDefinitionsReply>, Status> {
+        let needs_graph = |command: &Command| matches!(command, Command::PutView(_) | Command::PutService(_));
+        let changes = self.plan(request, &needs_graph).await?;
+        Ok(Response::new(v1::PlanDefinitionsReply { changes }))
+    }
+
+    async fn get_lineage(
+        &self,
+        request: Request<v1::GetLineageRequest>,
+    ) -> Result<Response<v1::GetLineageReply>, Status> {
+        let lineage =
+            dependencies::lineage(&self.context, &Caller::of(&request), &request.get_ref().object).await?;
+        Ok(Response::new(lineage))
+    }
+
+    async fn delete_namespace(&self, request: Request<v1::DeleteRequest>) -> DeleteResult {
+        self.delete(request, |it| Deletion::Namespace(it.name)).await
+    }
+
+    async fn delete_entity(&self, request: Request<v1::DeleteRequest>) -> DeleteResult {
+        self.delete(request, |it| Deletion::Entity(it.name)).await
+    }
+
+    async fn delete_view(&self, request: Request<v1::DeleteRequest>) -> DeleteResult {
+        self.delete(request, |it| Deletion::View(it.name)).await
+    }
+
+    async fn delete_dataset(&self, request: Request<v1::DeleteVersionedRequest>) -> DeleteResult {
+        self.delete(request, |it| Deletion::Dataset(it.name, it.version))
+            .await
+    }
+
+    async fn delete_model(&self, request: Request<v1::DeleteVersionedRequest>) -> DeleteResult {
+        self.delete(request, |it| Deletion::Model(it.name, it.version))
+            .await
     }
 }
 

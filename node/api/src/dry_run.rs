@@ -5,21 +5,48 @@
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::dry_run::DryRunState;
 use covey_state::namespace::Namespace;
 use covey_state::output::CommandOutput;
+use covey_state::plan::target_key;
 use covey_state::topology::Placement;
 use covey_state::{
-    ClusterVersion, Command, Fault, GroupId, Key, Position, Rejection, Request, StateReader as _, Timestamp,
+    Change, ClusterVersion, Command, Fault, GroupId, Key, Position, Record, Rejection, Request, StateReader,
+    Timestamp,
 };
 
-/// For each command, why it would be rejected after the preceding ones; `None` if it would be accepted.
-pub(crate) async fn validate(
+/// How the commands of a dry run would be applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// One after the other.
+    Sequential,
+    /// Together, so that views need not fit the old declarations of the services among them.
+    Atomic,
+}
+
+/// The result of a dry run.
+pub(crate) struct DryRun {
+    pub(crate) before: ControlState,
+    pub(crate) after: ControlState,
+    /// What each command would do after the preceding ones.
+    pub(crate) edits: Vec<Result<Edit, Rejection>>,
+}
+
+/// The record that a command targets, before and after it.
+pub(crate) struct Edit {
+    pub(crate) before: Option<Record>,
+    pub(crate) after: Option<Record>,
+}
+
+/// Decides the commands on a copy of the control group's state.
+pub(crate) async fn run(
     context: &Context,
     caller: &Caller,
     commands: Vec<Command>,
-) -> Result<Vec<Option<Rejection>>, Failure> {
+    mode: Mode,
+) -> Result<DryRun, Failure> {
     let group = GroupId::CONTROL;
     let (view, point) = context
         .groups
@@ -44,10 +71,31 @@ pub(crate) async fn validate(
             at,
             version,
         };
-        commands
-            .into_iter()
-            .map(|command| session.check(command))
-            .collect()
+        let keys: Vec<Option<Key>> = commands
+            .iter()
+            .map(|command| target_key(command, &CommandOutput::Done))
+            .collect();
+        let services = keys
+            .iter()
+            .flatten()
+            .filter(|key| mode == Mode::Atomic && matches!(key, Key::Service(_)));
+        session.dry_run.record(services.cloned().map(Change::Delete));
+        let mut edits = Vec::new();
+        for (command, key) in commands.into_iter().zip(keys) {
+            let read = |state: &dyn StateReader| key.as_ref().map_or(Ok(None), |key| state.get(key));
+            edits.push(match session.check(command)? {
+                Some(rejection) => Err(rejection),
+                None => Ok(Edit {
+                    before: read(&view)?,
+                    after: read(&session.dry_run)?,
+                }),
+            });
+        }
+        Ok(DryRun {
+            before: ControlState::read(&view, point.index)?,
+            after: ControlState::read(&session.dry_run, point.index)?,
+            edits,
+        })
     };
     context.compute.run(work).await
 }

@@ -6,7 +6,7 @@ mod vectors;
 use std::pin::Pin;
 
 use covey_auth::{PiiPolicy, spine_view};
-use covey_features::catalog::{self, Declarations};
+use covey_features::catalog;
 use covey_features::consistency::Freshness;
 use covey_features::online::{self, OnlineRead};
 use covey_features::push;
@@ -24,6 +24,8 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, format_timestamps};
 use covey_runtime::rows::TableRows;
 use covey_state::dataset::{DatasetSpec, Spine};
+use covey_state::lifecycle::Declarations;
+use covey_state::revision::ServiceRef;
 use covey_state::{Digest, Timestamp, ViewId};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::ReceiverStream;
@@ -69,10 +71,14 @@ impl Features for FeaturesApi {
     ) -> Result<Response<v1::ApplyCatalogReply>, Status> {
         let caller = Caller::of(&request);
         let pii_policy = Guard::pii_policy(request.extensions());
-        let declared = declarations(request.into_inner())?;
+        let (is_atomic, declared) = (request.get_ref().atomic, declarations(request.into_inner())?);
         masking::check_marks(&declared.views, &pii_policy)?;
         masking::check_transformations(&declared.services, &pii_policy)?;
-        let applied = catalog::apply(&self.ctx, &caller, declared).await?;
+        crate::impact::check_views(&self.ctx, &caller, &declared).await?;
+        let applied = match is_atomic {
+            true => catalog::apply_atomically(&self.ctx, &caller, declared).await?,
+            false => catalog::apply(&self.ctx, &caller, declared).await?,
+        };
         let applied = applied.into_iter().map(|it| v1::Applied {
             kind: it.kind.to_owned(),
             name: it.name,
@@ -160,7 +166,7 @@ impl Features for FeaturesApi {
         let mut request = request.into_inner();
         let format = self.unpack(&caller, "entities", &mut request.entities)?;
         let read = OnlineRead {
-            service: &request.service,
+            service: ServiceRef::current(&request.service),
             rows: &TableRows::from_wire("entities", request.entities.unwrap_or_default())?,
             as_of: request
                 .as_of_micros
@@ -290,6 +296,24 @@ impl Features for FeaturesApi {
         }))
     }
 
+    async fn check_dataset(
+        &self,
+        request: Request<v1::CheckDatasetRequest>,
+    ) -> Result<Response<v1::CheckDatasetReply>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let spec = required(request.spec, "spec")
+            .and_then(DatasetSpec::try_from)
+            .map_err(Failure::from)?;
+        let mut reply = v1::CheckDatasetReply::default();
+        if let Some(manifest) = dataset::staleness::up_to_date(&self.ctx, &caller, &spec).await? {
+            reply.version = manifest.version;
+            if !request.definitions_only {
+                reply.warnings = dataset::staleness::row_warnings(&self.ctx, &caller, &manifest).await?;
+            }
+        }
+        Ok(Response::new(reply))
+    }
+
     async fn list_datasets(
         &self,
         request: Request<v1::ListDatasetsRequest>,
@@ -298,7 +322,10 @@ impl Features for FeaturesApi {
         let datasets = dataset::list(&self.ctx, &caller, &request.into_inner().name).await?;
         let datasets = datasets
             .into_iter()
-            .map(|manifest| masking::dataset(manifest, &pii_policy))
+            .map(|manifest| v1::DatasetManifest {
+                stale_features: self.ctx.control.current().stale_features(&manifest),
+                ..masking::dataset(manifest, &pii_policy)
+            })
             .collect();
         Ok(Response::new(v1::ListDatasetsReply { datasets }))
     }
@@ -356,12 +383,13 @@ async fn build(
     };
     let view = spine_view(&spec.spine).map(str::to_owned);
     let is_hidden = |column: &str| pii_policy.hides_column(view.as_deref(), column);
-    let manifest = dataset::build(ctx, caller, spec, &is_hidden, progress).await?;
+    let (manifest, mut warnings) = dataset::build(ctx, caller, spec, &is_hidden, progress).await?;
+    warnings.extend(dataset::null_features::warnings(ctx, &manifest, &[]).await);
     let rows = manifest.rows;
     Ok(v1::BuildDatasetProgress {
         rows_done: rows,
         rows_total: rows,
-        warnings: dataset::null_features::warnings(ctx, &manifest, &[]).await,
+        warnings,
         manifest: Some(masking::dataset(manifest, pii_policy)),
     })
 }
@@ -371,6 +399,7 @@ fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failur
         entities,
         views,
         services,
+        ..
     } = request;
     Ok(Declarations {
         entities: try_convert_all(entities, "entities").map_err(Failure::from)?,

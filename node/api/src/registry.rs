@@ -80,6 +80,11 @@ impl Registry for RegistryApi {
         let spec = VersionSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
         files.check_inputs(&spec.artifacts).await?;
         let id = caller.next_request_id();
+        // A copied version has the revision number of another cluster; its digest selects the local one.
+        let spec = VersionSpec {
+            service_revision: None,
+            ..spec
+        };
         let version = registry::create_version(&self.context, &caller, id, (&model, spec)).await?;
         Ok(Response::new(version.into()))
     }

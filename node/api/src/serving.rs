@@ -81,6 +81,16 @@ impl Serving for ServingApi {
         Ok(Response::new(reply))
     }
 
+    async fn roll_back(
+        &self,
+        request: Request<v1::RollBackRequest>,
+    ) -> Result<Response<v1::RolloutStatus>, Status> {
+        let caller = Caller::of(&request);
+        Ok(Response::new(
+            covey_serving::roll_back(&self.context, &caller, request.into_inner()).await?,
+        ))
+    }
+
     async fn steer_rollout(
         &self,
         request: Request<v1::SteerRolloutRequest>,

@@ -55,7 +55,12 @@ impl TrainingApi {
             return Vec::new();
         }
         match dataset::manifest(&self.context, caller, &spec.dataset, Some(spec.dataset_version)).await {
-            Ok(manifest) => dataset::null_features::warnings(&self.context, &manifest, &spec.exclude).await,
+            Ok(manifest) => {
+                let mut warnings =
+                    dataset::null_features::warnings(&self.context, &manifest, &spec.exclude).await;
+                warnings.extend(dataset::staleness::definition_warning(&self.context, &manifest));
+                warnings
+            }
             // A finished job can be submitted again after its training set was erased.
             Err(_) => Vec::new(),
         }

@@ -89,7 +89,8 @@ impl PiiPolicy {
             return Ok(false);
         }
         let manifest = stored_manifest(context, caller, &job.dataset, job.dataset_version).await?;
-        Ok(manifest.is_some_and(|manifest| {
+        // The label of a deleted dataset is unknown.
+        Ok(manifest.is_none_or(|manifest| {
             let label = manifest.spec.label.as_ref();
             label.is_some_and(|label| self.hides_values(&manifest, label))
         }))

@@ -90,14 +90,18 @@ impl PiiPolicy {
             .any(|(view, feature)| self.hides_in_view(view, feature))
     }
 
-    /// Whether a column or an aggregate of a view is hidden.
+    /// Whether a current or former column or aggregate of a view is hidden.
     pub fn hides_in_view(&self, view: &str, feature: &str) -> bool {
         let Some(scope) = &self.0 else { return false };
-        let Some(view) = scope.control.views.get(view) else {
-            return false;
-        };
-        let mut columns = view.definition.pii_columns(feature);
-        columns.any(|column| scope.is_hidden(format!("{}__{}", view.definition.name, column.name)))
+        let deleted = scope
+            .control
+            .deleted_views
+            .iter()
+            .filter(|it| it.definition.name == view);
+        let mut columns = deleted
+            .chain(scope.control.views.get(view))
+            .flat_map(|it| it.pii_columns(feature));
+        columns.any(|column| scope.is_hidden(format!("{view}__{column}")))
     }
 }
 

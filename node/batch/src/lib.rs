@@ -154,7 +154,7 @@ fn input_types(context: &Context, version: &ModelVersion, raw: bool) -> Result<C
             .map(|field| (field.name.clone(), data_type(field.kind)))
             .collect());
     }
-    let Some(service) = &version.spec.service else {
+    let Some(service) = version.spec.pinned_service() else {
         let reason = "the model has no feature service; give its inputs with `raw`";
         return Err(Failure::invalid("batch.raw", reason));
     };

@@ -166,12 +166,12 @@ impl LoadedJob {
 
     /// The read consistency for features, which includes all earlier writes. Queries the leaders once per partition.
     async fn freshness(&self, context: &Context) -> Result<Freshness, Failure> {
-        let service = self.pinned.version().spec.service.as_ref();
+        let service = self.pinned.version().spec.pinned_service();
         let Some(service) = service.filter(|_| !self.batch.raw) else {
             return Ok(Freshness::Local);
         };
         let caller = &Caller::internal(NAME);
-        let plan = plan::current(context, caller, service).await?;
+        let plan = plan::resolve(context, caller, service).await?;
         let groups: BTreeSet<GroupId> = plan.views.iter().flat_map(|view| view.view.span.iter()).collect();
         let points = groups.into_iter().map(async |group| {
             let bounds = Bounds::fresh(Consistency::Linearizable);

@@ -8,20 +8,10 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::{Object, ObjectKind};
-use covey_state::catalog::{Entity, FeatureService, FeatureView, InstalledView, Phase, Removable};
+use covey_state::catalog::{Entity, FeatureService, InstalledView, Phase, Removable};
+use covey_state::lifecycle::{Declarations, LifecycleCommand};
 use covey_state::output::CommandOutput;
 use covey_state::{Command, GroupId, Key, Record};
-
-/// Objects that are declared together, in the order in which they are applied.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct Declarations {
-    /// Entities.
-    pub entities: Vec<Entity>,
-    /// Views.
-    pub views: Vec<FeatureView>,
-    /// Services.
-    pub services: Vec<FeatureService>,
-}
 
 /// The catalog, as stored by the control group.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -82,6 +72,41 @@ pub async fn apply(
         };
         applied.push(AppliedObject { kind, name, version });
     }
+    wait_until_active(ctx, caller, (&applied, through)).await?;
+    Ok(applied)
+}
+
+/// Declares all objects or none, and waits until the views are active.
+pub async fn apply_atomically(
+    ctx: &Context,
+    caller: &Caller,
+    declared: Declarations,
+) -> Result<Vec<AppliedObject>, Failure> {
+    let objects: Vec<Object> = declared.objects().map(|(object, _)| object).collect();
+    let command = Command::Lifecycle(LifecycleCommand::Apply(declared));
+    let through = ctx
+        .groups
+        .propose_unique(caller, GroupId::CONTROL, command)
+        .await?
+        .position
+        .index;
+    let catalog = ctx
+        .control
+        .wait_for(|catalog| catalog.index >= through, caller.deadline)
+        .await?;
+    let describe = |object: Object| {
+        let name = object.name.unwrap_or_default();
+        let view = catalog
+            .views
+            .get(&name)
+            .filter(|_| object.kind == ObjectKind::View);
+        AppliedObject {
+            kind: object.kind.name(),
+            name,
+            version: view.map_or(0, |view| view.schema_version.into()),
+        }
+    };
+    let applied: Vec<AppliedObject> = objects.into_iter().map(describe).collect();
     wait_until_active(ctx, caller, (&applied, through)).await?;
     Ok(applied)
 }

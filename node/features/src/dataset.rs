@@ -9,7 +9,9 @@ mod examples;
 mod file_spine;
 mod layout;
 pub mod null_features;
+mod rebuild;
 mod served_spine;
+pub mod staleness;
 mod view_spine;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,21 +23,22 @@ use covey_runtime::artifacts::Upload;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::revisions;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::erasure::Erasure;
 use covey_state::output::CommandOutput;
 use covey_state::read::Cutoff;
-use covey_state::{Command, Digest, GroupId, Key, Record, Rejection, Timestamp};
+use covey_state::{Command, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
 use crate::group::{self, Bounds, Query};
-use crate::plan;
+
 use crate::retention;
 use crate::schema;
 use assembly::assemble;
-use destination::HashingSink;
+pub use rebuild::{for_model, rebuild};
 
 /// The time limit of a single step of a build, which applies even if the caller's deadline is earlier.
 const STEP_DEADLINE: Duration = Duration::from_secs(120);
@@ -49,6 +52,8 @@ type LogIndexes = BTreeMap<GroupId, u64>;
 /// The fixed inputs of a build, in addition to its specification.
 struct BuildInputs {
     plan: Arc<ServicePlan>,
+    /// The revision that the plan computes; `None` before cluster version 3.
+    revision: Option<u64>,
     /// The schemas of all views that are read, including the one with the examples.
     schemas: Schemas,
     log_indexes: LogIndexes,
@@ -58,20 +63,20 @@ struct BuildInputs {
     masked: Vec<String>,
 }
 
-/// Builds a new version of a training set. `progress` receives the number of finished rows and the total.
+/// Builds a new version of a training set, and returns it with warnings. `progress` receives the number of finished rows and the total.
 pub async fn build(
     ctx: &Context,
     caller: &Caller,
     mut spec: DatasetSpec,
     hidden: MaskPredicate<'_>,
     progress: impl Fn(u64, u64) + Send + Sync,
-) -> Result<DatasetManifest, Failure> {
+) -> Result<(DatasetManifest, Vec<String>), Failure> {
     let caller = &with_step_deadline(caller);
     let mut inputs = pin_inputs(ctx, caller, &spec).await?;
     inputs.mask(&spec, hidden)?;
     let now = ctx.clock.now();
-    retention::set_default_start(&mut spec.spine, &inputs.schemas, now);
-    retention::check_spine(&spec.spine, inputs.schemas.values().map(|view| &**view), now)?;
+    retention::set_default_start(&mut spec.spine, (&inputs.plan, &inputs.schemas), now);
+    retention::check_spine(&spec.spine, (&inputs.plan, &inputs.schemas), now)?;
     let name = spec.name.clone();
     let mut upload = Upload::new(ctx.artifacts.clone(), &format!("{name}.parquet"));
     let built = assemble(ctx, caller, (&spec, &inputs), &mut upload, &progress).await?;
@@ -99,6 +104,7 @@ pub async fn build(
         created_at: Timestamp::default(),
         cutoff: inputs.cutoff,
         erased_at: None,
+        service_revision: inputs.revision,
     };
     let caller = &with_step_deadline(caller);
     let group = ctx.groups.group_of_name(&name);
@@ -109,7 +115,10 @@ pub async fn build(
     match response.response {
         CommandOutput::Number(version) => {
             withdraw_if_erased(ctx, caller, (&name, version), &log_indexes).await?;
-            self::manifest(ctx, caller, &name, Some(version)).await
+            Ok((
+                self::manifest(ctx, caller, &name, Some(version)).await?,
+                built.warnings,
+            ))
         }
         other => Err(Failure::internal(
             "registering a dataset",
@@ -150,45 +159,6 @@ async fn withdraw_if_erased(
         state: "withdrawn, because entities were erased while it was built".to_owned(),
         hint: "build it again".to_owned(),
     }))
-}
-
-/// Rebuilds a version from its manifest and returns the digest of the bytes.
-pub async fn rebuild(ctx: &Context, caller: &Caller, dataset: &DatasetManifest) -> Result<Digest, Failure> {
-    let caller = &with_step_deadline(caller);
-    let mut schemas = Schemas::new();
-    let catalog = ctx.control.current();
-    let views = dataset
-        .view_versions
-        .keys()
-        .filter_map(|name| catalog.views.get(name));
-    retention::check_spine(&dataset.spec.spine, views, ctx.clock.now())?;
-    for (name, version) in &dataset.view_versions {
-        let view = catalog.views.get(name).cloned();
-        let view = view.ok_or_else(|| ctx.control.missing("view", name))?;
-        schemas.insert(name.clone(), schema::version(ctx, caller, &view, *version).await?);
-    }
-    let service = plan::find_service(ctx, &dataset.spec.service)?;
-    let plan = Arc::new(ServicePlan::resolve(&service, &schemas).map_err(|_| service_changed(dataset))?);
-    let inputs = BuildInputs {
-        plan,
-        schemas,
-        log_indexes: dataset.log_indexes.clone(),
-        cutoff: dataset.cutoff,
-        masked: dataset.masked.clone(),
-    };
-    let mut hasher = HashingSink::default();
-    let built = assemble(ctx, caller, (&dataset.spec, &inputs), &mut hasher, &|_, _| {}).await?;
-    if built.columns != dataset.columns {
-        return Err(service_changed(dataset));
-    }
-    if let Spine::Served { deployment, .. } = &dataset.spec.spine
-        && built.rows != dataset.rows
-    {
-        let (rows, retained) = (dataset.rows, built.rows);
-        let reason = format!("deployment `{deployment}` retains only {retained} of its {rows} predictions");
-        return Err(Failure::invalid("spine.served", reason));
-    }
-    Ok(hasher.finish())
 }
 
 /// The manifest of a version; without a version number, that of the newest.
@@ -244,18 +214,6 @@ pub async fn list(ctx: &Context, caller: &Caller, name: &str) -> Result<Vec<Data
         .collect())
 }
 
-fn service_changed(dataset: &DatasetManifest) -> Failure {
-    Failure::Rejected(Rejection::WrongState {
-        kind: "feature service".to_owned(),
-        name: dataset.spec.service.clone(),
-        state: format!(
-            "different from when dataset `{}` version {} was built",
-            dataset.spec.name, dataset.version
-        ),
-        hint: "restore its earlier definition to verify this version".to_owned(),
-    })
-}
-
 /// The same caller with enough time for one more step.
 fn with_step_deadline(caller: &Caller) -> Caller {
     caller.restart(caller.deadline.max(Instant::now() + STEP_DEADLINE))
@@ -263,12 +221,13 @@ fn with_step_deadline(caller: &Caller) -> Caller {
 
 /// Determines the schemas first and the log indexes afterwards, so that the indexes include every row with these schemas.
 async fn pin_inputs(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Result<BuildInputs, Failure> {
-    let plan = plan::current(ctx, caller, &spec.service).await?;
-    let views = plan
+    let (definitions, revision) = revisions::pin(ctx, caller, &spec.service).await?;
+    let mut schemas: Schemas = definitions
         .views
-        .iter()
-        .map(|plan| (plan.view.definition.name.clone(), Arc::clone(&plan.view)));
-    let mut schemas: Schemas = views.collect();
+        .into_iter()
+        .map(|(name, view)| (name, Arc::new(view)))
+        .collect();
+    let plan = Arc::new(ServicePlan::resolve(&definitions.service, &schemas)?);
     if let Spine::View { view, .. } = &spec.spine
         && !schemas.contains_key(view)
     {
@@ -278,18 +237,28 @@ async fn pin_inputs(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Resul
     if let Spine::Served { deployment, .. } = &spec.spine {
         groups.insert(ctx.groups.group_of_name(deployment));
     }
+    Ok(BuildInputs {
+        plan,
+        revision,
+        schemas,
+        log_indexes: log_indexes(ctx, caller, groups).await?,
+        cutoff: Cutoff::of(ctx.control.current().version()),
+        masked: Vec::new(),
+    })
+}
+
+/// The current log index of each group.
+async fn log_indexes(
+    ctx: &Context,
+    caller: &Caller,
+    groups: BTreeSet<GroupId>,
+) -> Result<LogIndexes, Failure> {
     let points = try_join_all(groups.into_iter().map(async |group| {
         let bounds = Bounds::fresh(Consistency::Linearizable);
         let (_, point) = group::run_query(ctx, caller, group, bounds, Query::Point).await?;
         Ok::<_, Failure>((group, point.index))
     }));
-    Ok(BuildInputs {
-        plan,
-        schemas,
-        log_indexes: points.await?.into_iter().collect(),
-        cutoff: Cutoff::of(ctx.control.current().version()),
-        masked: Vec::new(),
-    })
+    Ok(points.await?.into_iter().collect())
 }
 
 impl BuildInputs {

@@ -84,11 +84,8 @@ fn to_dead_letter_row(view: &InstalledView, found: DeadLetterEntry) -> DeadLette
     let keys = view.join_keys.iter().map(|key| &key.name).zip(row.key);
     // A row for an older schema version has values only for the first columns.
     let columns = view
-        .definition
-        .columns
-        .iter()
-        .map(|column| &column.name)
-        .zip(row.values);
+        .columns()
+        .filter_map(|(position, column)| Some((&column.name, row.values.get(position)?.clone())));
     let (names, values) = keys
         .chain(columns)
         .map(|(name, value)| (name.clone(), value))

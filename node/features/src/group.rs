@@ -8,6 +8,7 @@ mod current;
 mod dead_letters;
 mod hosted;
 mod nearest;
+mod new_rows;
 #[cfg(test)]
 mod replay;
 mod scan_cache;
@@ -23,7 +24,7 @@ use covey_cluster::ReadPoint;
 use covey_proto::node::v1::{ReadFeaturesReply, ReadFeaturesRequest};
 use covey_proto::v1;
 use covey_state::load::RetiredState;
-use covey_state::{Fault, GroupId, Rejection, StateReader, ViewId};
+use covey_state::{ClusterVersion, Fault, GroupId, Record, Rejection, StateReader, ViewId};
 use futures::future::{join, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -33,6 +34,7 @@ pub(crate) use current::CurrentRows;
 pub(crate) use dead_letters::DeadLetterEntry;
 use hosted::LocalQuery;
 pub(crate) use nearest::{NearestQuery as Nearest, Neighbours, SCANNED_ROWS_MAX};
+pub use new_rows::{NewRows, NewRowsQuery};
 pub use spine::{SpinePage, SpineRow, SpineRows};
 pub use traces::{Search, TraceMatches, key_to_string};
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
@@ -77,6 +79,10 @@ pub enum Query {
     Nearest(Nearest),
     /// A page of the newest rows of a view's entities.
     Newest(SpinePage),
+    /// Since cluster version 3: like [`Self::Spine`], with [`SpinePage::keep_ties`].
+    History(SpinePage, bool),
+    /// Since cluster version 3: counts the rows after a log index.
+    NewRows(NewRowsQuery),
 }
 
 /// A group's reply. The variant matches the query.
@@ -96,6 +102,35 @@ pub enum Reply {
     Current(CurrentRows),
     /// See [`Query::Nearest`].
     Nearest(Neighbours),
+    /// See [`Query::History`]; with [`SpineRows::skipped_ties`].
+    History(SpineRows, u64),
+    /// See [`Query::NewRows`].
+    NewRows(NewRows),
+}
+
+/// Reads a page of a view's history as of a group's log index. Before cluster version 3, ties are neither kept nor counted.
+pub async fn read_history(
+    ctx: &Context,
+    caller: &Caller,
+    (group, index): (GroupId, u64),
+    page: SpinePage,
+) -> Result<SpineRows, Failure> {
+    let keep_ties = page.keep_ties;
+    let query = match ctx.control.current().version() >= ClusterVersion::V3 {
+        true => Query::History(page, keep_ties),
+        false => Query::Spine(page),
+    };
+    match run_query(ctx, caller, group, Bounds::through(index), query)
+        .await?
+        .0
+    {
+        Reply::Spine(rows) => Ok(rows),
+        Reply::History(rows, skipped_ties) => Ok(SpineRows { skipped_ties, ..rows }),
+        _ => Err(Failure::internal(
+            "reading history",
+            "unexpected reply type from a group",
+        )),
+    }
 }
 
 /// Queries a group. Uses the local replica, voter or learner, if it can provide the consistency level and its store is healthy;
@@ -193,7 +228,7 @@ pub async fn serve(
     };
     let query: Query = group_client::decode(&request.reads)?;
     caller.reserve(&ctx.memory.requests, READING, query.reply_bytes())?;
-    let (reply, point) = query_local(ctx, caller, group, bounds, query).await?;
+    let (reply, point) = query_local(ctx, caller, group, bounds, (query, &request.schemas)).await?;
     let positions = vec![v1::LogPosition {
         group: group.get(),
         index: point.index,
@@ -220,14 +255,23 @@ async fn query_local(
     caller: &Caller,
     group: GroupId,
     bounds: Bounds,
-    mut query: Query,
+    (mut query, schemas): (Query, &[bytes::Bytes]),
 ) -> Result<(Reply, ReadPoint), Failure> {
     let (view, point) = ctx
         .groups
         .view(group, bounds.consistency, caller.deadline)
         .await?;
     if let Query::Vectors(reads) = &mut query {
-        reads.iter_mut().try_for_each(|read| read.use_schema_of(&view))?;
+        for (index, read) in reads.iter_mut().enumerate() {
+            match schemas
+                .get(index)
+                .map(|bytes| group_client::decode_record(bytes))
+                .transpose()?
+            {
+                Some(Record::View(schema)) => read.view = schema.into(),
+                _ => read.use_schema_of(&view)?,
+            }
+        }
     }
     let local_query = LocalQuery {
         view,
@@ -252,6 +296,7 @@ async fn query_remote(
         consistency: Some(group_client::wire_consistency(group, bounds.consistency)),
         through: bounds.through.unwrap_or(0),
         reads: group_client::encode(query),
+        schemas: query.schemas(),
     };
     let mut last_error = Failure::unavailable(format!("group {group}"));
     for node in ctx.groups.nearest(group, bounds.consistency) {
@@ -290,6 +335,15 @@ fn decode_read_point(group: GroupId, wire: Option<&v1::ReadPoint>) -> ReadPoint 
 }
 
 impl Query {
+    /// The schemas for a remote read. A group lacks a pinned schema version that predates the view's last bulk load.
+    fn schemas(&self) -> Vec<bytes::Bytes> {
+        let Self::Vectors(reads) = self else {
+            return Vec::new();
+        };
+        let encode = |read: &ViewRead| group_client::encode_record(&Record::from((*read.view).clone()), true);
+        reads.iter().map(encode).collect()
+    }
+
     /// An upper bound on the reply's memory, excluding strings.
     fn reply_bytes(&self) -> u64 {
         match self {
@@ -297,8 +351,8 @@ impl Query {
                 let weight = |read: &ViewRead| memory::estimate_table(read.rows.len(), read.sources.len());
                 reads.iter().map(weight).sum()
             }
-            Self::Spine(_) | Self::Newest(_) => spine::PAGE_BYTES_MAX as u64,
-            Self::Point | Self::Letters { .. } | Self::Traces(_) | Self::Current(_) => 0,
+            Self::Spine(_) | Self::History(..) | Self::Newest(_) => spine::PAGE_BYTES_MAX as u64,
+            Self::Point | Self::Letters { .. } | Self::NewRows(_) | Self::Traces(_) | Self::Current(_) => 0,
             Self::Nearest(nearest) => memory::estimate_table(2 * nearest.count, 2),
         }
     }
@@ -307,10 +361,10 @@ impl Query {
     fn views(&self) -> Vec<ViewId> {
         match self {
             Self::Vectors(reads) => reads.iter().map(|read| read.view.id).collect(),
-            Self::Spine(page) | Self::Newest(page) => vec![page.view],
+            Self::Spine(page) | Self::History(page, _) | Self::Newest(page) => vec![page.view],
             Self::Current(view) => vec![*view],
             Self::Nearest(nearest) => vec![nearest.view],
-            Self::Point | Self::Letters { .. } | Self::Traces(_) => Vec::new(),
+            Self::Point | Self::Letters { .. } | Self::NewRows(_) | Self::Traces(_) => Vec::new(),
         }
     }
 
@@ -320,8 +374,10 @@ impl Query {
             Self::Point => Some(0),
             Self::Vectors(reads) => Some(reads.iter().map(|read| read.rows.len()).sum()),
             Self::Spine(_)
+            | Self::History(..)
             | Self::Newest(_)
             | Self::Letters { .. }
+            | Self::NewRows(_)
             | Self::Traces(_)
             | Self::Current(_)
             | Self::Nearest(_) => None,
@@ -351,6 +407,19 @@ fn execute_query(
             Reply::Vectors(reads.iter().map(read).collect::<Result<_, _>>()?)
         }
         Query::Spine(page) => Reply::Spine(spine::read_page(view, page, through)?),
+        Query::History(page, keep_ties) => {
+            let rows = spine::read_page(
+                view,
+                &SpinePage {
+                    keep_ties: *keep_ties,
+                    ..page.clone()
+                },
+                through,
+            )?;
+            let skipped_ties = rows.skipped_ties;
+            Reply::History(rows, skipped_ties)
+        }
+        Query::NewRows(query) => Reply::NewRows(new_rows::count(view, query)?),
         Query::Newest(page) => Reply::Spine(spine::read_newest(view, page)?),
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::summarize(view, *id)?),

@@ -4,6 +4,7 @@
 //! each group, and assembles the responses. Online reads and training sets use the same code ([`lookup`]), so that served features
 //! equal training features.
 
+pub mod backfill;
 pub mod batches;
 pub mod catalog;
 pub mod consistency;

@@ -70,7 +70,7 @@ pub async fn find(
 
 /// The position and the dimension of a column with vectors.
 fn vector_column(view: &InstalledView, name: &str) -> Result<(usize, u16), Failure> {
-    let definition = &view.definition;
+    let definition = view.stored();
     let position = definition.column_position(name);
     let found = position.map(|position| (position, definition.columns[position].data_type));
     match found {

@@ -11,6 +11,7 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_state::Timestamp;
 use covey_state::read::Cutoff;
 use covey_state::registry::SignatureField;
+use covey_state::revision::ServiceRef;
 
 use crate::consistency::{Freshness, ReadPoints};
 use crate::group::{self, Bounds, FeatureStatus, Query, Reply};
@@ -24,8 +25,8 @@ pub const READ_ROWS_MAX: usize = 10_000;
 /// A read of a feature service.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OnlineRead<'a> {
-    /// The service's name.
-    pub service: &'a str,
+    /// The service, or a revision of it.
+    pub service: ServiceRef<'a>,
     /// The join keys of the entities and the request features.
     pub rows: &'a TableRows,
     /// One event time for each row, or one for all rows; empty to read the current values.
@@ -61,6 +62,15 @@ pub async fn read(ctx: &Context, caller: &Caller, request: OnlineRead<'_>) -> Re
     } = request;
     check_size(rows)?;
     let plan = plan(ctx, caller, service, (model, rows)).await?;
+    if model.is_some() && plan.views.iter().any(|read| read.view.kept_since.is_some()) {
+        // A model cannot tell incomplete history from a null.
+        retention::check(
+            &plan,
+            &resolve_read_times(ctx, as_of.clone(), rows.len())?,
+            0..rows.len(),
+            ctx.clock.now(),
+        )?;
+    }
     read_planned(ctx, caller, plan, (rows, as_of, consistency)).await
 }
 
@@ -73,7 +83,7 @@ pub async fn read_planned(
 ) -> Result<OnlineRows, Failure> {
     check_size(rows)?;
     let read_times = resolve_read_times(ctx, as_of, rows.len())?;
-    retention::check(&plan, &read_times, 0..rows.len(), ctx.clock.now())?;
+    retention::check_online(&plan, &read_times, rows.len(), ctx.clock.now())?;
     let bytes = memory::estimate_table(rows.len(), plan.names.len());
     caller.reserve(&ctx.memory.requests, group::READING, bytes)?;
     let mut vectors = Vectors::new(&plan, rows, 0..rows.len())?;
@@ -125,10 +135,11 @@ fn check_size(rows: &TableRows) -> Result<(), Failure> {
 pub async fn plan(
     ctx: &Context,
     caller: &Caller,
-    service: &str,
+    service: ServiceRef<'_>,
     (model, rows): (Option<&[SignatureField]>, &TableRows),
 ) -> Result<Arc<ServicePlan>, Failure> {
-    let plan = plan::current(ctx, caller, service).await?;
+    let plan = plan::resolve(ctx, caller, service).await?;
+    plan.check_available(model.unwrap_or_default())?;
     let pruned = model.and_then(|inputs| plan.without_missing(inputs, rows));
     Ok(pruned.map_or(plan, Arc::new))
 }

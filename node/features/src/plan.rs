@@ -6,17 +6,40 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
+use covey_state::ClusterVersion;
 use covey_state::catalog::FeatureService;
+use covey_state::revision::ServiceRef;
 
 use super::schema;
 
 /// The plan of a service as currently declared, with the schemas that are in use.
 pub async fn current(ctx: &Context, caller: &Caller, service: &str) -> Result<Arc<ServicePlan>, Failure> {
+    resolve(ctx, caller, ServiceRef::current(service)).await
+}
+
+/// The plan of a service or of a pinned revision.
+pub async fn resolve(
+    ctx: &Context,
+    caller: &Caller,
+    service: ServiceRef<'_>,
+) -> Result<Arc<ServicePlan>, Failure> {
     let catalog = ctx.control.current();
     if let Some(plan) = ctx.plans.get(&catalog, service) {
         return Ok(plan);
     }
-    let service = find_service(ctx, service)?;
+    let plan = Arc::new(
+        match service.revision.is_some() && catalog.version() >= ClusterVersion::V3 {
+            true => ServicePlan::from_catalog(&catalog, service)
+                .map_err(|failure| ctx.control.adjust_not_found(failure))?,
+            false => with_usable_schemas(ctx, caller, service.name).await?,
+        },
+    );
+    ctx.plans.insert(catalog, service, Arc::clone(&plan));
+    Ok(plan)
+}
+
+async fn with_usable_schemas(ctx: &Context, caller: &Caller, name: &str) -> Result<ServicePlan, Failure> {
+    let service = find_service(ctx, name)?;
     let mut schemas = Schemas::new();
     for selection in &service.views {
         if !schemas.contains_key(&selection.view) {
@@ -26,9 +49,14 @@ pub async fn current(ctx: &Context, caller: &Caller, service: &str) -> Result<Ar
             );
         }
     }
-    let plan = Arc::new(ServicePlan::resolve(&service, &schemas)?);
-    ctx.plans.insert(catalog, service.name, Arc::clone(&plan));
-    Ok(plan)
+    // An atomic apply changes a service before its views are active. Every schema version can read the stored rows.
+    ServicePlan::resolve(&service, &schemas).or_else(|failure| {
+        let catalog = ctx.control.current();
+        match catalog.version() >= ClusterVersion::V3 {
+            true => ServicePlan::from_catalog(&catalog, ServiceRef::current(name)),
+            false => Err(failure),
+        }
+    })
 }
 
 /// The declaration of a service.

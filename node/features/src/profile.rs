@@ -52,7 +52,7 @@ fn profile(
     is_hidden: impl Fn(&str) -> bool,
 ) -> v1::ViewProfile {
     let times = || groups.iter().filter_map(|rows| rows.times);
-    let columns = view.definition.columns.iter().enumerate();
+    let columns = view.columns();
     v1::ViewProfile {
         entities: groups.iter().map(|rows| rows.entities).sum(),
         complete: groups.iter().all(|rows| rows.complete),

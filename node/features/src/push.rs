@@ -174,7 +174,11 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<PushSummary
         }
     }
     summary.rejected.sort_unstable();
-    summary.warnings = warnings::padded_keys(&view.join_keys, &push.rows, &summary.rejected);
+    summary.warnings.extend(warnings::padded_keys(
+        &view.join_keys,
+        &push.rows,
+        &summary.rejected,
+    ));
     match first_error {
         None => Ok(summary),
         Some(failure) if summary.is_empty() => Err(failure),
@@ -228,6 +232,8 @@ struct RowMetadata {
     faults: BTreeMap<usize, String>,
     deleted: BTreeSet<usize>,
     copies: Vec<u32>,
+    /// The stored columns that the request does not have.
+    omitted: BTreeSet<usize>,
 }
 
 /// Splits the rows into commands. In a cluster at version 1, rows cannot be marked as invalid before they reach their group, so
@@ -252,10 +258,23 @@ fn split_into_parts(
     let keyless = view.span.group_of_slot(slot_of(view.definition.name.as_bytes()));
     let group_of = |row: &_| routing::group_of_row(row, &key_types, view.span);
     let parts = routing::split(rows, &routing::row_sizes(table), group_of, keyless);
+    let (columns, has_changed) = (
+        &view.stored().columns,
+        version >= ClusterVersion::V3 && view.schema_version > 1,
+    );
+    let omitted = (0..columns.len())
+        .filter(|it| {
+            has_changed
+                && table
+                    .column(mapping::pushed_name(view, table, &columns[*it]))
+                    .is_none()
+        })
+        .collect();
     let metadata = RowMetadata {
         faults,
         deleted,
         copies,
+        omitted,
     };
     Ok((parts, metadata))
 }
@@ -279,12 +298,14 @@ async fn propose_part(
         faults: (0..).zip(&part.origins).filter_map(fault).collect(),
         deleted: (0..).zip(&part.origins).filter_map(is_deleted).collect(),
         copies: copies.collect(),
+        omitted: metadata.omitted.clone(),
     };
     let applied = ctx.groups.propose(caller, part.group, id, command).await?;
     let CommandOutput::Rows {
         accepted,
         refused,
         present,
+        warnings,
     } = applied.response
     else {
         let source = format!("unexpected response to a push: {:?}", applied.response);
@@ -303,7 +324,18 @@ async fn propose_part(
             .into_iter()
             .map(|row| (origin(row.ordinal), row.reason))
             .collect(),
-        warnings: Warnings::new(),
+        warnings: warnings
+            .into_iter()
+            .map(|(warning, (count, first))| {
+                (
+                    warnings::message(warning).to_owned(),
+                    AffectedRows {
+                        count: count.into(),
+                        first: origin(first),
+                    },
+                )
+            })
+            .collect(),
         positions: BTreeMap::from([(applied.position.group, applied.position.index)]),
     })
 }
@@ -332,6 +364,7 @@ impl PushSummary {
                 .entry(message)
                 .or_insert(AffectedRows { count: 0, first });
             total.count += rows.count;
+            total.first = total.first.min(first);
         }
         for (group, index) in other.positions {
             let newest = self.positions.entry(group).or_default();

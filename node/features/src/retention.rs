@@ -1,6 +1,6 @@
 //! Views with limited retention: checks which times can still be read, and removes expired rows.
 //!
-//! Invariant: a read as of a time that needs expired rows is rejected instead of returning wrong features.
+//! Invariant: a read as of a time that needs expired rows is rejected or says so in its status.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use covey_files::format_timestamp;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::service_plan::{Schemas, ServicePlan};
+use covey_runtime::service_plan::{Schemas, ServicePlan, ViewPlan};
 use covey_state::Timestamp;
-use covey_state::catalog::InstalledView;
 use covey_state::dataset::Spine;
+use covey_state::window::MINUTE;
 use tokio_util::sync::CancellationToken;
 
 use crate::lookup::ReadTimes;
@@ -19,54 +19,114 @@ use crate::lookup::ReadTimes;
 /// How often the compaction filters are updated with the expired times.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Rejects timestamps for which a view of the plan no longer has all rows.
+/// Rejects timestamps for which a feature of the plan no longer has all its rows.
 pub fn check(
     plan: &ServicePlan,
     read_times: &ReadTimes,
     rows: Range<usize>,
     now: Timestamp,
 ) -> Result<(), Failure> {
-    let views = plan.views.iter().map(|plan| &*plan.view);
-    let Some((view, since)) = earliest_readable(views, now) else {
+    check_times(complete_since(plan, now).max(), read_times, rows)
+}
+
+/// Like [`check`], but accepts times since a view's last change. Features that it lengthened report their status instead.
+pub(crate) fn check_online(
+    plan: &ServicePlan,
+    read_times: &ReadTimes,
+    rows: usize,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    let since = plan.views.iter().filter_map(|read| {
+        let (view, lookback) = (&read.view, lookback_micros(read));
+        let expired = view
+            .definition
+            .retention_micros
+            .map(|retention| now.plus_micros(lookback - retention));
+        let deleted = view.kept_since.map(|since| {
+            since
+                .plus_micros(lookback)
+                .min(view.changed_at)
+                .min(now.plus_micros(-MINUTE))
+        });
+        Some((expired.max(deleted)?, &view.definition.name))
+    });
+    check_times(since.max(), read_times, 0..rows)
+}
+
+fn check_times(
+    earliest: Option<(Timestamp, &String)>,
+    read_times: &ReadTimes,
+    rows: Range<usize>,
+) -> Result<(), Failure> {
+    let Some((since, view)) = earliest else {
         return Ok(());
     };
     match rows.map(|row| read_times.at(row)).find(|at| *at < since) {
-        Some(at) => Err(expired_error("as_of", at, &view, since)),
+        Some(at) => Err(expired_error("as_of", at, view, since)),
         None => Ok(()),
     }
 }
 
 /// Defaults a training set's start to the earliest time for which all views have their rows.
-pub fn set_default_start(spine: &mut Spine, schemas: &Schemas, now: Timestamp) {
+pub(crate) fn set_default_start(
+    spine: &mut Spine,
+    (plan, schemas): (&ServicePlan, &Schemas),
+    now: Timestamp,
+) {
+    let declared = schemas.values().filter_map(|view| {
+        let (lookback, retention) = (
+            view.definition.lookback_micros()?,
+            view.definition.retention_micros?,
+        );
+        Some(now.plus_micros(lookback - retention))
+    });
     if let Spine::View { from, .. } = spine
         && *from <= Timestamp::default()
-        && let Some((_, since)) = earliest_readable(schemas.values().map(|view| &**view), now)
+        && let Some(since) = declared
+            .chain(earliest_example((plan, schemas), now).map(|(since, _)| since))
+            .max()
     {
         *from = since;
     }
 }
 
 /// Rejects a training set that begins before the views have all their rows.
-pub(crate) fn check_spine<'a>(
+pub(crate) fn check_spine(
     spine: &Spine,
-    views: impl Iterator<Item = &'a InstalledView>,
+    inputs: (&ServicePlan, &Schemas),
     now: Timestamp,
 ) -> Result<(), Failure> {
-    match (spine, earliest_readable(views, now)) {
-        (Spine::View { from, .. }, Some((view, since))) if *from < since => {
-            Err(expired_error("spine.view.from", *from, &view, since))
+    match (spine, earliest_example(inputs, now)) {
+        (Spine::View { from, .. }, Some((since, view))) if *from < since => {
+            Err(expired_error("spine.view.from", *from, view, since))
         }
         _ => Ok(()),
     }
 }
 
-/// The earliest time for which all views have their rows, with the name of the view that determines it.
-fn earliest_readable<'a>(
-    views: impl Iterator<Item = &'a InstalledView>,
+/// The earliest time for which examples and their features are stored, with the view that determines it.
+fn earliest_example<'a>(
+    (plan, schemas): (&'a ServicePlan, &'a Schemas),
     now: Timestamp,
-) -> Option<(String, Timestamp)> {
-    let since = views.filter_map(|view| Some((view.readable_since(now)?, &view.definition.name)));
-    since.max().map(|(since, view)| (view.clone(), since))
+) -> Option<(Timestamp, &'a String)> {
+    let retained = schemas
+        .iter()
+        .filter_map(|(name, view)| Some((view.retained_since(now)?, name)));
+    retained.chain(complete_since(plan, now)).max()
+}
+
+/// For each view with limited history, the earliest time as of which all selected features have their rows.
+fn complete_since(plan: &ServicePlan, now: Timestamp) -> impl Iterator<Item = (Timestamp, &String)> {
+    plan.views.iter().filter_map(move |read| {
+        Some((
+            read.view.retained_since(now)?.plus_micros(lookback_micros(read)),
+            &read.view.definition.name,
+        ))
+    })
+}
+
+fn lookback_micros(read: &ViewPlan) -> i64 {
+    read.lookbacks().flatten().max().unwrap_or(0)
 }
 
 fn expired_error(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Failure {

@@ -28,7 +28,7 @@ const TABLE_BYTES: usize = 1 << 20;
 pub enum ScanScope {
     /// The newest one of each entity.
     Newest,
-    /// All rows, with their latest corrections.
+    /// Every event that the windows count.
     History,
 }
 
@@ -67,7 +67,7 @@ impl Scan {
         is_hidden: impl Fn(&str) -> bool,
     ) -> Result<Self, Failure> {
         let view = schema::usable(ctx, caller, view).await?;
-        let columns = view.definition.columns.iter().enumerate();
+        let columns = view.columns();
         let columns = columns.map(|(position, column)| {
             if is_hidden(&column.name) {
                 usize::MAX
@@ -83,6 +83,7 @@ impl Scan {
                 until: times.end,
                 columns: columns.collect(),
                 after: None,
+                keep_ties: true,
             },
             groups: view.span.iter().collect(),
             memory: ctx.memory.requests.reserve(caller.holder(), READING, 0)?,
@@ -127,17 +128,25 @@ impl Scan {
                     .index
             }
         };
-        let query = match self.scope {
-            ScanScope::Newest => Query::Newest(self.page.clone()),
-            ScanScope::History => Query::Spine(self.page.clone()),
-        };
-        let (Reply::Spine(page), _) =
-            group::run_query(ctx, caller, group, Bounds::through(index), query).await?
-        else {
-            return Err(Failure::internal(
-                "reading rows",
-                "unexpected reply type from a group",
-            ));
+        let page = match self.scope {
+            ScanScope::History => group::read_history(ctx, caller, (group, index), self.page.clone()).await?,
+            ScanScope::Newest => match group::run_query(
+                ctx,
+                caller,
+                group,
+                Bounds::through(index),
+                Query::Newest(self.page.clone()),
+            )
+            .await?
+            {
+                (Reply::Spine(page), _) => page,
+                _ => {
+                    return Err(Failure::internal(
+                        "reading rows",
+                        "unexpected reply type from a group",
+                    ));
+                }
+            },
         };
         let bytes: usize = page.rows.iter().map(SpineRow::bytes).sum();
         self.memory
@@ -155,7 +164,10 @@ impl Scan {
         let mut bytes = 0;
         while let Some(mut row) = (bytes < TABLE_BYTES).then(|| self.rows.next()).flatten() {
             bytes += row.bytes();
-            let values = mem::take(&mut row.values);
+            let values = mem::take(&mut row.values)
+                .into_iter()
+                .zip(&self.view.definition.columns);
+            let values = values.map(|(value, column)| value.read_as(column.data_type));
             let keys = row.entity.0.iter().map(Value::from);
             let values = keys.chain([Value::Timestamp(row.event_time)]).chain(values);
             columns

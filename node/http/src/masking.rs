@@ -201,11 +201,22 @@ pub fn check_marks(
     pii_policy: &PiiPolicy,
 ) -> Result<(), Failure> {
     for view in views {
+        let is_hidden = |column: &str| pii_policy.hides_in_view(&view.name, column);
+        for column in &view.columns {
+            if let Some(old) = column
+                .renamed_from
+                .as_ref()
+                .filter(|old| is_hidden(old) && !is_hidden(&column.name))
+            {
+                let reason = format!(
+                    "column `{old}` has PII: only users who may read column/{}__{old} may rename it",
+                    view.name
+                );
+                return Err(Failure::Denied { reason });
+            }
+        }
         let unmarked = view.columns.iter().filter(|column| !column.pii);
-        if let Some(column) = unmarked
-            .into_iter()
-            .find(|column| pii_policy.hides_in_view(&view.name, &column.name))
-        {
+        if let Some(column) = unmarked.into_iter().find(|column| is_hidden(&column.name)) {
             let (view, column) = (&view.name, &column.name);
             return Err(Failure::Denied {
                 reason: format!(

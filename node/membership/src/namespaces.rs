@@ -18,6 +18,7 @@ pub async fn list(context: &Context, caller: &Caller) -> Result<v1::ListNamespac
     let namespaces = catalog
         .namespaces
         .values()
+        .filter(|namespace| !namespace.is_deleted())
         .map(|namespace| describe(&catalog, namespace));
     Ok(v1::ListNamespacesReply {
         namespaces: namespaces.collect(),

@@ -7,7 +7,6 @@
 //! since; anything that may still hold the entities' data is reported.
 
 mod batches;
-mod chunks;
 mod columns;
 mod datasets;
 mod examples;

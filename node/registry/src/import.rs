@@ -3,7 +3,7 @@
 //! Invariant: a version is registered only if its model can be loaded and evaluated, and its inputs match the feature service. An
 //! external model's process is started for this check and then stopped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use covey_features::frames::DatasetFile;
@@ -39,6 +39,8 @@ pub struct Import {
     pub file: Artifact,
     /// The feature service that yields the inputs.
     pub service: Option<String>,
+    /// The revision that the model was trained on; `None` for the current definitions.
+    pub service_revision: Option<u64>,
     /// The names of the inputs, in the order of the model; empty for the names in the file.
     pub inputs: Vec<String>,
     /// Rows with the inputs, as Parquet, against which drift is measured.
@@ -60,6 +62,7 @@ impl Import {
             model: wire.model,
             file: Artifact::try_from(file)?,
             service: non_empty(wire.service),
+            service_revision: Some(wire.service_revision).filter(|number| *number > 0),
             inputs: wire.inputs,
             reference: wire.reference.map(Artifact::try_from).transpose()?,
             alias: non_empty(wire.alias),
@@ -90,19 +93,13 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
     let limit = caller.remaining().min(READ_TIMEOUT);
     let scorer = context.background.run(&name, limit, read).await??;
     let signature = signature(&scorer, &import.inputs)?;
-    let mut lineage = Lineage::default();
-    if let Some(service) = &import.service {
-        let plan = ServicePlan::from_catalog(&context.control.current(), service);
-        let plan = plan.map_err(|failure| context.control.adjust_not_found(failure))?;
-        check_service(&signature, service, &plan)?;
-        let versions = plan.views.iter().map(|view_plan| {
-            (
-                view_plan.view.definition.name.clone(),
-                view_plan.view.schema_version,
-            )
-        });
-        lineage.view_versions = versions.collect();
-    }
+    let mut spec = VersionSpec {
+        signature: signature.clone(),
+        service: import.service.clone(),
+        service_revision: import.service_revision,
+        ..VersionSpec::default()
+    };
+    bind_service(context, caller, &mut spec).await?;
     let algorithm = scorer.algorithm().to_owned();
     let classes = scorer.class_names().to_vec();
     let scorer = start_scorer(context, caller, &import, scorer).await?;
@@ -118,11 +115,8 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
         profile,
         artifacts,
         algorithm,
-        signature,
-        service: import.service,
-        lineage,
-        metrics: BTreeMap::new(),
         classes,
+        ..spec
     };
     create_model(context, caller, &import.model, "").await?;
     let version = register(context, caller, caller.next_request_id(), (&import.model, spec)).await?;
@@ -137,6 +131,32 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
         set_alias(context, caller, change).await?;
     }
     Ok(version)
+}
+
+/// Pins a version's feature service, checks that it provides the inputs, and records its views.
+async fn bind_service(context: &Context, caller: &Caller, spec: &mut VersionSpec) -> Result<(), Failure> {
+    if let (None, Some(number)) = (&spec.service, spec.service_revision) {
+        return Err(Failure::invalid(
+            "service_revision",
+            format!("{number} is given without a service"),
+        ));
+    }
+    crate::registry::pin(context, caller, spec).await?;
+    let Some(service) = spec.pinned_service() else {
+        return Ok(());
+    };
+    let plan = ServicePlan::from_catalog(&context.control.current(), service);
+    let plan = plan.map_err(|failure| context.control.adjust_not_found(failure))?;
+    check_service(&spec.signature, service.name, &plan)?;
+    let views = plan
+        .views
+        .iter()
+        .map(|read| (read.view.definition.name.clone(), read.view.schema_version));
+    spec.lineage = Lineage {
+        view_versions: views.collect(),
+        ..Lineage::default()
+    };
+    Ok(())
 }
 
 /// The file name of the reference profile.

@@ -2,6 +2,7 @@
 
 mod check;
 pub mod external;
+mod pin;
 pub mod report;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use covey_state::registry::{
     AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
 };
 use covey_state::{Command, Key, Record, Rejection, RequestId, Timestamp};
+pub(crate) use pin::pin;
 
 /// A change of an alias, with its precondition.
 #[derive(Debug, Clone)]
@@ -113,8 +115,9 @@ pub async fn create_version(
     context: &Context,
     caller: &Caller,
     id: RequestId,
-    (model, spec): (&str, VersionSpec),
+    (model, mut spec): (&str, VersionSpec),
 ) -> Result<ModelVersion, Failure> {
+    pin(context, caller, &mut spec).await?;
     check::version(context, &spec).await?;
     register(context, caller, id, (model, spec)).await
 }

@@ -5,6 +5,7 @@
 //! members of that record's group.
 
 mod copies;
+mod garbage;
 mod local_file;
 mod partitions;
 mod prefetch;
@@ -63,6 +64,7 @@ pub struct Artifacts {
     transfers: Arc<Semaphore>,
     late_transfers: Arc<Semaphore>,
     corrupt: Arc<scrub::CorruptChunks>,
+    unreferenced: Arc<garbage::Unreferenced>,
 }
 
 impl Artifacts {
@@ -83,6 +85,7 @@ impl Artifacts {
             transfers: Arc::new(Semaphore::new(CHUNKS_MAX)),
             late_transfers: Arc::new(Semaphore::new(LATE_CHUNKS_MAX)),
             corrupt: Arc::default(),
+            unreferenced: Arc::default(),
         }
     }
 
@@ -162,7 +165,11 @@ impl Artifacts {
     /// Reads a chunk from this node's store.
     pub async fn local(&self, digest: Digest) -> Result<Bytes, Failure> {
         let this = self.clone();
-        match blocking(move || this.read_verified(digest)).await {
+        let read = move || {
+            this.unreferenced.renew(digest);
+            this.read_verified(digest)
+        };
+        match blocking(read).await {
             Err(Failure::Storage(covey_storage::Error::ArtifactMissing { .. })) => {
                 Err(Failure::not_found("artifact chunk", digest.to_string()))
             }

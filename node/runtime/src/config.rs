@@ -104,6 +104,8 @@ pub struct Config {
     pub disk_full_at: u8,
     /// The interval at which the leader of a group compares its replicas; zero means never.
     pub verify_every: Duration,
+    /// How long an unreferenced artifact is kept; zero disables garbage collection.
+    pub artifact_grace: Duration,
     /// Whether the leader may serve linearizable reads from its lease.
     pub lease_reads: bool,
     /// Whether the cluster version is raised automatically once every node supports a newer one.
@@ -168,6 +170,7 @@ impl Config {
             max_clock_skew: options.max_clock_skew.map_or(MAX_CLOCK_SKEW, TimeSpan::duration),
             disk_full_at: options.disk_full_at.unwrap_or(DISK_FULL_AT),
             verify_every: options.verify_every.map_or(VERIFY_INTERVAL, TimeSpan::duration),
+            artifact_grace: artifact_grace(options.artifact_grace)?,
             lease_reads: options.lease_reads,
             finalize_upgrades: options.finalize_upgrades,
             allow_external_models: options.allow_external_models,
@@ -287,6 +290,18 @@ fn validate_advertised(field: &str, address: &str) -> Result<(), Failure> {
         "" | "0.0.0.0" | "[::]" => unusable("cannot be reached by other nodes; use a specific host"),
         _ => Ok(()),
     }
+}
+
+/// The grace period must exceed the time between checking a file's chunks and committing its record.
+fn artifact_grace(given: Option<TimeSpan>) -> Result<Duration, Failure> {
+    let grace = given.map_or(Duration::from_secs(24 * 3_600), TimeSpan::duration);
+    if !grace.is_zero() && grace < Duration::from_secs(300) {
+        return Err(Failure::invalid(
+            "artifact-grace",
+            format!("{grace:?} is too short; use at least 5m, or 0s to disable garbage collection"),
+        ));
+    }
+    Ok(grace)
 }
 
 #[cfg(test)]

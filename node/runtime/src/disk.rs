@@ -195,6 +195,7 @@ fn adds_data(command: &Command) -> bool {
             Command::CreateModel { .. }
                 | Command::CreateVersion { .. }
                 | Command::PutDataset(_)
+                | Command::Lifecycle(covey_state::lifecycle::LifecycleCommand::Backfill(_))
                 | Command::SubmitJob { .. }
                 | Command::AdvanceJob { .. }
                 | Command::FlushDrift { .. }

@@ -26,7 +26,9 @@ use tokio::time::{Instant, timeout_at};
 
 pub use led_groups::LedGroups;
 pub use read::{collect, same_kind, same_named};
-pub use remote::{PAGE_RECORDS_MAX, consistency_of, decode, encode, encode_record, wire_consistency};
+pub use remote::{
+    PAGE_RECORDS_MAX, consistency_of, decode, decode_record, encode, encode_record, wire_consistency,
+};
 
 use crate::artifacts::Artifacts;
 use crate::caller::Caller;

@@ -21,6 +21,7 @@ pub mod metrics;
 pub mod peers;
 pub mod pipeline_trigger;
 pub mod recent_log;
+pub mod revisions;
 pub mod rows;
 pub mod running_jobs;
 pub mod service_plan;

@@ -1,5 +1,7 @@
 //! The plan for reading a feature service: the positions of its features in their views, instead of their names.
 
+mod pinned;
+
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use covey_state::DataType;
 use covey_state::catalog::{FeatureService, InstalledView, JoinKey, RequestFeature, ViewSelection};
 use covey_state::registry::{FeatureKind, SignatureField};
+use covey_state::revision::ServiceRef;
 use covey_state::transformation::Formula;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +22,7 @@ use crate::rows::{TableRows, quoted};
 pub enum FeatureSource {
     /// The column at this position in the row.
     Column(usize),
-    /// The aggregate at this position in the declaration.
+    /// The aggregate at this position in the storage schema.
     Aggregate(usize),
     /// The event time of the row, whatever its age.
     EventTime,
@@ -60,6 +63,8 @@ pub struct ServicePlan {
     pub request: Vec<RequestFeature>,
     /// The transformations.
     pub computed: Vec<ComputedFeature>,
+    /// The pinned features whose data is no longer kept, each with the reason.
+    pub unavailable: BTreeMap<String, String>,
 }
 
 /// Schemas by view name.
@@ -74,19 +79,19 @@ pub struct PlanCache {
 #[derive(Default)]
 struct CachedPlans {
     catalog: Arc<ControlState>,
-    plans: BTreeMap<String, Arc<ServicePlan>>,
+    plans: BTreeMap<String, BTreeMap<Option<u64>, Arc<ServicePlan>>>,
 }
 
 impl PlanCache {
     /// The cached plan of a service, if it was made from exactly this copy.
-    pub fn get(&self, catalog: &Arc<ControlState>, service: &str) -> Option<Arc<ServicePlan>> {
+    pub fn get(&self, catalog: &Arc<ControlState>, service: ServiceRef<'_>) -> Option<Arc<ServicePlan>> {
         let cache = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let plan = cache.plans.get(service).cloned();
+        let plan = cache.plans.get(service.name)?.get(&service.revision).cloned();
         plan.filter(|_| Arc::ptr_eq(&cache.catalog, catalog))
     }
 
     /// Caches a plan that was made from this copy.
-    pub fn insert(&self, catalog: Arc<ControlState>, service: String, plan: Arc<ServicePlan>) {
+    pub fn insert(&self, catalog: Arc<ControlState>, service: ServiceRef<'_>, plan: Arc<ServicePlan>) {
         let mut cache = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         if !Arc::ptr_eq(&cache.catalog, &catalog) {
             *cache = CachedPlans {
@@ -94,23 +99,15 @@ impl PlanCache {
                 plans: BTreeMap::new(),
             };
         }
-        cache.plans.insert(service, plan);
+        cache
+            .plans
+            .entry(service.name.to_owned())
+            .or_default()
+            .insert(service.revision, plan);
     }
 }
 
 impl ServicePlan {
-    /// The plan of a service according to a copy of the catalog.
-    pub fn from_catalog(catalog: &ControlState, service: &str) -> Result<Self, Failure> {
-        let declared = catalog
-            .services
-            .get(service)
-            .ok_or_else(|| Failure::not_found("service", service))?;
-        let selected = declared.views.iter().map(|selection| &selection.view);
-        let schemas =
-            selected.filter_map(|name| Some((name.clone(), Arc::new(catalog.views.get(name)?.clone()))));
-        Self::resolve(declared, &schemas.collect())
-    }
-
     /// Resolves the feature names of a service with the schemas of its views.
     pub fn resolve(service: &FeatureService, schemas: &Schemas) -> Result<Self, Failure> {
         let mut plan = Self {
@@ -188,8 +185,12 @@ impl ServicePlan {
                     format!("`{feature}` is not a feature of view `{view}`; known: {known}"),
                 )
             })?;
-            let aggregate = position.checked_sub(view.definition.columns.len());
-            sources.push(aggregate.map_or(FeatureSource::Column(position), FeatureSource::Aggregate));
+            sources.push(match view.stored().column_position(feature) {
+                Some(stored) => FeatureSource::Column(stored),
+                None => FeatureSource::Aggregate(
+                    view.aggregate_position(position - view.definition.columns.len()),
+                ),
+            });
             self.data_types.push(view.definition.feature_type(position));
             self.names.push(selection.name_of(feature));
         }

@@ -88,7 +88,7 @@ pub(super) async fn inputs(
     caller: &Caller,
     version: &ModelVersion,
 ) -> Result<Vec<(String, DataType)>, Failure> {
-    let Some(service) = &version.spec.service else {
+    let Some(service) = version.spec.pinned_service() else {
         return Ok(model_inputs(version));
     };
     let empty = TableRows::default();
@@ -101,7 +101,7 @@ pub(super) async fn inputs(
 }
 
 /// The inputs of the model itself.
-fn model_inputs(version: &ModelVersion) -> Vec<(String, DataType)> {
+pub(super) fn model_inputs(version: &ModelVersion) -> Vec<(String, DataType)> {
     let signature = version.spec.signature.iter();
     let data_type = |kind| match kind {
         FeatureKind::Numeric => DataType::Float64,

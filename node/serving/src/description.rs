@@ -120,6 +120,8 @@ mod tests {
             changed_at: Timestamp::from_micros(0),
             progress: None,
             scaled: None,
+            last_switch: None,
+            service_revision: None,
         }
     }
 

@@ -252,6 +252,8 @@ mod tests {
                 changed_at: Timestamp::default(),
                 progress: None,
                 scaled: None,
+                last_switch: None,
+                service_revision: None,
             },
         )
     }

@@ -16,6 +16,7 @@ mod combine;
 mod entries;
 mod execution;
 mod fallback;
+mod revision;
 mod signature;
 
 pub(super) use active::{ModelRouting, OutputSchema, ServingMode, update_routing};

@@ -15,13 +15,15 @@ use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_state::deployment::{Deployment, Target};
 use covey_state::ensemble::Member;
-use covey_state::registry::VersionId;
-use covey_state::{Key, Record, Timestamp};
+use covey_state::registry::{ModelVersion, VersionId};
+use covey_state::rollout::RolloutChange;
+use covey_state::{ClusterVersion, Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
 
 use super::loaded;
 use super::replica_table::ServedDeployment;
+use super::{adapt, rollback};
 
 /// How often the log of the model's group is checked for new entries; without any, a check costs only one comparison.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -260,8 +262,56 @@ impl FollowerState {
         })
     }
 
+    /// Checks a version before it replaces the serving one. If an alias names one that cannot serve the current requests, the
+    /// deployment is rolled back, so that all nodes keep the same version.
+    async fn may_take_over(
+        &self,
+        caller: &Caller,
+        spec: &Deployment,
+        next: &ModelVersion,
+    ) -> Result<bool, Failure> {
+        let FollowerArgs { context, local } = &self.args;
+        let catalog = context.control.current();
+        let Some(serving) = local.loaded().filter(|_| catalog.version() >= ClusterVersion::V3) else {
+            return Ok(true);
+        };
+        let follows_alias = matches!(spec.target, Target::Alias(_))
+            && serving.id.model == next.model
+            && catalog.deployments.contains_key(&spec.name);
+        let obstacle = match adapt::inputs(context, caller, next).await {
+            Err(Failure::Rejected(rejection)) if follows_alias => Some(rejection.to_string()),
+            Err(failure) => return Err(failure),
+            Ok(_) if follows_alias => {
+                local
+                    .recent
+                    .obstacle(context, caller, (&serving.version, next))
+                    .await?
+            }
+            Ok(_) => None,
+        };
+        let Some(reason) = obstacle else { return Ok(true) };
+        tracing::warn!(
+            deployment = spec.name,
+            version = next.number,
+            reason,
+            "version does not take over"
+        );
+        let change = RolloutChange::Revert {
+            model: next.model.clone(),
+            from: next.number,
+            to: serving.id.number,
+            reason,
+        };
+        rollback::revert(context, caller, &spec.name, change)
+            .await
+            .map(|()| false)
+    }
+
     async fn load(&mut self, caller: &Caller, spec: &Deployment, number: u64) -> Result<(), Failure> {
         let version = registry::version(&self.args.context, caller, &spec.model, number).await?;
+        if !self.may_take_over(caller, spec, &version).await? {
+            return Ok(());
+        }
         let loaded = loaded::load(&self.args.context, version).await?;
         // Loading can be slow, and a version that was rolled back meanwhile must not be served.
         if self.has_reverted().await {

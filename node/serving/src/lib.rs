@@ -18,6 +18,7 @@ mod ensemble;
 mod explanations;
 mod failed_rows;
 mod follower;
+mod health;
 mod inputs;
 mod loaded;
 mod logged_inputs;
@@ -32,11 +33,13 @@ mod replica;
 mod replica_slot;
 mod replica_table;
 mod repository;
+mod rollback;
 mod rollout;
 mod route;
 mod sample;
 mod scaling;
 mod scoring;
+mod takeover;
 mod timeout;
 mod traffic;
 mod validation;
@@ -62,10 +65,12 @@ use ractor::{ActorRef, call};
 use tokio::time::Instant;
 
 pub use description::describe;
+pub use health::findings;
 pub use pinned::{PinnedVersion, version_of};
 pub use query::{PredictQuery, Prediction};
 pub use replica_table::ReplicaTable;
 pub use repository::{load, unload};
+pub use rollback::roll_back;
 pub use rollout::apply_action;
 
 /// Time limit for a node to report the state of its replicas.
@@ -156,10 +161,20 @@ pub async fn list(context: &Context, caller: &Caller, name: &str) -> Result<Vec<
     let mut deployments = Vec::with_capacity(records.len());
     for record in records {
         let rollout = rollout::status(context, caller, &record, &reports).await;
-        deployments.push(v1::Deployment {
+        let mut deployment = v1::Deployment {
             rollout,
-            ..with_replicas(record, &reports)
-        });
+            ..with_replicas(record.clone(), &reports)
+        };
+        if !name.is_empty() {
+            // The status is most needed when the model's group is unavailable.
+            let caller = caller
+                .clone()
+                .with_deadline(caller.deadline.min(Instant::now() + REPORT_TIMEOUT));
+            deployment.signature = health::signature(context, &caller, &record, &deployment.replicas)
+                .await
+                .ok();
+        }
+        deployments.push(deployment);
     }
     Ok(deployments)
 }

@@ -61,7 +61,7 @@ pub(super) async fn fetch_features<'a>(
     query: &'a PredictQuery,
     version: &ModelVersion,
 ) -> Result<FetchedFeatures<'a>, Failure> {
-    let (features, read_point, plan) = match (&version.spec.service, query.has_inputs(version)) {
+    let (features, read_point, plan) = match (version.spec.pinned_service(), query.has_inputs(version)) {
         (Some(service), false) => {
             let request = OnlineRead {
                 service,

@@ -24,6 +24,7 @@ use super::queue_slot::SlotReservation;
 use super::replica_slot::{ReplicaSlot, SlotStatus};
 use super::scaling;
 use super::scoring::Counters;
+use super::takeover::RecentRequests;
 use super::traffic::Traffic;
 
 /// How long a request that found no replica is included in reports.
@@ -59,6 +60,8 @@ pub(super) struct ServedDeployment {
     pub(super) routing: ModelRouting,
     /// Prediction counters.
     pub(super) counters: Counters,
+    /// What a new version must be able to serve.
+    pub(super) recent: RecentRequests,
     retired: Retired,
     state: Mutex<DeploymentState>,
     next: AtomicUsize,
@@ -201,6 +204,7 @@ impl ServedDeployment {
             tally,
             routing,
             counters: Counters::default(),
+            recent: RecentRequests::default(),
             retired,
             state: Mutex::new(state),
             next: AtomicUsize::new(0),

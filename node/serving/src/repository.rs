@@ -25,7 +25,7 @@ pub async fn load(context: &Context, caller: &Caller, name: &str) -> Result<(), 
         let model = registry::model(context, caller, name).await?;
         let target = match registry::alias(context, caller, name, ALIAS).await? {
             Some(_) => Target::Alias(ALIAS.to_owned()),
-            None if model.next_version > 1 => Target::Version(model.next_version - 1),
+            None if model.newest_version() > 0 => Target::Version(model.newest_version()),
             None => return Err(Failure::not_found("model version", format!("{name}@1"))),
         };
         let spec = v1::DeploymentSpec {

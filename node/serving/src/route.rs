@@ -144,7 +144,7 @@ pub(super) async fn predict_local(
     let guard = InferenceGuard::begin(&slot.meter);
     let result = validate_and_score(context, caller, query, (&local, slot)).await;
     guard.finish(&result, context.clock.now());
-    result
+    result.inspect(|_| local.recent.record(query))
 }
 
 /// Sends the rows to a replica. If each row should be validated separately, only the valid ones are sent.

@@ -230,6 +230,8 @@ mod tests {
                 replicas,
                 ..AutoscalingState::default()
             }),
+            last_switch: None,
+            service_revision: None,
         }
     }
 

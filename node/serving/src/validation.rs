@@ -64,7 +64,7 @@ async fn rejection_reasons(
     version: &ModelVersion,
 ) -> Result<Vec<String>, Failure> {
     let spec = &version.spec;
-    let faults = match (&spec.service, query.raw) {
+    let faults = match (spec.pinned_service(), query.raw) {
         (_, true) => inputs::row_errors(&spec.signature, &query.rows)?,
         // The request as a whole is invalid, and is rejected later.
         (None, false) => return Ok(Vec::new()),

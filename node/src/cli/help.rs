@@ -4,12 +4,13 @@ use clap::Command;
 
 /// Each heading with its subcommands, in display order.
 const GROUPS: &[(&str, &str)] = &[
-    ("Getting started", "demo init start apply status"),
+    ("Getting started", "demo init start status"),
+    ("Definitions", "plan apply lineage delete"),
     ("Feature store", "feature source dataset sql namespace feast"),
     ("Training and registry", "train job pipeline experiment run model"),
     (
         "Serving and monitoring",
-        "deploy rollout predict predictions label drift alert",
+        "deploy rollout rollback predict predictions label drift alert",
     ),
     (
         "Cluster management",

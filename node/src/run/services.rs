@@ -61,6 +61,35 @@ pub(super) async fn spawn(
             issuer.clone().run_key_refresh()
         });
     }
+    spawn_maintenance(context, root);
+    let ctx = context.clone();
+    root.run("alerts", move || alerts::run_alerting(ctx.clone()));
+    let ctx = context.clone();
+    root.run("sources", move || {
+        covey_features::sources::run_readers(ctx.clone())
+    });
+    covey_training::spawn(context).await?;
+    let tallies = Tallies::default();
+    covey_serving::spawn(context, tallies.clone()).await?;
+    covey_drift::spawn(context, tallies).await?;
+    covey_batch::spawn(context).await?;
+    let ctx = context.clone();
+    root.run("batch predictions", move || {
+        covey_batch::run_coordinators(ctx.clone())
+    });
+    let ctx = context.clone();
+    root.run("programs", move || {
+        covey_training::custom_jobs::run_jobs(ctx.clone())
+    });
+    pipelines::spawn(context).await
+}
+
+/// Starts the services that maintain stored data.
+fn spawn_maintenance(context: &Context, root: &RootSupervisor) {
+    let ctx = context.clone();
+    root.run("backfill", move || covey_features::backfill::run(ctx.clone()));
+    let ctx = context.clone();
+    root.run("garbage collection", move || covey_ops::garbage::run(ctx.clone()));
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("schema installer", move || {
         covey_features::installer::run(ctx.clone(), stop.clone())
@@ -97,26 +126,6 @@ pub(super) async fn spawn(
     root.run("upgrade", move || {
         upgrade::auto_finalize(ctx.clone(), stop.clone())
     });
-    let ctx = context.clone();
-    root.run("alerts", move || alerts::run_alerting(ctx.clone()));
-    let ctx = context.clone();
-    root.run("sources", move || {
-        covey_features::sources::run_readers(ctx.clone())
-    });
-    covey_training::spawn(context).await?;
-    let tallies = Tallies::default();
-    covey_serving::spawn(context, tallies.clone()).await?;
-    covey_drift::spawn(context, tallies).await?;
-    covey_batch::spawn(context).await?;
-    let ctx = context.clone();
-    root.run("batch predictions", move || {
-        covey_batch::run_coordinators(ctx.clone())
-    });
-    let ctx = context.clone();
-    root.run("programs", move || {
-        covey_training::custom_jobs::run_jobs(ctx.clone())
-    });
-    pipelines::spawn(context).await
 }
 
 /// The routes of the peer port: consensus, calls between nodes, and the service through which new nodes join.

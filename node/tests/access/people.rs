@@ -77,6 +77,7 @@ pub(crate) async fn declare(admin: &Client) {
         entities: vec![entity],
         views: vec![view(true)],
         services: vec![service],
+        atomic: false,
     };
     admin.features().apply_catalog(request).await.unwrap();
 }
@@ -124,6 +125,7 @@ pub(crate) async fn build(client: &Client, name: &str) -> v1::DatasetManifest {
         timestamp: "asked".to_owned(),
         from_micros: START,
         until_micros: START + 2 * DAY,
+        keep_ties: false,
     };
     let spec = v1::DatasetSpec {
         name: name.to_owned(),

@@ -14,6 +14,7 @@ pub(crate) fn catalog() -> v1::ApplyCatalogRequest {
         entities: vec![entity("airport", "origin"), entity("flight", "flight_id")],
         views: vec![weather(), flights()],
         services: vec![delays()],
+        atomic: false,
     }
 }
 

@@ -66,6 +66,7 @@ fn trades() -> v1::ApplyCatalogRequest {
             views: vec![party("buyer"), party("seller")],
             ..v1::FeatureService::default()
         }],
+        atomic: false,
     }
 }
 

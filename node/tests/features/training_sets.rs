@@ -39,6 +39,7 @@ pub(crate) fn training_set() -> v1::DatasetSpec {
         timestamp: "departure".to_owned(),
         from_micros: NOON - HOUR,
         until_micros: NOON + 24 * HOUR,
+        keep_ties: false,
     };
     v1::DatasetSpec {
         name: "late_flights".to_owned(),

@@ -57,6 +57,7 @@ pub(crate) fn catalog() -> v1::ApplyCatalogRequest {
             .into_iter()
             .map(|(name, columns)| view(name, columns))
             .collect(),
+        atomic: false,
     }
 }
 
@@ -201,6 +202,7 @@ pub(crate) fn view_dataset() -> v1::DatasetSpec {
         timestamp: String::new(),
         from_micros: NOON - HOUR,
         until_micros: NOON + HOUR,
+        keep_ties: false,
     };
     v1::DatasetSpec {
         label: "text".to_owned(),

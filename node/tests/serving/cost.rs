@@ -70,6 +70,7 @@ async fn assign_owners(cluster: &Cluster) {
         entities: Vec::new(),
         views: vec![v1::FeatureView { owner, ..view }, unused],
         services: catalog.services,
+        atomic: false,
     };
     cluster.features(0).apply_catalog(request).await.unwrap();
 }

@@ -118,6 +118,7 @@ pub(crate) async fn declare(cluster: &Cluster) {
         entities: vec![entity],
         views: vec![view],
         services: vec![service],
+        atomic: false,
     };
     cluster.features(0).apply_catalog(request).await.unwrap();
 }
@@ -157,6 +158,7 @@ pub(crate) async fn build(cluster: &Cluster, days: i64) {
         timestamp: "asked".to_owned(),
         from_micros: START,
         until_micros: START + days * DAY,
+        keep_ties: false,
     };
     let spec = v1::DatasetSpec {
         name: "history".to_owned(),

@@ -54,6 +54,7 @@ impl TrainingFixture {
             timestamp: "asked".to_owned(),
             from_micros: START,
             until_micros: START + 400 * DAY,
+            keep_ties: false,
         };
         let spec = v1::DatasetSpec {
             name: name.to_owned(),
@@ -324,6 +325,7 @@ fn catalog() -> v1::ApplyCatalogRequest {
             request: Vec::new(),
             ..Default::default()
         }],
+        atomic: false,
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) fn features(
     dataset: &DatasetManifest,
     exclude: &[String],
 ) -> Result<Vec<FeatureSpec>, Failure> {
-    let plan = ServicePlan::from_catalog(catalog, &dataset.spec.service)?;
+    let plan = ServicePlan::from_catalog(catalog, dataset.pinned_service())?;
     if let Some(unknown) = exclude.iter().find(|name| !plan.names.contains(name)) {
         let reason = format!(
             "`{unknown}` is not a feature of service `{}`",

@@ -79,6 +79,8 @@ pub(super) async fn register(
         profile: Some(profile.digest),
         artifacts,
         classes: metadata.classes,
+        service_revision: dataset.pinned_service().revision,
+        inputs_digest: None,
     };
     let version =
         registry::create_version(context, caller, request_id(job, 0), (&job.spec.model, spec)).await?;

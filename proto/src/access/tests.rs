@@ -114,6 +114,7 @@ fn catalog_requires_permission_on_each_object() {
         entities: vec![entity("card", "eu"), entity("shop", "")],
         views: vec![view],
         services: Vec::new(),
+        atomic: false,
     };
     let expected = [
         "write namespace/eu",

@@ -51,6 +51,7 @@ impl From<Spine> for v1::Spine {
                 timestamp: timestamp.unwrap_or_default(),
                 from_micros: from.micros(),
                 until_micros: until.micros(),
+                keep_ties: false,
             }),
             Spine::File { artifact, timestamp } => Kind::File(FileSpine {
                 artifact: Some(artifact.into()),
@@ -78,6 +79,7 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
         Ok(Self {
             name: spec.name,
             service: spec.service,
+            keep_ties: matches!(&spine.kind, Some(Kind::View(view)) if view.keep_ties),
             spine: spine
                 .try_into()
                 .map_err(|error: InvalidField| error.within("spine"))?,
@@ -88,10 +90,14 @@ impl TryFrom<v1::DatasetSpec> for DatasetSpec {
 
 impl From<DatasetSpec> for v1::DatasetSpec {
     fn from(spec: DatasetSpec) -> Self {
+        let mut spine = v1::Spine::from(spec.spine);
+        if let Some(Kind::View(view)) = &mut spine.kind {
+            view.keep_ties = spec.keep_ties;
+        }
         Self {
             name: spec.name,
             service: spec.service,
-            spine: Some(spec.spine.into()),
+            spine: Some(spine),
             label: spec.label.unwrap_or_default(),
         }
     }
@@ -126,6 +132,7 @@ impl TryFrom<v1::DatasetManifest> for DatasetManifest {
                 false => Cutoff::UpTo,
             },
             masked: manifest.masked,
+            service_revision: Some(manifest.service_revision).filter(|number| *number > 0),
             erased_at: manifest.erased_at_micros.map(Timestamp::from_micros),
         })
     }
@@ -153,6 +160,8 @@ impl From<DatasetManifest> for v1::DatasetManifest {
             before: manifest.cutoff == Cutoff::Before,
             masked: manifest.masked,
             personal: Vec::new(),
+            service_revision: manifest.service_revision.unwrap_or(0),
+            stale_features: Vec::new(),
             erased_at_micros: manifest.erased_at.map(Timestamp::micros),
         }
     }
@@ -181,6 +190,7 @@ mod tests {
             service: "s".to_owned(),
             spine,
             label: Some("late".to_owned()),
+            keep_ties: false,
         };
         DatasetManifest {
             spec,
@@ -196,6 +206,7 @@ mod tests {
             cutoff: Cutoff::Before,
             masked: vec!["temp".to_owned()],
             erased_at: Some(Timestamp::from_micros(12)),
+            service_revision: None,
         }
     }
 

@@ -132,6 +132,7 @@ impl TryFrom<v1::Column> for Column {
             nullable: column.nullable,
             rules,
             pii: column.pii,
+            renamed_from: super::non_empty(column.renamed_from),
         })
     }
 }
@@ -149,6 +150,7 @@ impl From<Column> for v1::Column {
             nullable: column.nullable,
             rules: convert_all(column.rules),
             pii: column.pii,
+            renamed_from: column.renamed_from.unwrap_or_default(),
             element: element.into(),
             dimension,
         }
@@ -198,6 +200,12 @@ impl From<FeatureView> for v1::FeatureView {
 impl From<InstalledView> for v1::InstalledView {
     fn from(view: InstalledView) -> Self {
         Self {
+            backfill: view.backfill().map(|progress| v1::Backfill {
+                features: progress.features.clone(),
+                rows: progress.rows,
+                groups_done: progress.groups,
+                groups_total: view.span.groups,
+            }),
             definition: Some(view.definition.into()),
             id: view.id.get(),
             schema_version: view.schema_version,

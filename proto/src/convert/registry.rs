@@ -37,6 +37,7 @@ impl From<Artifact> for v1::Artifact {
 /// Derives the newest version from the model record. The caller adds aliases, which are separate records.
 impl From<Model> for v1::Model {
     fn from(model: Model) -> Self {
+        let newest_version = model.newest_version();
         let protected = model.protected.into_iter().map(|(alias, protection)| {
             let pending = protection.approval.map(|approval| v1::model::Approval {
                 by: approval.by,
@@ -46,10 +47,11 @@ impl From<Model> for v1::Model {
         });
         Self {
             protected: protected.collect(),
+            newest_version,
             name: model.name,
             description: model.description,
             created_at_micros: model.created_at.micros(),
-            newest_version: model.next_version.saturating_sub(1),
+
             aliases: std::collections::BTreeMap::new(),
         }
     }
@@ -125,6 +127,10 @@ impl TryFrom<v1::VersionSpec> for VersionSpec {
             lineage: spec.lineage.unwrap_or_default().into(),
             metrics: spec.metrics,
             profile: profile.map(|text| digest(&text, "profile_sha256")).transpose()?,
+            service_revision: Some(spec.service_revision).filter(|number| *number > 0),
+            inputs_digest: non_empty(spec.inputs_sha256)
+                .map(|text| digest(&text, "inputs_sha256"))
+                .transpose()?,
             classes: spec.classes,
         })
     }
@@ -139,6 +145,11 @@ impl From<VersionSpec> for v1::VersionSpec {
             service: spec.service.unwrap_or_default(),
             lineage: Some(spec.lineage.into()),
             metrics: spec.metrics,
+            service_revision: spec.service_revision.unwrap_or(0),
+            inputs_sha256: spec
+                .inputs_digest
+                .map(|digest| digest.to_string())
+                .unwrap_or_default(),
             profile_sha256: spec.profile.map(|digest| digest.to_string()).unwrap_or_default(),
             classes: spec.classes,
         }
@@ -225,6 +236,8 @@ mod tests {
             metrics: [("auc".to_owned(), 0.75)].into(),
             profile: Some(digest),
             classes: ["late", "on time"].map(str::to_owned).to_vec(),
+            service_revision: None,
+            inputs_digest: None,
         };
         let created_at = Timestamp::from_micros(5);
         ModelVersion {

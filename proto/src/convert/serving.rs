@@ -75,6 +75,7 @@ impl From<DeploymentRecord> for v1::Deployment {
         Self {
             spec: Some(record.spec.into()),
             revision: record.revision,
+            signature: None,
             replicas: Vec::new(),
             rollout: record.progress.map(v1::RolloutStatus::from),
             scaled: scaled.map(v1::Scaled::from),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from .effects import method
 from .wire import access_pb2 as access
 from .wire import cluster_pb2 as cluster
+from .wire import definitions_pb2 as definitions
 from .wire import features_pb2 as features
 from .wire import monitoring_pb2 as monitoring
 from .wire import registry_pb2 as registry
@@ -19,6 +20,14 @@ APPLY_ROLE_BINDING = method("Access/ApplyRoleBinding", access.RoleBinding)
 LIST_NAMESPACES = method("Cluster/ListNamespaces", cluster.ListNamespacesReply)
 PUT_NAMESPACE = method("Cluster/PutNamespace", cluster.PutNamespaceReply)
 
+PLAN_DEFINITIONS = method("Definitions/PlanDefinitions", definitions.PlanDefinitionsReply)
+GET_LINEAGE = method("Definitions/GetLineage", definitions.GetLineageReply)
+DELETE_NAMESPACE = method("Definitions/DeleteNamespace", definitions.DeleteReply)
+DELETE_ENTITY = method("Definitions/DeleteEntity", definitions.DeleteReply)
+DELETE_VIEW = method("Definitions/DeleteView", definitions.DeleteReply)
+DELETE_DATASET = method("Definitions/DeleteDataset", definitions.DeleteReply)
+DELETE_MODEL = method("Definitions/DeleteModel", definitions.DeleteReply)
+
 APPLY_CATALOG = method("Features/ApplyCatalog", features.ApplyCatalogReply)
 GET_CATALOG = method("Features/GetCatalog", features.Catalog)
 PUSH = method("Features/Push", features.PushReply)
@@ -28,6 +37,7 @@ GET_ONLINE_FEATURES = method("Features/GetOnlineFeatures", features.GetOnlineFea
 FIND_NEAREST = method("Features/FindNearest", features.FindNearestReply)
 LIST_DEAD_LETTERS = method("Features/ListDeadLetters", features.ListDeadLettersReply)
 BUILD_DATASET = method("Features/BuildDataset", features.BuildDatasetProgress)
+CHECK_DATASET = method("Features/CheckDataset", features.CheckDatasetReply)
 LIST_DATASETS = method("Features/ListDatasets", features.ListDatasetsReply)
 
 APPLY_SOURCE = method("Sources/ApplySource", sources.Source)
@@ -46,6 +56,7 @@ WATCH_JOB = method("Training/WatchJob", training.Job)
 
 APPLY_DEPLOYMENT = method("Serving/ApplyDeployment", serving.Deployment)
 LIST_DEPLOYMENTS = method("Serving/ListDeployments", serving.ListDeploymentsReply)
+ROLL_BACK = method("Serving/RollBack", serving.RolloutStatus)
 PREDICT = method("Serving/Predict", serving.PredictReply)
 
 APPLY_MONITOR = method("Monitoring/ApplyMonitor", monitoring.Monitor)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -27,10 +28,11 @@ from .definitions import (
     Training,
 )
 from .effects import Plan
-from .errors import DeadlineError, Error, InvalidError
+from .errors import DeadlineError, Error, InvalidError, PermissionDeniedError
 from .progress import ProgressCallback, progress_callback
 from .wire import access_pb2 as access
 from .wire import cluster_pb2 as cluster
+from .wire import definitions_pb2
 from .wire import features_pb2 as features
 from .wire import monitoring_pb2 as monitoring
 from .wire import registry_pb2 as registry
@@ -65,7 +67,9 @@ class Applied:
     version: int = 0
 
 
-def apply(*definitions: Definition, progress: bool | ProgressCallback = True) -> Plan[list[Applied]]:
+def apply(
+    *definitions: Definition, atomic: bool = False, progress: bool | ProgressCallback = True
+) -> Plan[list[Applied]]:
     """Applies definitions idempotently, like `covey apply`.
 
     Waits until views have reached every group, training sets are built and training jobs have finished. Stops
@@ -73,20 +77,16 @@ def apply(*definitions: Definition, progress: bool | ProgressCallback = True) ->
 
     Args:
         definitions: Objects such as `covey.Entity` and `covey.FeatureView`, in any order.
+        atomic: Whether to commit all entities, views and services together, or none of them.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
-    for definition in definitions:
-        if type(definition) not in _ORDER:
-            raise InvalidError(
-                f"`{definition!r}` is not a definition", "pass objects such as covey.Entity(...)"
-            )
-    ordered = sorted(definitions, key=lambda definition: _ORDER.index(type(definition)))
+    ordered = sort_definitions(definitions)
     on_progress = progress_callback(progress)
     yield from invalidate_schemas()
     results = yield from _apply_namespaces(
         [definition for definition in ordered if isinstance(definition, Namespace)]
     )
-    results += yield from _apply_catalog(ordered)
+    results += yield from (_apply_atomically if atomic else _apply_catalog)(ordered)
     for definition in ordered:
         if isinstance(definition, (Namespace, Entity, FeatureView, FeatureService)):
             continue
@@ -100,6 +100,16 @@ def apply(*definitions: Definition, progress: bool | ProgressCallback = True) ->
     return results
 
 
+def sort_definitions(definitions: Sequence[Definition]) -> list[Definition]:
+    """Returns the definitions in dependency order."""
+    for definition in definitions:
+        if type(definition) not in _ORDER:
+            raise InvalidError(
+                f"`{definition!r}` is not a definition", "pass objects such as covey.Entity(...)"
+            )
+    return sorted(definitions, key=lambda definition: _ORDER.index(type(definition)))
+
+
 def _apply_one(definition: Definition, on_progress: ProgressCallback) -> Plan[int]:
     """Applies a non-catalog object and returns its version."""
     match definition:
@@ -108,7 +118,8 @@ def _apply_one(definition: Definition, on_progress: ProgressCallback) -> Plan[in
         case Model():
             return (yield from _apply_model(definition))
         case Dataset():
-            return (yield from datasets.build(definition.wire(), on_progress))
+            spec = definition.wire()
+            return (yield from datasets.up_to_date(spec)) or (yield from datasets.build(spec, on_progress))
         case Training():
             return (yield from training.submit(definition.id, definition.wire(), on_progress)).version
         case Pipeline():
@@ -144,6 +155,25 @@ def _apply_namespaces(desired: list[Namespace]) -> Plan[list[Applied]]:
     if names:
         yield from _wait_until(are_created, "timed out waiting for the namespace's groups to be created")
     return [Applied("Namespace", namespace.name) for namespace in desired]
+
+
+def _apply_atomically(ordered: list[Definition]) -> Plan[list[Applied]]:
+    """Applies entities, views and services in one log entry."""
+    catalog = [each for each in ordered if isinstance(each, (Entity, FeatureView, FeatureService))]
+    if not catalog:
+        return []
+    # An older server would ignore the flag, so first call an RPC that came with it.
+    with contextlib.suppress(PermissionDeniedError):
+        yield from effects.call(api.PLAN_DEFINITIONS, definitions_pb2.CheckDefinitionsRequest())
+    request = features.ApplyCatalogRequest(
+        entities=[each.wire() for each in catalog if isinstance(each, Entity)],
+        views=[each.wire() for each in catalog if isinstance(each, FeatureView)],
+        services=[each.wire() for each in catalog if isinstance(each, FeatureService)],
+        atomic=True,
+    )
+    reply = yield from effects.call(api.APPLY_CATALOG, request)
+    pairs = zip(catalog, reply.applied, strict=True)
+    return [Applied(type(each).__name__, each.name, applied.version) for each, applied in pairs]
 
 
 def _apply_catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
@@ -193,7 +223,9 @@ def _apply_model(model: Model) -> Plan[int]:
             yield from _move_alias(model, max(matching), existing.aliases.get(model.alias or "", 0))
             return max(matching)
     reference = (yield from _upload_file(Path(model.reference))) if model.reference else None
-    logged = yield from models.register(model.name, file, model.service, model.inputs, reference, model.alias)
+    logged = yield from models.register(
+        model.name, file, (model.service, None), model.inputs, reference, model.alias
+    )
     return logged.version
 
 

@@ -11,7 +11,20 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
-from . import api, applying, batches, datasets, effects, models, monitoring, reports, serving, store, training
+from . import (
+    api,
+    applying,
+    batches,
+    datasets,
+    effects,
+    lifecycle,
+    models,
+    monitoring,
+    reports,
+    serving,
+    store,
+    training,
+)
 from .asyncio_connection import AsyncConnection
 from .connection import Connection
 from .effects import Plan
@@ -67,10 +80,15 @@ class Client:
         self.node = node
 
     apply = _blocking(applying.apply)
+    plan = _blocking(lifecycle.plan)
+    lineage = _blocking(lifecycle.lineage)
+    delete = _blocking(lifecycle.delete)
+    rollback = _blocking(lifecycle.rollback)
     push = _blocking(store.push)
     features = _blocking(store.read_features)
     nearest = _blocking(store.nearest)
     dataset = _blocking(datasets.dataset)
+    rebuild_dataset = _blocking(datasets.rebuild_dataset)
     train = _blocking(training.train)
     log_model = _blocking(models.log_model)
     report = _blocking(reports.report)
@@ -104,10 +122,15 @@ class AsyncClient:
         self._connection = AsyncConnection(access)
 
     apply = _async(applying.apply)
+    plan = _async(lifecycle.plan)
+    lineage = _async(lifecycle.lineage)
+    delete = _async(lifecycle.delete)
+    rollback = _async(lifecycle.rollback)
     push = _async(store.push)
     features = _async(store.read_features)
     nearest = _async(store.nearest)
     dataset = _async(datasets.dataset)
+    rebuild_dataset = _async(datasets.rebuild_dataset)
     train = _async(training.train)
     log_model = _async(models.log_model)
     report = _async(reports.report)

@@ -9,9 +9,16 @@ import pyarrow.parquet as pq
 
 from . import api, artifacts, effects
 from .effects import Plan
-from .errors import InvalidError, NotFoundError, PermissionDeniedError, UnavailableError, warn
+from .errors import (
+    InvalidError,
+    NotFoundError,
+    PermissionDeniedError,
+    UnavailableError,
+    UnsupportedError,
+    warn,
+)
 from .frame import Frame
-from .progress import ProgressCallback, clear_progress
+from .progress import ProgressCallback, clear_progress, progress_callback
 from .wire import features_pb2 as features
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -25,6 +32,10 @@ class TrainingSet(Frame):
         self.name = manifest.spec.name
         self.version = manifest.version
         self.service = manifest.spec.service
+        # The revision of the service that it was built with; see `Client.log_model`.
+        self.service_revision = manifest.service_revision or 1
+        # The features that were added, removed or redefined since the build.
+        self.stale_features = list(manifest.stale_features)
         self.label = manifest.spec.label or None
         # SHA-256 of the Parquet file. Rebuilding a version yields the same hash.
         self.sha256 = manifest.content_sha256
@@ -49,6 +60,32 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
         name: The name of a training set built by `Client.apply`.
         version: The version number, starting at 1.
     """
+    manifest = yield from _find(name, version)
+    label = f"dataset `{name}@{manifest.version}`"
+    if manifest.personal:
+        raise PermissionDeniedError(
+            f"{label} has PII columns that you may not read: {', '.join(manifest.personal)}",
+            "build your own version, in which they are null, or ask an admin for permission",
+        )
+    if manifest.stale_features and version is None:
+        changed = "`, `".join(manifest.stale_features)
+        warn(f"{label} is stale: `{changed}` changed after it was built; call `Client.rebuild_dataset`")
+    data = yield from artifacts.download(manifest.artifact)
+    return TrainingSet(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None), manifest)
+
+
+def rebuild_dataset(name: str, *, progress: bool | ProgressCallback = True) -> Plan[int]:
+    """Builds a new version of a training set with the current rows and definitions, and returns its number.
+
+    Args:
+        name: The name of a training set built by `Client.apply`.
+        progress: Whether to show progress in a terminal or notebook, or a progress callback.
+    """
+    newest = yield from _find(name, None)
+    return (yield from build(newest.spec, progress_callback(progress)))
+
+
+def _find(name: str, version: int | None) -> Plan[features.DatasetManifest]:
     manifests = yield from versions(name)
     matching = [each for each in manifests if version in (None, each.version)]
     if not matching:
@@ -58,15 +95,21 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
             else f"dataset `{name}` has no version {version}"
         )
         raise NotFoundError(reason, "build it with client.apply(covey.Dataset(...))")
-    manifest = max(matching, key=lambda each: each.version)
-    label = f"dataset `{name}@{manifest.version}`"
-    if manifest.personal:
-        raise PermissionDeniedError(
-            f"{label} has PII columns that you may not read: {', '.join(manifest.personal)}",
-            "build your own version, in which they are null, or ask an admin for permission",
-        )
-    data = yield from artifacts.download(manifest.artifact)
-    return TrainingSet(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None), manifest)
+    return max(matching, key=lambda each: each.version)
+
+
+def up_to_date(spec: features.DatasetSpec, *, definitions_only: bool = False) -> Plan[int]:
+    """Returns the version that needs no rebuild, or 0. Warns if it lacks new rows."""
+    request = features.CheckDatasetRequest(spec=spec, definitions_only=definitions_only)
+    try:
+        reply = yield from effects.call(api.CHECK_DATASET, request)
+    except (UnsupportedError, PermissionDeniedError):
+        # Older servers have no revisions, and with authentication they deny unknown calls.
+        manifests = yield from versions(spec.name)
+        return max((manifest.version for manifest in manifests if manifest.spec == spec), default=0)
+    for warning in reply.warnings:
+        warn(warning)
+    return reply.version
 
 
 def versions(name: str) -> Plan[list[features.DatasetManifest]]:
@@ -76,11 +119,7 @@ def versions(name: str) -> Plan[list[features.DatasetManifest]]:
 
 
 def build(spec: features.DatasetSpec, on_progress: ProgressCallback) -> Plan[int]:
-    """Builds a new version unless one with the same spec exists, and returns the version number."""
-    manifests = yield from versions(spec.name)
-    matching = [manifest.version for manifest in manifests if manifest.spec == spec]
-    if matching:
-        return max(matching)
+    """Builds a new version, and returns its number."""
     built: list[features.BuildDatasetProgress] = []
 
     def on_update(progress: features.BuildDatasetProgress) -> None:

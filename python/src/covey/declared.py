@@ -43,6 +43,8 @@ class Inputs:
     types: dict[str, pa.DataType] = field(default_factory=dict)
     # Whether the columns are raw model inputs, because the model has no feature service.
     raw: bool = False
+    # The columns that only another version reads, such as a rollout's candidate. Arrays do not have them.
+    optional: frozenset[str] = frozenset()
 
     def select(self, table: pa.Table) -> pa.Table:
         """Selects the expected columns of the table, or all columns if none match."""
@@ -68,6 +70,7 @@ def view_columns(name: str, provided: Iterable[str]) -> Plan[dict[str, pa.DataTy
             f"view `{name}` does not exist; known: {known_names}", "declare it with `Client.apply`"
         )
     types = _key_types(catalog, {view.entity})
+    types |= {column.renamed_from: _arrow_type(column) for column in view.columns if column.renamed_from}
     types |= {column.name: _arrow_type(column) for column in view.columns}
     types |= {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP}
     if view.event_key:
@@ -139,7 +142,13 @@ def _deployment_inputs(name: str) -> Plan[Inputs]:
     reply = yield from effects.call(api.LIST_DEPLOYMENTS, serving.ListDeploymentsRequest(name=name))
     if not reply.deployments:
         return Inputs()
-    spec = reply.deployments[0].spec
+    spec, signature = reply.deployments[0].spec, reply.deployments[0].signature
+    if signature.version and not (signature.raw and spec.HasField("ensemble")):
+        types = {
+            each.name: _ARROW[each.data_type] for each in (*signature.inputs, *signature.candidate_inputs)
+        }
+        return Inputs(types, signature.raw, frozenset(each.name for each in signature.candidate_inputs))
+    # Older servers do not report the signature.
     if spec.ensemble.service:
         return (yield from service_inputs(spec.ensemble.service))
     selector = {"alias": spec.alias} if spec.HasField("alias") else {"number": spec.version}

@@ -42,6 +42,7 @@ def log_model(
     name: str,
     alias: str | None = None,
     service: str | None = None,
+    service_revision: int | None = None,
     inputs: Sequence[str] = (),
     example: Rows | None = None,
 ) -> Plan[Logged]:
@@ -52,6 +53,8 @@ def log_model(
         name: The registered model's name. It is created if it does not exist.
         alias: An alias to point to the new version, such as the one that a deployment serves.
         service: The feature service that provides the inputs. Without one, callers pass them to `predict`.
+        service_revision: The revision that the model was trained on, from `TrainingSet.service_revision`.
+            Defaults to the current definitions.
         inputs: Input names in model order. Defaults to the names used in training.
         example: Example inputs, such as the training set. Used as the drift reference and to infer
             scikit-learn input types.
@@ -65,20 +68,26 @@ def log_model(
             "reference.parquet", to_parquet(cast_table(rows.select(available) if available else rows))
         )
     file = yield from artifacts.upload(saved.file, saved.data)
-    return (yield from register(name, file, service, saved.inputs, reference, alias))
+    return (yield from register(name, file, (service, service_revision), saved.inputs, reference, alias))
 
 
 def register(
     name: str,
     file: registry.Artifact,
-    service: str | None,
+    service: tuple[str | None, int | None],
     inputs: Sequence[str],
     reference: registry.Artifact | None,
     alias: str | None,
 ) -> Plan[Logged]:
-    """Registers an uploaded file as the next version of a model."""
+    """Registers an uploaded file as the next version of a model. `service` is a name and a revision."""
     request = registry.ImportModelRequest(
-        model=name, file=file, service=service or "", inputs=inputs, reference=reference, alias=alias or ""
+        model=name,
+        file=file,
+        service=service[0] or "",
+        service_revision=service[1] or 0,
+        inputs=inputs,
+        reference=reference,
+        alias=alias or "",
     )
     version = yield from effects.call(api.IMPORT_MODEL, request, is_long=True)
     return Logged(version.model, version.number, [field.name for field in version.spec.signature])

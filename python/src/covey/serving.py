@@ -115,7 +115,7 @@ def predict(
     read_consistency = yield from freshness.consistency(consistency)
     inputs = yield from deployment_inputs(deployment)
     # The columns of an array are the inputs of the model in their order.
-    table = to_table(rows, list(inputs.types) if inputs.raw else ())
+    table = to_table(rows, [name for name in inputs.types if inputs.raw and name not in inputs.optional])
 
     def execute(inputs: Inputs) -> Plan[Predictions]:
         is_raw = inputs.raw if raw is None else raw

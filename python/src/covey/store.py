@@ -27,7 +27,7 @@ from .wire import features_pb2 as features
 # Rows per request. A node accepts 100,000 per push and 10,000 per read.
 _ROWS_MAX = 10_000
 _ROW = "__covey_row"
-_STATUSES = ("present", "null", "not found", "outside max age", "masked")
+_STATUSES = ("present", "null", "not found", "outside max age", "masked", "incomplete history")
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class Features(Frame):
 
     @property
     def statuses(self) -> Frame:
-        """The status of each value: present, null, not found or outside max age."""
+        """The status of each value: present, null, not found, outside max age, masked or incomplete history."""
         labels = pa.array([None, *_STATUSES])
         arrays = [pc.take(labels, column) for column in self._codes.columns]
         return Frame(pa.table(dict(zip(self.columns, arrays, strict=True))))

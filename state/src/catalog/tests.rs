@@ -12,6 +12,7 @@ fn windows_expose_their_columns_but_counts_expose_no_values() {
         nullable: false,
         rules: Vec::new(),
         pii,
+        renamed_from: None,
     };
     let window = |function| Aggregate::new("income", function, HOUR);
     let rich = Aggregate {

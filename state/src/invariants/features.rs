@@ -11,6 +11,7 @@ use crate::read::event_of;
 use crate::record::Record;
 use crate::row::{Row, RowVersion};
 use crate::state_reader::MemoryState;
+use crate::state_reader::StateReader;
 use crate::tile::{ColumnTile, Details, Layout, Squares, Tile};
 use crate::window::Hop;
 
@@ -44,8 +45,8 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
     for (key, record) in view.entries() {
         if let (Key::History(entity, id, _), Record::Row(row)) = (key, record) {
             let Some(head) = heads.get(id) else { continue };
-            let layout = Layout::of(&head.definition);
-            for hop in head.definition.hops() {
+            let layout = Layout::of(head.stored());
+            for hop in complete_hops(view, head) {
                 let tile_key = (entity, *id, hop, row.event_time.floor_to(hop.micros()));
                 let tile = expected.entry(tile_key).or_insert_with(|| Tile::empty(&layout));
                 tile.observe(row, &layout);
@@ -54,7 +55,7 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
         if let (Key::Tile(entity, id, hop, start), Record::Tile(tile)) = (key, record)
             && heads
                 .get(id)
-                .is_some_and(|head| head.definition.hops().contains(hop))
+                .is_some_and(|head| complete_hops(view, head).contains(hop))
         {
             stored.insert((entity, *id, *hop, *start), tile);
         }
@@ -65,9 +66,10 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
         "hops with rows do not match hops with tiles".to_owned()
     })?;
     for ((tile_key, expected), stored) in expected.iter().zip(stored.values()) {
-        let has_versions = heads
-            .get(&tile_key.1)
-            .is_some_and(|head| !head.definition.event_key.is_empty());
+        let has_versions = matches!(
+            view.get(&Key::Replacement(tile_key.0.clone(), tile_key.1)),
+            Ok(Some(_))
+        );
         let is_up_to_date =
             expected.through == stored.through || has_versions && expected.through < stored.through;
         ensure(is_up_to_date && tiles_match(expected, stored), || {
@@ -85,7 +87,7 @@ pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
         let (Key::History(entity, id, version), Record::Row(row)) = (key, record) else {
             continue;
         };
-        let positions = heads.get(id).map(|head| head.definition.event_positions());
+        let positions = heads.get(id).map(|head| head.stored().event_positions());
         let Some(event) = positions.filter(|positions| !positions.is_empty()) else {
             continue;
         };
@@ -98,6 +100,9 @@ pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
     let mut current = BTreeMap::new();
     for (key, record) in view.entries() {
         if let (Key::Event(entity, id, event), Record::Event(versions)) = (key, record)
+            && heads
+                .get(id)
+                .is_none_or(|head| !head.definition.event_key.is_empty())
             && let Some(version) = versions.current().filter(|version| !version.deleted)
         {
             current.insert((entity, *id, event.clone()), version.row);
@@ -146,4 +151,13 @@ fn heads(view: &MemoryState) -> BTreeMap<ViewId, &InstalledView> {
         }
     }
     heads
+}
+
+/// The tile widths of a view that are not being backfilled.
+fn complete_hops(view: &MemoryState, head: &InstalledView) -> Vec<Hop> {
+    let mut hops = head.stored().hops();
+    if let Ok(Some(Record::Backfill(cursor))) = view.get(&Key::Backfill(head.id)) {
+        hops.retain(|hop| !cursor.new_hops.contains(hop));
+    }
+    hops
 }

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::graph::Kind;
 use crate::invariants::ensure;
 use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::MemoryState;
+use crate::state_reader::StateReader;
 
 /// An alias points to a version that exists.
 pub(super) fn alias_points_to_a_version(view: &MemoryState) -> Result<(), String> {
@@ -59,20 +61,30 @@ pub(super) fn alias_history_ends_at_the_alias(view: &MemoryState) -> Result<(), 
     })
 }
 
-/// A model's versions and a dataset's versions are numbered without gaps, from 1 to the newest.
+/// A model's versions and a dataset's versions are numbered from 1, without gaps after the last deletion.
 pub(super) fn versions_count_from_one(view: &MemoryState) -> Result<(), String> {
+    let last = |kind, name: &str| match view.get(&Key::last_number(kind, name)) {
+        Ok(Some(Record::Number(number))) => number,
+        _ => 0,
+    };
     let mut versions: BTreeMap<&String, u64> = BTreeMap::new();
     let mut datasets: BTreeMap<&String, u64> = BTreeMap::new();
     for (key, _) in view.entries() {
         if let Key::ModelVersion(model, number) = key {
-            let before = versions.insert(model, *number).unwrap_or(0);
-            ensure(*number == before + 1, || {
+            let before = versions
+                .insert(model, *number)
+                .unwrap_or(0)
+                .max(last(Kind::Model, model));
+            ensure(*number <= before + 1, || {
                 format!("{model}/{number} comes after {before}")
             })?;
         }
         if let Key::Dataset(dataset, number) = key {
-            let before = datasets.insert(dataset, *number).unwrap_or(0);
-            ensure(*number == before + 1, || {
+            let before = datasets
+                .insert(dataset, *number)
+                .unwrap_or(0)
+                .max(last(Kind::Dataset, dataset));
+            ensure(*number <= before + 1, || {
                 format!("dataset {dataset}/{number} comes after {before}")
             })?;
         }
@@ -80,12 +92,16 @@ pub(super) fn versions_count_from_one(view: &MemoryState) -> Result<(), String> 
     for (_, record) in view.entries() {
         if let Record::Model(model) = record {
             let newest = versions.get(&model.name).copied().unwrap_or(0);
-            ensure(model.next_version == newest + 1, || {
-                format!(
-                    "{} has {newest} versions, the next is {}",
-                    model.name, model.next_version
-                )
-            })?;
+            ensure(
+                model.newest_version() == newest
+                    && model.next_version == newest.max(last(Kind::Model, &model.name)) + 1,
+                || {
+                    format!(
+                        "{} has {newest} versions, the next is {}",
+                        model.name, model.next_version
+                    )
+                },
+            )?;
         }
     }
     Ok(())

@@ -15,6 +15,7 @@ use crate::erasure::Erasure;
 use crate::expiry::Expiry;
 use crate::id::{Digest, Timestamp};
 use crate::key::Key;
+use crate::lifecycle::LifecycleCommand;
 use crate::output::CommandOutput;
 use crate::plan::draft::Draft;
 use crate::plan::field::{check_label, check_limit, ensure};
@@ -105,8 +106,22 @@ impl AuditWriter {
             Command::Erase(erasure) if !matches!(erasure, Erasure::Dataset { .. } | Erasure::Job { .. }) => {
                 self.aggregate(draft, record)
             }
+            Command::Lifecycle(LifecycleCommand::Apply(declared)) => {
+                declared.objects().try_for_each(|(object, key)| {
+                    let (before, after) = digests(draft, Some(key))?;
+                    self.append(
+                        draft,
+                        AuditRecord {
+                            object,
+                            before,
+                            after,
+                            ..record.clone()
+                        },
+                    )
+                })
+            }
             command => {
-                let (before, after) = digests(draft, command, output)?;
+                let (before, after) = digests(draft, target_key(command, output))?;
                 self.append(
                     draft,
                     AuditRecord {
@@ -249,12 +264,8 @@ fn record_from_observation(now: Timestamp, observation: &Observation) -> AuditRe
 }
 
 /// The digests of the object's record before and after a command.
-fn digests(
-    draft: &Draft<'_>,
-    command: &Command,
-    output: &CommandOutput,
-) -> Result<(Option<Digest>, Option<Digest>), Fault> {
-    let Some(key) = target_key(command, output) else {
+fn digests(draft: &Draft<'_>, key: Option<Key>) -> Result<(Option<Digest>, Option<Digest>), Fault> {
+    let Some(key) = key else {
         return Ok((None, None));
     };
     let digest =
@@ -268,7 +279,7 @@ fn digests(
 }
 
 /// The key of the record that a user command targets, if any.
-fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
+pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
     let numbered = |key: &dyn Fn(u64) -> Key| number_of(output).map(key);
     Some(match command {
         Command::InitCluster { .. } | Command::RegisterNode(_) | Command::RaiseVersion => Key::Cluster,
@@ -317,7 +328,9 @@ fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::Note(change) => Key::Notes(change.model.clone(), change.version),
         Command::Erase(Erasure::Dataset { name, version }) => Key::Dataset(name.clone(), *version),
         Command::Erase(Erasure::Job { id }) => Key::Job(id.clone()),
+        Command::Lifecycle(LifecycleCommand::Delete(object)) => return object.key(),
         Command::InstallSchema(_)
+        | Command::Lifecycle(_)
         | Command::PushRows { .. }
         | Command::FlushDrift { .. }
         | Command::ReportDrift { .. }

@@ -1,8 +1,9 @@
 //! Handles catalog commands: entities, feature views, feature services and schema installation.
 //!
-//! Invariants: a view's columns are only ever appended to, so a row written under any schema version can be read under
+//! Invariants: stored columns are only ever appended to, so a row written under any schema version can be read under
 //! every later one; tiles stored under one version remain valid under every later one.
 
+mod evolution;
 mod feature_view;
 mod transformations;
 
@@ -19,9 +20,10 @@ use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::field::{
     check_column_name, check_label, check_limit, check_name, check_text, conflict, ensure, invalid,
 };
-use crate::plan::{namespace, topology};
+use crate::plan::{backfill, namespace, topology};
 use crate::record::Record;
 use crate::rejection::Rejection;
+use crate::version::ClusterVersion;
 
 /// Maximum number of join keys per entity.
 pub const JOIN_KEYS_MAX: usize = 8;
@@ -118,12 +120,16 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
         .unwrap_or_default();
     // An open load's rows follow the previous declaration.
     loads.abandon(draft.now);
+    let mut storage = None;
     let (id, schema_version) = match existing {
         Some(existing) if existing.definition == *definition => {
             return Ok(CommandOutput::View(existing.id, existing.schema_version));
         }
         Some(existing) => {
-            feature_view::check_compatible(&existing.definition, definition)?;
+            match draft.version >= ClusterVersion::V3 {
+                true => storage = Some(Box::new(evolution::evolve(&existing, definition)?)),
+                false => feature_view::check_compatible(&existing.definition, definition)?,
+            }
             check_services_keep_their_features(draft, definition)?;
             transformations::check_view_change(draft, definition)?;
             (existing.id, existing.schema_version + 1)
@@ -145,6 +151,7 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
         changed_at: draft.now,
         kept_since,
         loads,
+        storage,
     };
     draft.put(key, view);
     Ok(CommandOutput::View(id, schema_version))
@@ -236,7 +243,10 @@ pub(super) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> P
     let version = u64::from(schema.schema_version);
     if newest.is_none_or(|newest| newest < version) {
         if let Some(existing) = newest_schema(draft, schema.id, newest)? {
-            feature_view::check_compatible(&existing.definition, &schema.definition)?;
+            match schema.storage {
+                Some(_) => backfill::begin(draft, &existing, schema)?,
+                None => feature_view::check_compatible(&existing.definition, &schema.definition)?,
+            }
         }
         draft.put(head, version);
     }
@@ -313,12 +323,23 @@ fn check_services_keep_their_features(draft: &Draft<'_>, next: &FeatureView) -> 
     })?;
     missing.map_or(Ok(()), |(service, feature)| {
         let reason = format!("feature `{feature}` is missing, which feature service `{service}` lists");
-        Err(invalid("aggregates", reason).into())
+        Err(breaks_service(draft, reason).into())
     })
 }
 
+/// The rejection of a view that no longer fits a service.
+fn breaks_service(draft: &Draft<'_>, reason: String) -> Rejection {
+    match draft.version >= ClusterVersion::V3 {
+        true => invalid(
+            "features",
+            format!("{reason}; change the service first, or both with `covey apply --atomic`"),
+        ),
+        false => invalid("aggregates", reason),
+    }
+}
+
 /// A view's newest installed schema, if `newest` is set.
-fn newest_schema(
+pub(super) fn newest_schema(
     draft: &Draft<'_>,
     view: ViewId,
     newest: Option<u64>,

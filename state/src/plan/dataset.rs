@@ -5,12 +5,14 @@
 use std::collections::BTreeSet;
 
 use crate::dataset::DatasetManifest;
+use crate::graph::Kind;
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanResult};
 use crate::plan::field::{check_limit, check_name, check_text, ensure};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
+use crate::state_reader::Fault;
 
 /// Maximum number of columns, and of partitions, per dataset.
 const PARTS_MAX: usize = 65_536;
@@ -19,11 +21,7 @@ const PARTS_MAX: usize = 65_536;
 pub(super) fn put(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> PlanResult {
     check(manifest)?;
     let name = &manifest.spec.name;
-    let key_for = |version| Key::Dataset(name.clone(), version);
-    let version = match draft.get::<DatasetManifest>(&key_for(1))? {
-        Some(_) => draft.newest(1, key_for)? + 1,
-        None => 1,
-    };
+    let version = last_version(draft, name)? + 1;
     let registered = DatasetManifest {
         version,
         created_at: draft.now,
@@ -32,6 +30,14 @@ pub(super) fn put(draft: &mut Draft<'_>, manifest: &DatasetManifest) -> PlanResu
     };
     draft.put(Key::Dataset(name.clone(), version), registered);
     Ok(CommandOutput::Number(version))
+}
+
+/// The last version number that a dataset has used; 0 if none. Versions have no gaps after the last deletion.
+pub(super) fn last_version(draft: &Draft<'_>, name: &str) -> Result<u64, Fault> {
+    let at_deletion = draft.get::<u64>(&Key::last_number(Kind::Dataset, name))?;
+    draft.newest(at_deletion.unwrap_or(0), |version| {
+        Key::Dataset(name.to_owned(), version)
+    })
 }
 
 fn check(manifest: &DatasetManifest) -> Result<(), Rejection> {

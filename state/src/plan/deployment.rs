@@ -19,6 +19,7 @@ use crate::plan::topology;
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::topology::NodeState;
+use crate::version::ClusterVersion;
 
 pub(super) use rollout::update_rollout;
 pub(super) use scaling::scale;
@@ -44,10 +45,15 @@ pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
         changed_at: draft.now,
         progress: None,
         scaled: None,
+        last_switch: None,
+        service_revision: pin_service(draft, existing.as_ref(), spec)?,
     };
     if let Some(existing) = existing {
         record.revision += existing.revision;
         record.progress = rollout::carry_over(&existing, spec);
+        if draft.version >= ClusterVersion::V3 && existing.spec.model == spec.model {
+            rollout::keep_rollback(&existing, &mut record);
+        }
         record.scaled = existing.scaled.filter(|_| spec.scaling.is_some());
         // Surplus replicas are removed at once; missing ones are added by the next placement.
         record.placement = existing.placement;
@@ -56,6 +62,30 @@ pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
     let revision = record.revision;
     draft.put(key, record);
     Ok(CommandOutput::Number(revision))
+}
+
+/// The revision of the service that an ensemble names. It changes only when the ensemble's models do.
+fn pin_service(
+    draft: &mut Draft<'_>,
+    existing: Option<&DeploymentRecord>,
+    spec: &Deployment,
+) -> Result<Option<u64>, PlanError> {
+    if let Some(existing) = existing.filter(|it| it.spec.has_models_of(spec)) {
+        return Ok(existing.service_revision);
+    }
+    match spec
+        .ensemble
+        .as_ref()
+        .and_then(|ensemble| ensemble.service.as_ref())
+    {
+        Some(name)
+            if draft.version >= ClusterVersion::V3
+                && draft.view().get(&Key::Service(name.clone()))?.is_some() =>
+        {
+            super::lifecycle::pin(draft, name).map(Some)
+        }
+        Some(_) | None => Ok(None),
+    }
 }
 
 /// Sets where the replicas run.

@@ -2,6 +2,7 @@
 //!
 //! Reads do not see the draft's own changes; a command that changes a record twice keeps it in a variable meanwhile.
 
+use std::mem::discriminant;
 use std::ops::ControlFlow;
 
 use crate::change::Change;
@@ -142,6 +143,34 @@ impl<'a> Draft<'a> {
         visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         self.view.scan(from, visit)
+    }
+
+    /// The records of the same kind as `from`, starting there. If `from` has a non-empty name, only those with that name.
+    pub(super) fn list(&self, from: &Key) -> Result<Vec<(Key, Record)>, Fault> {
+        let (name, mut records) = (from.name().filter(|name| !name.is_empty()), Vec::new());
+        self.scan(from, &mut |key, record| {
+            if discriminant(&key) != discriminant(from) || name.is_some() && key.name() != name {
+                return ControlFlow::Break(());
+            }
+            records.push((key, record));
+            ControlFlow::Continue(())
+        })?;
+        Ok(records)
+    }
+
+    /// The changes that `decide` makes to `view`, at this draft's position and time.
+    pub(super) fn nested(
+        &self,
+        view: &dyn StateReader,
+        decide: &dyn Fn(&mut Draft<'_>) -> PlanResult,
+    ) -> Result<Vec<Change>, PlanError> {
+        let mut nested = Draft {
+            view,
+            changes: Vec::new(),
+            ..*self
+        };
+        decide(&mut nested)?;
+        Ok(nested.changes)
     }
 
     /// Adds the change that stores `record` under `key`.

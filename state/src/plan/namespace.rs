@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 
+use crate::id::ViewId;
 use crate::id::{GroupId, NodeId};
 use crate::key::Key;
 use crate::namespace::{DEFAULT_NAMESPACE, Namespace, Policy};
@@ -74,6 +75,36 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Op
     Ok(CommandOutput::Done)
 }
 
+/// Deletes a namespace without entities. Its groups remain, and no longer constrain placement.
+pub(super) fn delete(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
+    let namespace = require_ready(draft, name)?;
+    ensure(name != DEFAULT_NAMESPACE, "name", || {
+        format!("`{name}` holds the model registry and cannot be deleted")
+    })?;
+    let has_rows = |(_, record): &(Key, Record)| matches!(record, Record::View(view) if view.span == namespace.span && !view.loads.is_empty());
+    if draft
+        .list(&Key::DeletedView(ViewId::new(0)))?
+        .iter()
+        .any(has_rows)
+    {
+        return Err(wrong_state(
+            "namespace",
+            name,
+            "still purging the rows of a deleted view",
+            "try again shortly",
+        )
+        .into());
+    }
+    let spare = Namespace {
+        name: namespace.deleted_name(),
+        policy: Policy::Anywhere,
+        ..namespace
+    };
+    draft.delete(Key::Namespace(name.to_owned()));
+    draft.put(Key::Namespace(spare.name.clone()), spare);
+    Ok(())
+}
+
 /// Allocates the next groups and spreads them over the nodes that will create them.
 fn allocate_groups(
     draft: &mut Draft<'_>,
@@ -81,6 +112,13 @@ fn allocate_groups(
     policy: &Policy,
     groups: u64,
 ) -> Result<Span, PlanError> {
+    if let Some(spare) = all(draft)?
+        .into_iter()
+        .find(|it| it.is_deleted() && it.span.groups == groups && it.policy == *policy)
+    {
+        draft.delete(Key::Namespace(spare.name));
+        return Ok(spare.span);
+    }
     let span = Span {
         first: cluster.next_group,
         groups,
@@ -129,6 +167,7 @@ fn allocate_groups(
 /// The namespace of that name, if all its groups have been created.
 pub(super) fn require_ready(draft: &Draft<'_>, name: &str) -> Result<Namespace, PlanError> {
     let namespace: Namespace = draft.require(&Key::Namespace(name.to_owned()), "namespace", name)?;
+    check_name("namespace", name)?;
     for group in namespace.span.iter() {
         let placement: Placement = draft.require(&Key::Placement(group), "group", &group.to_string())?;
         if !placement.is_created() {

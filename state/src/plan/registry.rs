@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::graph::Kind;
 use crate::key::Key;
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanResult};
@@ -31,13 +32,15 @@ pub(super) fn create_model(draft: &mut Draft<'_>, name: &str, description: &str)
         .into());
     }
     let created_at = draft.now;
+    let deleted = draft.get::<u64>(&Key::last_number(Kind::Model, name))?;
     let (name, description) = (name.to_owned(), description.to_owned());
     draft.put(
         key,
         Model {
             name,
             description,
-            next_version: 1,
+            next_version: deleted.unwrap_or(0) + 1,
+            newest_remaining: deleted.map(|_| 0),
             created_at,
             protected: BTreeMap::new(),
         },
@@ -51,6 +54,7 @@ pub(super) fn create_version(draft: &mut Draft<'_>, name: &str, spec: &VersionSp
     check_spec(spec)?;
     let number = model.next_version;
     model.next_version += 1;
+    model.newest_remaining = None;
     let version = ModelVersion {
         model: name.to_owned(),
         number,

@@ -8,6 +8,7 @@
 mod check;
 mod dedup;
 mod events;
+mod identity;
 mod tiles;
 
 use std::cmp::Reverse;
@@ -49,6 +50,8 @@ pub(super) struct PushInput<'a> {
     pub(super) copies: &'a [u32],
     /// Likewise.
     pub(super) deleted: &'a BTreeSet<u32>,
+    /// Likewise.
+    pub(super) omitted: &'a BTreeSet<usize>,
 }
 
 /// A row that has passed every check.
@@ -82,9 +85,23 @@ pub(super) fn push(
         .map(|entity| Key::Latest(entity.clone(), view));
     let keys: Vec<Key> = keys.collect();
     let current = draft.get_many::<Row>(&keys)?;
-    let event_changes = events::resolve_versions(draft, &schema, &mut batch, incoming.deleted)?;
-    let present = dedup::remove_duplicates(draft.view(), view, &mut batch, (&current, incoming.copies))?;
-    let accepted = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX) + event_changes.non_current;
+    let identity = identity::RowIdentity::new(draft, &schema, incoming.omitted)?;
+    for ValidRow { row, .. } in &mut batch.rows {
+        schema.narrow(&mut row.values);
+        identity.trim(&mut row.values);
+    }
+    let valid = u32::try_from(batch.rows.len()).unwrap_or(u32::MAX);
+    let mut event_changes =
+        events::resolve_versions(draft, (&schema, &identity), &mut batch, incoming.deleted)?;
+    dedup::remove_duplicates(
+        draft,
+        (&schema, &identity),
+        (&mut batch, &mut event_changes),
+        (&current, incoming.copies),
+    )?;
+    if draft.version < ClusterVersion::V3 {
+        event_changes.warnings.clear();
+    }
     draft.reserve(batch.rows.len() + 2 * batch.entities.len());
     put_current(draft, &schema, (keys, current), (&batch, &event_changes))?;
     tiles::put(draft, head.as_ref().unwrap_or(&schema), &batch, &event_changes)?;
@@ -97,9 +114,10 @@ pub(super) fn push(
         draft.schedule_deletion(DEAD_LETTER_RETENTION_MICROS, letters);
     }
     Ok(CommandOutput::Rows {
-        accepted,
+        accepted: valid - event_changes.duplicates,
         refused: rejected,
-        present: present + event_changes.duplicates,
+        present: event_changes.duplicates,
+        warnings: event_changes.warnings,
     })
 }
 
@@ -110,7 +128,7 @@ fn partition_rows(
     head: &InstalledView,
     incoming: &PushInput<'_>,
 ) -> (Batch, Vec<RefusedRow>) {
-    let checker = check::Checker::new(schema, &head.definition, (draft.now, draft.version));
+    let checker = check::Checker::new(schema, head.stored(), (draft.now, draft.version));
     let producer = ProducerId::of(incoming.request).filter(|_| draft.version >= ClusterVersion::V3);
     let mut batch = Batch {
         entities: Vec::new(),

@@ -111,6 +111,9 @@ pub(super) fn raise_version(draft: &mut Draft<'_>) -> PlanResult {
         let hint = "start the new release there, or remove the node";
         return Err(wrong_state("node", &node.id.to_string(), state, hint).into());
     }
+    if cluster.version < ClusterVersion::V3 && draft.version >= ClusterVersion::V3 {
+        super::lifecycle::pin_all(draft)?;
+    }
     if cluster.version < draft.version {
         cluster.version = draft.version;
         draft.put(Key::Cluster, cluster);

@@ -1,12 +1,12 @@
 //! Point-in-time history: the current rows, merged with rows that were current at the read time but have since been replaced.
 //!
-//! Only views with an event key have such rows, and only reads of a time before the last replacement look for them.
+//! Event updates and filled-in columns replace rows. Only reads from before the last replacement look for them.
 
 use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
 
 use crate::catalog::InstalledView;
-use crate::entity::EntityKey;
+use crate::entity::{EntityKey, KeyPart};
 use crate::event::{Event, Replacement};
 use crate::id::Timestamp;
 use crate::key::Key;
@@ -90,7 +90,7 @@ impl<'a> History<'a> {
     /// Whether all of the entity's replacements are visible to the read, so that history alone suffices.
     pub(super) fn sees_all_replacements(&self, visibility: &RowVisibility) -> Result<bool, Fault> {
         let (entity, installed) = self.scope;
-        if installed.definition.event_key.is_empty() {
+        if installed.definition.event_key.is_empty() && self.through.is_none() {
             return Ok(true);
         }
         let last = match self.last.get() {
@@ -106,7 +106,8 @@ impl<'a> History<'a> {
     }
 }
 
-/// Visits a view's rows by entity, newest first, starting at history key `from`. Each row is visited under its current or former
+/// Visits a view's rows by entity, newest first, starting at history key `from`. `installed` must be the newest schema.
+/// Each row is visited under its current or former
 /// history key.
 pub fn rows(
     view: &dyn StateReader,
@@ -117,7 +118,7 @@ pub fn rows(
 ) -> Result<(), Fault> {
     let visibility = RowVisibility::new(as_of);
     let mut replaced = ReplacedCursor::new(view, installed);
-    let has_versions = !installed.definition.event_key.is_empty();
+    let has_versions = !installed.definition.event_key.is_empty() || installed.schema_version > 1;
     let replaced = has_versions.then(|| replaced.seek(from));
     visit_all(view, from, (replaced, &visibility), &mut |key, row| match key {
         Key::History(_, view_id, _)
@@ -188,7 +189,7 @@ impl<'a> ReplacedCursor<'a> {
         Self {
             view,
             installed,
-            event_positions: installed.definition.event_positions(),
+            event_positions: installed.stored().event_positions(),
             first: None,
             buffer: Vec::new(),
             next: None,
@@ -282,8 +283,17 @@ impl ReplacedRow {
     }
 }
 
-/// The values of a row's event key at `positions`; `None` if one is missing.
+/// The values of a row's event key at `positions`; `None` if one is missing. Without an event key, a row is its own event.
 pub(crate) fn event_of(row: &Row, positions: &[usize]) -> Option<EntityKey> {
+    if positions.is_empty() {
+        let id = [
+            row.event_time.micros(),
+            row.created_time.micros(),
+            row.log_index.cast_signed(),
+            row.ordinal.into(),
+        ];
+        return Some(EntityKey(id.map(KeyPart::Int64).to_vec()));
+    }
     let part = |position: &usize| row.values.get(*position)?.key_part();
     positions.iter().map(part).collect::<Option<_>>().map(EntityKey)
 }

@@ -12,7 +12,7 @@ use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::read::cover::Cover;
 use crate::read::window_plan::WindowPlan;
-use crate::tile::Tile;
+use crate::tile::{Shape, Tile};
 
 /// Maximum number of window selections cached per entity and view.
 const SELECTIONS_MAX: usize = 4;
@@ -28,8 +28,8 @@ pub struct WindowSums {
 /// The sums for one set of window starts.
 #[derive(Debug, PartialEq)]
 struct Selection {
-    /// Determines the layout of the parts.
-    schema_version: u32,
+    /// Determines the layout of the parts, which is the same in all schema versions.
+    shape: Shape,
     starts: Vec<Timestamp>,
     /// When the last of the rows became known: the sums are valid for read times after it.
     known_at: Timestamp,
@@ -82,7 +82,7 @@ impl WindowSums {
     ) -> Self {
         let until = cover.head_from();
         let newest = Arc::new(Selection {
-            schema_version: plan.installed.schema_version,
+            shape: plan.layout.shape(),
             starts: cover.starts.clone(),
             known_at: known_at(&parts),
             parts,
@@ -99,7 +99,7 @@ impl WindowSums {
 
 impl Selection {
     fn is_for(&self, plan: &WindowPlan<'_>, cover: &Cover) -> bool {
-        self.schema_version == plan.installed.schema_version && self.starts == cover.starts
+        self.shape == plan.layout.shape() && self.starts == cover.starts
     }
 }
 

@@ -5,6 +5,7 @@ use crate::key::Key;
 use crate::read::ReadTime;
 use crate::read::cover::Cover;
 use crate::read::history::typed;
+use crate::record::Record;
 use crate::state_reader::{Fault, StateReader};
 use crate::tile::{Layout, Tile};
 use crate::value::Value;
@@ -30,11 +31,12 @@ impl<'a> WindowPlan<'a> {
         requested: &[usize],
         columns: &[usize],
     ) -> Result<Self, Fault> {
-        let layout = Layout::of(&installed.definition);
+        let aggregate = |position: &usize| installed.stored().aggregates.get(*position);
+        let layout = Layout::of(installed.stored()).retain(requested.iter().filter_map(aggregate));
         let mut columns: Vec<usize> = layout.positions().chain(columns.iter().copied()).collect();
         columns.sort_unstable();
         columns.dedup();
-        let aggregate = |position: &usize| installed.definition.aggregates.get(*position);
+
         Ok(Self {
             installed,
             layout,
@@ -77,17 +79,22 @@ impl<'a> WindowPlan<'a> {
     }
 }
 
-/// A view's usable tile widths. A later version may have dropped some, which then lack the newest rows.
+/// A view's usable tile widths. Those that a later version dropped, or that are being backfilled, lack rows.
 fn maintained_hops(view: &dyn StateReader, installed: &InstalledView) -> Result<Vec<Hop>, Fault> {
-    let mut hops = installed.definition.hops();
+    let mut hops = installed.stored().hops();
     let newest = view.get(&Key::SchemaHead(installed.id))?;
     let newest: Option<u64> = newest.map(typed).transpose()?;
     let newest = newest.and_then(|version| u32::try_from(version).ok());
     if let Some(version) = newest.filter(|version| *version != installed.schema_version)
         && let Some(record) = view.get(&Key::Schema(installed.id, version))?
     {
-        let maintained = typed::<InstalledView>(record)?.definition.hops();
+        let maintained = typed::<InstalledView>(record)?.stored().hops();
         hops.retain(|hop| maintained.contains(hop));
+    }
+    if newest > Some(1)
+        && let Some(Record::Backfill(cursor)) = view.get(&Key::Backfill(installed.id))?
+    {
+        hops.retain(|hop| !cursor.new_hops.contains(hop));
     }
     Ok(hops)
 }

@@ -10,6 +10,9 @@ use crate::value::list::{Element, List};
 use crate::window::condition::{Condition, to_text};
 use crate::window::{Aggregate, Function};
 
+/// See [`Layout::shape`].
+pub(crate) type Shape = (usize, [usize; 5]);
+
 /// The input to one part of a tile: the values of a column in the rows that meet the conditions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Source<'a> {
@@ -55,6 +58,25 @@ impl<'a> Layout<'a> {
             }
         }
         layout
+    }
+
+    /// Drops the trailing parts that these aggregates do not need. Tiles that lack only those are then complete.
+    pub(crate) fn retain<'b>(mut self, aggregates: impl IntoIterator<Item = &'b Aggregate>) -> Self {
+        let mut retained = Self::default();
+        for aggregate in aggregates {
+            let remaining = self.part(aggregate.function);
+            if let Some(index) = part_index(remaining, aggregate) {
+                retained
+                    .part(aggregate.function)
+                    .extend(remaining.drain(..=index));
+            }
+        }
+        retained
+    }
+
+    /// The number of parts of each kind.
+    pub(crate) fn shape(&self) -> Shape {
+        (self.columns.len(), self.details().map(Vec::len))
     }
 
     fn part(&mut self, function: Function) -> &mut Vec<Source<'a>> {
@@ -181,7 +203,12 @@ impl<'a> Layout<'a> {
                 (&self.recent[place], lists.recent.get(place)?.values())
             }
         };
-        List::new(source.element?, &values).map(Value::List)
+        let element = source.element?;
+        let values: Vec<Value> = values
+            .into_iter()
+            .map(|value| value.read_as(element.data_type()))
+            .collect();
+        List::new(element, &values).map(Value::List)
     }
 }
 

@@ -39,6 +39,7 @@ fn send(world: &mut TestGroup, facts: &[Fact], from: usize, per_command: usize) 
             faults: BTreeMap::new(),
             copies,
             deleted: BTreeSet::new(),
+            omitted: Default::default(),
         };
         match world.execute(command) {
             Ok(CommandOutput::Rows {
@@ -72,6 +73,7 @@ fn counts(pushes: &[(u32, Option<&str>)]) -> Vec<usize> {
             faults: BTreeMap::new(),
             copies: vec![1],
             deleted: BTreeSet::new(),
+            omitted: Default::default(),
         });
         request.version = ClusterVersion::new(*version);
         if let Some(name) = producer {

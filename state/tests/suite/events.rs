@@ -35,6 +35,7 @@ fn view() -> FeatureView {
         nullable: false,
         rules: Vec::new(),
         pii: false,
+        renamed_from: None,
     };
     let windows = [
         (HOUR, None),
@@ -239,10 +240,9 @@ proptest! {
                 rows,
                 faults: BTreeMap::new(),
                 copies: Vec::new(),
-                deleted: deleted.map(|(ordinal, _)| ordinal).collect::<BTreeSet<u32>>(),
-            };
+                deleted: deleted.map(|(ordinal, _)| ordinal).collect::<BTreeSet<u32>>(), omitted: Default::default() };
             let accepted = u32::try_from(part.len()).unwrap_or(0) - present;
-            prop_assert_eq!(world.execute(command), Ok(CommandOutput::Rows { accepted, refused: Vec::new(), present }));
+            prop_assert_eq!(world.execute(command), Ok(CommandOutput::Rows { accepted, refused: Vec::new(), present, warnings: Default::default() }));
             let violations = violations(&world.map);
             prop_assert!(violations.is_empty(), "{:?}", violations);
         }

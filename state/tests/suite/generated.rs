@@ -284,6 +284,7 @@ fn rows() -> impl Strategy<Value = Command> {
             faults: BTreeMap::new(),
             copies: if missing { copies } else { Vec::new() },
             deleted: BTreeSet::new(),
+            omitted: Default::default(),
         }
     })
 }

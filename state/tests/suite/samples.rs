@@ -68,6 +68,7 @@ fn column(name: &str, data_type: DataType, nullable: bool, rules: Vec<Rule>) -> 
         nullable,
         rules,
         pii: false,
+        renamed_from: None,
     }
 }
 
@@ -120,6 +121,7 @@ pub(crate) fn installed(definition: FeatureView, schema_version: u32) -> Install
         changed_at: START,
         kept_since: None,
         loads: Default::default(),
+        storage: None,
     }
 }
 
@@ -147,6 +149,7 @@ pub(crate) fn push(rows: Vec<IncomingRow>) -> Command {
         faults: BTreeMap::new(),
         copies: Vec::new(),
         deleted: BTreeSet::new(),
+        omitted: Default::default(),
     }
 }
 
@@ -253,6 +256,7 @@ pub(crate) fn dataset() -> DatasetManifest {
                 until: START,
             },
             label: Some("present".to_owned()),
+            keep_ties: false,
         },
         version: 0,
         log_indexes: BTreeMap::new(),
@@ -266,6 +270,7 @@ pub(crate) fn dataset() -> DatasetManifest {
         cutoff: Cutoff::UpTo,
         masked: Vec::new(),
         erased_at: None,
+        service_revision: None,
     }
 }
 

@@ -47,6 +47,7 @@ fn every_window() -> FeatureView {
         nullable: true,
         rules: Vec::new(),
         pii: false,
+        renamed_from: None,
     };
     let mut aggregates = Vec::new();
     for window in WINDOWS {

@@ -88,6 +88,10 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::DERIVED => Key::Derived(reader.text()?, reader.text()?),
         tag::SOURCE => Key::Source(reader.text()?),
         tag::RETIRED => Key::Retired(view(reader)?),
+        tag::REVISION => Key::Revision(reader.text()?, reader.u64()?),
+        tag::DELETED_VIEW => Key::DeletedView(view(reader)?),
+        tag::BACKFILL => Key::Backfill(view(reader)?),
+        tag::LAST_NUMBER => Key::LastNumber(reader.text()?),
         tag::SOURCE_MARK => Key::SourceMark(reader.text()?, reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })

@@ -93,6 +93,10 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Source(name) => out.u8(tag::SOURCE).text(name),
         Key::SourceMark(name, of) => out.u8(tag::SOURCE_MARK).text(name).text(of),
         Key::Retired(view) => out.u8(tag::RETIRED).u32(view.get()),
+        Key::Revision(name, number) => out.u8(tag::REVISION).text(name).u64(*number),
+        Key::DeletedView(view) => out.u8(tag::DELETED_VIEW).u32(view.get()),
+        Key::Backfill(view) => out.u8(tag::BACKFILL).u32(view.get()),
+        Key::LastNumber(name) => out.u8(tag::LAST_NUMBER).text(name),
     }
 }
 

@@ -30,7 +30,12 @@ pub(super) type CachedRecord = Option<Arc<[u8]>>;
 pub(super) const fn may_be_hot(key: &Key) -> bool {
     matches!(
         key,
-        Key::Latest(..) | Key::Replacement(..) | Key::Retired(_) | Key::SchemaHead(_) | Key::Schema(..)
+        Key::Latest(..)
+            | Key::Replacement(..)
+            | Key::Retired(_)
+            | Key::Backfill(_)
+            | Key::SchemaHead(_)
+            | Key::Schema(..)
     )
 }
 

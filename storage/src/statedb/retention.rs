@@ -157,6 +157,7 @@ mod tests {
             changed_at: Timestamp::default(),
             kept_since: None,
             loads: Default::default(),
+            storage: None,
         }
     }
 

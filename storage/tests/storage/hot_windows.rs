@@ -35,6 +35,7 @@ fn payments() -> InstalledView {
         nullable: false,
         rules: Vec::new(),
         pii: false,
+        renamed_from: None,
     };
     let sum = |length| Aggregate::new("amount", Function::Sum, length);
     InstalledView {
@@ -61,6 +62,7 @@ fn payments() -> InstalledView {
         changed_at: Timestamp::from_micros(0),
         kept_since: None,
         loads: Default::default(),
+        storage: None,
     }
 }
 
@@ -115,6 +117,7 @@ impl Replica {
             faults: BTreeMap::new(),
             copies: Vec::new(),
             deleted: amount.is_none().then_some(0).into_iter().collect(),
+            omitted: Default::default(),
         });
     }
 

@@ -134,6 +134,7 @@ fn catalog() -> v1::ApplyCatalogRequest {
             views: vec![selection],
             ..v1::FeatureService::default()
         }],
+        atomic: false,
     }
 }
 

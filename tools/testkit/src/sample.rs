@@ -13,6 +13,7 @@ pub fn weather() -> InstalledView {
         nullable,
         rules: Vec::new(),
         pii: false,
+        renamed_from: None,
     };
     let definition = FeatureView {
         name: "weather".to_owned(),
@@ -39,5 +40,6 @@ pub fn weather() -> InstalledView {
         changed_at: Timestamp::from_micros(0),
         kept_since: None,
         loads: Default::default(),
+        storage: None,
     }
 }

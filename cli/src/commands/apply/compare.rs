@@ -20,6 +20,8 @@ pub(super) enum Change {
     Update,
     /// The object exists as defined.
     Keep,
+    /// This version of the dataset is up to date, unless its features change too.
+    KeepVersion(u64),
     /// The cluster was not queried.
     Unknown,
 }
@@ -30,8 +32,16 @@ impl Change {
         match self {
             Self::Create => "create",
             Self::Update => "update",
-            Self::Keep => "unchanged",
+            Self::Keep | Self::KeepVersion(_) => "unchanged",
             Self::Unknown => "not compared",
+        }
+    }
+
+    /// The change that took place, given the version that applying the object returned.
+    pub(super) const fn resulting_in(self, version: u64) -> Self {
+        match self {
+            Self::KeepVersion(expected) if expected != version => Self::Update,
+            change => change,
         }
     }
 
@@ -97,19 +107,9 @@ fn is_same_pipeline(desired: &Object, existing: &v1::Pipeline) -> bool {
 pub(super) async fn changes(client: &Client, objects: &[Object]) -> Result<Vec<Change>, CliError> {
     let kinds = objects.iter().map(Object::kind).collect();
     let existing = list_objects(client, &kinds).await?;
-    let mut by_name: BTreeMap<(Kind, &str), Vec<&Object>> = BTreeMap::new();
-    for known in &existing {
-        by_name
-            .entry((known.kind(), known.name()))
-            .or_default()
-            .push(known);
-    }
-    // A dataset is listed once for each version; one version with the wanted specification is enough.
-    let known = |object: &Object| {
-        let versions = by_name.get(&(object.kind(), object.name()))?;
-        let same = versions.iter().find(|known| **known == object);
-        same.or(versions.last()).copied()
-    };
+    let by_name: BTreeMap<(Kind, &str), &Object> =
+        existing.iter().map(|it| ((it.kind(), it.name()), it)).collect();
+    let known = |object: &Object| by_name.get(&(object.kind(), object.name())).copied();
     let mut changes = Vec::with_capacity(objects.len());
     for object in objects {
         changes.push(match object {
@@ -117,6 +117,15 @@ pub(super) async fn changes(client: &Client, objects: &[Object]) -> Result<Vec<C
             Object::BatchPrediction(batch) => batch_change(client, batch).await?,
             Object::Training(id, v1::JobSpec { run: Some(run), .. }) => {
                 program_change(client, id, run).await?
+            }
+            Object::Dataset(spec) if known(object).is_some() => {
+                let request = v1::CheckDatasetRequest {
+                    spec: Some(spec.clone()),
+                    definitions_only: true,
+                };
+                dataset::up_to_date(client, request)
+                    .await?
+                    .map_or(Change::Update, Change::KeepVersion)
             }
             object => Change::between(object, known(object)),
         });

@@ -16,10 +16,14 @@ use crate::definition::{Kind, Object};
 pub(crate) async fn apply_objects(
     client: &Client,
     objects: &[Object],
+    is_atomic: bool,
     mut on_applied: impl FnMut(usize, u64),
 ) -> Result<(), CliError> {
     declare_namespaces(client, objects, &mut on_applied).await?;
-    declare_catalog(client, objects, &mut on_applied).await?;
+    match is_atomic {
+        true => declare_atomically(client, objects, &mut on_applied).await?,
+        false => declare_catalog(client, objects, &mut on_applied).await?,
+    }
     for (position, object) in objects.iter().enumerate() {
         if let Some(version) = apply(client, object)
             .await
@@ -67,7 +71,7 @@ async fn declare_catalog(
         let of_kind = objects.iter().enumerate();
         let of_kind: Vec<(usize, &Object)> = of_kind.filter(|(_, object)| object.kind() == kind).collect();
         let mut responses = stream::iter(of_kind.chunks(OBJECTS_PER_REQUEST))
-            .map(|chunk| declare(client, chunk))
+            .map(|chunk| declare(client, chunk, v1::ApplyCatalogRequest::default()))
             .buffered(REQUESTS_IN_FLIGHT);
         while let Some(applied) = responses.next().await {
             for (position, version) in applied? {
@@ -83,9 +87,43 @@ async fn declare_catalog(
     wait_active(client, &views).await
 }
 
+/// Declares all entities, views and services in one log entry.
+async fn declare_atomically(
+    client: &Client,
+    objects: &[Object],
+    on_applied: &mut impl FnMut(usize, u64),
+) -> Result<(), CliError> {
+    // An older server would ignore the flag, so first call an RPC that came with it.
+    if let Err(status) = client
+        .definitions()
+        .plan_definitions(v1::CheckDefinitionsRequest::default())
+        .await
+        && status.code() != tonic::Code::PermissionDenied
+    {
+        return Err(CliError::from(status).during("checking that the server supports --atomic"));
+    }
+    let in_catalog = |(_, it): &(usize, &Object)| {
+        matches!(it.kind(), Kind::Entity | Kind::FeatureView | Kind::FeatureService)
+    };
+    let catalog: Vec<_> = objects.iter().enumerate().filter(in_catalog).collect();
+    if !catalog.is_empty() {
+        let request = v1::ApplyCatalogRequest {
+            atomic: true,
+            ..Default::default()
+        };
+        for (position, version) in declare(client, &catalog, request).await? {
+            on_applied(position, version);
+        }
+    }
+    Ok(())
+}
+
 /// Declares some catalog objects in one request and returns the position and the version of each.
-async fn declare(client: &Client, chunk: &[(usize, &Object)]) -> Result<Vec<(usize, u64)>, CliError> {
-    let mut request = v1::ApplyCatalogRequest::default();
+async fn declare(
+    client: &Client,
+    chunk: &[(usize, &Object)],
+    mut request: v1::ApplyCatalogRequest,
+) -> Result<Vec<(usize, u64)>, CliError> {
     for (_, object) in chunk {
         match object {
             Object::Entity(entity) => request.entities.push(entity.clone()),
@@ -193,13 +231,13 @@ async fn apply(client: &Client, object: &Object) -> Result<Option<u64>, CliError
     }
 }
 
-/// Builds a dataset, unless a version of it was already built from the same specification.
+/// Builds a dataset, unless a version of it was already built from the same specification and feature definitions.
 async fn apply_dataset(client: &Client, spec: &v1::DatasetSpec) -> Result<u64, CliError> {
-    let built = dataset::versions(client, &spec.name).await?;
-    let same = built
-        .iter()
-        .filter(|manifest| manifest.spec.as_ref() == Some(spec));
-    if let Some(existing) = same.map(|manifest| manifest.version).max() {
+    let request = v1::CheckDatasetRequest {
+        spec: Some(spec.clone()),
+        definitions_only: false,
+    };
+    if let Some(existing) = dataset::up_to_date(client, request).await? {
         return Ok(existing);
     }
     Ok(dataset::build(client, spec.clone()).await?.version)

@@ -96,6 +96,7 @@ fn status_text(status: Option<i32>) -> Json {
         Some(Ok(v1::FeatureStatus::Null)) => "null".into(),
         Some(Ok(v1::FeatureStatus::NotFound)) => "not found".into(),
         Some(Ok(v1::FeatureStatus::OutsideMaxAge)) => "outside max age".into(),
+        Some(Ok(v1::FeatureStatus::IncompleteHistory)) => "incomplete history".into(),
         Some(Ok(v1::FeatureStatus::Masked)) => "masked".into(),
         Some(Ok(v1::FeatureStatus::Unspecified) | Err(_)) | None => Json::Null,
     }

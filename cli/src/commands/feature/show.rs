@@ -75,6 +75,16 @@ pub(super) fn view(catalog: &v1::Catalog, name: &str, output: Output) -> Result<
         .with("future tolerance", duration_json(view.future_tolerance_micros))
         .with("event key", view.event_key.join(", "))
         .with("changed", timestamp_json(installed.changed_at_micros));
+    let card = match &installed.backfill {
+        None => card,
+        Some(backfill) => card
+            .with("backfilling", backfill.features.clone())
+            .with("backfill rows", backfill.rows)
+            .with(
+                "backfill groups",
+                format!("{} of {}", backfill.groups_done, backfill.groups_total),
+            ),
+    };
     match output {
         Output::Table => {
             card.print(output);

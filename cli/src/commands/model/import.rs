@@ -27,6 +27,9 @@ pub struct Import {
     /// Feature service that provides the inputs. If omitted, callers supply the inputs with `covey predict --raw`
     #[arg(long)]
     pub(crate) service: Option<String>,
+    /// Revision of the service that the model was trained on, as shown by `covey dataset show` [default: the current definitions]
+    #[arg(long, value_name = "REVISION", requires = "service")]
+    pub(crate) service_revision: Option<u64>,
     /// Comma-separated input names, in model order. With --command or --image, declare a string input as NAME:text
     /// [default: the names in the model file]
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
@@ -54,6 +57,7 @@ impl Import {
             model: self.model.clone(),
             file: Some(artifact::upload(client, &file.path).await?),
             service: self.service.clone().unwrap_or_default(),
+            service_revision: self.service_revision.unwrap_or(0),
             inputs: file.inputs,
             reference,
             alias: self.alias.clone().unwrap_or_default(),

@@ -46,6 +46,8 @@ impl Inputs {
         id_column: Option<&str>,
         time_column: Option<&str>,
     ) -> Result<Self, CliError> {
+        let deployment = deploy::find(client, deployment).await?;
+        let signature = deployment.signature.clone();
         let version = served_version(client, deployment).await?;
         let mut inputs = Self {
             types: ColumnTypes::new(),
@@ -70,10 +72,22 @@ impl Inputs {
                 };
                 inputs.types.insert(field.name, data_type);
             }
-        } else {
+        } else if signature.is_none() {
             let catalog = catalog(client).await?;
             inputs.types = request_types(&catalog, &version.service);
             inputs.keys = key_names(&catalog, &version.service);
+        }
+        let signature = signature
+            .filter(|signature| signature.raw == raw)
+            .unwrap_or_default();
+        for input in signature.inputs.into_iter().chain(signature.candidate_inputs) {
+            let data_type = DataType::SCALARS
+                .into_iter()
+                .find(|it| v1::DataType::from(*it) == input.data_type());
+            inputs.keys.extend(input.join_key.then(|| input.name.clone()));
+            inputs
+                .types
+                .extend(data_type.map(|data_type| (input.name, data_type)));
         }
         inputs.is_declared = !inputs.types.is_empty();
         if let Some(ids) = id_column {
@@ -147,24 +161,23 @@ impl Inputs {
     }
 }
 
-/// The version that a deployment serves: its target. If the target's alias no longer exists, the version that the replicas still
-/// serve.
-async fn served_version(client: &Client, deployment: &str) -> Result<v1::VersionSpec, CliError> {
-    let deployment = deploy::find(client, deployment).await?;
+/// The version that a deployment serves, or else its target.
+async fn served_version(client: &Client, deployment: v1::Deployment) -> Result<v1::VersionSpec, CliError> {
     let spec = deployment.spec.unwrap_or_default();
     let which = match &spec.target {
         Some(Target::Alias(alias)) => Which::Alias(alias.clone()),
         Some(Target::Version(version)) => Which::Number(*version),
         None => return Ok(v1::VersionSpec::default()),
     };
-    let mut replicas = deployment.replicas.iter();
-    let serving = replicas.find(|replica| replica.model == spec.model && replica.version > 0);
-    let version = match (version_of(client, &spec.model, which).await, serving) {
-        (Err(error), Some(serving)) if !error.is_unavailable() => {
-            version_of(client, &spec.model, Which::Number(serving.version)).await?
-        }
-        (version, _) => version?,
-    };
+    let serving = deployment
+        .replicas
+        .iter()
+        .find(|replica| replica.model == spec.model && replica.version > 0);
+    let serving = deployment
+        .signature
+        .map(|signature| signature.version)
+        .or(serving.map(|replica| replica.version));
+    let version = version_of(client, &spec.model, serving.map_or(which, Which::Number)).await?;
     let version = version.spec.unwrap_or_default();
     match spec.ensemble {
         Some(ensemble) => with_ensemble_inputs(client, &ensemble, version).await,

@@ -104,6 +104,7 @@ fn encode_statuses(statuses: &[FeatureStatus]) -> Vec<i32> {
         FeatureStatus::Null => v1::FeatureStatus::Null.into(),
         FeatureStatus::NotFound => v1::FeatureStatus::NotFound.into(),
         FeatureStatus::OutsideMaxAge => v1::FeatureStatus::OutsideMaxAge.into(),
+        FeatureStatus::IncompleteHistory => v1::FeatureStatus::IncompleteHistory.into(),
     };
     statuses.iter().map(number).collect()
 }

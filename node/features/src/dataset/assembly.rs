@@ -52,6 +52,7 @@ pub(super) struct BuildSummary {
     pub(super) rows: u64,
     pub(super) columns: Vec<String>,
     pub(super) partitions: Vec<u64>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// Reads the examples, joins the features and writes the file to `destination`, all as of the fixed log indexes.
@@ -96,7 +97,13 @@ pub(super) async fn assemble(
     if let Some(writer) = file.writer {
         destination.push(writer.finish()?).await?;
     }
+    let warning = match &examples {
+        ExampleSource::View(spine) => spine.warning(),
+        ExampleSource::Served(spine) => spine.warning(),
+        ExampleSource::File(_) => None,
+    };
     Ok(BuildSummary {
+        warnings: warning.into_iter().collect(),
         rows: total,
         columns: table.layout.map(|layout| layout.names()).unwrap_or_default(),
         partitions,

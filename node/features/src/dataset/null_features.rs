@@ -53,7 +53,7 @@ async fn by_cause(
     dataset: &DatasetManifest,
     exclude: &[String],
 ) -> Result<BTreeMap<String, Vec<String>>, Failure> {
-    let plan = ServicePlan::from_catalog(&ctx.control.current(), &dataset.spec.service)?;
+    let plan = ServicePlan::from_catalog(&ctx.control.current(), dataset.pinned_service())?;
     let footer = timeout(FOOTER_TIMEOUT, footer(ctx, &dataset.artifact)).await;
     let footer = footer.map_err(|_| Failure::DeadlineExceeded {
         what: "reading its footer".to_owned(),

@@ -3,8 +3,11 @@
 //! The log is read twice: first to count the examples, then as they are requested. If the training set has a label, only
 //! predictions with a known label are examples.
 
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -12,7 +15,9 @@ use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::prediction_log::ServedRows;
-use covey_state::{DataType, Timestamp, Value};
+use covey_state::registry::VersionId;
+use covey_state::revision::ServiceRef;
+use covey_state::{DataType, Key, Record, Timestamp, Value};
 
 use super::examples::{ExampleColumn, Examples};
 use super::{BuildInputs, with_step_deadline};
@@ -29,6 +34,8 @@ pub(super) struct ServedSpine {
     rows: usize,
     keys: Vec<ExampleColumn>,
     label: Option<ExampleColumn>,
+    /// For each version in the log, the features that it computed with other definitions. They become null.
+    redefined: BTreeMap<VersionId, BTreeSet<String>>,
 }
 
 impl ServedSpine {
@@ -78,12 +85,38 @@ impl ServedSpine {
             rows: 0,
             keys,
             label,
+            redefined: BTreeMap::new(),
         };
         while let Some(batch) = spine.read(ctx).await? {
             spine.rows += batch.rows.len();
+            if fixed.revision.is_some()
+                && let Entry::Vacant(entry) = spine.redefined.entry(batch.rows.version)
+            {
+                let service = ServiceRef::pinned(&spec.service, fixed.revision);
+                let features = redefined(ctx, &with_step_deadline(caller), service, entry.key()).await?;
+                entry.insert(features);
+            }
         }
         spine.reader = Reader::new(range);
         Ok(spine)
+    }
+
+    /// A warning if logged values were discarded.
+    pub(super) fn warning(&self) -> Option<String> {
+        let is_redefined = |name: &&String| self.redefined.values().any(|features| features.contains(*name));
+        let names: Vec<&str> = self
+            .plan
+            .names
+            .iter()
+            .filter(is_redefined)
+            .map(String::as_str)
+            .collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "`{}` is null in examples that were served with another definition of it",
+                names.join("`, `")
+            )
+        })
     }
 
     /// The total number of examples.
@@ -145,7 +178,15 @@ impl ServedSpine {
             columns.push(labels.into_iter().map(label).collect());
         }
         let features = self.plan.names.iter().zip(&self.plan.data_types);
-        let features = features.map(|(name, data_type)| column(&rows, name, *data_type));
+        let is_redefined = |name| {
+            self.redefined
+                .get(&rows.version)
+                .is_some_and(|features| features.contains(name))
+        };
+        let features = features.map(|(name, data_type)| match is_redefined(name) {
+            true => Ok(vec![Value::Null; rows.len()]),
+            false => column(&rows, name, *data_type),
+        });
         let features = features.collect::<Result<_, _>>()?;
         let at: Vec<Timestamp> = rows.at;
         Ok(Examples {
@@ -176,4 +217,49 @@ fn column(rows: &ServedRows, name: &str, data_type: DataType) -> Result<Vec<Valu
         })
     });
     converted.collect()
+}
+
+/// The features that a version logged with a definition other than that of `service`.
+async fn redefined(
+    ctx: &Context,
+    caller: &Caller,
+    service: ServiceRef<'_>,
+    version: &VersionId,
+) -> Result<BTreeSet<String>, Failure> {
+    let (group, key) = (
+        ctx.groups.group_of_name(&version.model),
+        Key::ModelVersion(version.model.clone(), version.number),
+    );
+    let (record, catalog) = (
+        ctx.groups
+            .get(caller, group, key, Consistency::Linearizable)
+            .await?,
+        ctx.control.current(),
+    );
+    let served: Vec<_> = match &record {
+        Some(Record::ModelVersion(version)) => version
+            .spec
+            .pinned_service()
+            .into_iter()
+            .filter(|it| it.name == service.name)
+            .collect(),
+        // A deleted version may have used any revision.
+        _ => catalog
+            .revisions_of(service.name)
+            .map(|(number, _)| ServiceRef::pinned(service.name, Some(number)))
+            .collect(),
+    };
+    let (wanted, mut features) = (catalog.definitions(service)?, BTreeSet::new());
+    for served in served {
+        let served = catalog.definitions(served)?;
+        let changed = served.changed_features(&wanted);
+        features.extend(
+            served
+                .features()
+                .into_iter()
+                .map(|it| it.name)
+                .filter(|name| changed.contains(name)),
+        );
+    }
+    Ok(features)
 }

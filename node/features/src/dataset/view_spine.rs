@@ -19,7 +19,7 @@ use futures::future::try_join_all;
 use super::BuildInputs;
 use super::assembly::BUILDING;
 use super::examples::{ExampleColumn, Examples};
-use crate::group::{self, Bounds, Query, Reply, SpinePage, SpineRow};
+use crate::group::{self, SpinePage, SpineRow};
 use crate::push::EVENT_TIME;
 
 /// A row is temporarily in memory twice: as it was read, and in the columns.
@@ -33,10 +33,17 @@ pub(super) struct ViewSpine {
     keys: Vec<ExampleColumn>,
     timestamp: String,
     label: Option<ExampleColumn>,
+    skipped_ties: u64,
     _memory: Lease,
 }
 
 impl ViewSpine {
+    /// A warning if rows were skipped.
+    pub(super) fn warning(&self) -> Option<String> {
+        (self.skipped_ties > 0).then(|| format!("{} spine rows are not examples, because a later row has the same entity and event time. If they are separate events rather \
+                 than corrections, set `keep_ties` in the spine", self.skipped_ties))
+    }
+
     /// The number of remaining examples.
     pub(super) fn rows(&self) -> usize {
         self.at.len()
@@ -88,6 +95,7 @@ pub(super) async fn read(
         until: *until,
         columns: columns.clone(),
         after: None,
+        keep_ties: spec.keep_ties,
     };
     let in_span = |(group, _): &(&GroupId, &u64)| view.span.contains(**group);
     let groups = fixed.log_indexes.iter().filter(in_span);
@@ -95,12 +103,16 @@ pub(super) async fn read(
     let read = try_join_all(
         groups.map(|(group, index)| read_group(ctx, caller, (*group, *index), first.clone(), &memory)),
     );
-    let mut rows: Vec<SpineRow> = read.await?.into_iter().flatten().collect();
+    let (rows, skipped): (Vec<_>, Vec<u64>) = read.await?.into_iter().unzip();
+    let mut rows: Vec<SpineRow> = rows.into_iter().flatten().collect();
     if let Some(label) = &spec.label {
         keep_labelled(&mut rows, view, &columns, label);
     }
     rows.sort_by(|a, b| (a.at, &a.entity, a.event_time).cmp(&(b.at, &b.entity, b.event_time)));
-    examples((view, spec), &columns, rows, memory)
+    Ok(ViewSpine {
+        skipped_ties: skipped.iter().sum(),
+        ..examples((view, spec), &columns, rows, memory)?
+    })
 }
 
 /// The positions of the columns with the service's inputs and the label.
@@ -114,7 +126,7 @@ fn required_columns(
         if name == EVENT_TIME || view.join_keys.iter().any(|key| key.name == name) {
             continue;
         }
-        let position = view.definition.column_position(name).ok_or_else(|| {
+        let position = view.stored().column_position(name).ok_or_else(|| {
             let known: Vec<&str> = view
                 .definition
                 .columns
@@ -135,7 +147,7 @@ fn required_columns(
 }
 
 fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
-    let known = &view.definition.columns;
+    let known = &view.stored().columns;
     let is_match = |column: &covey_state::catalog::Column| {
         column.name == name && column.data_type == DataType::Timestamp
     };
@@ -145,38 +157,32 @@ fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
     })
 }
 
-/// Reads the pages of one group sequentially.
+/// Reads the pages of one group sequentially. Also returns the number of skipped ties.
 async fn read_group(
     ctx: &Context,
     caller: &Caller,
     (group, index): (GroupId, u64),
     mut page: SpinePage,
     memory: &Lease,
-) -> Result<Vec<SpineRow>, Failure> {
-    let mut rows = Vec::new();
+) -> Result<(Vec<SpineRow>, u64), Failure> {
+    let (mut rows, mut skipped_ties) = (Vec::new(), 0);
     loop {
-        let query = Query::Spine(page.clone());
         // Memory for a page from another node is released after the page has been read.
         let step = &caller.attempt();
-        let (reply, _) = group::run_query(ctx, step, group, Bounds::through(index), query).await?;
-        let Reply::Spine(found) = reply else {
-            return Err(Failure::internal(
-                "reading a spine",
-                "unexpected reply type from a group",
-            ));
-        };
+        let found = group::read_history(ctx, step, (group, index), page.clone()).await?;
+        skipped_ties += found.skipped_ties;
         let bytes: usize = found.rows.iter().map(SpineRow::bytes).sum();
         memory.grow(BUILDING, COPIES * bytes as u64)?;
         rows.extend(found.rows);
         match found.next {
-            None => return Ok(rows),
+            None => return Ok((rows, skipped_ties)),
             after => page.after = after,
         }
     }
 }
 
 fn keep_labelled(rows: &mut Vec<SpineRow>, view: &InstalledView, columns: &[usize], label: &str) {
-    let position = view.definition.column_position(label);
+    let position = view.stored().column_position(label);
     if let Some(slot) = columns.iter().position(|column| Some(*column) == position) {
         rows.retain(|row| !row.values[slot].is_null());
     }
@@ -203,10 +209,11 @@ fn examples(
         .map(|position| rows.iter().map(|row| part(row, position)).collect())
         .collect();
     for (slot, position) in positions.iter().enumerate() {
-        names.push(view.definition.columns[*position].name.clone());
+        let column = &view.stored().columns[*position];
+        names.push(column.name.clone());
         columns.push(
             rows.iter_mut()
-                .map(|row| mem::replace(&mut row.values[slot], Value::Null))
+                .map(|row| mem::replace(&mut row.values[slot], Value::Null).read_as(column.data_type))
                 .collect(),
         );
     }
@@ -231,6 +238,7 @@ fn examples(
         keys,
         timestamp,
         label,
+        skipped_ties: 0,
         _memory: memory,
     })
 }

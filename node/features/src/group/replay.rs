@@ -46,6 +46,7 @@ impl TestGroup {
             faults: BTreeMap::new(),
             copies: Vec::new(),
             deleted: BTreeSet::new(),
+            omitted: Default::default(),
         });
         assert!(matches!(response, CommandOutput::Rows { .. }), "{response:?}");
         self.index

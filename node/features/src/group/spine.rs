@@ -1,6 +1,6 @@
 //! Reads the rows of a view in one group page by page, as examples for a training set or for browsing.
 //!
-//! A corrected fact (the same entity and event time again) is one example with the last correction. In a view with an event key,
+//! By default, a corrected fact (the same entity and event time again) is one example with the last correction. In a view with an event key,
 //! every event is one example.
 
 use std::ops::ControlFlow;
@@ -32,6 +32,9 @@ pub struct SpinePage {
     pub columns: Vec<usize>,
     /// The last key of the previous page; `None` for the first page.
     pub after: Option<Key>,
+    /// Whether to return all rows that share an entity and event time, instead of only the last.
+    #[serde(skip)]
+    pub keep_ties: bool,
 }
 
 /// An example.
@@ -67,6 +70,9 @@ pub struct SpineRows {
     pub rows: Vec<SpineRow>,
     /// The key after which the next page begins; `None` on the last page.
     pub next: Option<Key>,
+    /// The number of rows that were skipped in favor of a later one with the same entity and event time.
+    #[serde(skip)]
+    pub skipped_ties: u64,
 }
 
 /// Reads a page. Rows after the log index `through` are not visible.
@@ -78,7 +84,7 @@ pub(super) fn read_page(
     let Some(schema) = newest_schema(group, page.view)? else {
         return Ok(SpineRows::default());
     };
-    let has_versions = !schema.definition.event_key.is_empty();
+    let keeps_ties = page.keep_ties || !schema.definition.event_key.is_empty();
     let as_of = AsOf {
         through,
         ..AsOf::EVERYTHING
@@ -94,7 +100,8 @@ pub(super) fn read_page(
             return ControlFlow::Break(());
         };
         let is_same = |(previous, at): &(EntityKey, Timestamp)| previous == entity && *at == row.event_time;
-        let same = !has_versions && fact.as_ref().is_some_and(is_same);
+        let same = !keeps_ties && fact.as_ref().is_some_and(is_same);
+        result.skipped_ties += u64::from(same && example(page, entity, row).is_some());
         if same || page.after.as_ref() == Some(key) {
             fact = Some((entity.clone(), row.event_time));
             return ControlFlow::Continue(());
@@ -190,6 +197,7 @@ mod tests {
             from,
             until,
             columns: vec![0],
+            keep_ties: false,
             after: None,
         }
     }

@@ -66,11 +66,12 @@ impl UsageRecorder {
     /// The view that a user query scans.
     fn scanned_view(&self, query: &Query) -> Option<&str> {
         let id = match query {
-            Query::Spine(page) | Query::Newest(page) => page.view,
+            Query::Spine(page) | Query::History(page, _) | Query::Newest(page) => page.view,
             Query::Nearest(nearest) => nearest.view,
             Query::Point
             | Query::Vectors(_)
             | Query::Letters { .. }
+            | Query::NewRows(_)
             | Query::Traces(_)
             | Query::Current(_) => {
                 return None;

@@ -31,6 +31,8 @@ pub enum FeatureStatus {
     NotFound,
     /// The row is older than the view's TTL.
     OutsideMaxAge,
+    /// The feature needs rows that an earlier, shorter retention deleted.
+    IncompleteHistory,
 }
 
 /// The result of a [`ViewRead`]: one list for each feature, with one entry for each row.
@@ -73,7 +75,11 @@ pub(super) fn read_values(
     let is_same_entity = |one: &usize, other: &usize| request.rows[*one].0 == request.rows[*other].0;
     let mut entities: Vec<&[usize]> = order.chunk_by(is_same_entity).collect();
     entities.sort_unstable_by_key(|indexes| request.entity(indexes[0]));
-    let mut builder = ViewValuesBuilder::new(request, reserve);
+    let mut builder = ViewValuesBuilder::new(
+        request,
+        request.view.kept_since.filter(|_| through.is_none()),
+        reserve,
+    );
     let reader = Reader::new(request, through);
     if reader.reads_current() {
         entities = reader.read_current(group, &entities, &mut builder)?;

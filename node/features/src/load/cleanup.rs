@@ -1,4 +1,4 @@
-//! Deletes the rows that bulk loads have replaced. Runs on the leader of the control group.
+//! Deletes the rows that bulk loads have replaced, and those of deleted views. Runs on the leader of the control group.
 //!
 //! Invariant: an id is dropped only after every group has closed it and been fully scanned. Progress is not persisted, so a new
 //! leader restarts the scan and finds the remaining rows.
@@ -12,6 +12,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
+use covey_state::lifecycle::LifecycleCommand;
 use covey_state::load::{CLEAR_BATCH_MAX, LoadCommand};
 use covey_state::window::{DAY, SECOND};
 use covey_state::{Command, GroupId, Key, ViewId};
@@ -43,6 +44,14 @@ pub async fn run(ctx: Context, stop: CancellationToken) {
                     tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");
                 }
             }
+            for view in &catalog.deleted_views {
+                if !view.loads.is_empty()
+                    && ctx.groups.leads(GroupId::CONTROL)
+                    && let Err(failure) = purge(&ctx, view).await
+                {
+                    tracing::warn!(view = %view.definition.name, %failure, "cannot purge a deleted view yet");
+                }
+            }
         }
     };
     tokio::select! {
@@ -66,18 +75,35 @@ async fn clean_up_view(ctx: &Context, view: &InstalledView) -> Result<(), Failur
         .iter()
         .filter(|(_, since)| since.plus_micros(GRACE_MICROS) < now);
     for (&id, _) in due {
-        broadcast(ctx, view, &Command::Load(LoadCommand::Close(id))).await?;
-        broadcast(ctx, view, &Command::Load(LoadCommand::Clear(id, Vec::new()))).await?;
-        let empty_key = || EntityKey(Vec::new());
-        for group in view.span.iter() {
-            clear(ctx, (group, id), Key::Latest(empty_key(), id)).await?;
-            // An entity whose events are all deleted has no current row.
-            if !view.definition.event_key.is_empty() {
-                clear(ctx, (group, id), Key::Event(empty_key(), id, empty_key())).await?;
-            }
-        }
+        clear_id(ctx, view, id).await?;
         commit_step(ctx, &internal_caller(), LoadCommand::Forget(name.clone(), id)).await?;
         tracing::info!(view = %name, "deleted replaced rows");
+    }
+    Ok(())
+}
+
+async fn purge(ctx: &Context, deleted: &InstalledView) -> Result<(), Failure> {
+    for id in deleted.loads.retired.keys() {
+        clear_id(ctx, deleted, *id).await?;
+    }
+    let command = Command::Lifecycle(LifecycleCommand::Purged(deleted.id));
+    ctx.groups
+        .propose_unique(&internal_caller(), GroupId::CONTROL, command)
+        .await
+        .map(drop)
+}
+
+/// Deletes all rows under one of a view's ids.
+async fn clear_id(ctx: &Context, view: &InstalledView, id: ViewId) -> Result<(), Failure> {
+    broadcast(ctx, view, &Command::Load(LoadCommand::Close(id))).await?;
+    broadcast(ctx, view, &Command::Load(LoadCommand::Clear(id, Vec::new()))).await?;
+    let empty_key = || EntityKey(Vec::new());
+    for group in view.span.iter() {
+        clear(ctx, (group, id), Key::Latest(empty_key(), id)).await?;
+        // An entity whose events are all deleted has no current row.
+        if !view.definition.event_key.is_empty() {
+            clear(ctx, (group, id), Key::Event(empty_key(), id, empty_key())).await?;
+        }
     }
     Ok(())
 }

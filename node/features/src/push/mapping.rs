@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
-use covey_state::catalog::InstalledView;
+use covey_state::catalog::{Column, InstalledView};
 use covey_state::event::DELETED;
 use covey_state::plan::VALUE_BYTES_MAX;
 use covey_state::row::IncomingRow;
@@ -150,7 +150,17 @@ fn truncate(text: &str) -> String {
 
 fn reject_unknown_columns(view: &InstalledView, table: &TableRows) -> Result<(), Failure> {
     let known = known_columns(view);
-    match table.names().iter().find(|name| !known.contains(&name.as_str())) {
+    let is_former = |name: &str| {
+        view.definition
+            .columns
+            .iter()
+            .any(|column| pushed_name(view, table, column) == name)
+    };
+    match table
+        .names()
+        .iter()
+        .find(|name| !known.contains(&name.as_str()) && !is_former(name))
+    {
         None => Ok(()),
         Some(name) => {
             let view = &view.definition.name;
@@ -161,6 +171,14 @@ fn reject_unknown_columns(view: &InstalledView, table: &TableRows) -> Result<(),
             Err(Failure::invalid("rows", reason))
         }
     }
+}
+
+/// The name that a column has in the table: its own, or its previous one.
+pub(super) fn pushed_name<'a>(view: &InstalledView, table: &TableRows, column: &'a Column) -> &'a str {
+    let former = view.definition.former_name(column);
+    former
+        .filter(|name| table.column(name).is_some() && table.column(&column.name).is_none())
+        .unwrap_or(&column.name)
 }
 
 fn known_columns(view: &InstalledView) -> Vec<&str> {
@@ -189,13 +207,13 @@ fn require_column<'a>(
 type SchemaColumns<'a> = Vec<((&'a str, DataType), Option<&'a [Value]>)>;
 
 fn schema_columns<'a>(view: &'a InstalledView, table: &'a TableRows) -> Result<SchemaColumns<'a>, Failure> {
-    let mut columns = Vec::with_capacity(view.definition.columns.len());
-    for column in &view.definition.columns {
+    let mut columns = Vec::with_capacity(view.stored().columns.len());
+    for column in &view.stored().columns {
         // A deletion needs only the columns that identify its event.
         let is_optional = column.nullable || supports_deletions(view) && table.column(DELETED).is_some();
         let values = match is_optional {
-            true => table.column(&column.name),
-            false => Some(require_column(view, table, &column.name)?),
+            true => table.column(pushed_name(view, table, column)),
+            false => Some(require_column(view, table, pushed_name(view, table, column))?),
         };
         columns.push(((column.name.as_str(), column.data_type), values));
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::catalog::JoinKey;
+use covey_state::output::RowWarning;
 
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,4 +36,17 @@ pub(super) fn padded_keys(keys: &[JoinKey], rows: &TableRows, rejected: &[(u64, 
         Some((message, AffectedRows { count, first }))
     };
     keys.iter().filter_map(warning).collect()
+}
+
+/// The message for a warning from a group.
+pub(super) const fn message(warning: RowWarning) -> &'static str {
+    match warning {
+        RowWarning::Superseded => {
+            "already stored, but a later correction remains in effect; to make these values current again, push them with a newer \
+             `created_time`, or replace the view's rows"
+        }
+        RowWarning::DiffersByNull => {
+            "stored as an additional event, although a stored row differs only by a null in an added column; windows count both"
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Finds entities in training sets whose spine is another view. Such a file has the entities' features but not their join keys.
 
-use covey_features::group::{self, Bounds, Query, Reply, SpinePage, SpineRow, key_to_string};
+use covey_features::group::{self, SpinePage, SpineRow, key_to_string};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -44,21 +44,36 @@ pub(super) async fn search(
     else {
         return Ok(ContainsEntity::No);
     };
+    let version = manifest
+        .view_versions
+        .get(&view.definition.name)
+        .copied()
+        .unwrap_or(0);
+    if version < view.loads.since_version {
+        let is_unrelated = view.storage.is_none() && sources(view, names).is_none();
+        return Ok(if is_unrelated {
+            ContainsEntity::No
+        } else {
+            ContainsEntity::Unknown
+        });
+    }
+    // The columns may have been renamed or dropped since the build.
+    let view = &covey_features::schema::version(ctx, caller, view, version)
+        .await?
+        .on_rows_of(view);
     let Some((sources, columns)) = sources(view, names) else {
         return Ok(ContainsEntity::No);
     };
-    if manifest.view_versions.get(&view.definition.name) < Some(&view.loads.since_version) {
-        return Ok(ContainsEntity::Unknown);
-    }
     let page = SpinePage {
         view: view.id,
         timestamp: timestamp
             .as_ref()
-            .and_then(|name| view.definition.column_position(name)),
+            .and_then(|name| view.stored().column_position(name)),
         from: *from,
         until: *until,
         columns,
         after: None,
+        keep_ties: manifest.spec.keep_ties,
     };
     let text = |row: &SpineRow, source: &Source| match source {
         Source::Key(position) => row
@@ -94,7 +109,7 @@ fn sources(view: &InstalledView, names: &[String]) -> Option<(Vec<Source>, Vec<u
         if let Some(position) = view.join_keys.iter().position(|key| key.name == *name) {
             return Some(Source::Key(position));
         }
-        columns.push(view.definition.column_position(name)?);
+        columns.push(view.stored().column_position(name)?);
         Some(Source::Column(columns.len() - 1))
     };
     let sources = names.iter().map(source).collect::<Option<_>>()?;
@@ -110,16 +125,9 @@ async fn any_example(
     is_match: &(impl Fn(&SpineRow) -> bool + Sync),
 ) -> Result<bool, Failure> {
     loop {
-        let query = Query::Spine(page.clone());
         // Memory for a page from another node is released after the page has been read.
         let step = &caller.attempt();
-        let (reply, _) = group::run_query(ctx, step, group, Bounds::through(index), query).await?;
-        let Reply::Spine(found) = reply else {
-            return Err(Failure::internal(
-                "reading examples",
-                "unexpected response type from a group",
-            ));
-        };
+        let found = group::read_history(ctx, step, (group, index), page.clone()).await?;
         if found.rows.iter().any(is_match) {
             return Ok(true);
         }

@@ -19,7 +19,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, interval_at, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::chunks;
+use crate::garbage;
 
 /// How often a node checks for files to purge.
 const PURGE_INTERVAL: Duration = Duration::from_secs(600);
@@ -117,7 +117,7 @@ pub async fn purge_local(
         }
     }
     host.compact_erased(caller.deadline).await?;
-    chunks::remove(ctx, caller).await?;
+    garbage::remove(ctx, caller).await?;
     Ok(result?)
 }
 

@@ -61,6 +61,12 @@ impl Target {
             let entity_views = catalog
                 .views
                 .values()
+                .chain(
+                    catalog
+                        .deleted_views
+                        .iter()
+                        .filter(|view| !view.loads.is_empty() && view.join_keys == entity.join_keys),
+                )
                 .filter(|view| view.definition.entity == entity.name);
             views.extend(entity_views.map(|view| (view.clone(), keys.clone())));
         }
@@ -118,7 +124,16 @@ fn key_aliases(
         let mut found = views.iter();
         found.any(|(view, _)| view.definition.name == selection.view)
     };
-    let selections = catalog.services.values().flat_map(|service| &service.views);
+    let pinned = catalog
+        .revisions
+        .values()
+        .flat_map(|revisions| revisions.values())
+        .map(|revision| &revision.service);
+    let selections = catalog
+        .services
+        .values()
+        .chain(pinned)
+        .flat_map(|service| &service.views);
     let others = selections.filter(is_target_view).map(|selection| {
         let names = names.iter().map(|name| selection.key_name(name).to_owned());
         names.collect()

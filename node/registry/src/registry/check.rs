@@ -36,7 +36,7 @@ pub(super) async fn version(context: &Context, spec: &VersionSpec) -> Result<(),
     }
     external::check_node(context, &scorer)?;
     scorer.check_signature(&spec.signature)?;
-    match &spec.service {
+    match spec.pinned_service() {
         None => Ok(()),
         Some(service) => {
             let plan = ServicePlan::from_catalog(&context.control.current(), service);

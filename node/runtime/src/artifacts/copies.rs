@@ -121,7 +121,12 @@ impl Artifacts {
                 Err(error) => Err(error),
             },
         };
-        blocking(move || chunks.into_iter().map(passes).collect()).await
+        let unreferenced = Arc::clone(&self.unreferenced);
+        blocking(move || {
+            chunks.iter().for_each(|digest| unreferenced.renew(*digest));
+            chunks.into_iter().map(passes).collect()
+        })
+        .await
     }
 
     async fn check_remote(

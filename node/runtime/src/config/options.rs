@@ -62,6 +62,9 @@ pub struct Options {
     /// Interval between throttled background consistency checks of each Raft group's replicas. Use 0s to disable [default: 1h]
     #[arg(long, env = "COVEY_VERIFY_EVERY", value_name = "LENGTH")]
     pub verify_every: Option<TimeSpan>,
+    /// How long to keep unreferenced artifacts. Must exceed the longest upload or backup. Use 0s to keep them forever [default: 1d]
+    #[arg(long, env = "COVEY_ARTIFACT_GRACE", value_name = "LENGTH")]
+    pub artifact_grace: Option<TimeSpan>,
     /// Serve linearizable reads under a leader lease, without contacting a quorum. Safe only if all nodes' clocks run at nearly
     /// the same rate
     #[arg(long, env = "COVEY_LEASE_READS", value_parser = BoolishValueParser::new())]
@@ -214,6 +217,7 @@ impl Options {
             max_clock_skew: self.max_clock_skew.or(file.max_clock_skew),
             disk_full_at: self.disk_full_at.or(file.disk_full_at),
             verify_every: self.verify_every.or(file.verify_every),
+            artifact_grace: self.artifact_grace.or(file.artifact_grace),
             lease_reads: self.lease_reads || file.lease_reads,
             finalize_upgrades: self.finalize_upgrades || file.finalize_upgrades,
             allow_external_models: self.allow_external_models || file.allow_external_models,

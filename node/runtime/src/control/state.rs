@@ -8,6 +8,7 @@ use covey_state::deployment::DeploymentRecord;
 use covey_state::monitor::Monitor;
 use covey_state::namespace::Namespace;
 use covey_state::pipeline::Pipeline;
+use covey_state::revision::ServiceRevision;
 use covey_state::topology::{Cluster, Node, Placement};
 use covey_state::{ClusterVersion, Fault, GroupId, Key, NodeId, Record, StateReader};
 
@@ -32,6 +33,10 @@ pub struct ControlState {
     pub services: BTreeMap<String, FeatureService>,
     /// The past and present input features of each transformation, by name.
     pub derived: BTreeMap<String, Vec<String>>,
+    /// The revisions of each current or removed service, by number.
+    pub revisions: BTreeMap<String, BTreeMap<u64, ServiceRevision>>,
+    /// Deleted views whose rows or PII marks remain.
+    pub deleted_views: Vec<InstalledView>,
     /// Deployments by name.
     pub deployments: BTreeMap<String, DeploymentRecord>,
     /// Monitors by name.
@@ -73,6 +78,16 @@ impl ControlState {
                 return ControlFlow::Break(());
             };
             state.derived.entry(name).or_default().push(input);
+            ControlFlow::Continue(())
+        })?;
+        view.scan(&Key::Revision(String::new(), 0), &mut |key, record| {
+            match (key, record) {
+                (Key::Revision(name, number), Record::Revision(revision)) => {
+                    state.revisions.entry(name).or_default().insert(number, *revision);
+                }
+                (Key::DeletedView(_), Record::View(view)) => state.deleted_views.push(*view),
+                _ => return ControlFlow::Break(()),
+            }
             ControlFlow::Continue(())
         })?;
         Ok(state)

@@ -176,7 +176,7 @@ pub fn encode_record(record: &Record, numbered: bool) -> Bytes {
 }
 
 /// The inverse of [`encode_record`].
-fn decode_record(bytes: &[u8]) -> Result<Record, Failure> {
+pub fn decode_record(bytes: &[u8]) -> Result<Record, Failure> {
     const ACTION: &str = "decoding a record from a peer";
     match bytes.split_first() {
         Some((&NUMBERED, body)) => minicbor::decode(body).map_err(|error| Failure::internal(ACTION, error)),

@@ -272,11 +272,16 @@ pub(super) fn combined_version(
     let service = versions
         .first()
         .and_then(|primary| signature::service(spec, primary));
-    let plan = service
+    let pinned = service
+        .map(|name| super::revision::shared_revision(catalog, (spec, name), versions))
+        .transpose()?;
+    let plan = pinned
         .map(|service| ServicePlan::from_catalog(catalog, service))
         .transpose()?;
     let provided = service.zip(plan.as_ref().map(ServicePlan::signature));
-    signature::combine_versions(spec, versions, provided.as_ref())
+    let mut combined = signature::combine_versions(spec, versions, provided.as_ref())?;
+    combined.spec.service_revision = pinned.filter(|it| !it.is_legacy).and_then(|it| it.revision);
+    Ok(combined)
 }
 
 /// The type and names of a model's outputs.

@@ -37,6 +37,13 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
         schemas.push(schema);
     }
     check_output_schemas(ensemble, &schemas)?;
+    if let Some(service) = ensemble
+        .service
+        .as_ref()
+        .filter(|name| context.control.current().services.contains_key(*name))
+    {
+        covey_runtime::revisions::pin(context, caller, service).await?;
+    }
     let catalog = context.control.current();
     let combined = combined_version(&catalog, spec, &versions.iter().collect::<Vec<_>>());
     let combined = combined.map_err(|failure| context.control.adjust_not_found(failure))?;
@@ -119,7 +126,7 @@ fn check_value(value: f64, primary: &OutputSchema) -> Result<(), Failure> {
 /// The columns that a request must have for this version.
 fn required_columns(context: &Context, version: &ModelVersion) -> Result<Vec<String>, Failure> {
     let signature = &version.spec.signature;
-    let Some(service) = &version.spec.service else {
+    let Some(service) = version.spec.pinned_service() else {
         return Ok(signature.iter().map(|field| field.name.clone()).collect());
     };
     let plan = ServicePlan::from_catalog(&context.control.current(), service);
@@ -137,7 +144,7 @@ pub(crate) async fn public_version(
     primary: ModelVersion,
 ) -> Result<ModelVersion, Failure> {
     let members = spec.ensemble.as_ref().map(Ensemble::members).unwrap_or_default();
-    if members.is_empty() {
+    if members.is_empty() && spec.ensemble.as_ref().is_none_or(|it| it.service.is_none()) {
         return Ok(primary);
     }
     let mut versions = vec![primary];

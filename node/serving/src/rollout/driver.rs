@@ -51,7 +51,9 @@ impl Actor for Driver {
         if context.groups.leads(GroupId::CONTROL) {
             let catalog = context.control.current();
             let deployments = catalog.deployments.values();
-            for record in deployments.filter(|record| record.spec.rollout.is_some()) {
+            for record in
+                deployments.filter(|record| record.spec.rollout.is_some() || record.progress.is_some())
+            {
                 check_rollout(context, record).await;
             }
         }

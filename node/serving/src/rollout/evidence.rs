@@ -159,6 +159,8 @@ mod tests {
             changed_at: covey_state::Timestamp::default(),
             progress: None,
             scaled: None,
+            last_switch: None,
+            service_revision: None,
         }
     }
 

@@ -244,7 +244,7 @@ impl TrafficSplit {
 
 /// The join keys of the features that a version reads; nothing if it reads none.
 fn join_keys(catalog: &ControlState, primary: &LoadedVersion) -> Vec<String> {
-    let service = primary.version.spec.service.as_deref();
+    let service = primary.version.spec.pinned_service();
     let plan = service.and_then(|service| ServicePlan::from_catalog(catalog, service).ok());
     let views = plan.iter().flat_map(|plan| &plan.views);
     let keys: BTreeSet<&String> = views.flat_map(|view| &view.keys).map(|key| &key.name).collect();

@@ -75,6 +75,7 @@ mod tests {
             service: "delay".to_owned(),
             spine,
             label: Some("late".to_owned()),
+            keep_ties: false,
         }
     }
 

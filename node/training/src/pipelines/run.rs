@@ -130,10 +130,13 @@ impl RunnerState {
         let pipeline = &run.pipeline;
         let caller = self.caller(run, "training set");
         let sets = self.sets(run, &caller).await?;
-        let dataset =
+        let (dataset, warnings) =
             covey_features::dataset::build(&self.context, &caller, sets.training, &|_| false, |_, _| {})
                 .await?;
         // No client waits for a pipeline run, so its warnings go only to the log.
+        for warning in warnings {
+            tracing::warn!(pipeline = pipeline.name, "{warning}");
+        }
         covey_features::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
         let job = format!("{}-{}", pipeline.name, run.number);
         let (caller, spec) = (self.caller(run, "job"), build_job_spec(pipeline, dataset.version));
@@ -170,7 +173,7 @@ impl RunnerState {
         };
         let caller = self.caller(run, "hold-out set");
         let sets = self.sets(run, &caller).await?;
-        let holdout =
+        let (holdout, _) =
             covey_features::dataset::build(&self.context, &caller, sets.holdout, &|_| false, |_, _| {})
                 .await?;
         Ok(Step::Enter(Stage::Gate {
@@ -204,6 +207,8 @@ impl RunnerState {
             )));
         }
         let measure = async |version: &ModelVersion| {
+            let holdout =
+                covey_features::dataset::for_model(&self.context, &caller, &holdout, &version.spec).await?;
             crate::evaluate(&self.context, version, &holdout, rows.clone()).await
         };
         let candidate_metrics = measure(&version(candidate).await?).await?;

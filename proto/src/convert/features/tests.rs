@@ -20,6 +20,7 @@ fn view() -> FeatureView {
         nullable: true,
         rules,
         pii: true,
+        renamed_from: None,
     };
     FeatureView {
         name: "weather".to_owned(),

@@ -92,6 +92,8 @@ class Column:
     one_of: Sequence[object] | None = None
     # Whether the column contains personal data (PII), which requires permission to read.
     pii: bool = False
+    # The column's previous name. A renamed column keeps its stored values.
+    renamed_from: str | None = None
 
     def wire(self) -> features_pb2.Column:
         """Converts this definition to its protobuf message."""
@@ -108,6 +110,7 @@ class Column:
             nullable=self.nullable,
             rules=rules,
             pii=self.pii,
+            renamed_from=self.renamed_from or "",
             **_column_type(self.name, self.type),
         )
 

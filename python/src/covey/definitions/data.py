@@ -22,6 +22,8 @@ class Spine:
     timestamp: str | None = None
     since: Timestamp | None = None
     until: Timestamp | None = None
+    # Whether all rows of the view that share an entity and event time are examples, instead of only the last.
+    keep_ties: bool = False
 
     def wire(self) -> features.Spine:
         """Converts this definition to its protobuf message."""
@@ -33,6 +35,8 @@ class Spine:
             if self.timestamp is not None:
                 reason = "a deployment spine does not accept `timestamp`: it uses features as served"
                 raise InvalidError(reason, "omit it")
+            if self.keep_ties:
+                raise InvalidError("only a view spine accepts `keep_ties`", "omit it")
             served = features.Spine.ServedSpine(
                 deployment=self.deployment, from_micros=since, until_micros=until
             )
@@ -42,7 +46,11 @@ class Spine:
                 "a view spine requires `since` and `until`", "specify the time range of the examples"
             )
         view_spine = features.Spine.ViewSpine(
-            view=self.view, timestamp=self.timestamp or "", from_micros=since, until_micros=until
+            view=self.view,
+            timestamp=self.timestamp or "",
+            from_micros=since,
+            until_micros=until,
+            keep_ties=self.keep_ties,
         )
         return features.Spine(view=view_spine)
 

@@ -38,6 +38,14 @@ pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rej
         let field = format!("columns[{position}]");
         check_column_name(&format!("{field}.name"), &column.name)?;
         check_unique(&mut names, &format!("{field}.name"), column.name.clone())?;
+        if let Some(name) = &column.renamed_from {
+            check_column_name(&format!("{field}.renamed_from"), name)?;
+            ensure(
+                join_keys.iter().all(|key| key.name != *name),
+                &format!("{field}.renamed_from"),
+                || format!("`{name}` is a join key"),
+            )?;
+        }
         if let DataType::Vector(dimension) = column.data_type {
             ensure(
                 (1..=DIMENSION_MAX).contains(&dimension),
@@ -116,7 +124,7 @@ fn check_retention(view: &FeatureView, retention: i64) -> Result<(), Rejection> 
     )
 }
 
-/// Checks that `next` is compatible with `previous`: existing rows and tiles must keep their meaning.
+/// The rule for changes before cluster version 3: existing rows and tiles must keep their meaning.
 pub(super) fn check_compatible(previous: &FeatureView, next: &FeatureView) -> Result<(), Rejection> {
     ensure(previous.entity == next.entity, "entity", || {
         format!(

@@ -76,7 +76,7 @@ pub(super) fn check_view_change(draft: &Draft<'_>, next: &FeatureView) -> Result
                 let (name, service) = (&transformation.name, &service.name);
                 let reason =
                     format!("transformation `{name}` of feature service `{service}` would break: {reason}");
-                invalid("aggregates", reason)
+                super::breaks_service(draft, reason)
             })?;
             types.insert(formula.name, formula.data_type);
         }

@@ -11,6 +11,7 @@ use crate::rollout::{
     ActiveRollout, Evidence, ManualAction, PPM_SCALE, Progress, ROUTING_COLUMNS_MAX, Rollout, RolloutChange,
     RolloutTransition, STEPS_MAX, Stage, TRANSITION_HISTORY_MAX, Verdict, evaluate,
 };
+use crate::version::ClusterVersion;
 
 /// Advances a deployment's rollout. Returns the number of the latest rollout.
 pub(in crate::plan) fn update_rollout(
@@ -20,10 +21,14 @@ pub(in crate::plan) fn update_rollout(
 ) -> PlanResult {
     let key = Key::Deployment(name.to_owned());
     let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
-    let Some(plan) = record.spec.rollout.clone() else {
+    let (plan, is_revert) = (
+        record.spec.rollout.clone(),
+        matches!(change, RolloutChange::Revert { .. }),
+    );
+    if plan.is_none() && record.progress.is_none() && !is_revert {
         let hint = "declare `rollout`, or change the version without one";
         return Err(wrong_state("deployment", name, "without a rollout", hint).into());
-    };
+    }
     let previous = record.progress.take().unwrap_or_default();
     let mut update = RolloutUpdate {
         progress: previous.clone(),
@@ -31,12 +36,27 @@ pub(in crate::plan) fn update_rollout(
         by: draft.by,
     };
     match change {
-        RolloutChange::Aim { model, version } => {
-            if *model != record.spec.model {
-                return Err(conflict("model of deployment", name, model, &record.spec.model).into());
-            }
-            update.set_target(plan, *version);
+        RolloutChange::Aim { model, .. } | RolloutChange::Revert { model, .. }
+            if *model != record.spec.model =>
+        {
+            return Err(conflict("model of deployment", name, model, &record.spec.model).into());
         }
+        RolloutChange::Aim { version, .. } => match plan {
+            Some(plan) => update.set_target(plan, *version),
+            None if previous.is_settled_on(*version) => {}
+            None => {
+                // The target has moved on from the rolled-back version, so the replicas follow it again.
+                record.last_switch = Some((previous.stable, *version));
+                draft.put(key, record);
+                return Ok(CommandOutput::Number(previous.number));
+            }
+        },
+        RolloutChange::Revert { from, to, reason, .. } => update.revert((*from, *to), reason)?,
+        RolloutChange::Steer {
+            order: ManualAction::Promote | ManualAction::PromoteFully | ManualAction::Retry,
+            reason,
+            ..
+        } if plan.is_none() => update.undo_revert(name, reason)?,
         RolloutChange::Judge {
             number,
             step,
@@ -49,6 +69,12 @@ pub(in crate::plan) fn update_rollout(
         } => update.apply_action(name, *order, (reason, evidence))?,
     }
     let number = update.progress.number;
+    if draft.version >= ClusterVersion::V3
+        && !is_revert
+        && ![0, update.progress.stable].contains(&previous.stable)
+    {
+        record.last_switch = Some((previous.stable, update.progress.stable));
+    }
     if update.progress != previous {
         record.progress = Some(update.progress);
         draft.put(key, record);
@@ -69,6 +95,22 @@ pub(super) fn carry_over(previous: &DeploymentRecord, spec: &Deployment) -> Opti
         }),
         (None, Target::Alias(_)) => None,
     }
+}
+
+/// Keeps a rolled-back version out when a deployment of the same model is redeclared, unless its target changes to a fixed version.
+pub(super) fn keep_rollback(previous: &DeploymentRecord, next: &mut DeploymentRecord) {
+    let is_explicit =
+        matches!(next.spec.target, Target::Version(_)) && next.spec.target != previous.spec.target;
+    if next.progress.is_none() && !is_explicit {
+        next.progress = previous
+            .progress
+            .clone()
+            .filter(|progress| progress.rolled_back.is_some());
+    }
+    next.last_switch = match (previous.effective_spec().target, next.effective_spec().target) {
+        (Target::Version(old), Target::Version(new)) if old != new => Some((old, new)),
+        _ => previous.last_switch,
+    };
 }
 
 /// Validates a rollout declaration.
@@ -181,6 +223,44 @@ impl RolloutUpdate<'_> {
         Ok(())
     }
 
+    /// Sends all traffic to version `to`, and keeps `from` out.
+    fn revert(&mut self, (from, to): (u64, u64), reason: &str) -> Result<(), Rejection> {
+        check_text("reason", reason)?;
+        ensure(to > 0 && to != from, "version", || {
+            format!("{to} is not a version to return to from version {from}")
+        })?;
+        if (self.progress.stable, self.progress.rolled_back) != (to, Some(from)) {
+            self.record_for(from, Stage::RolledBack, reason, &Evidence::default());
+            (
+                self.progress.stable,
+                self.progress.rolled_back,
+                self.progress.current,
+            ) = (to, Some(from), None);
+        }
+        Ok(())
+    }
+
+    /// Sends all traffic to the rolled-back version.
+    fn undo_revert(&mut self, name: &str, reason: &str) -> Result<(), Rejection> {
+        check_text("reason", reason)?;
+        let missing = || {
+            wrong_state(
+                "deployment",
+                name,
+                "not rolled back",
+                "there is no version to promote",
+            )
+        };
+        self.progress.stable = self.progress.rolled_back.take().ok_or_else(missing)?;
+        self.record_for(
+            self.progress.stable,
+            Stage::Promoted,
+            reason,
+            &Evidence::default(),
+        );
+        Ok(())
+    }
+
     /// Applies a manual action.
     fn apply_action(
         &mut self,
@@ -269,6 +349,10 @@ impl RolloutUpdate<'_> {
             .current
             .as_ref()
             .map_or(0, |current| current.version);
+        self.record_for(version, to, reason, evidence);
+    }
+
+    fn record_for(&mut self, version: u64, to: Stage, reason: &str, evidence: &Evidence) {
         let history = &mut self.progress.history;
         if history.len() >= TRANSITION_HISTORY_MAX {
             history.remove(0);

@@ -51,8 +51,12 @@ impl<'a> Checker<'a> {
         head: &FeatureView,
         (now, version): (Timestamp, ClusterVersion),
     ) -> Self {
-        let columns = &schema.definition.columns;
-        let limits = columns.iter().map(|column| Limits::of(head, column)).collect();
+        let columns = &schema.stored().columns;
+        let limits = columns
+            .iter()
+            .enumerate()
+            .map(|(position, column)| Limits::of(head, position, column))
+            .collect();
         let latest = now.plus_micros(schema.definition.future_tolerance_micros);
         Self {
             schema,
@@ -106,7 +110,7 @@ impl<'a> Checker<'a> {
                 earliest.micros()
             ));
         }
-        let columns = &self.schema.definition.columns;
+        let columns = &self.schema.stored().columns;
         if row.values.len() != columns.len() {
             return Err(format!(
                 "{} values for the {} columns of schema version {}",
@@ -180,12 +184,9 @@ fn key_part(key: &JoinKey, value: &Value) -> Result<KeyPart, String> {
 }
 
 impl Limits {
-    fn of(head: &FeatureView, column: &Column) -> Self {
-        let windows = || {
-            head.aggregates
-                .iter()
-                .filter(|window| window.column == column.name)
-        };
+    fn of(head: &FeatureView, position: usize, column: &Column) -> Self {
+        let name = &head.columns.get(position).unwrap_or(column).name;
+        let windows = || head.aggregates.iter().filter(|window| window.column == *name);
         let magnitudes = windows().filter_map(|window| match window.function {
             Function::Variance | Function::Stddev => Some(SQUARED_MAGNITUDE_MAX),
             Function::DistinctCount | Function::TopK | Function::LastN => None,

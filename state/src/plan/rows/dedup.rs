@@ -5,84 +5,210 @@
 //!
 //! Rows from two different named producers are never duplicates. A row without a producer may have come from any of them, so it
 //! is compared with all rows.
+//!
+//! A row that only adds values for new columns replaces the stored row. The old version moves to [`Key::Replaced`], so earlier
+//! training sets still rebuild.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use super::events::EventChanges;
+use super::identity::{Relation, RowIdentity, fill};
+use super::{Batch, ValidRow};
+use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
-use crate::id::ViewId;
+use crate::event::{Event, EventVersion, Replacement};
+use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
-use crate::plan::rows::{Batch, ValidRow};
+use crate::output::RowWarning;
+use crate::plan::draft::Draft;
+use crate::read::event_of;
 use crate::record::Record;
 use crate::row::{Row, RowVersion};
 use crate::state_reader::{Fault, StateReader};
-use crate::value::Value;
 
-/// Removes the rows that are stored already from the batch, and returns their number. `current` has the newest row of each
-/// entity.
-pub(super) fn remove_duplicates(
-    view: &dyn StateReader,
-    view_id: ViewId,
-    batch: &mut Batch,
-    (current, copies): (&[Option<Row>], &[u32]),
-) -> Result<u32, Fault> {
-    if copies.is_empty() {
-        return Ok(0);
-    }
-    let mut missing = Vec::with_capacity(batch.rows.len());
-    let mut duplicates = 0;
-    for ValidRow { entity, row } in std::mem::take(&mut batch.rows) {
-        let copy = copies.get(row.ordinal as usize).copied().unwrap_or(0);
-        // Most rows are newer than every stored row of their entity and need no search.
-        let may_exist = current[entity].as_ref().is_some_and(|newest| {
-            (newest.event_time, newest.created_time) >= (row.event_time, row.created_time)
-        });
-        if copy > 0 && may_exist && equal_rows(view, (&batch.entities[entity], view_id), &row)? >= copy {
-            duplicates += 1;
-        } else {
-            missing.push(ValidRow { entity, row });
-        }
-    }
-    batch.rows = missing;
-    Ok(duplicates)
+/// The stored and pushed rows of an entity that have the same event time and created time.
+struct Simultaneous {
+    /// Oldest first.
+    stored: Vec<Row>,
+    /// The pushed rows that fill stored ones, by index in `stored`.
+    fills: BTreeMap<usize, Row>,
+    /// The pushed rows that are new events.
+    new: Vec<Row>,
 }
 
-/// How many rows of the entity have the same times and values, excluding those of other producers.
-fn equal_rows(
+/// Removes the rows that are stored already from the batch. `current` has the newest row of each entity.
+pub(super) fn remove_duplicates(
+    draft: &mut Draft<'_>,
+    (schema, identity): (&InstalledView, &RowIdentity<'_>),
+    (batch, changes): (&mut Batch, &mut EventChanges),
+    (current, copies): (&[Option<Row>], &[u32]),
+) -> Result<(), Fault> {
+    if copies.is_empty() || !schema.definition.event_key.is_empty() {
+        return Ok(());
+    }
+    // Most rows are newer than every stored row of their entity and need no search.
+    let may_exist = |ValidRow { entity, row }: &mut ValidRow| {
+        current[*entity]
+            .as_ref()
+            .is_some_and(|newest| times(newest) >= times(row))
+    };
+    let mut groups: BTreeMap<_, Vec<Row>> = BTreeMap::new();
+    for ValidRow { entity, row } in batch.rows.extract_if(.., may_exist) {
+        groups.entry((entity, times(&row))).or_default().push(row);
+    }
+    let mut replaced = BTreeSet::new();
+    for ((entity, (event_time, _)), pushed) in groups {
+        let scope = (&batch.entities[entity], schema.id);
+        let stored = stored_rows(draft.view(), scope, &pushed[0])?;
+        let mut rows = Simultaneous {
+            stored,
+            fills: BTreeMap::new(),
+            new: Vec::new(),
+        };
+        rows.classify(identity, (pushed, copies), changes);
+        if let Some(first) = rows.fills.keys().next().copied() {
+            changes
+                .removed
+                .entry(entity)
+                .or_default()
+                .extend(rows.stored[first..].iter().map(Row::version));
+            changes.changed.push((entity, event_time, replacement(draft)));
+            rows.replace_from(first, draft, scope);
+            replaced.insert(entity);
+        }
+        batch
+            .rows
+            .extend(rows.new.into_iter().map(|row| ValidRow { entity, row }));
+    }
+    // Replicas of all releases must add rows to tiles in the same order.
+    batch.rows.sort_by_key(|valid| valid.row.ordinal);
+    for entity in replaced {
+        draft.put(
+            Key::Replacement(batch.entities[entity].clone(), schema.id),
+            replacement(draft),
+        );
+    }
+    Ok(())
+}
+
+impl Simultaneous {
+    /// Sorts the pushed rows into duplicates, fills and new events. Each stored row accounts for one pushed row.
+    fn classify(
+        &mut self,
+        identity: &RowIdentity<'_>,
+        (pushed, copies): (Vec<Row>, &[u32]),
+        changes: &mut EventChanges,
+    ) {
+        let copy =
+            |row: &Row| (copies.get(row.ordinal as usize).copied().unwrap_or(0) as usize).checked_sub(1);
+        let relation = |index: usize, row: &Row| match self.stored[index].producer.zip(row.producer) {
+            Some((left, right)) if left != right => Relation::Different,
+            _ => identity.compare(&self.stored[index], row),
+        };
+        let (mut matched, mut missing, mut duplicates) = (BTreeSet::new(), Vec::new(), Vec::new());
+        for row in pushed {
+            let mut same = (0..self.stored.len()).filter(|index| relation(*index, &row) == Relation::Same);
+            match copy(&row).and_then(|copy| same.nth(copy)) {
+                Some(index) => {
+                    matched.insert(index);
+                    duplicates.push(row);
+                }
+                None => missing.push(row),
+            }
+        }
+        changes.duplicates += u32::try_from(duplicates.len()).unwrap_or(u32::MAX);
+        if let Some((last, newest)) = duplicates.last().zip(self.stored.last())
+            && missing.is_empty()
+            && identity.compare(newest, last) != Relation::Same
+        {
+            changes.warn(RowWarning::Superseded, last.ordinal);
+        }
+        for row in missing {
+            let free =
+                (0..self.stored.len()).filter(|index| copy(&row).is_some() && !matched.contains(index));
+            let related = free.map(|index| (relation(index, &row), index));
+            match related.filter(|(relation, _)| *relation != Relation::Same).min() {
+                Some((Relation::Fills, index)) => {
+                    matched.insert(index);
+                    self.fills.insert(index, row);
+                }
+                Some((Relation::Ambiguous, _)) => {
+                    changes.warn(RowWarning::DiffersByNull, row.ordinal);
+                    self.new.push(row);
+                }
+                _ => self.new.push(row),
+            }
+        }
+    }
+
+    /// Writes new versions of the stored rows from index `first` on. Including the unchanged ones preserves their order.
+    fn replace_from(&mut self, first: usize, draft: &mut Draft<'_>, (entity, view): (&EntityKey, ViewId)) {
+        let mut rows = Vec::new();
+        for (ordinal, old) in (0..).zip(self.stored.drain(first..)) {
+            let mut row = Row {
+                log_index: draft.position.index,
+                ordinal,
+                ..old.clone()
+            };
+            if let Some(pushed) = self.fills.remove(&(first + rows.len())) {
+                fill(&mut row, pushed);
+            }
+            let mut event = Event::default();
+            for row in [old.version(), row.version()] {
+                event.insert(EventVersion { row, deleted: false });
+            }
+            let id = event_of(&old, &[]).expect("a row without an event key is its own event");
+            draft.put(Key::Event(entity.clone(), view, id), event);
+            draft.delete(Key::History(entity.clone(), view, Reverse(old.version())));
+            draft.put(Key::Replaced(entity.clone(), view, Reverse(old.version())), old);
+            rows.push(row);
+        }
+        rows.append(&mut self.new);
+        (0..)
+            .zip(&mut rows)
+            .for_each(|(ordinal, row)| row.ordinal = ordinal);
+        self.new = rows;
+    }
+}
+
+/// A fill keeps the row's created time, so only reads bounded by a log index see the old version.
+const fn replacement(draft: &Draft<'_>) -> Replacement {
+    Replacement {
+        created_time: Timestamp::MIN,
+        log_index: draft.position.index,
+    }
+}
+
+const fn times(row: &Row) -> (Timestamp, Timestamp) {
+    (row.event_time, row.created_time)
+}
+
+/// The entity's stored rows with the same timestamps as `row`, oldest first.
+fn stored_rows(
     view: &dyn StateReader,
-    (entity, view_id): (&EntityKey, ViewId),
+    (entity, id): (&EntityKey, ViewId),
     row: &Row,
-) -> Result<u32, Fault> {
+) -> Result<Vec<Row>, Fault> {
     let newest = RowVersion {
         log_index: u64::MAX,
         ordinal: u32::MAX,
         ..row.version()
     };
-    let times = (row.event_time, row.created_time);
-    let mut equal = 0;
-    let from = Key::History(entity.clone(), view_id, Reverse(newest));
-    view.glance(&from, &mut |key, record| {
-        let (Key::History(key_entity, key_view, _), Record::Row(stored)) = (key, record) else {
-            return ControlFlow::Break(());
-        };
-        if key_entity != entity || *key_view != view_id || (stored.event_time, stored.created_time) != times {
-            return ControlFlow::Break(());
-        }
-        let is_foreign = stored
-            .producer
-            .zip(row.producer)
-            .is_some_and(|(left, right)| left != right);
-        equal += u32::from(!is_foreign && has_same_values(stored, row));
-        ControlFlow::Continue(())
-    })?;
-    Ok(equal)
-}
-
-/// Whether two rows have equal values. A column that one row lacks, because its schema version is older, counts as null.
-pub(super) fn has_same_values(left: &Row, right: &Row) -> bool {
-    let columns = left.values.len().max(right.values.len());
-    (0..columns).all(|column| {
-        let [left, right] = [left, right].map(|row| row.values.get(column).unwrap_or(&Value::Null));
-        left.same_bits(right)
-    })
+    let mut rows = Vec::new();
+    view.glance(
+        &Key::History(entity.clone(), id, Reverse(newest)),
+        &mut |key, record| match (key, record) {
+            (Key::History(owner, view, _), Record::Row(stored))
+                if owner == entity && *view == id && times(stored) == times(row) =>
+            {
+                rows.push(stored.clone());
+                ControlFlow::Continue(())
+            }
+            _ => ControlFlow::Break(()),
+        },
+    )?;
+    rows.reverse();
+    Ok(rows)
 }

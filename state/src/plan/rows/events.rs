@@ -7,13 +7,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use super::identity::{Relation, RowIdentity};
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
 use crate::event::{Event, EventVersion, Replacement};
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
+use crate::output::RowWarning;
 use crate::plan::draft::{Draft, PlanError};
-use crate::plan::rows::dedup::has_same_values;
 use crate::plan::rows::{Batch, ValidRow};
 use crate::read::event_of;
 use crate::record::Record;
@@ -29,8 +30,16 @@ pub(super) struct EventChanges {
     pub(super) changed: Vec<(usize, Timestamp, Replacement)>,
     /// Rows that repeat a known version.
     pub(super) duplicates: u32,
-    /// Accepted rows that do not become current: deletions, and versions older than the current one.
-    pub(super) non_current: u32,
+    /// See [`crate::output::CommandOutput::Rows`].
+    pub(super) warnings: BTreeMap<RowWarning, (u32, u32)>,
+}
+
+impl EventChanges {
+    /// Adds a warning about the row at this position.
+    pub(super) fn warn(&mut self, warning: RowWarning, ordinal: u32) {
+        let (count, first) = self.warnings.entry(warning).or_insert((0, ordinal));
+        (*count, *first) = (*count + 1, ordinal.min(*first));
+    }
 }
 
 /// Visits an entity's history rows that remain current, newest first, starting at event time `newest`.
@@ -66,16 +75,18 @@ struct EventUpdate {
     stored: Vec<Row>,
     /// Its new rows.
     new: Vec<Row>,
+    /// The position of the command's last row for it, if that row repeats a replaced version.
+    superseded: Option<u32>,
 }
 
 /// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
 pub(super) fn resolve_versions(
     draft: &mut Draft<'_>,
-    schema: &InstalledView,
+    (schema, identity): (&InstalledView, &RowIdentity<'_>),
     batch: &mut Batch,
     deleted: &BTreeSet<u32>,
 ) -> Result<EventChanges, PlanError> {
-    let positions = schema.definition.event_positions();
+    let positions = schema.stored().event_positions();
     if positions.is_empty() {
         return Ok(EventChanges::default());
     }
@@ -87,7 +98,10 @@ pub(super) fn resolve_versions(
             .get_mut(&(entity, event))
             .expect("every row's event was looked up");
         let is_deletion = deleted.contains(&row.ordinal);
-        changes.duplicates += u32::from(!pending.add_version(row, is_deletion));
+        changes.duplicates += u32::from(!pending.add_version(identity, row, is_deletion));
+    }
+    for ordinal in pending.values().filter_map(|pending| pending.superseded) {
+        changes.warn(RowWarning::Superseded, ordinal);
     }
     let mut replacements: BTreeMap<usize, Replacement> = BTreeMap::new();
     for pending in pending.into_values().filter(|pending| !pending.new.is_empty()) {
@@ -140,6 +154,7 @@ fn load_events(
             previous_current: stored.current().map(|version| version.row),
             event: stored,
             new: Vec::new(),
+            superseded: None,
         };
         updates.insert((entity, event), pending);
     }
@@ -163,20 +178,33 @@ fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) 
 
 impl EventUpdate {
     /// Adds a row as a version of the event. Returns `false` if it repeats a known version.
-    fn add_version(&mut self, mut row: Row, is_deletion: bool) -> bool {
+    fn add_version(&mut self, identity: &RowIdentity<'_>, mut row: Row, is_deletion: bool) -> bool {
         let has_created_time = row.created_time != row.event_time;
         let current = self.event.current().copied();
+        let is_same = |existing: &&Row| {
+            existing.event_time == row.event_time
+                && (!has_created_time || existing.created_time == row.created_time)
+                && identity.compare(existing, &row) == Relation::Same
+        };
+        let same: Vec<RowVersion> = self
+            .stored
+            .iter()
+            .chain(&self.new)
+            .filter(is_same)
+            .map(Row::version)
+            .collect();
+        let is_superseded = !is_deletion
+            && !has_created_time
+            && !same.is_empty()
+            && current.is_some_and(|it| !same.contains(&it.row));
+        self.superseded = is_superseded.then_some(row.ordinal);
         let is_duplicate = match is_deletion {
             true if has_created_time => {
                 let mut deletions = self.event.versions().iter().filter(|existing| existing.deleted);
                 deletions.any(|existing| existing.row.created_time == row.created_time)
             }
             true => current.is_some_and(|existing| existing.deleted),
-            false => self.stored.iter().chain(&self.new).any(|existing| {
-                existing.event_time == row.event_time
-                    && (!has_created_time || existing.created_time == row.created_time)
-                    && has_same_values(existing, &row)
-            }),
+            false => !same.is_empty(),
         };
         if is_duplicate {
             return false;
@@ -228,14 +256,12 @@ impl EventUpdate {
             match version(&row) {
                 Some(existing) if existing.row == current && !existing.deleted => {
                     batch.rows.push(ValidRow { entity: index, row });
-                    continue;
                 }
                 Some(existing) if !existing.deleted => {
                     draft.put(row_key(&entity, view, existing.row, false), row)
                 }
                 Some(_) | None => {}
             }
-            changes.non_current += 1;
         }
         let replacement = Replacement {
             created_time: current.created_time,

@@ -39,8 +39,8 @@ pub(super) fn put(
     batch: &Batch,
     changes: &EventChanges,
 ) -> Result<(), PlanError> {
-    let layout = Layout::of(&head.definition);
-    let hops = head.definition.hops();
+    let layout = Layout::of(head.stored());
+    let hops = head.stored().hops();
     if layout.is_empty() {
         return Ok(());
     }
@@ -128,13 +128,19 @@ fn complete_tile(
 ) -> Result<Tile, PlanError> {
     match (stored, key) {
         (None, _) => Ok(Tile::empty(layout)),
-        (Some(tile), Key::Tile(entity, _, hop, start)) if !layout.is_complete(&tile) => Ok(rebuild_tile(
-            draft.view(),
-            (entity, head),
-            (*hop, *start),
-            layout,
-            AsOf::EVERYTHING,
-        )?),
+        (Some(tile), Key::Tile(entity, _, hop, start)) if !layout.is_complete(&tile) => {
+            let mut rebuilt = rebuild_tile(
+                draft.view(),
+                (entity, head),
+                (*hop, *start),
+                layout,
+                AsOf::EVERYTHING,
+            )?;
+            if draft.version >= ClusterVersion::V3 {
+                rebuilt.keep_replacements_of(&tile);
+            }
+            Ok(rebuilt)
+        }
         (Some(tile), _) => Ok(tile),
     }
 }

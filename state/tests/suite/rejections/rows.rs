@@ -45,6 +45,7 @@ fn push_with_an_uninstalled_schema_is_rejected() {
         faults: BTreeMap::new(),
         copies: Vec::new(),
         deleted: BTreeSet::new(),
+        omitted: Default::default(),
     };
     assert_eq!(
         world.rejection(push),
@@ -151,6 +152,7 @@ fn future_event_beyond_the_tolerance_is_rejected() {
             accepted: 1,
             refused: Vec::new(),
             present: 0,
+            warnings: Default::default()
         }
     );
 }
@@ -197,6 +199,7 @@ fn invalid_timestamp_is_rejected_with_the_original_value() {
             faults: BTreeMap::from([(1, reason.clone())]),
             copies,
             deleted,
+            omitted: Default::default(),
         },
         other => other,
     };
@@ -207,7 +210,8 @@ fn invalid_timestamp_is_rejected_with_the_original_value() {
         CommandOutput::Rows {
             accepted: 1,
             refused,
-            present: 0
+            present: 0,
+            warnings: Default::default()
         }
     );
 }

@@ -51,6 +51,7 @@ pub(crate) async fn declare(fleet: &Fleet) -> Result<()> {
             }],
             ..v1::FeatureService::default()
         }],
+        atomic: false,
     };
     let applied = fleet.call(|connection| {
         let request = request.clone();

@@ -94,6 +94,7 @@ impl RequestGenerator {
             faults: BTreeMap::new(),
             copies: Vec::new(),
             deleted: BTreeSet::new(),
+            omitted: Default::default(),
         };
         self.request(now, command)
     }
@@ -207,6 +208,7 @@ fn view() -> InstalledView {
         nullable: false,
         rules: Vec::new(),
         pii: false,
+        renamed_from: None,
     };
     InstalledView {
         id: VIEW,
@@ -236,5 +238,6 @@ fn view() -> InstalledView {
         changed_at: Timestamp::from_micros(1),
         kept_since: None,
         loads: Default::default(),
+        storage: None,
     }
 }

@@ -2,8 +2,9 @@
 
 use covey_runtime::memory;
 use covey_runtime::service_plan::FeatureSource;
+use covey_state::catalog::InstalledView;
 use covey_state::read::{self, RowStatus};
-use covey_state::{Fault, Row, Value};
+use covey_state::{DataType, Fault, Row, Timestamp, Value};
 
 use super::{FeatureStatus, ViewRead, ViewValues};
 use crate::group::ReserveMemory;
@@ -14,6 +15,8 @@ const RESERVE_STEP_BYTES: u64 = 1 << 20;
 /// Builds the result of a [`ViewRead`].
 pub(super) struct ViewValuesBuilder<'a> {
     request: &'a ViewRead,
+    /// Features that need rows from before this time have incomplete history. Training sets check that in advance instead.
+    kept_since: Option<Timestamp>,
     values: ViewValues,
     /// String memory that is not reserved yet.
     unreserved_bytes: u64,
@@ -22,9 +25,14 @@ pub(super) struct ViewValuesBuilder<'a> {
 
 impl<'a> ViewValuesBuilder<'a> {
     /// An empty builder.
-    pub(super) fn new(request: &'a ViewRead, reserve: ReserveMemory<'a>) -> Self {
+    pub(super) fn new(
+        request: &'a ViewRead,
+        kept_since: Option<Timestamp>,
+        reserve: ReserveMemory<'a>,
+    ) -> Self {
         Self {
             request,
+            kept_since,
             values: ViewValues::not_found(request.sources.len(), request.rows.len()),
             unreserved_bytes: 0,
             reserve,
@@ -38,22 +46,28 @@ impl<'a> ViewValuesBuilder<'a> {
         stored_row: Option<&Row>,
         aggregates: impl IntoIterator<Item = Value>,
     ) -> Result<(), Fault> {
-        let view = &*self.request.view;
-        let status = stored_row.map(|row| {
-            let at = self.request.rows[index].1.at();
-            read::row_status(row, view.definition.ttl_micros, at)
-        });
+        let (view, at) = (&*self.request.view, self.request.rows[index].1.at());
+        let columns = &view.stored().columns;
+        let status = stored_row.map(|row| read::row_status(row, view.definition.ttl_micros, at));
         let mut aggregates = aggregates.into_iter();
         let lists = self.values.columns.iter_mut().zip(&mut self.values.statuses);
         for (source, (column, statuses)) in self.request.sources.iter().zip(lists) {
-            let (value, status) = match source {
-                FeatureSource::Column(position) => column_value(stored_row.zip(status), *position),
+            let (mut value, mut status) = match source {
+                FeatureSource::Column(position) => {
+                    column_value(stored_row.zip(status), (*position, columns[*position].data_type))
+                }
                 FeatureSource::Aggregate(_) => with_status(aggregates.next().unwrap_or(Value::Null)),
                 FeatureSource::EventTime => match stored_row {
                     Some(row) => (Value::Timestamp(row.event_time), FeatureStatus::Present),
                     None => (Value::Null, FeatureStatus::NotFound),
                 },
             };
+            if self
+                .kept_since
+                .is_some_and(|since| lacks_history((view, since), *source, at, stored_row))
+            {
+                (value, status) = (Value::Null, FeatureStatus::IncompleteHistory);
+            }
             self.unreserved_bytes += memory::estimate_strings([&value]);
             column[index] = value;
             statuses[index] = status;
@@ -89,14 +103,19 @@ impl<'a> ViewValuesBuilder<'a> {
 
 /// The value of a column of a row, if there is one.
 #[inline]
-fn column_value(row: Option<(&Row, RowStatus)>, position: usize) -> (Value, FeatureStatus) {
+fn column_value(
+    row: Option<(&Row, RowStatus)>,
+    (position, data_type): (usize, DataType),
+) -> (Value, FeatureStatus) {
     match row {
         None => (Value::Null, FeatureStatus::NotFound),
         Some((_, RowStatus::Expired)) => (Value::Null, FeatureStatus::OutsideMaxAge),
         // A row of an older schema version is shorter and has no value for columns that were added later.
         Some((row, RowStatus::Present)) => match row.values.get(position) {
-            Some(Value::Float64(number)) => (Value::Float64(*number), FeatureStatus::Present),
-            other => with_status(other.cloned().unwrap_or(Value::Null)),
+            Some(Value::Float64(number)) if data_type == DataType::Float64 => {
+                (Value::Float64(*number), FeatureStatus::Present)
+            }
+            other => with_status(other.cloned().unwrap_or(Value::Null).read_as(data_type)),
         },
     }
 }
@@ -108,4 +127,19 @@ fn with_status(value: Value) -> (Value, FeatureStatus) {
         FeatureStatus::Present
     };
     (value, status)
+}
+
+/// Whether a feature's value at `at` depends on rows from before `since`.
+fn lacks_history(
+    (view, since): (&InstalledView, Timestamp),
+    source: FeatureSource,
+    at: Timestamp,
+    newest: Option<&Row>,
+) -> bool {
+    let has_row =
+        matches!(source, FeatureSource::Column(_)) && newest.is_some_and(|row| row.event_time >= since);
+    !has_row
+        && source
+            .lookback_micros(view)
+            .is_some_and(|lookback| at < since.plus_micros(lookback))
 }

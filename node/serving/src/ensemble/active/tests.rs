@@ -18,6 +18,8 @@ fn record(ensemble: Option<Ensemble>, revision: u64) -> DeploymentRecord {
         changed_at: Timestamp::default(),
         progress: None,
         scaled: None,
+        last_switch: None,
+        service_revision: None,
     }
 }
 

@@ -1,6 +1,7 @@
-//! Garbage-collects local chunks of erased files, and of the partitions of finished batch predictions.
+//! Garbage-collects local artifact chunks.
 //!
-//! Only chunks that a record marks as garbage are removed. A chunk that was never referenced stays.
+//! Chunks of erased files and of finished batch partitions are removed at once. Any other unreferenced chunk is removed after a grace
+//! period, which protects uploads, builds and backups in progress.
 //!
 //! Invariants: a chunk is retained if any record needs it, if it was rewritten since (a record may be about to reference it), or
 //! if it may belong to a running batch prediction. If any record is unreadable, nothing is removed.
@@ -26,7 +27,48 @@ const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(60);
 /// A time for each chunk: its last write, or the cutoff for its removal.
 type ChunkTimes = BTreeMap<Digest, SystemTime>;
 
-/// Removes garbage chunks that nothing else needs.
+/// The number of passes per grace period.
+const PASSES_PER_GRACE: u32 = 24;
+
+/// Periodically removes unreferenced chunks. Runs as long as the node does.
+pub async fn run(ctx: Context) {
+    let grace = ctx.config.artifact_grace;
+    if grace.is_zero() {
+        return std::future::pending().await;
+    }
+    loop {
+        // sleep: a pass reads all records with files, so passes are rare.
+        tokio::time::sleep(grace / PASSES_PER_GRACE).await;
+        match remove_unreferenced(&ctx, grace).await {
+            Ok(0) => {}
+            Ok(chunks) => tracing::info!(chunks, "deleted unreferenced artifact chunks"),
+            Err(failure) => tracing::warn!(%failure, "garbage collection skipped; it will be retried"),
+        }
+    }
+}
+
+async fn remove_unreferenced(ctx: &Context, grace: Duration) -> Result<usize, Failure> {
+    let caller = Caller::internal("garbage").restart(tokio::time::Instant::now() + grace / 2);
+    let mut unreferenced = ctx.artifacts.list_local().await?;
+    let keep = |record: &Record| {
+        exclude_needed(record, &mut unreferenced);
+        if let Record::Job(job) = record
+            && !job.state.is_final()
+        {
+            for digest in BatchCheckpoint::partition_files(job)?
+                .iter()
+                .flat_map(|file| &file.chunks)
+            {
+                unreferenced.remove(digest);
+            }
+        }
+        Ok(())
+    };
+    for_each_record(ctx, &caller, &files::scan_start_keys(), keep).await?;
+    ctx.artifacts.collect_garbage(unreferenced, grace).await
+}
+
+/// Removes the chunks that a record marks as garbage and that nothing else needs.
 pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure> {
     let (mut candidates, now) = (ChunkTimes::new(), SystemTime::now());
     let kinds = [Key::Dataset(String::new(), 0), Key::Job(String::new())];

@@ -1,0 +1,217 @@
+//! Impact analysis: what a changed definition does to datasets and deployments.
+
+use std::collections::BTreeSet;
+
+use covey_proto::diff::{self, Fields};
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::catalog::{FeatureView, InstalledView};
+use covey_state::graph::{Kind, Vertex};
+use covey_state::lifecycle::Declarations;
+use covey_state::registry::VersionSpec;
+use covey_state::revision::ServiceRef;
+use covey_state::{ClusterVersion, Command, Record, Rejection};
+
+use crate::dependencies::Dependencies;
+use crate::dry_run::{self, DryRun, Edit, Mode};
+
+/// Rejects view changes that would discard data that a deployed version reads.
+pub(crate) async fn check_views(
+    context: &Context,
+    caller: &Caller,
+    declared: &Declarations,
+) -> Result<(), Failure> {
+    if !declared
+        .views
+        .iter()
+        .any(|view| may_discard_data(&context.control.current(), view))
+    {
+        return Ok(());
+    }
+    let views = declared.views.iter().cloned().map(Command::PutView);
+    let commands = views
+        .chain(declared.services.iter().cloned().map(Command::PutService))
+        .collect();
+    let run = dry_run::run(context, caller, commands, Mode::Atomic).await?;
+    let impact = Impact {
+        run: &run,
+        dependencies: Dependencies::read(context, caller).await?,
+    };
+    // Applying the declarations reports any other rejection.
+    Ok(run
+        .edits
+        .iter()
+        .flatten()
+        .try_for_each(|edit| impact.check(edit))?)
+}
+
+/// Whether a declaration drops a column or shortens the retention while there are deployments.
+pub(crate) fn may_discard_data(catalog: &ControlState, next: &FeatureView) -> bool {
+    let retention = |view: &FeatureView| view.retention_micros.unwrap_or(i64::MAX);
+    let discards = |view: &InstalledView| {
+        retention(next) < retention(&view.definition)
+            || view
+                .definition
+                .columns
+                .iter()
+                .any(|column| next.column_position(&column.name).is_none())
+    };
+    catalog.version() >= ClusterVersion::V3
+        && !catalog.deployments.is_empty()
+        && catalog.views.get(&next.name).is_some_and(discards)
+}
+
+/// A dry run, and the objects that depend on the definitions that it changes.
+pub(crate) struct Impact<'a> {
+    pub(crate) run: &'a DryRun,
+    pub(crate) dependencies: Dependencies,
+}
+
+impl Impact<'_> {
+    /// Describes one edit of the dry run.
+    pub(crate) fn describe(&self, edit: &Edit) -> Result<v1::PlannedChange, Rejection> {
+        self.check(edit)?;
+        let Some(before) = &edit.before else {
+            return Ok(v1::PlannedChange {
+                action: "create".to_owned(),
+                ..Default::default()
+            });
+        };
+        let mut change = v1::PlannedChange {
+            action: "unchanged".to_owned(),
+            ..Default::default()
+        };
+        let Some(after) = edit.after.as_ref().filter(|after| *after != before) else {
+            return Ok(change);
+        };
+        "update".clone_into(&mut change.action);
+        change.fields = diff::changes(&fields(before), &fields(after));
+        let object = match after {
+            Record::View(view) => {
+                change.backfills = view.backfill().map(|it| it.features.clone()).unwrap_or_default();
+                Kind::View.named(&view.definition.name)
+            }
+            Record::Service(service) => Kind::Service.named(&service.name),
+            _ => return Ok(change),
+        };
+        let downstream = self.dependencies.graph.downstream(&object);
+        for (dataset, revision) in self.dependencies.graph.edges() {
+            if (dataset.kind, revision.kind) == (Kind::Dataset, Kind::Revision)
+                && downstream.contains(revision)
+                && !self
+                    .redefined(ServiceRef::pinned(&revision.name, revision.version))
+                    .is_empty()
+            {
+                change.stale_datasets.push(dataset.label());
+            }
+        }
+        for (deployment, service, model) in self.deployed(&downstream) {
+            let redefined = self.redefined(service);
+            if model
+                .signature
+                .iter()
+                .any(|input| redefined.contains(&input.name))
+            {
+                change.deployments.push(deployment.to_owned());
+            }
+        }
+        change.deployments.dedup();
+        Ok(change)
+    }
+
+    /// Rejects an edit after which a deployed version could no longer compute its inputs.
+    fn check(&self, edit: &Edit) -> Result<(), Rejection> {
+        let Some(Record::View(view)) = &edit.after else {
+            return Ok(());
+        };
+        let name = &view.definition.name;
+        if !may_discard_data(&self.run.before, &view.definition) {
+            return Ok(());
+        }
+        let downstream = self.dependencies.graph.downstream(&Kind::View.named(name));
+        for (deployment, service, model) in self.deployed(&downstream) {
+            let problem = |catalog| {
+                ServicePlan::from_catalog(catalog, service)
+                    .ok()?
+                    .check_available(&model.signature)
+                    .err()
+            };
+            if let (None, Some(problem)) = (problem(&self.run.before), problem(&self.run.after)) {
+                return Err(Rejection::WrongState {
+                    kind: "feature view".to_owned(),
+                    name: name.clone(),
+                    state: format!("used by deployment `{deployment}`"),
+                    hint: format!("after this change, {problem}"),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// The features that the dry run changes, and that then differ from a pinned revision.
+    fn redefined(&self, pinned: ServiceRef<'_>) -> BTreeSet<String> {
+        let current = ServiceRef::current(pinned.name);
+        let mut features = self.run.after.changed_since(pinned);
+        if let (Ok(before), Ok(after)) = (
+            self.run.before.definitions(current),
+            self.run.after.definitions(current),
+        ) {
+            features = &features & &before.changed_features(&after);
+        }
+        features
+    }
+
+    /// Each model version of the deployments among `objects`, with the definitions that it is served with.
+    fn deployed(&self, objects: &BTreeSet<Vertex>) -> Vec<(&str, ServiceRef<'_>, &VersionSpec)> {
+        let mut found = Vec::new();
+        for deployment in objects.iter().filter(|it| it.kind == Kind::Deployment) {
+            let Some(record) = self.run.before.deployments.get(&deployment.name) else {
+                continue;
+            };
+            let upstream = self.dependencies.graph.upstream(deployment);
+            let models: Vec<&VersionSpec> = upstream
+                .iter()
+                .filter_map(|it| self.dependencies.versions.get(it))
+                .collect();
+            let shared = record
+                .pinned_service()
+                .or_else(|| models.iter().find_map(|model| model.pinned_service()));
+            found.extend(models.iter().filter_map(|model| {
+                Some((
+                    record.spec.name.as_str(),
+                    model.pinned_service().or(shared)?,
+                    *model,
+                ))
+            }));
+        }
+        found
+    }
+}
+
+/// The declared fields of a record.
+fn fields(record: &Record) -> Fields {
+    match record.clone() {
+        Record::View(mut view) => {
+            // Aggregates are compared by name, not by position.
+            view.definition
+                .aggregates
+                .iter_mut()
+                .for_each(|it| it.title = Some(it.name()));
+            diff::fields("FeatureView", &v1::FeatureView::from(view.definition))
+        }
+        Record::Namespace(it) => diff::fields("Namespace", &v1::Namespace::from(it)),
+        Record::Entity(it) => diff::fields("Entity", &v1::Entity::from(it)),
+        Record::Service(it) => diff::fields("FeatureService", &v1::FeatureService::from(it)),
+        Record::Pipeline(it) => diff::fields("Pipeline", &v1::Pipeline::from(*it)),
+        Record::Deployment(it) => diff::fields("DeploymentSpec", &v1::DeploymentSpec::from(it.spec)),
+        Record::Monitor(it) => diff::fields("Monitor", &v1::Monitor::from(it)),
+        Record::AlertRule(it) => diff::fields("AlertRule", &v1::AlertRule::from(it.rule)),
+        Record::Role(it) => diff::fields("Role", &v1::Role::from(it)),
+        Record::RoleBinding(it) => diff::fields("RoleBinding", &v1::RoleBinding::from(it)),
+        _ => Fields::new(),
+    }
+}

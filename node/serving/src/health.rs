@@ -1,0 +1,170 @@
+//! What a deployment accepts and whether it can serve, for clients and `covey doctor`.
+
+use std::collections::BTreeSet;
+
+use covey_proto::v1;
+use covey_proto::v1::deployment_signature::Input;
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
+use covey_state::DataType;
+use covey_state::deployment::DeploymentRecord;
+use covey_state::registry::ModelVersion;
+use tokio::time::Instant;
+
+use super::pinned::resolve;
+use super::{REPORT_TIMEOUT, adapt, ensemble, fetch_reports, with_replicas};
+
+/// The inputs of the version that serves a deployment.
+pub(super) async fn signature(
+    context: &Context,
+    caller: &Caller,
+    record: &DeploymentRecord,
+    replicas: &[v1::Replica],
+) -> Result<v1::DeploymentSignature, Failure> {
+    let version = serving_version(context, caller, record, replicas).await?;
+    let (inputs, mut candidate_inputs) = (accepted_inputs(context, &version)?, Vec::new());
+    let candidate = record
+        .progress
+        .as_ref()
+        .and_then(|it| it.current.as_ref())
+        .map(|it| it.version);
+    let mut others: BTreeSet<u64> = replicas
+        .iter()
+        .filter(|it| it.model == version.model)
+        .map(|it| it.version)
+        .chain(candidate)
+        .collect();
+    others.retain(|number| ![0, version.number].contains(number));
+    for number in others {
+        let other = registry::version(context, caller, &version.model, number).await;
+        for input in other
+            .and_then(|other| accepted_inputs(context, &other))
+            .unwrap_or_default()
+        {
+            if inputs
+                .iter()
+                .chain(&candidate_inputs)
+                .all(|known| known.name != input.name)
+            {
+                candidate_inputs.push(input);
+            }
+        }
+    }
+    Ok(v1::DeploymentSignature {
+        version: version.number,
+        raw: version.spec.service.is_none(),
+        inputs,
+        candidate_inputs,
+    })
+}
+
+/// A finding for each deployment that cannot serve, or does not serve its target version.
+pub async fn findings(context: &Context, caller: &Caller) -> Vec<v1::Finding> {
+    let records: Vec<_> = context.control.current().deployments.values().cloned().collect();
+    let (reports, mut found) = (fetch_reports(context, caller, &records).await, Vec::new());
+    // Unavailable groups have their own findings and must not delay them.
+    let caller = &caller
+        .clone()
+        .with_deadline(caller.deadline.min(Instant::now() + 2 * REPORT_TIMEOUT));
+    for record in records {
+        let (name, replicas) = (
+            &record.spec.name,
+            with_replicas(record.clone(), &reports).replicas,
+        );
+        let inputs = async {
+            adapt::inputs(
+                context,
+                caller,
+                &serving_version(context, caller, &record, &replicas).await?,
+            )
+            .await
+        };
+        let failure = inputs.await.err().filter(|failure| !failure.is_transient());
+        let error = replicas
+            .iter()
+            .map(|replica| &replica.error)
+            .find(|error| !error.is_empty());
+        let is_ready = replicas.iter().any(|replica| replica.state == "ready");
+        let is_unreachable =
+            !replicas.is_empty() && replicas.iter().all(|replica| replica.state == "unreachable");
+        let held = record
+            .progress
+            .as_ref()
+            .and_then(|it| Some((it.stable, it.rolled_back?, it.history.last()?)));
+        let (severity, what) = match (failure, error, held) {
+            (Some(failure), ..) => (v1::Severity::Critical, format!("it cannot serve: {failure}")),
+            (None, Some(error), _) if !is_ready => {
+                (v1::Severity::Critical, format!("it cannot serve: {error}"))
+            }
+            _ if is_unreachable => (
+                v1::Severity::Critical,
+                "it cannot serve: no replica is reachable".to_owned(),
+            ),
+            (None, Some(error), _) => (v1::Severity::Warning, format!("a replica reports: {error}")),
+            (None, None, Some((stable, target, last))) => (
+                v1::Severity::Notice,
+                format!(
+                    "version {stable} serves, because version {target} was rolled back: {}",
+                    last.reason
+                ),
+            ),
+            (None, None, None) => continue,
+        };
+        found.push(v1::Finding {
+            severity: severity.into(),
+            topic: "deployment".to_owned(),
+            subject: name.clone(),
+            what,
+            next: format!("see `covey deploy show {name}`"),
+        });
+    }
+    found
+}
+
+/// The version that serves or is loading; if that fails, the one that replicas keep. That of an ensemble has all members' inputs.
+async fn serving_version(
+    context: &Context,
+    caller: &Caller,
+    record: &DeploymentRecord,
+    replicas: &[v1::Replica],
+) -> Result<ModelVersion, Failure> {
+    let spec = record.effective_spec();
+    let number = match replicas
+        .iter()
+        .find(|it| it.version > 0 && it.model == spec.model && !it.error.is_empty())
+    {
+        Some(replica) => replica.version,
+        None => resolve(context, caller, &spec.primary()).await?.number,
+    };
+    let version = registry::version(context, caller, &spec.model, number).await?;
+    ensemble::public_version(context, caller, &spec, version).await
+}
+
+fn accepted_inputs(context: &Context, version: &ModelVersion) -> Result<Vec<Input>, Failure> {
+    let input = |name: &str, data_type: DataType, join_key| Input {
+        name: name.to_owned(),
+        data_type: v1::DataType::from(data_type).into(),
+        join_key,
+    };
+    let Some(service) = version.spec.pinned_service() else {
+        return Ok(adapt::model_inputs(version)
+            .iter()
+            .map(|(name, data_type)| input(name, *data_type, false))
+            .collect());
+    };
+    let plan = ServicePlan::from_catalog(&context.control.current(), service)?;
+    let is_key = |name: &str| {
+        plan.views
+            .iter()
+            .flat_map(|view| &view.keys)
+            .any(|key| key.name == name)
+    };
+    Ok(plan
+        .typed_inputs()
+        .into_iter()
+        .map(|(name, data_type)| input(name, data_type, is_key(name)))
+        .collect())
+}

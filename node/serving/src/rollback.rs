@@ -1,0 +1,136 @@
+//! Returns a deployment to an earlier version, with or without a declared rollout.
+
+use std::time::Duration;
+
+use covey_proto::v1;
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::catalog_sync::wait_for_propagation;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::deployment::{DeploymentRecord, Target};
+use covey_state::rollout::RolloutChange;
+use covey_state::{Command, GroupId, Rejection};
+
+use super::pinned::resolve;
+use super::{adapt, fetch_reports, with_replicas};
+
+/// How often the replicas are polled while they switch.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Rolls a deployment back, and waits until no reachable replica serves another version.
+pub async fn roll_back(
+    context: &Context,
+    caller: &Caller,
+    request: v1::RollBackRequest,
+) -> Result<v1::RolloutStatus, Failure> {
+    let v1::RollBackRequest {
+        name,
+        version,
+        reason,
+    } = request;
+    let find = || {
+        context
+            .control
+            .current()
+            .deployments
+            .get(&name)
+            .cloned()
+            .ok_or_else(|| context.control.missing("deployment", &name))
+    };
+    let record = find()?;
+    let from = resolve(context, caller, &record.spec.primary()).await?.number;
+    let to = match version {
+        0 => previous_version(context, caller, &record, from).await?,
+        version => version,
+    };
+    let model = record.spec.model;
+    // The version must still exist, and so must the data for its features.
+    adapt::inputs(
+        context,
+        caller,
+        &registry::version(context, caller, &model, to).await?,
+    )
+    .await?;
+    revert(
+        context,
+        caller,
+        &name,
+        RolloutChange::Revert {
+            model,
+            from,
+            to,
+            reason,
+        },
+    )
+    .await?;
+    while caller.remaining() > 2 * POLL_INTERVAL {
+        // sleep: no event reports that a replica on another node has switched.
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let record = find()?;
+        let reports = fetch_reports(context, caller, std::slice::from_ref(&record)).await;
+        let progress = record.progress.clone().unwrap_or_default();
+        if with_replicas(record, &reports)
+            .replicas
+            .iter()
+            .all(|replica| [0, to].contains(&replica.version))
+        {
+            return Ok(progress.into());
+        }
+    }
+    Err(Failure::DeadlineExceeded {
+        what: format!("waiting for `{name}` to load version {to} after its rollback"),
+    })
+}
+
+/// Commits a [`RolloutChange::Revert`] and waits until the nodes have it.
+pub(super) async fn revert(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+    change: RolloutChange,
+) -> Result<(), Failure> {
+    let command = Command::Rollout(name.to_owned(), change);
+    let applied = context
+        .groups
+        .propose_unique(caller, GroupId::CONTROL, command)
+        .await?;
+    wait_for_propagation(context, caller, |catalog| catalog.index >= applied.position.index)
+        .await
+        .map(drop)
+}
+
+/// The version that served before `target`. After a rollback this is the serving one, so repeating a rollback changes nothing.
+async fn previous_version(
+    context: &Context,
+    caller: &Caller,
+    record: &DeploymentRecord,
+    target: u64,
+) -> Result<u64, Failure> {
+    let stable = record
+        .progress
+        .as_ref()
+        .map(|it| it.stable)
+        .filter(|stable| ![0, target].contains(stable));
+    let switched = record
+        .last_switch
+        .filter(|(old, new)| *new == target && old != new)
+        .map(|(old, _)| old);
+    let previous = match (stable.or(switched), &record.spec.target) {
+        (None, Target::Alias(alias)) => {
+            let last = registry::alias_history(context, caller, &record.spec.model, alias)
+                .await?
+                .pop();
+            last.and_then(|moved| moved.previous)
+        }
+        (known, _) => known,
+    };
+    previous.ok_or_else(|| {
+        Failure::Rejected(Rejection::WrongState {
+            kind: "deployment".to_owned(),
+            name: record.spec.name.clone(),
+            state: format!("at version {target}, with no previous version on record"),
+            hint: "name the version to return to, with `covey rollback --to`".to_owned(),
+        })
+    })
+}

@@ -1,0 +1,99 @@
+//! Decides whether a new version can serve a deployment's current requests.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::registry::ModelVersion;
+
+use super::adapt;
+use super::query::PredictQuery;
+
+/// How long a successful request counts as current.
+const CURRENT_FOR: Duration = Duration::from_secs(300);
+/// The maximum number of request shapes remembered per deployment.
+const SHAPES_MAX: usize = 8;
+
+/// The shapes of a deployment's recent successful requests on this node.
+#[derive(Debug, Default)]
+pub(super) struct RecentRequests(Mutex<Vec<Shape>>);
+
+#[derive(Debug, Clone)]
+struct Shape {
+    columns: Vec<String>,
+    raw: bool,
+    /// For tensor requests, whether their columns are identified by position.
+    positional: Option<bool>,
+    seen: Instant,
+}
+
+impl RecentRequests {
+    /// Records a successful request.
+    pub(super) fn record(&self, query: &PredictQuery) {
+        // Under contention another request is being recorded, and a sample is enough.
+        let Ok(mut shapes) = self.0.try_lock() else { return };
+        let (columns, raw, seen) = (query.rows.names(), query.raw, Instant::now());
+        let positional = query.tensors().map(|tensors| tensors.in_order);
+        match shapes
+            .iter_mut()
+            .find(|it| (it.raw, it.positional) == (raw, positional) && it.columns == columns)
+        {
+            Some(shape) => shape.seen = seen,
+            None => {
+                shapes.sort_by_key(|shape| seen.duration_since(shape.seen));
+                shapes.truncate(SHAPES_MAX - 1);
+                shapes.push(Shape {
+                    columns: columns.to_vec(),
+                    raw,
+                    positional,
+                    seen,
+                });
+            }
+        }
+    }
+
+    /// Why `next` cannot serve the requests that `serving` does; `None` if it can.
+    pub(super) async fn obstacle(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        (serving, next): (&ModelVersion, &ModelVersion),
+    ) -> Result<Option<String>, Failure> {
+        let shapes = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for shape in shapes.iter().filter(|shape| shape.seen.elapsed() < CURRENT_FOR) {
+            let needed = shape.columns_of(context, caller, next).await?;
+            let missing = needed.iter().find(|name| !shape.columns.contains(name));
+            let reason = match (shape.positional, missing) {
+                (Some(true), _) if needed == shape.columns_of(context, caller, serving).await? => continue,
+                (Some(true), _) => {
+                    "current requests pass inputs by position, and its inputs differ".to_owned()
+                }
+                (_, Some(name)) => format!("it needs the column `{name}`, which current requests lack"),
+                (None, None) if !shape.raw && next.spec.service.is_none() => {
+                    "it has no feature service, and current requests are not raw".to_owned()
+                }
+                (_, None) => continue,
+            };
+            return Ok(Some(reason));
+        }
+        Ok(None)
+    }
+}
+
+impl Shape {
+    /// The columns that a version needs in a request of this kind.
+    async fn columns_of(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        version: &ModelVersion,
+    ) -> Result<Vec<String>, Failure> {
+        let inputs = match self.raw {
+            true => adapt::model_inputs(version),
+            false => adapt::inputs(context, caller, version).await?,
+        };
+        Ok(inputs.into_iter().map(|(name, _)| name).collect())
+    }
+}

@@ -1,0 +1,154 @@
+"""Plans changes, shows lineage, deletes objects and rolls deployments back."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+from . import api, datasets, effects
+from .applying import sort_definitions
+from .declared import invalidate_schemas
+from .definitions import Dataset, Definition, Training
+from .effects import Plan
+from .errors import InvalidError
+from .wire import definitions_pb2 as wire
+from .wire import serving_pb2 as serving
+
+# The request field for each kind that the server can plan, in the order of its response.
+_PLANNED = {
+    "Namespace": "namespaces",
+    "Entity": "entities",
+    "FeatureView": "views",
+    "FeatureService": "services",
+    "Pipeline": "pipelines",
+    "Deployment": "deployments",
+    "Monitor": "monitors",
+    "Role": "roles",
+    "RoleBinding": "bindings",
+}
+_DELETE = {"namespace": api.DELETE_NAMESPACE, "entity": api.DELETE_ENTITY, "view": api.DELETE_VIEW}
+_DELETE_VERSIONED = {"dataset": api.DELETE_DATASET, "model": api.DELETE_MODEL}
+
+
+@dataclass(frozen=True)
+class Change:
+    """What applying a definition would do."""
+
+    kind: str
+    name: str
+    # "create", "update", "unchanged" or "reject"; "not compared" for sources, models and training jobs.
+    action: str
+    # Why the definition would be rejected.
+    rejection: str = ""
+    # The old and new value of each changed field. An unset value is an empty string.
+    fields: dict[str, tuple[str, str]] = field(default_factory=dict)
+    # Deployments that keep the earlier definition until a retrained version is deployed.
+    deployments: list[str] = field(default_factory=list)
+    # Aggregates that will be backfilled from stored history.
+    backfills: list[str] = field(default_factory=list)
+    # Dataset versions that become stale, as NAME@VERSION.
+    stale_datasets: list[str] = field(default_factory=list)
+
+
+def plan(*definitions: Definition, atomic: bool = False) -> Plan[list[Change]]:
+    """Returns what `apply` would change and what depends on it, like `covey plan`. Changes nothing.
+
+    Args:
+        definitions: Objects such as `covey.Entity` and `covey.FeatureView`, in any order.
+        atomic: Whether to plan an atomic apply.
+    """
+    ordered: list[Any] = sort_definitions(definitions)
+    request = wire.CheckDefinitionsRequest(atomic=atomic)
+    for definition in ordered:
+        if name := _PLANNED.get(type(definition).__name__):
+            getattr(request, name).append(definition.wire())
+    reply = yield from effects.call(api.PLAN_DEFINITIONS, request)
+    stale = {dataset for change in reply.changes for dataset in change.stale_datasets}
+    planned, changes = iter(reply.changes), []
+    for definition in ordered:
+        kind = type(definition).__name__
+        if kind in _PLANNED:
+            changes.append(_change(kind, definition.name, next(planned)))
+        elif isinstance(definition, Dataset):
+            changes.append(Change(kind, definition.name, (yield from _dataset_action(definition, stale))))
+        else:
+            label = definition.id if isinstance(definition, Training) else definition.name
+            changes.append(Change(kind, label, "not compared"))
+    return changes
+
+
+def _change(kind: str, name: str, planned: wire.PlannedChange) -> Change:
+    return Change(
+        kind,
+        name,
+        planned.action or "reject",
+        planned.rejection,
+        {each.field: (each.before, each.after) for each in planned.fields},
+        list(planned.deployments),
+        list(planned.backfills),
+        list(planned.stale_datasets),
+    )
+
+
+def _dataset_action(dataset: Dataset, stale: set[str]) -> Plan[str]:
+    version = yield from datasets.up_to_date(dataset.wire(), definitions_only=True)
+    if version and f"{dataset.name}@{version}" not in stale:
+        return "unchanged"
+    return "update" if (yield from datasets.versions(dataset.name)) else "create"
+
+
+def lineage(of: str = "") -> Plan[list[tuple[str, str]]]:
+    """Returns the dependency graph, as pairs of an object and one that it depends on.
+
+    Args:
+        of: Limits the graph to what is upstream or downstream of an object, such as `view/payments` or
+            `model/fraud@3`.
+    """
+    reply = yield from effects.call(api.GET_LINEAGE, wire.GetLineageRequest(object=of))
+    return [(edge.object, edge.depends_on) for edge in reply.edges]
+
+
+def delete(
+    kind: Literal["namespace", "entity", "view", "dataset", "model"], name: str, version: int | None = None
+) -> Plan[None]:
+    """Permanently deletes an object. Raises `StateError` with the names of its dependents, if it has any.
+
+    Args:
+        kind: The kind of object.
+        name: The object's name.
+        version: The version of a dataset or model. Without one, all versions are deleted.
+    """
+    _check_version(version)
+    if kind in _DELETE_VERSIONED:
+        yield from effects.call(
+            _DELETE_VERSIONED[kind], wire.DeleteVersionedRequest(name=name, version=version)
+        )
+    elif kind not in _DELETE:
+        raise InvalidError(
+            f"kind `{kind}` is not supported", f"pass one of {', '.join(_DELETE | _DELETE_VERSIONED)}"
+        )
+    elif version is not None:
+        raise InvalidError(f"version {version} is given, but kind `{kind}` has no versions", "omit it")
+    else:
+        yield from effects.call(_DELETE[kind], wire.DeleteRequest(name=name))
+    yield from invalidate_schemas()
+
+
+def rollback(deployment: str, *, to: int | None = None, reason: str = "manual rollback") -> Plan[int]:
+    """Returns a deployment to its previous version, like `covey rollback`, and returns that version.
+
+    Args:
+        deployment: The deployment name.
+        to: The model version to serve instead of the previous one.
+        reason: The reason to record in the rollout history.
+    """
+    _check_version(to)
+    request = serving.RollBackRequest(name=deployment, version=to or 0, reason=reason)
+    status = yield from effects.call(api.ROLL_BACK, request)
+    yield from invalidate_schemas()
+    return status.stable
+
+
+def _check_version(version: int | None) -> None:
+    if version is not None and version < 1:
+        raise InvalidError(f"version {version} is not valid", "versions start at 1")

@@ -1,0 +1,137 @@
+//! Schema evolution: maps a view's declaration, which may change freely, to a storage schema that only grows.
+//!
+//! Invariant: a stored column and a tile part keep their positions permanently. Rows are therefore never rewritten, and every
+//! schema version can read the rows and tiles of every other one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minicbor::{Decode, Encode};
+
+use crate::backfill::BackfillProgress;
+use crate::catalog::{Column, FeatureView, InstalledView};
+use crate::value::{DataType, Value};
+
+/// Separates the last name of a dropped column from its position. Declared names cannot contain it.
+pub(crate) const DROPPED: char = '#';
+
+/// How the rows and tiles of a changed view are stored.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct StorageSchema {
+    /// Every column that the view has had, in row order. The aggregates are those that maintain earlier tile parts, followed by
+    /// the declared ones.
+    #[n(0)]
+    pub definition: FeatureView,
+    /// The first type of each widened column. Values that fit are still stored as that type, so equal values have equal bytes.
+    #[n(1)]
+    pub narrow_types: BTreeMap<usize, DataType>,
+    /// The schema version that restored each dropped column. Earlier rows may lack its value.
+    #[n(2)]
+    pub restored: BTreeMap<usize, u32>,
+    /// The columns that each earlier feature name exposed. Training sets and prediction logs keep those names.
+    #[n(3)]
+    pub former_features: BTreeMap<String, BTreeSet<usize>>,
+    /// The running backfill, if any.
+    #[n(4)]
+    pub backfill: Option<BackfillProgress>,
+}
+
+impl Column {
+    /// Whether this stored column is no longer declared.
+    pub fn is_dropped(&self) -> bool {
+        self.name.contains(DROPPED)
+    }
+
+    /// The name under which this stored column was last declared.
+    pub fn last_name(&self) -> &str {
+        self.name.split(DROPPED).next().unwrap_or_default()
+    }
+}
+
+impl FeatureView {
+    /// The previous name under which pushes may still send a renamed column, unless another column has taken it.
+    pub fn former_name<'a>(&self, column: &'a Column) -> Option<&'a str> {
+        column
+            .renamed_from
+            .as_deref()
+            .filter(|name| !column.is_dropped() && self.column_position(name).is_none())
+    }
+}
+
+impl InstalledView {
+    /// The columns and aggregates at their positions in rows and tiles.
+    pub fn stored(&self) -> &FeatureView {
+        self.storage
+            .as_ref()
+            .map_or(&self.definition, |storage| &storage.definition)
+    }
+
+    /// The declared columns, each with its position in stored rows.
+    pub fn columns(&self) -> impl Iterator<Item = (usize, &Column)> {
+        let declared = self.definition.columns.iter();
+        declared.filter_map(|column| Some((self.stored().column_position(&column.name)?, column)))
+    }
+
+    /// The position in [`Self::stored`] of the declared aggregate with this index.
+    pub fn aggregate_position(&self, index: usize) -> usize {
+        self.stored().aggregates.len() - self.definition.aggregates.len() + index
+    }
+
+    /// This schema version, reading the rows that the view has now. Their location and retention are not part of a definition.
+    #[must_use]
+    pub fn on_rows_of(&self, current: &Self) -> Self {
+        let mut view = Self {
+            id: current.id,
+            loads: current.loads.clone(),
+            kept_since: current.kept_since,
+            ..self.clone()
+        };
+        view.definition.retention_micros = current.definition.retention_micros;
+        view
+    }
+
+    /// The running backfill, if any.
+    pub fn backfill(&self) -> Option<&BackfillProgress> {
+        self.storage.as_ref()?.backfill.as_ref()
+    }
+
+    /// The names of the PII columns that a current or former feature exposes.
+    pub fn pii_columns(&self, feature: &str) -> Vec<&str> {
+        let former = self
+            .storage
+            .iter()
+            .filter_map(|storage| storage.former_features.get(feature));
+        let former = former.flatten().map(|position| &self.stored().columns[*position]);
+        let columns = self
+            .definition
+            .pii_columns(feature)
+            .chain(former.filter(|column| column.pii));
+        columns.map(Column::last_name).collect()
+    }
+
+    /// Converts the values of widened columns to their stored form.
+    pub(crate) fn narrow(&self, values: &mut [Value]) {
+        for (position, data_type) in self.storage.iter().flat_map(|storage| &storage.narrow_types) {
+            if let Some(value) = values.get_mut(*position)
+                && let Some(narrow) = value.stored_as(*data_type)
+                && narrow.as_number() == value.as_number()
+            {
+                *value = narrow;
+            }
+        }
+    }
+}
+
+impl Value {
+    /// A stored value as a schema version with this column type reads it. An integer that is out of range is null.
+    #[must_use]
+    #[inline]
+    pub fn read_as(self, data_type: DataType) -> Self {
+        match (&self, data_type) {
+            (Self::Int32(_), DataType::Int64)
+            | (Self::Int64(_), DataType::Int32)
+            | (Self::Float32(_), DataType::Float64)
+            | (Self::Float64(_), DataType::Float32) => self.stored_as(data_type).unwrap_or(Self::Null),
+            _ => self,
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! The dependency graph, which lineage, impact analysis and deletion read.
+//!
+//! Invariant: edges are the references in replicated records, so the graph cannot disagree with them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::dataset::{DatasetManifest, Spine};
+use crate::deployment::{DeploymentRecord, Target};
+use crate::key::Key;
+use crate::lifecycle::Deletion;
+use crate::record::Record;
+use crate::rejection::Rejection;
+use crate::revision::{ServiceRef, ServiceRevision};
+
+/// Maximum number of dependents named in a rejection.
+const NAMED_MAX: usize = 20;
+
+/// The kind of an object, ordered from upstream to downstream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs, reason = "the variants are the product's nouns")]
+pub enum Kind {
+    Namespace,
+    Entity,
+    View,
+    Source,
+    Column,
+    Service,
+    Revision,
+    Dataset,
+    Job,
+    Model,
+    Alias,
+    Pipeline,
+    Deployment,
+    Monitor,
+}
+
+/// An object in the graph, written `KIND/NAME` or `KIND/NAME@VERSION`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Vertex {
+    /// Its kind.
+    pub kind: Kind,
+    /// Its name. That of a column is `VIEW.COLUMN`, and that of an alias `MODEL@ALIAS`.
+    pub name: String,
+    /// The version of a revision, dataset or model; `None` for the object as a whole.
+    pub version: Option<u64>,
+}
+
+/// Maps each object to those that depend on it directly.
+#[derive(Debug, Default)]
+pub struct Graph(BTreeMap<Vertex, BTreeSet<Vertex>>);
+
+impl Kind {
+    /// The object of this kind with a name.
+    pub fn named(self, name: &str) -> Vertex {
+        self.at(name, None)
+    }
+
+    /// A version of the object of this kind with a name.
+    pub fn at(self, name: &str, version: impl Into<Option<u64>>) -> Vertex {
+        Vertex {
+            kind: self,
+            name: name.to_owned(),
+            version: version.into(),
+        }
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
+impl Vertex {
+    /// `NAME` or `NAME@VERSION`.
+    pub fn label(&self) -> String {
+        self.version
+            .map_or_else(|| self.name.clone(), |version| format!("{}@{version}", self.name))
+    }
+
+    /// Whether `other` is this object, or one of its versions or revisions.
+    fn covers(&self, other: &Self) -> bool {
+        let is_kind = self.kind == other.kind || (self.kind, other.kind) == (Kind::Service, Kind::Revision);
+        is_kind && self.name == other.name && (self.version.is_none() || self.version == other.version)
+    }
+}
+
+impl fmt::Display for Vertex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.kind, self.label())
+    }
+}
+
+impl From<&Deletion> for Vertex {
+    fn from(deletion: &Deletion) -> Self {
+        match deletion {
+            Deletion::Namespace(name) => Kind::Namespace.named(name),
+            Deletion::Entity(name) => Kind::Entity.named(name),
+            Deletion::View(name) => Kind::View.named(name),
+            Deletion::Dataset(name, version) => Kind::Dataset.at(name, *version),
+            Deletion::Model(name, version) => Kind::Model.at(name, *version),
+        }
+    }
+}
+
+impl From<ServiceRef<'_>> for Vertex {
+    fn from(service: ServiceRef<'_>) -> Self {
+        Kind::Revision.at(service.name, service.revision)
+    }
+}
+
+impl Graph {
+    /// The first key of each kind of record with edges in the control group.
+    pub fn control_keys() -> Vec<Key> {
+        let kinds: [fn(String) -> Key; 8] = [
+            Key::Namespace,
+            Key::Entity,
+            Key::View,
+            Key::Service,
+            Key::Deployment,
+            Key::Monitor,
+            Key::Pipeline,
+            |name| Key::Revision(name, 0),
+        ];
+        kinds.map(|key| key(String::new())).to_vec()
+    }
+
+    /// The first key of each kind of record with edges in a data group.
+    pub fn data_keys() -> Vec<Key> {
+        let name = String::new;
+        vec![
+            Key::Source(name()),
+            Key::Dataset(name(), 0),
+            Key::Job(name()),
+            Key::ModelVersion(name(), 0),
+            Key::Alias(name(), name()),
+        ]
+    }
+
+    /// Adds an object and the objects that it depends on.
+    pub fn link(&mut self, dependent: Vertex, dependencies: impl IntoIterator<Item = Vertex>) {
+        for dependency in dependencies {
+            self.0.entry(dependency).or_default().insert(dependent.clone());
+        }
+        self.0.entry(dependent).or_default();
+    }
+
+    /// Adds the references of a record.
+    pub fn add(&mut self, key: &Key, record: &Record) {
+        let Some(name) = key.name() else { return };
+        match (key, record) {
+            (_, Record::Namespace(it)) if !it.is_deleted() => self.link(Kind::Namespace.named(name), []),
+            (_, Record::Entity(it)) => {
+                self.link(Kind::Entity.named(name), [Kind::Namespace.named(&it.namespace)])
+            }
+            (_, Record::View(it)) => self.link(
+                Kind::View.named(name),
+                [Kind::Entity.named(&it.definition.entity)],
+            ),
+            (_, Record::Source(it)) => {
+                self.link(Kind::Source.named(name), [Kind::View.named(&it.source.view)])
+            }
+            (_, Record::Service(it)) => {
+                self.link(
+                    Kind::Service.named(name),
+                    it.views.iter().map(|it| Kind::View.named(&it.view)),
+                );
+            }
+            (Key::Revision(_, number), Record::Revision(it)) => self.add_revision(*number, it),
+            (_, Record::Dataset(it)) => self.add_dataset(it),
+            (_, Record::Job(job)) if !job.state.is_final() => {
+                let (spec, version) = (&job.spec, job.spec.batch.as_ref().map(|batch| batch.version));
+                let inputs = [
+                    Kind::Dataset.at(&spec.dataset, spec.dataset_version),
+                    Kind::Model.at(&spec.model, version),
+                ];
+                self.link(
+                    Kind::Job.named(name),
+                    inputs.into_iter().filter(|it| !it.name.is_empty()),
+                );
+            }
+            (_, Record::ModelVersion(it)) => {
+                let dataset = it
+                    .spec
+                    .lineage
+                    .dataset
+                    .iter()
+                    .map(|(name, version)| Kind::Dataset.at(name, *version));
+                self.link(
+                    Kind::Model.at(name, it.number),
+                    dataset.chain(it.spec.pinned_service().map(Vertex::from)),
+                );
+            }
+            (Key::Alias(_, alias), Record::AliasMove(it)) => {
+                self.link(
+                    Kind::Alias.named(&format!("{name}@{alias}")),
+                    [Kind::Model.at(name, it.version)],
+                );
+            }
+            (_, Record::Pipeline(it)) => {
+                self.link(
+                    Kind::Pipeline.named(name),
+                    [Kind::Dataset.named(&it.dataset), Kind::Model.named(&it.model)],
+                );
+            }
+            (_, Record::Deployment(it)) => self.add_deployment(it),
+            (_, Record::Monitor(it)) => {
+                let pipeline = it.pipeline.iter().map(|name| Kind::Pipeline.named(name));
+                self.link(
+                    Kind::Monitor.named(name),
+                    pipeline.chain([Kind::Deployment.named(&it.deployment)]),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    fn add_revision(&mut self, number: u64, revision: &ServiceRevision) {
+        for (view, position) in revision
+            .features()
+            .into_iter()
+            .flat_map(|feature| feature.columns)
+        {
+            let name = &revision.views[&view].stored().columns[position].name;
+            let column = Kind::Column.named(&format!("{view}.{name}"));
+            self.link(column.clone(), [Kind::View.named(&view)]);
+            self.link(Kind::Revision.at(&revision.service.name, number), [column]);
+        }
+    }
+
+    fn add_dataset(&mut self, dataset: &DatasetManifest) {
+        let spine = match &dataset.spec.spine {
+            Spine::View { view, .. } => Some(Kind::View.named(view)),
+            Spine::File { .. } | Spine::Served { .. } => None,
+        };
+        let inputs = spine.into_iter().chain([dataset.pinned_service().into()]);
+        self.link(Kind::Dataset.at(&dataset.spec.name, dataset.version), inputs);
+    }
+
+    fn add_deployment(&mut self, record: &DeploymentRecord) {
+        let deployment = Kind::Deployment.named(&record.spec.name);
+        let mut members = vec![record.spec.primary(), record.effective_spec().primary()];
+        members.extend(record.candidate());
+        if let Some(ensemble) = &record.spec.ensemble {
+            members.extend(ensemble.members().into_iter().map(|(_, member)| member.clone()));
+            members.extend(ensemble.fallback_member().cloned());
+        }
+        let targets = members.into_iter().map(|member| match member.target {
+            Target::Alias(alias) => Kind::Alias.named(&format!("{}@{alias}", member.model)),
+            Target::Version(version) => Kind::Model.at(&member.model, version),
+        });
+        self.link(
+            deployment,
+            targets.chain(record.pinned_service().map(Vertex::from)),
+        );
+    }
+
+    /// The object that is written as `text`, if the graph has it or one of its versions.
+    pub fn find(&self, text: &str) -> Option<Vertex> {
+        let mut forms = self.0.keys().flat_map(|it| [it.clone(), it.kind.named(&it.name)]);
+        forms.find(|it| it.to_string() == text)
+    }
+
+    /// Every edge, as dependent and dependency.
+    pub fn edges(&self) -> impl Iterator<Item = (&Vertex, &Vertex)> {
+        self.0
+            .iter()
+            .flat_map(|(dependency, all)| all.iter().map(move |dependent| (dependent, dependency)))
+    }
+
+    /// An object's versions, and everything that depends on them directly or indirectly.
+    pub fn downstream(&self, object: &Vertex) -> BTreeSet<Vertex> {
+        self.reach(object, &|_| true)
+    }
+
+    /// An object's versions, and everything that they depend on directly or indirectly.
+    pub fn upstream(&self, object: &Vertex) -> BTreeSet<Vertex> {
+        let mut reversed = Self::default();
+        for (dependent, dependency) in self.edges() {
+            reversed.link(dependency.clone(), [dependent.clone()]);
+        }
+        reversed.downstream(object)
+    }
+
+    /// Checks that an object can be deleted.
+    ///
+    /// # Errors
+    /// Names the objects that depend on it.
+    pub fn check_unused(&self, object: &Vertex) -> Result<(), Rejection> {
+        let is_deleted_too = |it: &Vertex| match it.kind {
+            Kind::Column | Kind::Revision => true,
+            Kind::Alias => object.version.is_none(),
+            _ => object.covers(it),
+        };
+        let reached = self.reach(object, &is_deleted_too);
+        let mut names: Vec<String> = reached
+            .iter()
+            .filter(|it| !is_deleted_too(it))
+            .map(|it| format!("{} `{}`", it.kind, it.label()))
+            .collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        if names.len() > NAMED_MAX {
+            let others = names.split_off(NAMED_MAX).len();
+            names.push(format!("and {others} more"));
+        }
+        Err(Rejection::WrongState {
+            kind: object.kind.to_string(),
+            name: object.label(),
+            state: format!("used by {}", names.join(", ")),
+            hint: format!("delete or change those first; see `covey lineage {object}`"),
+        })
+    }
+
+    /// The objects reached from `start` by following the dependents of those that satisfy `follows`.
+    fn reach(&self, start: &Vertex, follows: &dyn Fn(&Vertex) -> bool) -> BTreeSet<Vertex> {
+        let mut pending: Vec<&Vertex> = self.0.keys().filter(|it| start.covers(it)).collect();
+        let mut reached = BTreeSet::new();
+        while let Some(vertex) = pending.pop() {
+            if reached.insert(vertex.clone()) && follows(vertex) {
+                pending.extend(&self.0[vertex]);
+            }
+        }
+        reached
+    }
+}

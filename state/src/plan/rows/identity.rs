@@ -1,0 +1,124 @@
+//! Decides whether a pushed row is the same event as a stored one, independently of their schema versions.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use crate::catalog::InstalledView;
+use crate::key::Key;
+use crate::plan::draft::Draft;
+use crate::record::Record;
+use crate::row::Row;
+use crate::state_reader::Fault;
+use crate::value::{DataType, Value};
+use crate::version::ClusterVersion;
+
+/// How a pushed row relates to a stored row with the same entity and timestamps, from closest to most distant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Relation {
+    /// It adds no information.
+    Same,
+    /// It adds values that the stored row was written without.
+    Fills,
+    /// They differ only by explicit nulls in added columns. They count as two events, which may be unintended.
+    Ambiguous,
+    /// It is another event.
+    Different,
+}
+
+/// Compares the rows of one command with stored rows.
+pub(super) struct RowIdentity<'a> {
+    /// `None` before cluster version 3, when a missing value was a null.
+    schema: Option<&'a InstalledView>,
+    /// The number of columns that the view was created with.
+    original_columns: usize,
+    /// The added and dropped columns that the command has no values for.
+    absent: BTreeSet<usize>,
+}
+
+impl<'a> RowIdentity<'a> {
+    /// `omitted` has the positions of the columns that the client did not send.
+    pub(super) fn new(
+        draft: &Draft<'_>,
+        schema: &'a InstalledView,
+        omitted: &BTreeSet<usize>,
+    ) -> Result<Self, Fault> {
+        let columns = &schema.stored().columns;
+        let mut original_columns = columns.len();
+        if schema.schema_version > 1 {
+            draft.scan(&Key::Schema(schema.id, 0), &mut |_, record| {
+                if let Record::View(first) = record {
+                    original_columns = first.stored().columns.len();
+                }
+                ControlFlow::Break(())
+            })?;
+        }
+        let is_absent =
+            |it: &usize| *it >= original_columns || columns.get(*it).is_some_and(|it| it.is_dropped());
+        Ok(Self {
+            schema: (draft.version >= ClusterVersion::V3).then_some(schema),
+            original_columns,
+            absent: omitted.iter().copied().filter(is_absent).collect(),
+        })
+    }
+
+    /// Removes trailing absent values, so that a later push can tell them from nulls.
+    pub(super) fn trim(&self, values: &mut Vec<Value>) {
+        while values.last().is_some_and(Value::is_null) && self.absent.contains(&(values.len() - 1)) {
+            values.pop();
+        }
+    }
+
+    /// Compares the values of two rows.
+    pub(super) fn compare(&self, stored: &Row, pushed: &Row) -> Relation {
+        let mut relation = Relation::Same;
+        for position in 0..stored.values.len().max(pushed.values.len()) {
+            relation = relation.max(self.compare_column(stored, pushed, position));
+            if relation == Relation::Different {
+                break;
+            }
+        }
+        relation
+    }
+
+    fn compare_column(&self, stored: &Row, pushed: &Row, position: usize) -> Relation {
+        let [old, new] = [stored, pushed].map(|row| row.values.get(position).unwrap_or(&Value::Null));
+        if old.same_bits(new) || self.absent.contains(&position) {
+            return Relation::Same;
+        }
+        let Some(schema) = self.schema else {
+            return Relation::Different;
+        };
+        let restored = schema
+            .storage
+            .as_ref()
+            .and_then(|storage| storage.restored.get(&position));
+        let was_dropped = old.is_null() && restored.is_some_and(|since| stored.schema_version < *since);
+        let was_rounded = stored.schema_version < pushed.schema_version
+            && matches!((old, new), (Value::Float32(_), Value::Float64(_)))
+            && new
+                .stored_as(DataType::Float32)
+                .is_some_and(|rounded| rounded.same_bits(old));
+        if position >= pushed.values.len() {
+            Relation::Same
+        } else if position >= stored.values.len() || was_dropped || was_rounded {
+            Relation::Fills
+        } else if position >= self.original_columns && (old.is_null() || new.is_null()) {
+            Relation::Ambiguous
+        } else {
+            Relation::Different
+        }
+    }
+}
+
+/// Copies the values of `pushed` into `stored`, which it [fills](Relation::Fills).
+pub(super) fn fill(stored: &mut Row, pushed: Row) {
+    stored.schema_version = pushed.schema_version;
+    stored
+        .values
+        .resize(stored.values.len().max(pushed.values.len()), Value::Null);
+    for (target, value) in stored.values.iter_mut().zip(pushed.values) {
+        if !value.is_null() {
+            *target = value;
+        }
+    }
+}
