@@ -37,8 +37,8 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 	@cargo nextest run $(WORKSPACE) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, fuzzing and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity fuzz jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, fuzzing, lifecycle test and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity fuzz lifecycle jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
@@ -151,15 +151,26 @@ python-environment:
 		cp $(PYTHON_WANTED) $(PYTHON)/installed.txt; }
 
 # Uses the most recently built binary.
-.PHONY: python-check
-python-check: python-environment
+.PHONY: python-install
+python-install: python-environment
 	@strip -o $(PYTHON)/covey $(COVEY)
 	@rm -rf $(PYTHON)/wheel
 	@COVEY_BINARY=$(PYTHON)/covey $(PIP) wheel --no-deps --wheel-dir $(PYTHON)/wheel ./python
 	@$(PIP) install --force-reinstall --no-deps $(PYTHON)/wheel/*.whl
 	@$(PIP) install $(PYTHON)/wheel/*.whl
+
+.PHONY: python-check
+python-check: python-install
 	@cd python && for tool in "ruff check" "ruff format --check" mypy pytest; do \
 		$(PYTHON)/environment/bin/python -m $$tool || exit 1; done
+
+SEQUENCES ?= 500
+
+.PHONY: lifecycle
+lifecycle: release python-environment ## check SEQUENCES=500 random lifecycle sequences from seed FIRST against a reference model
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@cd python && COVEY_LIFECYCLE_SEQUENCES=$(SEQUENCES) COVEY_LIFECYCLE_SEED=$(FIRST) \
+		$(PYTHON)/environment/bin/python -m pytest tests/test_lifecycle.py
 
 # Failing inputs are written to tmp/ in the target directory, one file per kind of failure.
 SECONDS ?= 60

@@ -1,0 +1,89 @@
+"""The names of the invariants, and the assertions that report them."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from enum import Enum
+from typing import TypeVar
+
+import covey
+
+T = TypeVar("T")
+TIMEOUT_SECONDS = 60
+_POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.03, 0.25
+_thread = threading.local()
+
+
+class Invariant(Enum):
+    PREDICTION = "a version's prediction changes only when its input data does"
+    TRAINING = "online features equal training features"
+    RECOUNT = "features equal a recount of the events"
+    READABLE = "features stay readable"
+    ARTIFACTS = "referenced artifacts are readable, and datasets rebuild identically"
+    DOCTOR = "doctor reports exactly the deployments that cannot serve"
+    ROLLBACK = "a rolled-back version stays out"
+    DEPLOYMENT = "a deployment serves with the requested versions and settings"
+    OUTCOME = "an operation succeeds, warns or is rejected as the reference predicts"
+
+
+class ViolationError(Exception):
+    def __init__(self, invariant: Invariant, detail: str) -> None:
+        super().__init__(f"{invariant.value}: {detail}")
+        self.invariant = invariant
+
+
+def require(invariant: Invariant, condition: object, detail: str) -> None:
+    if not condition:
+        raise ViolationError(invariant, detail)
+
+
+def equal(invariant: Invariant, actual: object, expected: object, subject: str) -> None:
+    if actual != expected:
+        raise ViolationError(invariant, f"{subject}: got {actual}, expected {expected}")
+
+
+@contextmanager
+def succeeds(invariant: Invariant) -> Iterator[None]:
+    try:
+        yield
+    except covey.Error as error:
+        raise ViolationError(invariant, f"{type(error).__name__}: {error.reason}") from error
+
+
+@contextmanager
+def rejected(mentioning: str) -> Iterator[None]:
+    try:
+        yield
+    except (covey.InvalidError, covey.StateError) as error:
+        require(Invariant.OUTCOME, mentioning in error.reason, f"`{mentioning}` is not in: {error.reason}")
+    else:
+        raise ViolationError(Invariant.OUTCOME, f"expected a rejection that mentions `{mentioning}`")
+
+
+def record_warning(message: Warning | str, *_: object, **__: object) -> None:
+    """Replaces `warnings.showwarning`, because `pytest.warns` is not thread-safe."""
+    getattr(_thread, "warnings", []).append(str(message))
+
+
+@contextmanager
+def warns(mentioning: str, *, expected: bool = True) -> Iterator[None]:
+    _thread.warnings = []
+    yield
+    has_warned = any(mentioning in each for each in _thread.warnings)
+    equal(Invariant.OUTCOME, has_warned, expected, f"warning `{mentioning}` in {_thread.warnings}")
+
+
+def eventually(check: Callable[[], T]) -> T:
+    """Polls until a check passes. Raises its last failure after the timeout."""
+    deadline, delay = time.monotonic() + TIMEOUT_SECONDS, _POLL_SECONDS_MIN
+    while True:
+        try:
+            return check()
+        except (ViolationError, covey.UnavailableError):
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(delay)
+        delay = min(2 * delay, _POLL_SECONDS_MAX)

@@ -1,0 +1,146 @@
+"""A real two-node cluster. Groups have one replica, so reads and artifacts must cross nodes."""
+
+from __future__ import annotations
+
+import itertools
+import shutil
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+import covey
+from covey import effects, keeper
+from covey.v1 import cluster_pb2
+
+from .checks import TIMEOUT_SECONDS, Invariant, eventually, require
+
+T = TypeVar("T")
+M = TypeVar("M", bound=Message)
+NODES = 2
+
+
+class Node:
+    def __init__(self, binary: str, directory: Path) -> None:
+        self.binary, self.directory = binary, directory
+        with socket.create_server(("127.0.0.1", 0)) as api, socket.create_server(("127.0.0.1", 0)) as peer:
+            self.endpoint, peer_address = (f"127.0.0.1:{each.getsockname()[1]}" for each in (api, peer))
+        self.options = [
+            f"--data-dir={directory}",
+            f"--api-listen={self.endpoint}",
+            f"--peer-listen={peer_address}",
+        ]
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def start(self, *options: str) -> None:
+        command = [sys.executable, "-I", "-S", keeper.__file__, self.binary, "start", *self.options, *options]
+        with self.directory.with_suffix(".log").open("ab") as log:
+            self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
+
+    def connect(self) -> covey.Client:
+        return eventually(lambda: covey.connect(self.endpoint, timeout=TIMEOUT_SECONDS))
+
+    def stop(self) -> None:
+        if self._process:
+            self._process.communicate()
+            self._process = None
+
+
+class Cluster:
+    client: covey.Client
+
+    def __init__(self, binary: str, directory: Path) -> None:
+        self._binary, self._directory = binary, directory
+        self._nodes: list[Node] = []
+        self._numbers = itertools.count(1)
+        self._clients = ExitStack()
+
+    def start(self) -> None:
+        node = self._new_node()
+        self.cli("init", f"--data-dir={node.directory}", "--groups=2", "--replication-factor=1")
+        self._grow_from(node)
+
+    def close(self) -> None:
+        self._clients.close()
+        while self._nodes:
+            self._discard(self._nodes[-1])
+
+    def cli(self, *arguments: str) -> None:
+        command = [self._binary, *arguments, f"--endpoint=http://{self._nodes[0].endpoint}"]
+        result = subprocess.run(
+            command, capture_output=True, text=True, timeout=3 * TIMEOUT_SECONDS, check=False
+        )
+        require(Invariant.OUTCOME, result.returncode == 0, f"covey {' '.join(arguments)}: {result.stderr}")
+
+    def run(self, plan: effects.Plan[T]) -> T:
+        return self.client._connection.run(plan)  # noqa: SLF001 (for RPCs without a client method)
+
+    def call(self, method: str, request: Message, reply: type[M]) -> M:
+        return self.run(effects.call(effects.method(method, reply), request))
+
+    def cannot_serve(self) -> set[str]:
+        """The deployments that `covey doctor` reports as critical."""
+        reply = self.call("Cluster/Examine", cluster_pb2.ExamineRequest(), cluster_pb2.ExamineReply)
+        critical = ("deployment", cluster_pb2.SEVERITY_CRITICAL)
+        return {each.subject for each in reply.findings if (each.topic, each.severity) == critical}
+
+    def restart(self) -> None:
+        self._clients.close()
+        for node in self._nodes:
+            node.stop()
+        for node in self._nodes:
+            node.start()
+        self._connect()
+
+    def replace_node(self) -> None:
+        oldest = self._nodes[0]
+        name = self._name(oldest)
+        self._join()
+        self._nodes.append(self._nodes.pop(0))
+        self._connect()
+        self.cli("node", "decommission", name)
+        eventually(lambda: self.cli("node", "remove", name))
+        self._discard(oldest)
+
+    def back_up_and_restore(self) -> None:
+        backup = self._directory / "backup"
+        self.cli("backup", "create", str(backup))
+        self.close()
+        node = self._new_node()
+        self.cli("restore", str(backup), *node.options)
+        shutil.rmtree(backup)
+        self._grow_from(node)
+
+    def _grow_from(self, first: Node) -> None:
+        first.start()
+        self._connect()
+        while len(self._nodes) < NODES:
+            self._join()
+
+    def _new_node(self) -> Node:
+        self._nodes.append(Node(self._binary, self._directory / f"node{next(self._numbers)}"))
+        return self._nodes[-1]
+
+    def _join(self) -> None:
+        node = self._new_node()
+        node.start(f"--join={self._nodes[0].endpoint}")
+        self.cli("node", "wait", eventually(lambda: self._name(node)))
+
+    def _name(self, node: Node) -> str:
+        status = self.call("Cluster/GetStatus", cluster_pb2.GetStatusRequest(), cluster_pb2.ClusterStatus)
+        names = [each.id for each in status.nodes if each.api_addr == node.endpoint]
+        require(Invariant.OUTCOME, names, f"{node.directory} has not joined")
+        return names[0]
+
+    def _connect(self) -> None:
+        self._clients.close()
+        self.client, *_ = [self._clients.enter_context(node.connect()) for node in self._nodes]
+
+    def _discard(self, node: Node) -> None:
+        node.stop()
+        self._nodes.remove(node)
+        shutil.rmtree(node.directory, ignore_errors=True)

@@ -1,0 +1,65 @@
+"""Deletes objects. A deletion is rejected while the object has dependents."""
+
+from __future__ import annotations
+
+from covey.v1 import features_pb2
+
+from ..checks import Invariant, equal, rejected
+from ..project import ALIAS, Project
+from ..reference import State
+from ..registry import operation, pick
+from .serving import remove_deployment
+
+
+@operation(when=lambda state: state.datasets)
+def delete_dataset(project: Project, choice: int) -> None:
+    state = project.state
+    version = pick(list(state.datasets), choice)
+    if version in state.models.values():
+        with rejected(project.model):
+            project.client.delete("dataset", project.dataset, version)
+    else:
+        project.client.delete("dataset", project.dataset, version)
+        del state.datasets[version]
+
+
+@operation(when=lambda state: len(state.models) > 1)
+def delete_model_version(project: Project, choice: int) -> None:
+    state = project.state
+    version = pick(list(state.models), choice)
+    is_target = state.deployment and state.deployment.target == version
+    if is_target or version in state.serving():
+        with rejected(ALIAS if is_target else project.deployment):
+            project.client.delete("model", project.model, version)
+    else:
+        project.client.delete("model", project.model, version)
+        del state.models[version]
+
+
+@operation(0.5)
+def delete_used_definitions(project: Project, _choice: int) -> None:
+    with rejected(project.service):
+        project.client.delete("view", project.view)
+    with rejected(project.view):
+        project.client.delete("entity", project.entity)
+
+
+@operation(0.2)
+def delete_all(project: Project, _choice: int) -> None:
+    """Ends every sequence. In the middle of one, the same names are then declared again."""
+    state, client = project.state, project.client
+    if state.deployment:
+        remove_deployment(project, project.deployment)
+    if state.models:
+        client.delete("model", project.model)
+    if state.datasets:
+        client.delete("dataset", project.dataset)
+    request = features_pb2.RemoveServiceRequest(name=project.service)
+    project.cluster.call("Features/RemoveService", request, features_pb2.RemoveServiceReply)
+    client.delete("view", project.view)
+    client.delete("view", project.labels)
+    client.delete("entity", project.entity)
+    names = (project.entity, project.view, project.service, project.dataset, project.model)
+    remaining = [edge for edge in client.lineage() if any(name in edge[1] for name in names)]
+    equal(Invariant.OUTCOME, remaining, [], "lineage after deletion")
+    project.state = State()

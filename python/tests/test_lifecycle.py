@@ -1,0 +1,125 @@
+"""Random lifecycle sequences match a reference model, and known faults do not.
+
+COVEY_LIFECYCLE_SEQUENCES is the number of sequences, and COVEY_LIFECYCLE_SEED the seed of the first one.
+COVEY_LIFECYCLE_SHRINK_SECONDS limits the time spent on minimizing a failure.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import closing
+
+import pyarrow as pa
+import pytest
+from lifecycle.checks import Invariant
+from lifecycle.cluster import Cluster
+from lifecycle.registry import Step
+from lifecycle.runner import Run, explore, replay
+from lifecycle.shrinking import shrink
+from test_releases import RELEASES
+
+from covey.node import find_binary
+
+SEQUENCES = int(os.environ.get("COVEY_LIFECYCLE_SEQUENCES", "4"))
+SEED = int(os.environ.get("COVEY_LIFECYCLE_SEED", "0"))
+SHRINK_SECONDS = int(os.environ.get("COVEY_LIFECYCLE_SHRINK_SECONDS", "180"))
+
+FAULTY_RELEASE = RELEASES / "338050b" / "covey.zst"
+PUSHED = [Step("declare"), Step("push")]
+TRAINED = [*PUSHED, Step("build"), Step("train")]
+DECLARE_WITH_RETENTION, DEPLOY_WITH_ROLLOUT = Step("declare", 1), Step("deploy", 1)
+FAULTS = {
+    "edit-changes-predictions": (Invariant.PREDICTION, [*TRAINED, Step("deploy"), Step("edit_expression")]),
+    "stale-dataset-is-reused": (
+        Invariant.TRAINING,
+        [*PUSHED, Step("build"), Step("edit_expression"), Step("build")],
+    ),
+    "filling-a-column-doubles-windows": (Invariant.RECOUNT, [*PUSHED, Step("add_column"), Step("re_push")]),
+    "longer-window-blocks-reads": (
+        Invariant.READABLE,
+        [DECLARE_WITH_RETENTION, Step("push"), Step("backfill_window")],
+    ),
+    "scaling-undoes-a-rollback": (
+        Invariant.ROLLBACK,
+        [
+            *TRAINED,
+            DEPLOY_WITH_ROLLOUT,
+            Step("train"),
+            Step("roll_out"),
+            Step("abort_rollout"),
+            Step("scale"),
+        ],
+    ),
+}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with closing(Cluster(find_binary(), tmp_path_factory.mktemp("lifecycle"))) as cluster:
+        cluster.start()
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def faulty_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    binary = tmp_path_factory.mktemp("faulty") / "covey"
+    with pa.input_stream(FAULTY_RELEASE, compression="zstd") as source, binary.open("wb") as target:
+        shutil.copyfileobj(source, target)
+    binary.chmod(0o755)
+    with closing(Cluster(str(binary), binary.parent)) as cluster:
+        cluster.start()
+        yield cluster
+    binary.unlink()
+
+
+def minimize(cluster: Cluster, failed: Run) -> list[Step]:
+    deadline = time.monotonic() + SHRINK_SECONDS
+
+    def fails(steps: list[Step]) -> bool:
+        violation = replay(cluster, steps).violation if time.monotonic() < deadline else None
+        return bool(violation and failed.violation and violation.invariant == failed.violation.invariant)
+
+    return shrink(failed.steps, fails)
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_known_fault_is_fixed(cluster: Cluster, fault: str) -> None:
+    steps = [*FAULTS[fault][1], Step("delete_all")]
+    run = replay(cluster, steps)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
+def test_random_sequences_match_the_reference(cluster: Cluster) -> None:
+    for batch in explore(cluster, range(SEED, SEED + SEQUENCES)):
+        if failed := {seed: run for seed, run in batch.items() if run.violation}:
+            lines = [f"seed {seed}, {run.steps[-1]}: {run.violation}" for seed, run in failed.items()]
+            seed = min(failed, key=lambda each: len(failed[each].steps))
+            lines.append(f"Rerun with COVEY_LIFECYCLE_SEED={seed} COVEY_LIFECYCLE_SEQUENCES=1, or replay:")
+            try:
+                failed[seed].steps = minimize(cluster, failed[seed])
+            finally:
+                # Report the failure even if the cluster breaks during shrinking.
+                pytest.fail("\n".join([*lines, str(failed[seed].steps)]))
+
+
+@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_known_fault_is_caught_in_the_release_that_has_it(faulty_cluster: Cluster, fault: str) -> None:
+    invariant, steps = FAULTS[fault]
+    run = replay(faulty_cluster, steps)
+    assert run.violation
+    assert (run.violation.invariant, run.steps) == (invariant, steps), str(run.violation)
+
+
+def test_shrinking_keeps_only_the_steps_and_choices_that_cause_the_failure() -> None:
+    def fails(steps: list[Step]) -> bool:
+        cause = Step("add_column", 7)
+        return cause in steps and any(each.operation == "re_push" for each in steps[steps.index(cause) :])
+
+    noise = [Step("push", 3), Step("restart"), Step("add_column", 2)]
+    steps = [Step("re_push", 1), *noise, Step("add_column", 7), *noise, Step("re_push", 9), *noise]
+    assert shrink(steps, fails) == [Step("add_column", 7), Step("re_push")]
