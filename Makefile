@@ -131,12 +131,13 @@ wheel: release ## build the Python package with the server inside, for this plat
 	@ls python/dist/*.whl
 
 .PHONY: python-bench
-python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files
+python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files, and backfills
 	@deploy/prerequisites.sh --bench
 	@$(PIP) install --force-reinstall --no-deps python/dist/*.whl
 	@$(PIP) install python/dist/*.whl pandas
 	@for system in covey parquet; do $(PYTHON)/environment/bin/python python/benchmarks/frames.py $$system || exit 1; done
 	@$(CACHE)/peers/feast/bin/python python/benchmarks/frames.py feast --rows 50000 --vectors 10000
+	@$(PYTHON)/environment/bin/python python/benchmarks/backfill.py
 
 .PHONY: python-test
 python-test: build ## test the Python package with a real node

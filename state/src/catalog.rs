@@ -290,13 +290,6 @@ impl InstalledView {
         let since = retention.map(|retention| now.plus_micros(-retention));
         since.max(self.kept_since)
     }
-
-    /// The earliest time as of which features can still be computed at `now`; `None` if there is no limit.
-    pub fn readable_since(&self, now: Timestamp) -> Option<Timestamp> {
-        let lookback = self.definition.lookback_micros();
-        self.retained_since(now)
-            .map(|retained| retained.plus_micros(lookback.unwrap_or(0)))
-    }
 }
 
 impl FeatureView {

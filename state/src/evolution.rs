@@ -24,14 +24,12 @@ pub struct StorageSchema {
     /// The first type of each widened column. Values that fit are still stored as that type, so equal values have equal bytes.
     #[n(1)]
     pub narrow_types: BTreeMap<usize, DataType>,
-    /// The schema version that restored each dropped column. Earlier rows may lack its value.
-    #[n(2)]
-    pub restored: BTreeMap<usize, u32>,
+
     /// The columns that each earlier feature name exposed. Training sets and prediction logs keep those names.
-    #[n(3)]
+    #[n(2)]
     pub former_features: BTreeMap<String, BTreeSet<usize>>,
     /// The running backfill, if any.
-    #[n(4)]
+    #[n(3)]
     pub backfill: Option<BackfillProgress>,
 }
 

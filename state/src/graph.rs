@@ -47,9 +47,14 @@ pub struct Vertex {
     pub version: Option<u64>,
 }
 
-/// Maps each object to those that depend on it directly.
+/// The objects and their dependencies.
 #[derive(Debug, Default)]
-pub struct Graph(BTreeMap<Vertex, BTreeSet<Vertex>>);
+pub struct Graph {
+    /// Maps each object to those that depend on it directly.
+    dependents: BTreeMap<Vertex, BTreeSet<Vertex>>,
+    /// The current names of each view's stored columns.
+    columns: BTreeMap<String, Vec<String>>,
+}
 
 impl Kind {
     /// The object of this kind with a name.
@@ -142,9 +147,12 @@ impl Graph {
     /// Adds an object and the objects that it depends on.
     pub fn link(&mut self, dependent: Vertex, dependencies: impl IntoIterator<Item = Vertex>) {
         for dependency in dependencies {
-            self.0.entry(dependency).or_default().insert(dependent.clone());
+            self.dependents
+                .entry(dependency)
+                .or_default()
+                .insert(dependent.clone());
         }
-        self.0.entry(dependent).or_default();
+        self.dependents.entry(dependent).or_default();
     }
 
     /// Adds the references of a record.
@@ -155,10 +163,18 @@ impl Graph {
             (_, Record::Entity(it)) => {
                 self.link(Kind::Entity.named(name), [Kind::Namespace.named(&it.namespace)])
             }
-            (_, Record::View(it)) => self.link(
-                Kind::View.named(name),
-                [Kind::Entity.named(&it.definition.entity)],
-            ),
+            (_, Record::View(it)) => {
+                let columns = it
+                    .stored()
+                    .columns
+                    .iter()
+                    .map(|column| column.last_name().to_owned());
+                self.columns.insert(name.clone(), columns.collect());
+                self.link(
+                    Kind::View.named(name),
+                    [Kind::Entity.named(&it.definition.entity)],
+                );
+            }
             (_, Record::Source(it)) => {
                 self.link(Kind::Source.named(name), [Kind::View.named(&it.source.view)])
             }
@@ -223,7 +239,8 @@ impl Graph {
             .into_iter()
             .flat_map(|feature| feature.columns)
         {
-            let name = &revision.views[&view].stored().columns[position].name;
+            let current = self.columns.get(&view).and_then(|names| names.get(position));
+            let name = current.unwrap_or(&revision.views[&view].stored().columns[position].name);
             let column = Kind::Column.named(&format!("{view}.{name}"));
             self.link(column.clone(), [Kind::View.named(&view)]);
             self.link(Kind::Revision.at(&revision.service.name, number), [column]);
@@ -259,13 +276,16 @@ impl Graph {
 
     /// The object that is written as `text`, if the graph has it or one of its versions.
     pub fn find(&self, text: &str) -> Option<Vertex> {
-        let mut forms = self.0.keys().flat_map(|it| [it.clone(), it.kind.named(&it.name)]);
+        let mut forms = self
+            .dependents
+            .keys()
+            .flat_map(|it| [it.clone(), it.kind.named(&it.name)]);
         forms.find(|it| it.to_string() == text)
     }
 
     /// Every edge, as dependent and dependency.
     pub fn edges(&self) -> impl Iterator<Item = (&Vertex, &Vertex)> {
-        self.0
+        self.dependents
             .iter()
             .flat_map(|(dependency, all)| all.iter().map(move |dependent| (dependent, dependency)))
     }
@@ -317,11 +337,11 @@ impl Graph {
 
     /// The objects reached from `start` by following the dependents of those that satisfy `follows`.
     fn reach(&self, start: &Vertex, follows: &dyn Fn(&Vertex) -> bool) -> BTreeSet<Vertex> {
-        let mut pending: Vec<&Vertex> = self.0.keys().filter(|it| start.covers(it)).collect();
+        let mut pending: Vec<&Vertex> = self.dependents.keys().filter(|it| start.covers(it)).collect();
         let mut reached = BTreeSet::new();
         while let Some(vertex) = pending.pop() {
             if reached.insert(vertex.clone()) && follows(vertex) {
-                pending.extend(&self.0[vertex]);
+                pending.extend(&self.dependents[vertex]);
             }
         }
         reached

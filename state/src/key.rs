@@ -175,6 +175,8 @@ pub enum Key {
     Backfill(ViewId),
     /// The last version number of an object whose versions may have gaps; see [`Key::last_number`].
     LastNumber(String),
+    /// Data: for each added or dropped column of a view, the last log index that stored nulls in place of omitted values.
+    Omissions(ViewId),
 }
 
 impl Key {
@@ -245,6 +247,7 @@ impl Key {
             | Self::Revision(..)
             | Self::DeletedView(_)
             | Self::Backfill(_)
+            | Self::Omissions(_)
             | Self::LastNumber(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
@@ -307,7 +310,7 @@ impl Key {
             | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) | Self::AccessSettings
             | Self::Audit(_) | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_)
             | Self::NextExperiment | Self::RunIndex(..)
-            | Self::DeletedView(_) | Self::Backfill(_) => None,
+            | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_) => None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! The values of a group's replicated map, one variant per kind of key.
 
+use std::collections::BTreeMap;
 use std::convert::identity;
 
 use minicbor::{Decode, Encode};
@@ -233,6 +234,9 @@ pub enum Record {
     /// See [`crate::Key::Backfill`].
     #[n(57)]
     Backfill(#[n(0)] BackfillCursor),
+    /// See [`crate::Key::Omissions`].
+    #[n(58)]
+    Omissions(#[n(0)] BTreeMap<usize, u64>),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -315,6 +319,7 @@ kinds! {
     AlertRule(AlertRuleState);
     SourceMark(Mark);
     Backfill(BackfillCursor);
+    Omissions(BTreeMap<usize, u64>);
 }
 
 kinds! {

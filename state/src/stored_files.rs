@@ -70,6 +70,7 @@ impl Record {
             | Self::SourceMark(_)
             | Self::Revision(_)
             | Self::Backfill(_)
+            | Self::Omissions(_)
             | Self::Notes(_) => Vec::new(),
         }
     }

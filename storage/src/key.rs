@@ -96,6 +96,7 @@ mod tag {
     pub(super) const DELETED_VIEW: u8 = 68;
     pub(super) const BACKFILL: u8 = 69;
     pub(super) const LAST_NUMBER: u8 = 70;
+    pub(super) const OMISSIONS: u8 = 71;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -202,6 +203,7 @@ mod tests {
             Key::DeletedView(covey_state::ViewId::new(3)),
             Key::Backfill(covey_state::ViewId::new(3)),
             Key::LastNumber("model/risk".to_owned()),
+            Key::Omissions(covey_state::ViewId::new(3)),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

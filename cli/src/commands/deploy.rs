@@ -202,7 +202,7 @@ impl Deploy {
     }
 }
 
-/// The declaration of a deployment, if it exists.
+/// The declaration of a deployment, if it exists and the caller may describe it.
 async fn declared(client: &Client, name: &str) -> Result<Option<v1::DeploymentSpec>, CliError> {
     match client
         .serving()
@@ -211,7 +211,14 @@ async fn declared(client: &Client, name: &str) -> Result<Option<v1::DeploymentSp
         })
         .await
     {
-        Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
+        Err(status)
+            if matches!(
+                status.code(),
+                tonic::Code::NotFound | tonic::Code::PermissionDenied
+            ) =>
+        {
+            Ok(None)
+        }
         reply => Ok(reply?
             .into_inner()
             .deployments

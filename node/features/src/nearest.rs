@@ -70,9 +70,11 @@ pub async fn find(
 
 /// The position and the dimension of a column with vectors.
 fn vector_column(view: &InstalledView, name: &str) -> Result<(usize, u16), Failure> {
-    let definition = view.stored();
-    let position = definition.column_position(name);
-    let found = position.map(|position| (position, definition.columns[position].data_type));
+    let definition = &view.definition;
+    let found = view
+        .columns()
+        .find(|(_, column)| column.name == name)
+        .map(|(position, column)| (position, column.data_type));
     match found {
         Some((position, DataType::Vector(dimension))) => Ok((position, dimension)),
         Some((_, other)) => {

@@ -55,11 +55,15 @@ pub fn dead_letter(mut letter: v1::DeadLetter, view: &str, pii_policy: &PiiPolic
     let columns = letter.row.iter_mut().flat_map(|row| &mut row.columns);
     for column in columns.filter(|column| pii_policy.hides_in_view(view, &column.name)) {
         column.values.fill(v1::Value::default());
-        let quoted = format!("`{}`", column.name);
-        if letter.reason.contains(&quoted) {
-            letter.reason =
-                format!("column {quoted} is invalid; the reason is hidden because it has personal data");
-        }
+    }
+    // The reason has the name that the column had then.
+    let hidden = letter
+        .reason
+        .split('`')
+        .find(|name| pii_policy.hides_in_view(view, name));
+    if let Some(name) = hidden {
+        letter.reason =
+            format!("column `{name}` is invalid; the reason is hidden because it has personal data");
     }
     letter
 }

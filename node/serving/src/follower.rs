@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::loaded;
 use super::replica_table::ServedDeployment;
-use super::{adapt, rollback};
+use super::{health, rollback};
 
 /// How often the log of the model's group is checked for new entries; without any, a check costs only one comparison.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -278,16 +278,16 @@ impl FollowerState {
         let follows_alias = matches!(spec.target, Target::Alias(_))
             && serving.id.model == next.model
             && catalog.deployments.contains_key(&spec.name);
-        let obstacle = match adapt::inputs(context, caller, next).await {
+        let obstacle = match health::check_features(context, caller, next).await {
             Err(Failure::Rejected(rejection)) if follows_alias => Some(rejection.to_string()),
             Err(failure) => return Err(failure),
-            Ok(_) if follows_alias => {
+            Ok(()) if follows_alias => {
                 local
                     .recent
                     .obstacle(context, caller, (&serving.version, next))
                     .await?
             }
-            Ok(_) => None,
+            Ok(()) => None,
         };
         let Some(reason) = obstacle else { return Ok(true) };
         tracing::warn!(

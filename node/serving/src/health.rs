@@ -2,16 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use covey_features::{online, retention};
 use covey_proto::v1;
 use covey_proto::v1::deployment_signature::Input;
 use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::DataType;
 use covey_state::deployment::DeploymentRecord;
 use covey_state::registry::ModelVersion;
+use covey_state::{DataType, Rejection};
 use tokio::time::Instant;
 
 use super::pinned::resolve;
@@ -61,6 +63,39 @@ pub(super) async fn signature(
     })
 }
 
+/// Checks that the data for a version's features exists as of now.
+pub(super) async fn check_features(
+    context: &Context,
+    caller: &Caller,
+    version: &ModelVersion,
+) -> Result<(), Failure> {
+    let Some(service) = version.spec.pinned_service() else {
+        return Ok(());
+    };
+    let plan = online::plan(
+        context,
+        caller,
+        service,
+        (Some(&version.spec.signature), &TableRows::default()),
+    )
+    .await?;
+    let now = context.clock.now();
+    retention::check(
+        &plan,
+        &online::resolve_read_times(context, vec![now], 1)?,
+        0..1,
+        now,
+    )
+    .map_err(|failure| {
+        Failure::Rejected(Rejection::WrongState {
+            kind: "model version".to_owned(),
+            name: format!("{}@{}", version.model, version.number),
+            state: "missing history".to_owned(),
+            hint: failure.to_string(),
+        })
+    })
+}
+
 /// A finding for each deployment that cannot serve, or does not serve its target version.
 pub async fn findings(context: &Context, caller: &Caller) -> Vec<v1::Finding> {
     let records: Vec<_> = context.control.current().deployments.values().cloned().collect();
@@ -75,7 +110,7 @@ pub async fn findings(context: &Context, caller: &Caller) -> Vec<v1::Finding> {
             with_replicas(record.clone(), &reports).replicas,
         );
         let inputs = async {
-            adapt::inputs(
+            check_features(
                 context,
                 caller,
                 &serving_version(context, caller, &record, &replicas).await?,

@@ -13,7 +13,7 @@ use covey_state::rollout::RolloutChange;
 use covey_state::{Command, GroupId, Rejection};
 
 use super::pinned::resolve;
-use super::{adapt, fetch_reports, with_replicas};
+use super::{fetch_reports, health, with_replicas};
 
 /// How often the replicas are polled while they switch.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ pub async fn roll_back(
     };
     let model = record.spec.model;
     // The version must still exist, and so must the data for its features.
-    adapt::inputs(
+    health::check_features(
         context,
         caller,
         &registry::version(context, caller, &model, to).await?,

@@ -183,7 +183,9 @@ def _apply_catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
         desired: list[Any] = [each for each in ordered if isinstance(each, kind)]
         for start in range(0, len(desired), _OBJECTS_MAX):
             batch = [each.wire() for each in desired[start : start + _OBJECTS_MAX]]
-            reply = yield from effects.call(api.APPLY_CATALOG, features.ApplyCatalogRequest(**{field: batch}))
+            request = features.ApplyCatalogRequest()
+            getattr(request, field).extend(batch)
+            reply = yield from effects.call(api.APPLY_CATALOG, request)
             versions = [applied.version for applied in reply.applied]
             names = [each.name for each in batch]
             results += [

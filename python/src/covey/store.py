@@ -56,7 +56,7 @@ class Features(Frame):
 
     @property
     def statuses(self) -> Frame:
-        """The status of each value: present, null, not found, outside max age, masked or incomplete history."""
+        """Each status: present, null, not found, outside max age, masked or incomplete history."""
         labels = pa.array([None, *_STATUSES])
         arrays = [pc.take(labels, column) for column in self._codes.columns]
         return Frame(pa.table(dict(zip(self.columns, arrays, strict=True))))

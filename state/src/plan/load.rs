@@ -115,8 +115,10 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
         None => return Err(wrong_state("view", &id.to_string(), "in use", "close it first").into()),
         Some(RetiredState::Closed) => {
             draft.put(Key::Retired(id), RetiredState::Cleared);
-            if draft.view().get(&Key::Backfill(id))?.is_some() {
-                draft.delete(Key::Backfill(id));
+            for key in [Key::Backfill(id), Key::Omissions(id)] {
+                if draft.view().get(&key)?.is_some() {
+                    draft.delete(key);
+                }
             }
             draft.delete_range(Key::DeadLetter(id, 0, 0), Key::DeadLetter(id, u64::MAX, 0));
         }

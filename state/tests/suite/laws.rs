@@ -101,7 +101,7 @@ proptest! {
         let mut world = TestGroup::default();
         log[..cut].iter().for_each(|request| drop(world.apply(request)));
         let taken = snapshot(&world.map);
-        let mut restored = TestGroup { map: restore(&taken), index: world.index };
+        let mut restored = TestGroup { map: restore(&taken), index: world.index, version: None };
         prop_assert_eq!(snapshot(&restored.map), taken);
         for request in &log[cut..] {
             prop_assert_eq!(bytes(&restored.apply(request)), bytes(&world.apply(request)));

@@ -15,12 +15,22 @@ pub(crate) const START: Timestamp = Timestamp::from_micros(1_700_000_000_000_000
 pub(crate) struct TestGroup {
     pub(crate) map: MemoryState,
     pub(crate) index: u64,
+    /// The cluster version of its requests; `None` for the newest.
+    pub(crate) version: Option<ClusterVersion>,
 }
 
 impl TestGroup {
     /// Creates a group and executes `commands`, which must all succeed.
     pub(crate) fn after(commands: impl IntoIterator<Item = Command>) -> Self {
-        let mut world = Self::default();
+        Self::at_version(ClusterVersion::CURRENT, commands)
+    }
+
+    /// Like [`Self::after`], in a cluster at this version.
+    pub(crate) fn at_version(version: ClusterVersion, commands: impl IntoIterator<Item = Command>) -> Self {
+        let mut world = Self {
+            version: Some(version),
+            ..Self::default()
+        };
         for command in commands {
             let outcome = world.execute(command.clone());
             assert!(outcome.is_ok(), "{command:?} was rejected: {outcome:?}");
@@ -60,7 +70,7 @@ impl TestGroup {
             at,
             by: "ada".to_owned(),
             command,
-            version: ClusterVersion::CURRENT,
+            version: self.version.unwrap_or(ClusterVersion::CURRENT),
             origin: None,
         }
     }

@@ -91,6 +91,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::REVISION => Key::Revision(reader.text()?, reader.u64()?),
         tag::DELETED_VIEW => Key::DeletedView(view(reader)?),
         tag::BACKFILL => Key::Backfill(view(reader)?),
+        tag::OMISSIONS => Key::Omissions(view(reader)?),
         tag::LAST_NUMBER => Key::LastNumber(reader.text()?),
         tag::SOURCE_MARK => Key::SourceMark(reader.text()?, reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),

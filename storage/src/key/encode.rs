@@ -96,6 +96,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Revision(name, number) => out.u8(tag::REVISION).text(name).u64(*number),
         Key::DeletedView(view) => out.u8(tag::DELETED_VIEW).u32(view.get()),
         Key::Backfill(view) => out.u8(tag::BACKFILL).u32(view.get()),
+        Key::Omissions(view) => out.u8(tag::OMISSIONS).u32(view.get()),
         Key::LastNumber(name) => out.u8(tag::LAST_NUMBER).text(name),
     }
 }

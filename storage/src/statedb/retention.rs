@@ -4,7 +4,7 @@
 //! nothing extra. Replicas do that at different times, so a comparison of replicas has to skip expired records.
 //!
 //! Invariant: a record is dropped only when it has been expired for a day, by the group's own clock, so no reader is affected if it
-//! checks [`covey_state::catalog::InstalledView::readable_since`].
+//! checks [`covey_state::catalog::InstalledView::retained_since`].
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

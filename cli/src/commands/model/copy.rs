@@ -126,7 +126,9 @@ fn is_copy(version: &v1::ModelVersion, expected: &v1::VersionSpec) -> bool {
             true => spec.artifacts == expected.artifacts,
             false => spec.lineage == expected.lineage && spec.metrics == expected.metrics,
         };
-        is_same && spec.service == expected.service && spec.signature == expected.signature
+        let digests = [&spec.inputs_sha256, &expected.inputs_sha256];
+        let has_same_inputs = digests[0] == digests[1] || digests.iter().any(|it| it.is_empty());
+        is_same && has_same_inputs && spec.service == expected.service && spec.signature == expected.signature
     })
 }
 

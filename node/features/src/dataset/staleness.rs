@@ -41,9 +41,25 @@ pub async fn up_to_date(
         .find(|it| it.spec == *spec && is_current(it)))
 }
 
-/// A warning for training on a version whose definitions have changed.
+/// A warning for training on a version whose definitions have changed, or may have.
 pub fn definition_warning(ctx: &Context, dataset: &DatasetManifest) -> Option<String> {
-    let changed = ctx.control.current().stale_features(dataset);
+    let catalog = ctx.control.current();
+    let changed = catalog.stale_features(dataset);
+    let has_expressions = || {
+        catalog
+            .definitions(dataset.pinned_service())
+            .is_ok_and(|it| !it.service.transformations.is_empty())
+    };
+    if dataset.service_revision.is_none()
+        && catalog.version() >= ClusterVersion::V3
+        && changed.is_empty()
+        && has_expressions()
+    {
+        let label = format!("{}@{}", dataset.spec.name, dataset.version);
+        return Some(format!(
+            "dataset `{label}` predates service revisions; run `covey dataset verify {label}` to check that it is not stale"
+        ));
+    }
     (!changed.is_empty()).then(|| {
         format!(
             "dataset `{}@{}` is stale: `{}` changed after it was built. The model is trained and served with the earlier definitions. \

@@ -149,7 +149,7 @@ fn required_columns(
 fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
     let known = &view.stored().columns;
     let is_match = |column: &covey_state::catalog::Column| {
-        column.name == name && column.data_type == DataType::Timestamp
+        column.name == name && !column.is_dropped() && column.data_type == DataType::Timestamp
     };
     known.iter().position(is_match).ok_or_else(|| {
         let reason = format!("view `{}` has no timestamp column `{name}`", view.definition.name);

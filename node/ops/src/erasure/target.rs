@@ -6,7 +6,7 @@ use covey_features::group::key_to_string;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
-use covey_state::catalog::{Entity, InstalledView, JoinKey, ViewSelection};
+use covey_state::catalog::{Column, Entity, InstalledView, JoinKey, ViewSelection};
 use covey_state::entity::EntityKey;
 use covey_state::{Rejection, Value};
 
@@ -100,8 +100,18 @@ impl Target {
             }
         }
         for view in catalog.views.values() {
-            let columns = view.definition.columns.iter().map(|column| &column.name);
-            let columns: Vec<&String> = columns.filter(|name| is_named(name)).collect();
+            let was_named = |column: &&Column| {
+                self.names
+                    .iter()
+                    .any(|name| name == column.last_name() || Some(name) == column.renamed_from.as_ref())
+            };
+            let columns: Vec<&str> = view
+                .stored()
+                .columns
+                .iter()
+                .filter(was_named)
+                .map(Column::last_name)
+                .collect();
             if !columns.is_empty() {
                 let names: Vec<&String> = view.join_keys.iter().map(|key| &key.name).collect();
                 let (view, columns, names) = (&view.definition.name, quoted(&columns), quoted(&names));

@@ -1,4 +1,4 @@
-//! Compares both versions on one request: one serves it, and the other then scores the same features.
+//! Compares both versions on one request: one serves it, and the other then scores the same rows.
 //!
 //! Invariant: only requests that succeed on the stable version count, so an invalid request or a store failure never counts
 //! against the candidate.
@@ -103,6 +103,12 @@ impl ShadowComparison {
         };
         let caller = Caller::internal("rollout").with_deadline(Instant::now() + timeout);
         let (started, loaded) = (Instant::now(), Arc::clone(&slot.loaded));
+        // Equal names mean equal values only within one service revision.
+        let (own, served) = (
+            loaded.version.spec.pinned_service(),
+            self.split.entry_for(self.side, local).1.loaded(),
+        );
+        let features = features.filter(|_| served.is_some_and(|it| it.version.spec.pinned_service() == own));
         let second = score_shadow(context, &caller, (query, features), slot).await;
         let second = Outcome {
             predictions: second.ok().map(|response| response.scores.predictions),

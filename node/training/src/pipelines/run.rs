@@ -7,7 +7,7 @@ use covey_registry::registry::{self, AliasChange};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::dataset::DatasetManifest;
+use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{Job, JobSpec, JobState};
 use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
 use covey_state::registry::ModelVersion;
@@ -173,9 +173,14 @@ impl RunnerState {
         };
         let caller = self.caller(run, "hold-out set");
         let sets = self.sets(run, &caller).await?;
-        let (holdout, _) =
+        let (holdout, warnings) =
             covey_features::dataset::build(&self.context, &caller, sets.holdout, &|_| false, |_, _| {})
                 .await?;
+        if let (Spine::Served { .. }, [warning, ..]) = (&holdout.spec.spine, warnings.as_slice()) {
+            return Ok(failed_step(&format!(
+                "the versions cannot be compared on the prediction log: {warning}"
+            )));
+        }
         Ok(Step::Enter(Stage::Gate {
             dataset_version: holdout.version,
             candidate,

@@ -30,11 +30,11 @@ pub(super) fn evolve(previous: &InstalledView, next: &FeatureView) -> Result<Sto
         .unwrap_or_else(|| StorageSchema {
             definition: before.clone(),
             narrow_types: BTreeMap::new(),
-            restored: BTreeMap::new(),
+
             former_features: BTreeMap::new(),
             backfill: None,
         });
-    let columns = place_columns(&mut storage, next, previous.schema_version + 1)?;
+    let columns = place_columns(&mut storage, next)?;
     let earlier: Vec<Aggregate> = before
         .aggregates
         .iter()
@@ -98,12 +98,8 @@ pub(super) fn evolve(previous: &InstalledView, next: &FeatureView) -> Result<Sto
     Ok(storage)
 }
 
-/// Returns the new stored columns, and records which ones are widened or restored by schema version `version`.
-fn place_columns(
-    storage: &mut StorageSchema,
-    next: &FeatureView,
-    version: u32,
-) -> Result<Vec<Column>, Rejection> {
+/// Returns the new stored columns, and records which ones are widened.
+fn place_columns(storage: &mut StorageSchema, next: &FeatureView) -> Result<Vec<Column>, Rejection> {
     let before = &storage.definition;
     let dropped = |(position, column): (usize, &Column)| Column {
         name: format!("{}{DROPPED}{position}", column.last_name()),
@@ -131,9 +127,7 @@ fn place_columns(
         if from != to {
             storage.narrow_types.insert(position, from);
         }
-        if earlier.is_dropped() {
-            storage.restored.insert(position, version);
-        }
+
         columns[position] = column.clone();
     }
     Ok(columns)

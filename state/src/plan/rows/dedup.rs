@@ -41,7 +41,7 @@ struct Simultaneous {
 /// Removes the rows that are stored already from the batch. `current` has the newest row of each entity.
 pub(super) fn remove_duplicates(
     draft: &mut Draft<'_>,
-    (schema, identity): (&InstalledView, &RowIdentity<'_>),
+    (schema, identity): (&InstalledView, &RowIdentity),
     (batch, changes): (&mut Batch, &mut EventChanges),
     (current, copies): (&[Option<Row>], &[u32]),
 ) -> Result<(), Fault> {
@@ -97,7 +97,7 @@ impl Simultaneous {
     /// Sorts the pushed rows into duplicates, fills and new events. Each stored row accounts for one pushed row.
     fn classify(
         &mut self,
-        identity: &RowIdentity<'_>,
+        identity: &RowIdentity,
         (pushed, copies): (Vec<Row>, &[u32]),
         changes: &mut EventChanges,
     ) {

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use super::identity::{Relation, RowIdentity};
+use super::identity::{Relation, RowIdentity, fill};
 use crate::catalog::InstalledView;
 use crate::entity::EntityKey;
 use crate::event::{Event, EventVersion, Replacement};
@@ -82,7 +82,7 @@ struct EventUpdate {
 /// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
 pub(super) fn resolve_versions(
     draft: &mut Draft<'_>,
-    (schema, identity): (&InstalledView, &RowIdentity<'_>),
+    (schema, identity): (&InstalledView, &RowIdentity),
     batch: &mut Batch,
     deleted: &BTreeSet<u32>,
 ) -> Result<EventChanges, PlanError> {
@@ -178,25 +178,18 @@ fn row_key(entity: &EntityKey, view: ViewId, row: RowVersion, is_current: bool) 
 
 impl EventUpdate {
     /// Adds a row as a version of the event. Returns `false` if it repeats a known version.
-    fn add_version(&mut self, identity: &RowIdentity<'_>, mut row: Row, is_deletion: bool) -> bool {
+    fn add_version(&mut self, identity: &RowIdentity, mut row: Row, is_deletion: bool) -> bool {
         let has_created_time = row.created_time != row.event_time;
         let current = self.event.current().copied();
-        let is_same = |existing: &&Row| {
-            existing.event_time == row.event_time
-                && (!has_created_time || existing.created_time == row.created_time)
-                && identity.compare(existing, &row) == Relation::Same
+        let repeated = if is_deletion {
+            None
+        } else {
+            self.repeated_version(identity, &mut row)
         };
-        let same: Vec<RowVersion> = self
-            .stored
-            .iter()
-            .chain(&self.new)
-            .filter(is_same)
-            .map(Row::version)
-            .collect();
-        let is_superseded = !is_deletion
-            && !has_created_time
-            && !same.is_empty()
-            && current.is_some_and(|it| !same.contains(&it.row));
+        let is_superseded = !has_created_time
+            && repeated
+                .zip(current)
+                .is_some_and(|(repeated, current)| repeated != current.row);
         self.superseded = is_superseded.then_some(row.ordinal);
         let is_duplicate = match is_deletion {
             true if has_created_time => {
@@ -204,7 +197,7 @@ impl EventUpdate {
                 deletions.any(|existing| existing.row.created_time == row.created_time)
             }
             true => current.is_some_and(|existing| existing.deleted),
-            false => !same.is_empty(),
+            false => repeated.is_some(),
         };
         if is_duplicate {
             return false;
@@ -219,6 +212,40 @@ impl EventUpdate {
         });
         self.new.push(row);
         true
+    }
+
+    /// The known version that `row` repeats, if any. A row that fills the current version inherits its other values instead.
+    fn repeated_version(&self, identity: &RowIdentity, row: &mut Row) -> Option<RowVersion> {
+        let has_created_time = row.created_time != row.event_time;
+        let has_times = |it: &&Row| {
+            it.event_time == row.event_time && (!has_created_time || it.created_time == row.created_time)
+        };
+        let versions: Vec<&Row> = self.stored.iter().chain(&self.new).filter(has_times).collect();
+        let current = self.event.current()?.row;
+        if let Some(current) = versions.iter().find(|it| it.version() == current) {
+            match identity.compare(current, row) {
+                Relation::Same => return Some(current.version()),
+                Relation::Fills => {
+                    let mut merged = (*current).clone();
+                    fill(&mut merged, row.clone());
+                    row.values = merged.values;
+                    return None;
+                }
+                Relation::Ambiguous | Relation::Different => {}
+            }
+        }
+        // Filling a replaced version must not undo the correction. If it was only filled itself, the row is a new correction.
+        let was_filled = |old: &Row| {
+            versions
+                .iter()
+                .any(|it| it.log_index > old.log_index && identity.compare(old, it) == Relation::Fills)
+        };
+        let repeats = |old: &&&Row| match identity.compare(old, row) {
+            Relation::Same => true,
+            Relation::Fills => !was_filled(old),
+            Relation::Ambiguous | Relation::Different => false,
+        };
+        versions.iter().find(repeats).map(|old| old.version())
     }
 
     /// Writes the event and its rows, except the new current row, which stays in the batch. Returns the replacement if

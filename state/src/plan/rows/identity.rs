@@ -1,6 +1,6 @@
 //! Decides whether a pushed row is the same event as a stored one, independently of their schema versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::catalog::InstalledView;
@@ -26,25 +26,29 @@ pub(super) enum Relation {
 }
 
 /// Compares the rows of one command with stored rows.
-pub(super) struct RowIdentity<'a> {
-    /// `None` before cluster version 3, when a missing value was a null.
-    schema: Option<&'a InstalledView>,
+pub(super) struct RowIdentity {
+    /// Before cluster version 3, a missing value is a null.
+    version: ClusterVersion,
+    /// See [`Key::Omissions`].
+    omissions: BTreeMap<usize, u64>,
     /// The number of columns that the view was created with.
     original_columns: usize,
     /// The added and dropped columns that the command has no values for.
     absent: BTreeSet<usize>,
 }
 
-impl<'a> RowIdentity<'a> {
-    /// `omitted` has the positions of the columns that the client did not send.
+impl RowIdentity {
+    /// Records the positions of the `omitted` columns that the client did not send.
     pub(super) fn new(
-        draft: &Draft<'_>,
-        schema: &'a InstalledView,
+        draft: &mut Draft<'_>,
+        schema: &InstalledView,
         omitted: &BTreeSet<usize>,
     ) -> Result<Self, Fault> {
         let columns = &schema.stored().columns;
         let mut original_columns = columns.len();
+        let (key, mut omissions) = (Key::Omissions(schema.id), BTreeMap::new());
         if schema.schema_version > 1 {
+            omissions = draft.get(&key)?.unwrap_or_default();
             draft.scan(&Key::Schema(schema.id, 0), &mut |_, record| {
                 if let Record::View(first) = record {
                     original_columns = first.stored().columns.len();
@@ -54,10 +58,22 @@ impl<'a> RowIdentity<'a> {
         }
         let is_absent =
             |it: &usize| *it >= original_columns || columns.get(*it).is_some_and(|it| it.is_dropped());
+        let absent: BTreeSet<usize> = omitted.iter().copied().filter(is_absent).collect();
+        // Trailing values are trimmed instead.
+        let last = (0..columns.len()).rfind(|it| !absent.contains(it)).unwrap_or(0);
+        if absent.range(..last).next().is_some() {
+            omissions.extend(
+                absent
+                    .range(..last)
+                    .map(|position| (*position, draft.position.index)),
+            );
+            draft.put(key, omissions.clone());
+        }
         Ok(Self {
-            schema: (draft.version >= ClusterVersion::V3).then_some(schema),
+            version: draft.version,
+            omissions,
             original_columns,
-            absent: omitted.iter().copied().filter(is_absent).collect(),
+            absent,
         })
     }
 
@@ -85,14 +101,14 @@ impl<'a> RowIdentity<'a> {
         if old.same_bits(new) || self.absent.contains(&position) {
             return Relation::Same;
         }
-        let Some(schema) = self.schema else {
+        if self.version < ClusterVersion::V3 {
             return Relation::Different;
-        };
-        let restored = schema
-            .storage
-            .as_ref()
-            .and_then(|storage| storage.restored.get(&position));
-        let was_dropped = old.is_null() && restored.is_some_and(|since| stored.schema_version < *since);
+        }
+        let was_omitted = old.is_null()
+            && self
+                .omissions
+                .get(&position)
+                .is_some_and(|last| stored.log_index <= *last);
         let was_rounded = stored.schema_version < pushed.schema_version
             && matches!((old, new), (Value::Float32(_), Value::Float64(_)))
             && new
@@ -100,7 +116,7 @@ impl<'a> RowIdentity<'a> {
                 .is_some_and(|rounded| rounded.same_bits(old));
         if position >= pushed.values.len() {
             Relation::Same
-        } else if position >= stored.values.len() || was_dropped || was_rounded {
+        } else if position >= stored.values.len() || was_omitted || was_rounded {
             Relation::Fills
         } else if position >= self.original_columns && (old.is_null() || new.is_null()) {
             Relation::Ambiguous

@@ -243,8 +243,8 @@ fn invalid_views_are_rejected() {
 }
 
 #[test]
-fn view_changes_must_be_backward_compatible() {
-    let mut world = TestGroup::after(samples::catalog());
+fn view_changes_must_be_backward_compatible_before_version_3() {
+    let mut world = TestGroup::at_version(covey_state::ClusterVersion::V2, samples::catalog());
     let mut rejection = |change: fn(&mut covey_state::catalog::FeatureView)| {
         let mut view = samples::payments();
         change(&mut view);

@@ -297,7 +297,7 @@ fn high_cardinality_aggregates_merge_across_tiles() {
 
 #[test]
 fn invalid_windows_are_rejected() {
-    let mut world = TestGroup::after(samples::catalog());
+    let mut world = TestGroup::at_version(ClusterVersion::V2, samples::catalog());
     let mut rejection = |change: fn(&mut Aggregate)| {
         let mut view = samples::payments();
         change(&mut view.aggregates[0]);

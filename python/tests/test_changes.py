@@ -1,0 +1,253 @@
+"""Changed definitions combined with ensembles, pipelines, bulk loads, PII and upgrades."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pytest
+from test_releases import RELEASES
+
+import covey
+from covey import Column
+from covey.node import find_binary
+
+RANGE = {"since": "2025-01-01", "until": "2025-01-15"}
+CARDS = covey.FeatureView(
+    name="cards", entity="card", columns=[Column("cap", "float64"), Column("age", "int32")]
+)
+PAYMENTS = covey.FeatureView(
+    name="payments",
+    entity="card",
+    columns=[Column("amount", "float64"), Column("fee", "float64"), Column("bad", "bool")],
+)
+SERVICE = covey.FeatureService(
+    name="risk",
+    views=[covey.Selection("cards")],
+    request={"amount": "float64"},
+    transformations={"used": "amount / cards__cap"},
+)
+PERCENT = replace(SERVICE, transformations={"used": "100 * amount / cards__cap"})
+DATASET = covey.Dataset(name="risk", service="risk", label="bad", spine=covey.Spine(view="payments", **RANGE))
+LIVE = covey.Deployment(name="risk", model="risk", alias="live", log_predictions=True)
+
+RANDOM = np.random.default_rng(0)
+CAPS = pd.DataFrame({"id": range(600), "cap": RANDOM.uniform(100, 1_000, 600), "age": 3})
+ROWS = pd.DataFrame({"id": range(600), "amount": RANDOM.uniform(1, 600, 600), "fee": RANDOM.random(600)})
+ROWS["event_time"] = pd.date_range("2025-01-01", periods=600, freq="h", tz="UTC")
+ROWS["bad"] = ROWS.amount / CAPS.cap > 0.7
+
+
+def cli(client: covey.Client, *words: str) -> Any:
+    assert client.node
+    command = [find_binary(), *words, "--endpoint", client.node.endpoint, "--output", "json"]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert result.returncode == 0 or words[0] == "doctor", result.stderr
+    return json.loads(result.stdout or "null")
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+
+
+def train(client: covey.Client, alias: str | None = None) -> int:
+    parameters = {"n_estimators": 10}
+    return client.train(
+        "risk", algorithm="gradient_boosting", model="risk", alias=alias, parameters=parameters
+    ).version
+
+
+def scores(client: covey.Client) -> list[float]:
+    return client.predict("risk", ROWS[:50])["prediction"].to_pylist()
+
+
+def enable_authentication(client: covey.Client) -> tuple[str, str]:
+    admin, engineer = (
+        cli(client, "token", "create", role, "--role", role)["token"] for role in ("admin", "engineer")
+    )
+    cli(client, "auth", "enable", "--token", admin)
+    return admin, engineer
+
+
+def deploy_first_version(client: covey.Client) -> None:
+    client.apply(covey.Entity(name="card", join_keys={"id": "int64"}), CARDS, PAYMENTS, SERVICE)
+    client.push("cards", CAPS, event_time="2024-12-01")
+    client.push("payments", ROWS)
+    client.apply(DATASET)
+    train(client, "live")
+    client.apply(LIVE)
+
+
+@pytest.fixture
+def live(tmp_path: Path) -> Iterator[covey.Client]:
+    """A client for a new node that serves version 1."""
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        deploy_first_version(client)
+        yield client
+
+
+def test_a_plan_names_the_impact_and_a_deployed_version_keeps_its_inputs(live: covey.Client) -> None:
+    before = scores(live)
+    service, dataset = live.plan(PERCENT, DATASET)
+    assert service.fields == {
+        "transformations[used].expression": ("amount / cards__cap", "100 * amount / cards__cap")
+    }
+    assert (service.deployments, service.stale_datasets, dataset.action) == (["risk"], ["risk@1"], "update")
+    with pytest.raises(covey.StateError, match=r"deployment `risk`.*column `age`"):
+        live.apply(replace(CARDS, columns=CARDS.columns[:1]))
+    renamed = replace(
+        CARDS, ttl="1d", columns=[Column("age", "int64"), Column("top", "float64", renamed_from="cap")]
+    )
+    live.apply(renamed, replace(SERVICE, transformations={"used": "cards__top"}), atomic=True)
+    assert scores(live) == before
+    cli(live, "dataset", "verify", "risk@1")
+    live.push("cards", CAPS, event_time="2024-12-01", replace=True)
+    cli(live, "feature", "service", "remove", "risk")
+    assert scores(live) == before
+    assert ("model/risk@1", "revision/risk@1") in live.lineage("column/cards.top")
+
+
+def test_revisions_are_not_mixed_in_ensembles_or_prediction_logs(live: covey.Client) -> None:
+    live.predict("risk", ROWS[:50], ids=range(50))
+    cli(live, "drift", "flush", "risk")
+    live.apply(PERCENT, DATASET)
+    average = covey.Average([(covey.Member("risk", version=train(live)), 1.0)])
+    with pytest.raises(covey.InvalidError, match="conflicting definitions"):
+        live.apply(covey.Deployment(name="both", model="risk", version=1, average=average))
+    with pytest.warns(UserWarning, match="`used`"):
+        live.apply(covey.Dataset(name="log", service="risk", spine=covey.Spine(deployment="risk")))
+    logged = live.dataset("log").to_pandas()
+    assert logged.used.isna().all()
+    assert sorted(logged.amount) == sorted(ROWS.amount[:50])
+
+
+def test_a_pipeline_evaluates_the_champion_with_its_own_revision(live: covey.Client) -> None:
+    pipeline = covey.Pipeline(
+        name="again",
+        model="risk",
+        alias="live",
+        dataset="risk",
+        algorithm="gradient_boosting",
+        parameters={"n_estimators": 10},
+        holdout="5d",
+        gate=covey.Gate("auc", 0.1),
+        cooldown="1h",
+    )
+    live.apply(PERCENT, pipeline)
+    cli(live, "pipeline", "start", "again", "--as-of", "2025-01-25")
+    wait_until(lambda: cli(live, "pipeline", "runs", "again")[0]["stage"] in ("kept", "promoted", "failed"))
+    # With the new definition the champion's AUC would be near 0.5, and the candidate would win.
+    assert cli(live, "pipeline", "runs", "again")[0]["stage"] == "kept"
+
+
+def test_a_version_that_needs_another_column_takes_over_only_when_promoted(live: covey.Client) -> None:
+    before = scores(live)
+    live.apply(replace(SERVICE, request={"amount": "float64", "fee": "float64"}), DATASET)
+    train(live, "live")
+    wait_until(lambda: "needs the column `fee`" in json.dumps(cli(live, "doctor")))
+    assert scores(live) == before
+    cli(live, "rollout", "retry", "risk")
+    wait_until(lambda: live.predict("risk", ROWS[:1]).version == 2)
+    assert [live.rollback("risk"), live.rollback("risk")] == [1, 1]
+    assert scores(live) == before
+
+
+def test_a_shadow_is_compared_with_its_own_revision(live: covey.Client) -> None:
+    live.apply(replace(LIVE, rollout=covey.Rollout(steps=[(0, None)])))
+    live.apply(PERCENT, DATASET)
+    train(live, "live")
+    wait_until(lambda: scores(live) and cli(live, "rollout", "status", "risk").get("asked"))
+    # Trees do not depend on the scale of a feature.
+    assert cli(live, "rollout", "status", "risk")["difference"] < 0.01
+
+
+def test_added_columns_can_be_filled_in_any_order(live: covey.Client) -> None:
+    added = [Column(name, "int64", nullable=True) for name in ("b", "c")]
+    live.apply(
+        replace(CARDS, columns=[*CARDS.columns, *added], aggregates=[covey.Aggregate("age", "sum", "7d")])
+    )
+    for values in ({"c": 2}, {"b": 1}, {}, {"b": 1, "c": 2}):
+        live.push("cards", CAPS.assign(**values), event_time="2024-12-01")
+    (row,) = live.features("risk", {"id": 0, "amount": 1.0}, as_of="2024-12-02").to_pylist()
+    assert (row["cards__b"], row["cards__c"], row["cards__age_sum_7d"]) == (1, 2, 3)
+
+
+def test_ties_in_a_spine_are_reported_or_kept(live: covey.Client) -> None:
+    live.push("payments", ROWS[:10].assign(amount=1.0))
+    with pytest.warns(UserWarning, match=r"view `payments` has new or changed rows \(10\)"):
+        assert live.apply(DATASET)[0].version == 1
+    with pytest.warns(UserWarning, match="10 spine rows"):
+        assert live.rebuild_dataset("risk") == 2
+    live.apply(replace(DATASET, spine=replace(DATASET.spine, keep_ties=True)))
+    assert [len(live.dataset("risk", version)) for version in (1, 2, 3)] == [336, 336, 346]
+
+
+def test_pii_stays_masked_under_the_former_name_of_a_column(live: covey.Client) -> None:
+    assert live.node
+    live.apply(
+        replace(CARDS, columns=[CARDS.columns[0], Column("years", "int32", pii=True, renamed_from="age")])
+    )
+    _, engineer = enable_authentication(live)
+    with covey.connect(live.node.endpoint, token=engineer) as client:
+        assert client.predict("risk", ROWS[:1], features=True)["cards__age"].to_pylist() == [None]
+        with pytest.raises(covey.PermissionDeniedError, match="cards__age"):
+            client.dataset("risk")
+        with pytest.raises(covey.PermissionDeniedError):
+            client.apply(
+                replace(CARDS, columns=[CARDS.columns[0], Column("open", "int32", renamed_from="years")])
+            )
+
+
+def test_dead_letters_stay_masked_after_their_pii_column_is_dropped(live: covey.Client) -> None:
+    secret = Column("secret", "int64", nullable=True, max=999, pii=True)
+    live.apply(replace(CARDS, columns=[*CARDS.columns, secret]))
+    with pytest.warns(UserWarning, match="12345"):
+        live.push("cards", CAPS[:2].assign(secret=[1, 12345]), event_time="2024-12-02")
+    live.apply(CARDS)
+    admin, engineer = enable_authentication(live)
+    for token, is_visible in ((admin, True), (engineer, False)):
+        assert (
+            "12345" in json.dumps(cli(live, "feature", "dead-letters", "cards", "--token", token))
+        ) == is_visible
+
+
+def test_a_deleted_namespace_and_its_view_come_back_empty(client: covey.Client) -> None:
+    for _ in range(2):
+        client.apply(
+            covey.Namespace(name="scratch"),
+            covey.Entity(name="scratch", namespace="scratch", join_keys={"id": "int64"}),
+            replace(CARDS, name="scratch", entity="scratch"),
+        )
+        assert client.push("scratch", CAPS, event_time="2024-12-01").accepted == len(CAPS)
+        with pytest.raises(covey.StateError, match="used by entity `scratch`"):
+            client.delete("namespace", "scratch")
+        for kind in ("view", "entity", "namespace"):
+            client.delete(kind, "scratch")
+
+
+@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+def test_the_upgrade_pins_existing_versions(tmp_path: Path) -> None:
+    with pa.input_stream(RELEASES / "338050b" / "covey.zst", compression="zstd") as archive:
+        (tmp_path / "covey").write_bytes(archive.read())
+    (tmp_path / "covey").chmod(0o755)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("COVEY_BINARY", str(tmp_path / "covey"))
+        with covey.start(tmp_path / "node", timeout=60) as client:
+            deploy_first_version(client)
+            before = scores(client)
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        assert scores(client) == before
+        cli(client, "upgrade", "finalize")
+        assert client.apply(PERCENT, DATASET)[1].version == 2
+        assert scores(client) == before
+        cli(client, "dataset", "verify", "risk@1")
