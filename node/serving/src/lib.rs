@@ -110,7 +110,12 @@ pub async fn apply(
     let declared = |record: &DeploymentRecord| record.spec == desired;
     let applied = |catalog: &ControlState| catalog.deployments.get(&name).is_some_and(declared);
     let catalog = wait_for_propagation(context, caller, applied).await?;
-    Ok(catalog.deployments[&name].clone())
+    let record = &catalog.deployments[&name];
+    if record.spec.rollout.is_some() && record.progress.is_none() {
+        // Record the stable version now, or an alias move right after this call would bypass the rollout.
+        rollout::check_rollout(context, record).await;
+    }
+    Ok(record.clone())
 }
 
 /// Removes a deployment.

@@ -35,7 +35,7 @@ use super::queue_slot::QueueSlot;
 use super::replica_table::ServedDeployment;
 use super::route::validate_and_score;
 
-pub(super) use driver::Driver;
+pub(super) use driver::{Driver, check_rollout};
 pub(super) use evidence::status;
 pub(super) use split::{TrafficSplit, update_split};
 

@@ -63,7 +63,8 @@ impl Actor for Driver {
     }
 }
 
-async fn check_rollout(context: &Context, record: &DeploymentRecord) {
+/// Proposes the next change of a rollout, if one is due.
+pub(crate) async fn check_rollout(context: &Context, record: &DeploymentRecord) {
     let caller = Caller::internal("rollout").with_deadline(Instant::now() + CHECK_TIMEOUT);
     let name = &record.spec.name;
     let proposal = async {
