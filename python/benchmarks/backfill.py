@@ -33,7 +33,9 @@ VIEW = covey.FeatureView(
 
 def read_p99_ms(channel: grpc.Channel, is_running: Callable[[], bool]) -> float:
     """Reads one random entity at a time. Requests are pre-encoded, so the client adds little latency."""
-    call = channel.unary_unary("/covey.v1.Features/GetOnlineFeatures")
+    call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(
+        "/covey.v1.Features/GetOnlineFeatures"
+    )
     random, latencies = np.random.default_rng(1), []
     while is_running():
         for card in random.integers(ENTITIES, size=100).tolist():
@@ -47,7 +49,8 @@ def read_p99_ms(channel: grpc.Channel, is_running: Callable[[], bool]) -> float:
 
 def is_backfilling(channel: grpc.Channel) -> bool:
     """Whether the view reports a running backfill."""
-    catalog = features.Catalog.FromString(channel.unary_unary("/covey.v1.Features/GetCatalog")(b""))
+    call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/covey.v1.Features/GetCatalog")
+    catalog = features.Catalog.FromString(call(b""))
     return catalog.views[0].HasField("backfill")
 
 
@@ -100,7 +103,9 @@ def main() -> None:
             raise RuntimeError("the client has no local node")
         with grpc.insecure_channel(client.node.endpoint.removeprefix("http://")) as channel:
             results = measure(client, channel, rows)
-        status = Path(f"/proc/{client.node.process_id}/status").read_text()
+        # The server is the child of the process that the client started.
+        statuses = (path.read_text() for path in Path("/proc").glob("[0-9]*/status"))
+        status = next(each for each in statuses if f"PPid:\t{client.node.process_id}\n" in each)
         results["peak_mib"] = int(status.split("VmHWM:")[1].split()[0]) / 1_024
     print(json.dumps({name: round(value, 2) for name, value in results.items()}))
 

@@ -20,7 +20,7 @@ import covey
 from covey import Column
 from covey.node import find_binary
 
-RANGE = {"since": "2025-01-01", "until": "2025-01-15"}
+SPINE = covey.Spine(view="payments", since="2025-01-01", until="2025-01-15")
 CARDS = covey.FeatureView(
     name="cards", entity="card", columns=[Column("cap", "float64"), Column("age", "int32")]
 )
@@ -36,7 +36,7 @@ SERVICE = covey.FeatureService(
     transformations={"used": "amount / cards__cap"},
 )
 PERCENT = replace(SERVICE, transformations={"used": "100 * amount / cards__cap"})
-DATASET = covey.Dataset(name="risk", service="risk", label="bad", spine=covey.Spine(view="payments", **RANGE))
+DATASET = covey.Dataset(name="risk", service="risk", label="bad", spine=SPINE)
 LIVE = covey.Deployment(name="risk", model="risk", alias="live", log_predictions=True)
 
 RANDOM = np.random.default_rng(0)
@@ -68,7 +68,7 @@ def train(client: covey.Client, alias: str | None = None) -> int:
 
 
 def scores(client: covey.Client) -> list[float]:
-    return client.predict("risk", ROWS[:50])["prediction"].to_pylist()
+    return list(client.predict("risk", ROWS[["id", "amount"]][:50])["prediction"].to_pylist())
 
 
 def enable_authentication(client: covey.Client) -> tuple[str, str]:
@@ -160,6 +160,13 @@ def test_a_version_that_needs_another_column_takes_over_only_when_promoted(live:
     wait_until(lambda: live.predict("risk", ROWS[:1]).version == 2)
     assert [live.rollback("risk"), live.rollback("risk")] == [1, 1]
     assert scores(live) == before
+
+
+def test_a_version_takes_over_if_callers_have_the_column_that_it_adds(live: covey.Client) -> None:
+    live.apply(replace(SERVICE, request={"amount": "float64", "fee": "float64"}), DATASET)
+    assert live.predict("risk", ROWS[:1]).version == 1
+    train(live, "live")
+    wait_until(lambda: live.predict("risk", ROWS[:1]).version == 2)
 
 
 def test_a_shadow_is_compared_with_its_own_revision(live: covey.Client) -> None:

@@ -7,6 +7,7 @@ use std::fmt;
 
 use crate::dataset::{DatasetManifest, Spine};
 use crate::deployment::{DeploymentRecord, Target};
+use crate::job::Job;
 use crate::key::Key;
 use crate::lifecycle::Deletion;
 use crate::record::Record;
@@ -186,17 +187,7 @@ impl Graph {
             }
             (Key::Revision(_, number), Record::Revision(it)) => self.add_revision(*number, it),
             (_, Record::Dataset(it)) => self.add_dataset(it),
-            (_, Record::Job(job)) if !job.state.is_final() => {
-                let (spec, version) = (&job.spec, job.spec.batch.as_ref().map(|batch| batch.version));
-                let inputs = [
-                    Kind::Dataset.at(&spec.dataset, spec.dataset_version),
-                    Kind::Model.at(&spec.model, version),
-                ];
-                self.link(
-                    Kind::Job.named(name),
-                    inputs.into_iter().filter(|it| !it.name.is_empty()),
-                );
-            }
+            (_, Record::Job(job)) if !job.state.is_final() => self.add_job(job),
             (_, Record::ModelVersion(it)) => {
                 let dataset = it
                     .spec
@@ -245,6 +236,18 @@ impl Graph {
             self.link(column.clone(), [Kind::View.named(&view)]);
             self.link(Kind::Revision.at(&revision.service.name, number), [column]);
         }
+    }
+
+    fn add_job(&mut self, job: &Job) {
+        let (spec, version) = (&job.spec, job.spec.batch.as_ref().map(|batch| batch.version));
+        let inputs = [
+            Kind::Dataset.at(&spec.dataset, spec.dataset_version),
+            Kind::Model.at(&spec.model, version),
+        ];
+        self.link(
+            Kind::Job.named(&job.id),
+            inputs.into_iter().filter(|it| !it.name.is_empty()),
+        );
     }
 
     fn add_dataset(&mut self, dataset: &DatasetManifest) {

@@ -181,74 +181,24 @@ pub enum Key {
 
 impl Key {
     /// The column family it belongs to.
+    #[rustfmt::skip]
     pub const fn table(&self) -> Table {
         match self {
-            Self::Clock
-            | Self::Request(_)
-            | Self::RequestAge(..)
-            | Self::ProducerFloor(_)
-            | Self::Cluster
-            | Self::Node(_)
-            | Self::Placement(_)
-            | Self::Entity(_)
-            | Self::View(_)
-            | Self::Service(_)
-            | Self::Deployment(_)
-            | Self::Monitor(_)
-            | Self::Pipeline(_)
-            | Self::Namespace(_)
-            | Self::Schema(..)
-            | Self::SchemaHead(_)
-            | Self::Retired(_)
-            | Self::DeadLetter(..)
-            | Self::Model(_)
-            | Self::ModelVersion(..)
-            | Self::Alias(..)
-            | Self::AliasMove(..)
-            | Self::Dataset(..)
-            | Self::Job(_)
-            | Self::DriftWindow(..)
-            | Self::DriftFlush(..)
-            | Self::DriftReport(..)
-            | Self::Alert(..)
-            | Self::Prediction(..)
-            | Self::Outcome(..)
-            | Self::PipelineRun(..)
-            | Self::DriftBook(_)
-            | Self::DriftOpen(..)
-            | Self::PredictionAge(..)
-            | Self::OpenJob(_)
-            | Self::OpenRun(..)
-            | Self::Plain(_)
-            | Self::Answer(..)
-            | Self::Due(..)
-            | Self::Served(..)
-            | Self::EarlyLabel(..)
-            | Self::Role(_)
-            | Self::RoleBinding(_)
-            | Self::Token(_)
-            | Self::AccessSettings
-            | Self::Audit(_)
-            | Self::AuditBook
-            | Self::AuditCount(..)
-            | Self::Experiment(_)
-            | Self::ExperimentName(_)
-            | Self::NextExperiment
-            | Self::Run(..)
-            | Self::RunFile(..)
-            | Self::RunPoint(..)
-            | Self::RunIndex(..)
-            | Self::Notes(..)
-            | Self::AlertRule(_)
-            | Self::Derived(..)
-            | Self::Source(_)
-            | Self::SourceMark(..)
-            | Self::StoredRows(..)
-            | Self::Revision(..)
-            | Self::DeletedView(_)
-            | Self::Backfill(_)
-            | Self::Omissions(_)
-            | Self::LastNumber(_) => Table::Records,
+            Self::Clock | Self::Request(_) | Self::RequestAge(..) | Self::ProducerFloor(_) | Self::Cluster
+            | Self::Node(_) | Self::Placement(_) | Self::Entity(_) | Self::View(_) | Self::Service(_)
+            | Self::Deployment(_) | Self::Monitor(_) | Self::Pipeline(_) | Self::Namespace(_) | Self::Schema(..)
+            | Self::SchemaHead(_) | Self::Retired(_) | Self::DeadLetter(..) | Self::Model(_)
+            | Self::ModelVersion(..) | Self::Alias(..) | Self::AliasMove(..) | Self::Dataset(..) | Self::Job(_)
+            | Self::DriftWindow(..) | Self::DriftFlush(..) | Self::DriftReport(..) | Self::Alert(..)
+            | Self::Prediction(..) | Self::Outcome(..) | Self::PipelineRun(..) | Self::DriftBook(_)
+            | Self::DriftOpen(..) | Self::PredictionAge(..) | Self::OpenJob(_) | Self::OpenRun(..)
+            | Self::Plain(_) | Self::Answer(..) | Self::Due(..) | Self::Served(..) | Self::EarlyLabel(..)
+            | Self::Role(_) | Self::RoleBinding(_) | Self::Token(_) | Self::AccessSettings | Self::Audit(_)
+            | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_) | Self::ExperimentName(_)
+            | Self::NextExperiment | Self::Run(..) | Self::RunFile(..) | Self::RunPoint(..) | Self::RunIndex(..)
+            | Self::Notes(..) | Self::AlertRule(_) | Self::Derived(..) | Self::Source(_) | Self::SourceMark(..)
+            | Self::StoredRows(..) | Self::Revision(..) | Self::DeletedView(_) | Self::Backfill(_)
+            | Self::Omissions(_) | Self::LastNumber(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
                 Table::History

@@ -215,8 +215,9 @@ impl Predict {
             }
             (_, times) => timestamp_micros(&times.unwrap_or_default()),
         };
-        inputs.keep_declared(&mut rows)?;
+        let omitted_columns = inputs.keep_declared(&mut rows)?;
         let request = v1::PredictRequest {
+            omitted_columns,
             deployment: self.deployment.clone(),
             rows: Some(table::to_wire(rows.names, rows.columns)),
             raw: self.raw,

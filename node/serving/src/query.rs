@@ -151,6 +151,11 @@ impl PredictQuery {
         Some(self.rest.version).filter(|version| *version > 0)
     }
 
+    /// The columns that the client sent or could send.
+    pub(super) fn available_columns(&self) -> impl Iterator<Item = &String> {
+        self.rows.names().iter().chain(&self.rest.omitted_columns)
+    }
+
     /// Whether explanations were requested.
     pub(super) fn explains(&self) -> bool {
         self.rest.explain

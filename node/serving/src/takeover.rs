@@ -15,6 +15,8 @@ use super::query::PredictQuery;
 const CURRENT_FOR: Duration = Duration::from_secs(300);
 /// The maximum number of request shapes remembered per deployment.
 const SHAPES_MAX: usize = 8;
+/// The maximum memory of one shape's column names.
+const SHAPE_BYTES_MAX: usize = 256 << 10;
 
 /// The shapes of a deployment's recent successful requests on this node.
 #[derive(Debug, Default)]
@@ -34,18 +36,22 @@ impl RecentRequests {
     pub(super) fn record(&self, query: &PredictQuery) {
         // Under contention another request is being recorded, and a sample is enough.
         let Ok(mut shapes) = self.0.try_lock() else { return };
-        let (columns, raw, seen) = (query.rows.names(), query.raw, Instant::now());
+        let (raw, seen) = (query.raw, Instant::now());
         let positional = query.tensors().map(|tensors| tensors.in_order);
-        match shapes
-            .iter_mut()
-            .find(|it| (it.raw, it.positional) == (raw, positional) && it.columns == columns)
-        {
+        match shapes.iter_mut().find(|it| {
+            (it.raw, it.positional) == (raw, positional) && query.available_columns().eq(&it.columns)
+        }) {
             Some(shape) => shape.seen = seen,
+            None if query
+                .available_columns()
+                .map(|name| size_of::<String>() + name.len())
+                .sum::<usize>()
+                > SHAPE_BYTES_MAX => {}
             None => {
                 shapes.sort_by_key(|shape| seen.duration_since(shape.seen));
                 shapes.truncate(SHAPES_MAX - 1);
                 shapes.push(Shape {
-                    columns: columns.to_vec(),
+                    columns: query.available_columns().cloned().collect(),
                     raw,
                     positional,
                     seen,

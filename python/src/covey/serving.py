@@ -67,6 +67,7 @@ class _Options:
     return_features: bool
     row_by_row: bool
     consistency: common.Consistency
+    omitted: list[str]
 
     def request(self, times: Timestamps, start: int, page: pa.Table) -> serving.PredictRequest:
         """The request for these rows, which begin at `start`."""
@@ -82,6 +83,7 @@ class _Options:
             return_features=self.return_features,
             row_by_row=self.row_by_row,
             explain=self.explain,
+            omitted_columns=self.omitted,
         )
 
 
@@ -119,14 +121,16 @@ def predict(
 
     def execute(inputs: Inputs) -> Plan[Predictions]:
         is_raw = inputs.raw if raw is None else raw
-        options = _Options(
-            deployment, _ids(ids, table), is_raw, explain, features, row_by_row, read_consistency
-        )
         use_event_time = as_of is None and EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
         times = resolve_as_of(EVENT_TIME if use_event_time and not is_raw else as_of, table)
         # A service's schema does not apply to raw model inputs.
         schema = inputs if is_raw == inputs.raw else Inputs()
-        return _predictions(options, cast_table(schema.select(table), schema.types), times)
+        selected = schema.select(table)
+        omitted = sorted(set(table.column_names) - set(selected.column_names))
+        options = _Options(
+            deployment, _ids(ids, table), is_raw, explain, features, row_by_row, read_consistency, omitted
+        )
+        return _predictions(options, cast_table(selected, schema.types), times)
 
     if not table.num_rows:
         # A request must contain at least one row.

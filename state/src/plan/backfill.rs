@@ -26,9 +26,11 @@ use crate::tile::{Layout, Tile};
 use crate::window::{DAY, Hop};
 
 /// A step ends at the first day boundary after this many rows, so that it delays other entries only briefly.
-const STEP_ROWS: u64 = 1_024;
-/// Maximum number of entity records that a step scans.
-const STEP_ENTITIES: usize = 256;
+const STEP_ROWS: u64 = 512;
+/// Entity records are scanned in pages of this size.
+const PAGE_ENTITIES: usize = 16;
+/// Maximum number of pages per step.
+const STEP_PAGES: usize = 32;
 
 /// Starts or restarts the group's backfill if `next` needs tiles that `previous` does not maintain.
 pub(super) fn begin(
@@ -149,25 +151,34 @@ struct Step<'a> {
 impl Step<'_> {
     /// Returns where the next step continues; `None` at the end of the pass.
     fn run(&mut self, draft: &mut Draft<'_>) -> Result<Option<(EntityKey, Timestamp)>, PlanError> {
-        let (entities, next) = self.entities(draft)?;
-        for entity in entities {
-            let newest = if entity == self.cursor.entity {
-                self.cursor.newest
-            } else {
-                Timestamp::MAX
-            };
-            let (tiles, remaining) = self.aggregate(draft, &entity, newest)?;
-            self.write(draft, &entity, tiles)?;
-            if let Some(newest) = remaining {
-                return Ok(Some((entity, newest)));
+        let mut first = self.cursor.entity.clone();
+        for _ in 0..STEP_PAGES {
+            let (entities, next) = self.entities(draft, &first)?;
+            for entity in entities {
+                let newest = if entity == self.cursor.entity {
+                    self.cursor.newest
+                } else {
+                    Timestamp::MAX
+                };
+                let (tiles, remaining) = self.aggregate(draft, &entity, newest)?;
+                self.write(draft, &entity, tiles)?;
+                if let Some(newest) = remaining {
+                    return Ok(Some((entity, newest)));
+                }
             }
+            let Some(next) = next else { return Ok(None) };
+            first = next;
         }
-        Ok(next.map(|entity| (entity, Timestamp::MAX)))
+        Ok(Some((first, Timestamp::MAX)))
     }
 
-    /// The next entities of the pass, and the one that follows them.
-    fn entities(&self, draft: &Draft<'_>) -> Result<(Vec<EntityKey>, Option<EntityKey>), Fault> {
-        let (first, id) = (&self.cursor.entity, self.view.id);
+    /// A page of the pass's entities, and the one that follows them.
+    fn entities(
+        &self,
+        draft: &Draft<'_>,
+        first: &EntityKey,
+    ) -> Result<(Vec<EntityKey>, Option<EntityKey>), Fault> {
+        let id = self.view.id;
         let from = match self.cursor.is_second_pass {
             false => Key::Latest(first.clone(), id),
             true => Key::Replacement(first.clone(), id),
@@ -178,7 +189,7 @@ impl Step<'_> {
                 return ControlFlow::Break(());
             };
             scanned += 1;
-            if scanned > STEP_ENTITIES && entity != first && entities.last() != Some(entity) {
+            if scanned > PAGE_ENTITIES && entity != first && entities.last() != Some(entity) {
                 next = Some(entity.clone());
                 return ControlFlow::Break(());
             }

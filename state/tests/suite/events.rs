@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use covey_state::catalog::{Column, FeatureView};
 use covey_state::entity::EntityKey;
 use covey_state::invariants::violations;
-use covey_state::output::CommandOutput;
+use covey_state::output::{CommandOutput, RowWarning};
 use covey_state::read::{AsOf, ReadTime, WindowPlan, Windows, latest_row};
 use covey_state::row::IncomingRow;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
@@ -229,9 +229,14 @@ proptest! {
         for part in tellings.chunks(per_command) {
             let index = world.index + 1;
             let rows: Vec<IncomingRow> = part.iter().map(row).collect();
-            let mut present = 0;
+            let (mut present, mut superseded) = (0, BTreeMap::new());
             for (ordinal, (telling, row)) in (0..).zip(part.iter().zip(&rows)) {
-                present += u32::from(!account.apply(telling, row, (index, ordinal)));
+                let is_known = !account.apply(telling, row, (index, ordinal));
+                present += u32::from(is_known);
+                let current = ReferenceModel::current(&account.0[&telling.payment]).unwrap();
+                let is_current = !current.deleted && (current.event_time, current.amount) == (row.event_time, telling.amount);
+                let is_superseded = is_known && !is_current && !telling.deleted && telling.late.is_none();
+                superseded.insert(telling.payment, is_superseded.then_some(ordinal));
             }
             let deleted = (0..).zip(part).filter(|(_, telling)| telling.deleted);
             let command = Command::PushRows {
@@ -240,9 +245,14 @@ proptest! {
                 rows,
                 faults: BTreeMap::new(),
                 copies: Vec::new(),
-                deleted: deleted.map(|(ordinal, _)| ordinal).collect::<BTreeSet<u32>>(), omitted: Default::default() };
+                deleted: deleted.map(|(ordinal, _)| ordinal).collect::<BTreeSet<u32>>(),
+                omitted: BTreeSet::new(),
+            };
             let accepted = u32::try_from(part.len()).unwrap_or(0) - present;
-            prop_assert_eq!(world.execute(command), Ok(CommandOutput::Rows { accepted, refused: Vec::new(), present, warnings: Default::default() }));
+            let superseded: Vec<u32> = superseded.into_values().flatten().collect();
+            let count = u32::try_from(superseded.len()).unwrap();
+            let warnings = superseded.into_iter().min().map(|first| (RowWarning::Superseded, (count, first))).into_iter().collect();
+            prop_assert_eq!(world.execute(command), Ok(CommandOutput::Rows { accepted, refused: Vec::new(), present, warnings }));
             let violations = violations(&world.map);
             prop_assert!(violations.is_empty(), "{:?}", violations);
         }

@@ -241,7 +241,7 @@ fn a_backfill_over_many_rows_and_entities_is_exact_at_every_step() {
         assert_eq!(store.windows(&store.head(), NOW), [Value::Int64(2_100)]);
     }
     assert!(
-        steps.iter().sum::<u64>() == 2_700 && steps.iter().all(|rows| *rows < 1_100),
+        steps.iter().sum::<u64>() == 2_700 && steps.iter().all(|rows| *rows < 550),
         "{steps:?}"
     );
     assert!(violations(&store.0.map).is_empty());

@@ -88,12 +88,20 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
         tag::DERIVED => Key::Derived(reader.text()?, reader.text()?),
         tag::SOURCE => Key::Source(reader.text()?),
         tag::RETIRED => Key::Retired(view(reader)?),
+        tag @ tag::REVISION..=tag::OMISSIONS => lifecycle(tag, reader)?,
+        tag::SOURCE_MARK => Key::SourceMark(reader.text()?, reader.text()?),
+        unknown => return Err(KeyDecodeError::Tag(unknown)),
+    })
+}
+
+/// The keys of revisions, schema changes and deletions.
+fn lifecycle(tag: u8, reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
+    Ok(match tag {
         tag::REVISION => Key::Revision(reader.text()?, reader.u64()?),
         tag::DELETED_VIEW => Key::DeletedView(view(reader)?),
         tag::BACKFILL => Key::Backfill(view(reader)?),
         tag::OMISSIONS => Key::Omissions(view(reader)?),
         tag::LAST_NUMBER => Key::LastNumber(reader.text()?),
-        tag::SOURCE_MARK => Key::SourceMark(reader.text()?, reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }

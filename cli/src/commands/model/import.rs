@@ -155,6 +155,7 @@ mod tests {
     #[test]
     fn version_matches_on_file_service_and_inputs() {
         let import = |service: Option<&str>, inputs: &[&str]| Import {
+            service_revision: None,
             model: "delay".to_owned(),
             file: Some("model.ubj".into()),
             external: External::default(),

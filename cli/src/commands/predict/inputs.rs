@@ -137,15 +137,15 @@ impl Inputs {
         }
     }
 
-    /// Removes columns that the model does not declare. Fails if no columns remain.
-    pub(super) fn keep_declared(&self, rows: &mut Batch) -> Result<(), CliError> {
+    /// Removes columns that the model does not declare, and returns their names. Fails if no columns remain.
+    pub(super) fn keep_declared(&self, rows: &mut Batch) -> Result<Vec<String>, CliError> {
         let is_undeclared = |name: &&String| self.is_declared && !self.types.contains_key(*name);
         let others: Vec<String> = rows.names.iter().filter(is_undeclared).cloned().collect();
         for name in &others {
             rows.take(name);
         }
         if others.is_empty() || !rows.names.is_empty() {
-            return Ok(());
+            return Ok(others);
         }
         let time = self.time.as_ref().filter(|_| !self.time_is_input);
         let ids = self.id_column.as_ref().filter(|_| !self.id_is_input);

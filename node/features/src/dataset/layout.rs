@@ -157,6 +157,7 @@ mod tests {
 
     fn plan() -> ServicePlan {
         ServicePlan {
+            unavailable: Default::default(),
             names: vec!["weather__wind".to_owned(), "origin".to_owned()],
             data_types: vec![DataType::Float64, DataType::String],
             views: Vec::new(),

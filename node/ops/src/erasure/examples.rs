@@ -75,23 +75,9 @@ pub(super) async fn search(
         after: None,
         keep_ties: manifest.spec.keep_ties,
     };
-    let text = |row: &SpineRow, source: &Source| match source {
-        Source::Key(position) => row
-            .entity
-            .0
-            .get(*position)
-            .map(|part| key_to_string(&Value::from(part))),
-        Source::Column(position) => row.values.get(*position).map(key_to_string),
-    };
-    let is_match = |row: &SpineRow| {
-        let keys: Option<Vec<String>> = sources.iter().map(|source| text(row, source)).collect();
-        keys.is_some_and(|keys| target.keys.contains(&keys))
-    };
-    for (group, index) in manifest
-        .log_indexes
-        .iter()
-        .filter(|(group, _)| view.span.contains(**group))
-    {
+    let is_match = |row: &SpineRow| join_keys(row, &sources).is_some_and(|keys| target.keys.contains(&keys));
+    let indexes = manifest.log_indexes.iter();
+    for (group, index) in indexes.filter(|(group, _)| view.span.contains(**group)) {
         if any_example(ctx, caller, (*group, *index), page.clone(), &is_match).await? {
             return Ok(ContainsEntity::Yes);
         }
@@ -136,4 +122,17 @@ async fn any_example(
             after => page.after = after,
         }
     }
+}
+
+/// An example's join keys as strings.
+fn join_keys(row: &SpineRow, sources: &[Source]) -> Option<Vec<String>> {
+    let text = |source: &Source| match source {
+        Source::Key(position) => row
+            .entity
+            .0
+            .get(*position)
+            .map(|part| key_to_string(&Value::from(part))),
+        Source::Column(position) => row.values.get(*position).map(key_to_string),
+    };
+    sources.iter().map(text).collect()
 }

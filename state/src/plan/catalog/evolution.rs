@@ -55,24 +55,7 @@ pub(super) fn evolve(previous: &InstalledView, next: &FeatureView) -> Result<Sto
             stored.aggregates.push(aggregate);
         }
     }
-    let running = storage.backfill.take();
-    let is_running = |name: &String| {
-        running
-            .as_ref()
-            .is_some_and(|running| running.features.contains(name))
-    };
-    let pending = next
-        .aggregates
-        .iter()
-        .filter(|it| is_running(&it.name()) || needs_new_tiles(&stored, it));
-    let features: Vec<String> = pending.map(Aggregate::name).collect();
-    if running.is_some() || !features.is_empty() {
-        storage.backfill = Some(BackfillProgress {
-            features,
-            rows: 0,
-            groups: 0,
-        });
-    }
+    storage.backfill = backfill(storage.backfill.take(), &stored, next);
     stored.aggregates.extend_from_slice(&next.aggregates);
     check_limit(
         stored.columns.len(),
@@ -96,6 +79,29 @@ pub(super) fn evolve(previous: &InstalledView, next: &FeatureView) -> Result<Sto
     }
     storage.definition = stored;
     Ok(storage)
+}
+
+/// The backfill that `next` needs in addition to the tiles of `stored`, including any unfinished one.
+fn backfill(
+    running: Option<BackfillProgress>,
+    stored: &FeatureView,
+    next: &FeatureView,
+) -> Option<BackfillProgress> {
+    let is_running = |name: &String| {
+        running
+            .as_ref()
+            .is_some_and(|running| running.features.contains(name))
+    };
+    let pending = next
+        .aggregates
+        .iter()
+        .filter(|it| is_running(&it.name()) || needs_new_tiles(stored, it));
+    let features: Vec<String> = pending.map(Aggregate::name).collect();
+    (running.is_some() || !features.is_empty()).then_some(BackfillProgress {
+        features,
+        rows: 0,
+        groups: 0,
+    })
 }
 
 /// Returns the new stored columns, and records which ones are widened.
