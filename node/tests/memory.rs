@@ -218,23 +218,22 @@ async fn a_request_that_is_small_on_the_wire_but_large_in_memory_is_rejected_bef
 
 #[tokio::test]
 async fn a_highly_compressed_spine_file_is_read_incrementally() {
+    // Encoding blocks this thread for longer than the keepalive timeout, so it must come before connecting.
+    let file = file_with_repeated_key(1_000, 600_000);
+    let long_keys = file_with_repeated_key(70_000, 1_000);
+    let many_long_keys = file_with_repeated_key(60_000, 100_000);
     let fixture = Fixture::new().await;
     fixture.push(rows(NARROW, 0..100)).await.unwrap();
     // Uncompressed, the keys take 600 MB; the file has only a few thousand bytes.
-    let file = file_with_repeated_key(1_000, 600_000);
     assert!(file.len() < 500_000, "{} bytes", file.len());
     let artifact = fixture.upload("keys.parquet", file).await;
     let manifest = fixture.build(dataset("keys", artifact)).await.unwrap();
     assert_eq!(manifest.rows, 600_000);
     // Overlong keys are rejected immediately. A file that needs too much memory is rejected while it is read.
-    let longer = fixture
-        .upload("long.parquet", file_with_repeated_key(70_000, 1_000))
-        .await;
+    let longer = fixture.upload("long.parquet", long_keys).await;
     let error = fixture.build(dataset("long", longer)).await.unwrap_err();
     assert!(error.message().contains("more than 65536"), "{error:?}");
-    let large = fixture
-        .upload("large.parquet", file_with_repeated_key(60_000, 100_000))
-        .await;
+    let large = fixture.upload("large.parquet", many_long_keys).await;
     let error = fixture.build(dataset("large", large)).await.unwrap_err();
     assert_limit(&error, "one caller may take here");
     fixture.assert_healthy("files of repeated long keys").await;
