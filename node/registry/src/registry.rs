@@ -117,8 +117,9 @@ pub async fn create_version(
     id: RequestId,
     (model, mut spec): (&str, VersionSpec),
 ) -> Result<ModelVersion, Failure> {
+    check::files(context, &spec).await?;
     pin(context, caller, &mut spec).await?;
-    check::version(context, &spec).await?;
+    check::service(context, &spec)?;
     register(context, caller, id, (model, spec)).await
 }
 

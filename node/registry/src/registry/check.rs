@@ -11,9 +11,8 @@ use covey_state::{ClusterVersion, Rejection};
 use super::external;
 use crate::scorer::{READ_TIMEOUT, Scorer};
 
-/// Rejects a version if its files are missing, if its model cannot be loaded, or if its signature differs from that of the model
-/// or does not match its feature service.
-pub(super) async fn version(context: &Context, spec: &VersionSpec) -> Result<(), Failure> {
+/// Rejects a version if its files are missing, if its model cannot be loaded, or if its signature differs from that of the model.
+pub(super) async fn files(context: &Context, spec: &VersionSpec) -> Result<(), Failure> {
     let Some(model) = spec.artifacts.first() else {
         return Err(Failure::invalid(
             "artifacts",
@@ -35,7 +34,11 @@ pub(super) async fn version(context: &Context, spec: &VersionSpec) -> Result<(),
         check_cluster(context)?;
     }
     external::check_node(context, &scorer)?;
-    scorer.check_signature(&spec.signature)?;
+    scorer.check_signature(&spec.signature)
+}
+
+/// Rejects a version whose signature does not match its feature service.
+pub(super) fn service(context: &Context, spec: &VersionSpec) -> Result<(), Failure> {
     match spec.pinned_service() {
         None => Ok(()),
         Some(service) => {
