@@ -173,7 +173,7 @@ pub enum Key {
     DeletedView(ViewId),
     /// Data: the position of a view's backfill.
     Backfill(ViewId),
-    /// The last version number of an object whose versions may have gaps; see [`Key::last_number`].
+    /// The last version number of an object whose versions may have gaps, by `KIND/NAME`.
     LastNumber(String),
     /// Data: for each added or dropped column of a view, the last log index that stored nulls in place of omitted values.
     Omissions(ViewId),
