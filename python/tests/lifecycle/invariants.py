@@ -1,4 +1,4 @@
-"""Compares the cluster with the reference. Only replica status is polled; values must match at once."""
+"""Compares the cluster with the reference. Replicas and routing are polled; values must match at once."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import pyarrow as pa
 
 import covey
 from covey import artifacts, datasets
+from covey.serving import Predictions
 from covey.v1 import registry_pb2, serving_pb2
 
 from .checks import Invariant, equal, eventually, require, succeeds
@@ -111,8 +112,7 @@ def _check_replicas(project: Project, expected: Deployment) -> None:
         )
 
 
-def _check_predictions(project: Project, points: list[Point]) -> None:
-    state = project.state
+def _predict(project: Project, points: list[Point]) -> Predictions:
     try:
         scored = project.client.predict(project.deployment, _rows(points), as_of="at", features=True)
     except covey.Error as error:
@@ -122,7 +122,17 @@ def _check_predictions(project: Project, points: list[Point]) -> None:
             f"unreported: {error.reason}",
         )
         raise
-    require(Invariant.DEPLOYMENT, scored.version in state.serving(), f"version {scored.version} serves")
+    require(
+        Invariant.DEPLOYMENT, scored.version in project.state.serving(), f"version {scored.version} serves"
+    )
+    return scored
+
+
+def _check_predictions(project: Project, points: list[Point]) -> None:
+    state = project.state
+    # Nodes stop routing to an aborted candidate shortly after the abort commits, and no status reports that.
+    is_rolled_back = state.deployment and state.deployment.rolled_back
+    scored = eventually(lambda: _predict(project, points)) if is_rolled_back else _predict(project, points)
     pinned = state.pinned(scored.version)
     for point, row in zip(points, scored, strict=True):
         inputs, subject = state.features(pinned, *point), f"version {scored.version} at {point}"
