@@ -5,6 +5,7 @@
 mod category;
 mod city;
 mod condition;
+mod explanation;
 mod file;
 mod input;
 mod output;
@@ -19,8 +20,7 @@ use covey_ml::forest::kernel::Kernel;
 use covey_ml::forest::{Forest, Precision};
 
 use crate::error::{ImportError, Result};
-use crate::explanation::Explanation;
-use crate::model::{self, Format, ImportedModel, InputKind, PredictionMatrix};
+use crate::model::{self, Format, ImportedModel, PredictionMatrix};
 use category::{Categories, Cells};
 use file::File;
 use input::Inputs;
@@ -70,33 +70,11 @@ impl Scorer {
     pub(crate) fn predict(&self, model: &ImportedModel, frame: &Frame) -> Result<PredictionMatrix> {
         let width = model.outputs.len();
         let mut values = vec![self.unseen; frame.rows() * width];
-        let block = (CELLS_MAX / self.forest.forest().columns.max(1)).clamp(1, ROWS_MAX);
-        for first in (0..frame.rows()).step_by(block) {
-            let rows = first..frame.rows().min(first + block);
-            let predictions = &mut values[first * width..rows.end * width];
+        for rows in blocks(frame.rows(), self.forest.forest().columns) {
+            let predictions = &mut values[rows.start * width..rows.end * width];
             self.score(&self.cells(model, frame, &rows)?, predictions, width);
         }
         Ok(PredictionMatrix { width, values })
-    }
-
-    /// Computes each input's contribution to the margins.
-    ///
-    /// # Errors
-    /// [`ImportError::Unexplained`] if the model cannot be explained; otherwise as [`Scorer::predict`].
-    pub(crate) fn explain(&self, model: &ImportedModel, frame: &Frame) -> Result<Explanation> {
-        let unexplained = |reason: &str| ImportError::Unexplained {
-            format: Format::Catboost.name(),
-            reason: reason.to_owned(),
-        };
-        if !self.output_indices.iter().copied().eq(0..model.outputs.len()) {
-            return Err(unexplained("it has classes that training never saw"));
-        }
-        let owners = self.categories.owners();
-        let owners = owners.ok_or_else(|| unexplained("it has CTRs that combine several inputs"))?;
-        let cells = self.cells(model, frame, &(0..frame.rows()))?;
-        self.with_columns(&cells, frame.rows(), |columns| {
-            model.explain_forest(self.forest.forest(), owners, columns, frame.rows())
-        })
     }
 
     fn cells<'frame>(
@@ -112,14 +90,8 @@ impl Scorer {
                 actual: frame.columns().len(),
             }));
         }
-        let columns = frame.columns().iter().zip(&model.inputs).enumerate();
-        let cells = columns.map(|(index, (column, input))| match input.kind {
-            InputKind::Number => Ok(Cells::Numbers(&column.floats()?[rows.clone()])),
-            InputKind::Category(_) | InputKind::Text if self.categories.reads(index) => {
-                Ok(Cells::Categories(category::hashes(column, rows.clone())?))
-            }
-            InputKind::Category(_) | InputKind::Text => Ok(Cells::Categories(Vec::new())),
-        });
+        let columns = frame.columns().iter().enumerate();
+        let cells = columns.map(|(input, column)| Ok(self.categories.cells(input, column, rows.clone())?));
         cells.collect()
     }
 
@@ -168,7 +140,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
         ));
     }
     let mut file: File = serde_json::from_slice(bytes).map_err(json_error)?;
-    let inputs = Inputs::from_features(&file.features_info)?;
+    let inputs = Inputs::from_features(&file.features_info, &file.model_info.options)?;
     file.check_tables()?;
     let tables = file.ctr_data.take().unwrap_or_default();
     let (conditions, categories) = condition::read_conditions(&file.features_info, tables, &inputs)?;
@@ -206,6 +178,14 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
         meaning: output.meaning,
         scorer,
     })
+}
+
+/// Splits `rows` rows of `width` cells into blocks of bounded size.
+fn blocks(rows: usize, width: usize) -> impl Iterator<Item = Range<usize>> {
+    let block = (CELLS_MAX / width.max(1)).clamp(1, ROWS_MAX);
+    (0..rows)
+        .step_by(block)
+        .map(move |first| first..rows.min(first + block))
 }
 
 /// The error for a corrupt file.

@@ -226,6 +226,19 @@ fn categories_that_catboost_rejects_are_rejected() {
 }
 
 #[test]
+fn invalid_input_options_are_rejected_by_name() {
+    let cases = [
+        (r#"{"integer_categories": [0]}"#, "input 0 is not categorical"),
+        (r#"{"integer_categories": [7]}"#, "input 7 is not categorical"),
+        (r#"{"missing": "nan"}"#, "unknown field `missing`"),
+    ];
+    for (options, expected) in cases {
+        let error = error_with("{", &with_model_info(&format!("\"covey_inputs\": {options}")));
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn large_file_with_a_late_error_uses_little_memory() {
     let leaves = "0.123456789,".repeat(1 << 20);
     let file = GOOD.replacen("[1, 2, 3, 4]", &format!("[{leaves} 1]"), 1);

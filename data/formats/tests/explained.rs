@@ -122,7 +122,6 @@ fn models_without_exact_explanations_are_rejected_by_name() {
         ("lightgbm/linear.txt", "linear leaves"),
         ("xgboost/3.2-linear.json", "means of the inputs"),
         ("onnx/random_forest.onnx", "how many training rows"),
-        ("catboost/combinations.json", "combine several inputs"),
         ("catboost/unseen_classes.json", "training never saw"),
     ];
     for (file, reason) in cases {

@@ -11,18 +11,20 @@ use super::city::city_hash;
 use super::file::{Ctr, Element, ElementKind, Table as TableFile};
 use super::input::Inputs;
 use super::statistic::Table;
+use crate::model::InputKind;
 
 /// Multiplier for combination hashes.
 const MULTIPLIER: u64 = 0x4906_ba49_4954_cb65;
 
-/// The largest numeric category. Above it, `f64` cannot represent every integer.
-const NUMBER_MAX: f64 = 9_007_199_254_740_992.0;
+/// The largest numeric category. Above it, several integers round to the same `f64`.
+const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
 /// The computed columns of a forest. They come after its inputs.
 #[derive(Debug, Clone)]
 pub(super) struct Categories {
-    /// For each input, whether its categories are read.
-    read: Vec<bool>,
+    inputs: Vec<Usage>,
+    /// The hash of the category that replaces a missing one.
+    missing: Option<u32>,
     one_hot: Vec<OneHot>,
     tables: Vec<(Combination, Table)>,
     /// How many columns are computed.
@@ -35,6 +37,14 @@ pub(super) enum Cells<'frame> {
     Numbers(&'frame [f64]),
     /// Category hashes; empty if the model does not use the input.
     Categories(Vec<u32>),
+}
+
+/// How the model uses an input.
+#[derive(Debug, Clone, Copy)]
+enum Usage {
+    Number,
+    Category,
+    UnusedCategory,
 }
 
 /// A one-hot column: 1 where an input has a given category, else 0.
@@ -64,10 +74,20 @@ enum Part {
 }
 
 impl Categories {
-    /// Starts with `inputs` input columns and no derived ones.
-    pub(super) fn new(inputs: usize) -> Categories {
+    /// Starts with the input columns and no derived ones.
+    pub(super) fn new(inputs: &Inputs) -> Categories {
+        let usages = inputs.all.iter().map(|input| match input.kind {
+            InputKind::Number => Usage::Number,
+            InputKind::Category(_) | InputKind::Text => Usage::UnusedCategory,
+        });
+        let mut usages: Vec<Usage> = usages.collect();
+        // Integer categories are numeric inputs.
+        for input in inputs.categories.values() {
+            usages[*input as usize] = Usage::UnusedCategory;
+        }
         Categories {
-            read: vec![false; inputs],
+            inputs: usages,
+            missing: inputs.missing_category.as_deref().map(category_hash),
             one_hot: Vec::new(),
             tables: Vec::new(),
             count: 0,
@@ -76,21 +96,33 @@ impl Categories {
 
     /// The number of columns of the forest.
     pub(super) fn columns(&self) -> usize {
-        self.read.len() + self.count
+        self.inputs.len() + self.count
     }
 
-    /// Whether the categories of an input are read.
-    pub(super) fn reads(&self, input: usize) -> bool {
-        self.read[input]
+    /// Reads some rows of an input.
+    ///
+    /// # Errors
+    /// If a numeric input has strings, or a category is invalid.
+    pub(super) fn cells<'frame>(
+        &self,
+        input: usize,
+        column: &'frame Column,
+        rows: Range<usize>,
+    ) -> Result<Cells<'frame>, Error> {
+        Ok(match self.inputs[input] {
+            Usage::Number => Cells::Numbers(&column.floats()?[rows]),
+            Usage::Category => Cells::Categories(hashes(column, rows, self.missing)?),
+            Usage::UnusedCategory => Cells::Categories(Vec::new()),
+        })
     }
 
     /// Adds a one-hot column for a category hash and returns its index.
     pub(super) fn add_one_hot(&mut self, input: u32, hash: u32) -> u32 {
         let column = self.count;
         self.count += 1;
-        self.read[input as usize] = true;
+        self.inputs[input as usize] = Usage::Category;
         self.one_hot.push(OneHot { column, input, hash });
-        (self.read.len() + column) as u32
+        (self.inputs.len() + column) as u32
     }
 
     /// Adds a column per CTR and returns their indices in order.
@@ -125,35 +157,31 @@ impl Categories {
                 return Err(invalid("its table counts another combination".to_owned()));
             }
             table.add(ctr, self.count).map_err(invalid)?;
-            columns.push((self.read.len() + self.count) as u32);
+            columns.push((self.inputs.len() + self.count) as u32);
             self.count += 1;
         }
         for part in self.tables.iter().flat_map(|(combination, _)| &combination.0) {
             if let Part::Category(input) | Part::Equals(input, _) = part {
-                self.read[*input as usize] = true;
+                self.inputs[*input as usize] = Usage::Category;
             }
         }
         Ok(columns)
     }
 
-    /// The source input of each forest column; `None` if any column combines several inputs.
-    pub(super) fn owners(&self) -> Option<Vec<u32>> {
-        let first = self.read.len();
-        let mut owners: Vec<u32> = (0..self.columns() as u32).collect();
+    /// For each derived column, the inputs whose categories it encodes, in ascending order.
+    pub(super) fn sources(&self) -> Vec<Vec<u32>> {
+        let mut sources = vec![Vec::new(); self.count];
         for value in &self.one_hot {
-            owners[first + value.column] = value.input;
+            sources[value.column].push(value.input);
         }
         for (combination, table) in &self.tables {
-            let mut inputs = combination.0.iter().map(Part::input);
-            let input = inputs.next()?;
-            if inputs.any(|other| other != input) {
-                return None;
-            }
+            let mut inputs: Vec<u32> = combination.0.iter().filter_map(Part::category).collect();
+            inputs.sort_unstable();
             for column in table.columns() {
-                owners[first + column] = input;
+                sources[column].clone_from(&inputs);
             }
         }
-        Some(owners)
+        sources
     }
 
     /// Computes the derived columns for `rows` rows.
@@ -189,9 +217,11 @@ impl Cells<'_> {
 }
 
 impl Part {
-    fn input(&self) -> u32 {
+    /// The input, unless the part is only a condition on it.
+    fn category(&self) -> Option<u32> {
         match *self {
-            Part::Category(input) | Part::Equals(input, _) | Part::Above { input, .. } => input,
+            Part::Category(input) => Some(input),
+            Part::Equals(..) | Part::Above { .. } => None,
         }
     }
 }
@@ -265,11 +295,15 @@ impl Combination {
     }
 }
 
-/// The hashes of the categories in some rows of a column.
+fn category_hash(category: &str) -> u32 {
+    city_hash(category.as_bytes()) as u32
+}
+
+/// The hashes of the categories in some rows of a column. An integer is the same category as its decimal string.
 ///
 /// # Errors
-/// [`Error::Value`] for missing categories and non-integer numbers, which CatBoost also rejects.
-pub(super) fn hashes(column: &Column, rows: Range<usize>) -> Result<Vec<u32>, Error> {
+/// [`Error::Value`] for non-integer numbers, and for missing categories unless `missing` is set. CatBoost rejects both.
+fn hashes(column: &Column, rows: Range<usize>, missing: Option<u32>) -> Result<Vec<u32>, Error> {
     let first = rows.start;
     let invalid = |row, value, expected| Error::Value {
         name: column.name.clone(),
@@ -280,19 +314,23 @@ pub(super) fn hashes(column: &Column, rows: Range<usize>) -> Result<Vec<u32>, Er
     match &column.values {
         ColumnValues::Text(strings) => {
             let hash = |(row, text): (usize, Option<&str>)| {
-                let missing =
+                let expected =
                     "CatBoost has no missing categories; pass the placeholder string used in training";
-                let text = text.ok_or_else(|| invalid(row, f64::NAN, missing))?;
-                Ok(city_hash(text.as_bytes()) as u32)
+                let hash = text.map(category_hash).or(missing);
+                hash.ok_or_else(|| invalid(row, f64::NAN, expected))
             };
             rows.map(|row| strings.at(row)).enumerate().map(hash).collect()
         }
         ColumnValues::Float(numbers) => {
             let hash = |(row, number): (usize, &f64)| {
-                if number.fract() != 0.0 || number.abs() > NUMBER_MAX {
-                    return Err(invalid(row, *number, "a category must be a string or an integer"));
+                if let Some(hash) = missing.filter(|_| number.is_nan()) {
+                    return Ok(hash);
                 }
-                Ok(city_hash((*number as i64).to_string().as_bytes()) as u32)
+                if number.fract() != 0.0 || number.abs() > NUMBER_MAX {
+                    let expected = "a category must be a string or an integer of magnitude below 2^53";
+                    return Err(invalid(row, *number, expected));
+                }
+                Ok(category_hash(&(*number as i64).to_string()))
             };
             numbers[rows].iter().enumerate().map(hash).collect()
         }

@@ -59,7 +59,7 @@ pub(super) fn read_conditions(
         add(&mut conditions, column, borders)
             .map_err(|reason| corrupt(format!("float feature {}", feature.feature_index), reason))?;
     }
-    let mut categories = Categories::new(inputs.all.len());
+    let mut categories = Categories::new(inputs);
     for feature in features.categorical_features.iter().flatten() {
         for value in feature.values.iter().flatten() {
             conditions.push(SplitCondition {

@@ -185,6 +185,17 @@ pub(super) struct ModelInfo {
     pub classes: Option<Classes>,
     /// The parameters; several if the model is a sum of models.
     pub parameters: Vec<Parameters>,
+    pub options: InputOptions,
+}
+
+/// The metadata entry `covey_inputs`: facts about the training data that CatBoost does not record.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct InputOptions {
+    /// The positions of the categorical inputs that take integers instead of strings.
+    pub integer_categories: BTreeSet<u32>,
+    /// The category that replaces a missing one. Without it, missing categories are rejected.
+    pub missing_category: Option<String>,
 }
 
 /// The classes. `class_to_label` gives for each output the label, or the position of the label if labels are listed.
@@ -266,6 +277,7 @@ impl<'de> Visitor<'de> for ModelInfoVisitor {
             match key.as_str() {
                 // A sum of models has its loss here.
                 "loss_function" => info.loss = Some(map.next_value::<Quoted<Loss>>()?.0.name),
+                "covey_inputs" => info.options = map.next_value::<Quoted<InputOptions>>()?.0,
                 "class_params" | "multiclass_params" => {
                     let classes = map.next_value::<Option<Quoted<Classes>>>()?;
                     info.classes = classes.map(|Quoted(classes)| classes);

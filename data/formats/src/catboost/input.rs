@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::condition::missing_is_above;
 use super::corrupt;
-use super::file::Features;
+use super::file::{Features, InputOptions};
 use crate::error::{ImportError, Result};
 use crate::model::{Input, InputKind};
 
@@ -19,14 +19,17 @@ pub(super) struct Inputs {
     pub floats: BTreeMap<u32, (u32, bool)>,
     /// Maps a categorical feature index to its input.
     pub categories: BTreeMap<u32, u32>,
+    /// The category that replaces a missing one.
+    pub missing_category: Option<String>,
 }
 
 impl Inputs {
     /// Collects the inputs. The file may omit inputs that no tree uses.
     ///
     /// # Errors
-    /// [`ImportError::Corrupt`] when two features share an input, [`ImportError::Limit`] when there are too many.
-    pub(super) fn from_features(features: &Features) -> Result<Inputs> {
+    /// [`ImportError::Corrupt`] when two features share an input or an option does not fit them, [`ImportError::Limit`]
+    /// when there are too many.
+    pub(super) fn from_features(features: &Features, options: &InputOptions) -> Result<Inputs> {
         let mut known = BTreeMap::new();
         let mut add = |index: u32, names: [&Option<String>; 2], kind| {
             let name = names.into_iter().flatten().find(|name| !name.is_empty());
@@ -55,6 +58,13 @@ impl Inputs {
                 InputKind::Text,
             )?;
         }
+        for index in &options.integer_categories {
+            let Some(input) = known.get_mut(index).filter(|input| input.kind == InputKind::Text) else {
+                let reason = format!("input {index} is not categorical");
+                return Err(corrupt("covey_inputs.integer_categories", reason));
+            };
+            input.kind = InputKind::Number;
+        }
         let count = known.keys().last().map_or(0, |last| u64::from(*last) + 1);
         if count > INPUTS_MAX {
             return Err(ImportError::Limit {
@@ -72,6 +82,7 @@ impl Inputs {
             all: all.collect(),
             floats,
             categories,
+            missing_category: options.missing_category.clone(),
         })
     }
 }

@@ -155,7 +155,7 @@ class Catboost:
     end = "json"
 
     def cases(self) -> list[Case]:
-        """All models. Statistics of several categories together cannot be explained."""
+        """All models."""
         one_hot = {"one_hot_max_size": 40}
         return [
             Case("regression", small=True),
