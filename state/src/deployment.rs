@@ -20,6 +20,17 @@ pub enum Target {
     Version(#[n(0)] u64),
 }
 
+/// The service revision that a deployment provides to versions without a feature service.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct DefaultService {
+    /// The service's name.
+    #[n(0)]
+    pub name: String,
+    /// The pinned revision.
+    #[n(1)]
+    pub revision: u64,
+}
+
 /// A deployment as declared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Deployment {
@@ -79,6 +90,20 @@ impl Deployment {
             members.chain(ensemble.fallback_member())
         });
         is_match(&self.model, &self.target) || others.any(|member| is_match(&member.model, &member.target))
+    }
+
+    /// The feature service for versions that have none. `None` if several models share one feature read.
+    pub fn default_service(&self) -> Option<&str> {
+        let ensemble = self.ensemble.as_ref().filter(|it| it.members().is_empty())?;
+        ensemble.service.as_deref()
+    }
+
+    /// Whether replacing this declaration with `next` keeps the pinned service revision. A default service stays pinned across
+    /// versions, because rollouts and rollbacks serve earlier ones.
+    pub fn keeps_pin(&self, next: &Self) -> bool {
+        let service = self.default_service();
+        self.has_models_of(next)
+            || service.is_some() && service == next.default_service() && self.model == next.model
     }
 
     /// Whether both declare the same models, combined in the same way.

@@ -158,6 +158,11 @@ impl Ensemble {
         members
     }
 
+    /// Whether it only names a feature service for the primary model.
+    pub fn is_service_only(&self) -> bool {
+        self.service.is_some() && self.fallback.is_none() && self.members().is_empty()
+    }
+
     /// The fallback model, if any.
     pub const fn fallback_member(&self) -> Option<&Member> {
         match &self.fallback {

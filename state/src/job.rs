@@ -47,6 +47,9 @@ pub struct BatchPrediction {
     /// The as-of time for features; `None` uses the row's `event_time`, falling back to the submission time.
     #[n(6)]
     pub as_of: Option<RowTime>,
+    /// The deployment's default service at submission.
+    #[n(7)]
+    pub service: Option<crate::deployment::DefaultService>,
 }
 
 impl BatchPrediction {

@@ -129,11 +129,13 @@ fn needs_v3(command: &Command) -> bool {
     match command {
         Command::Lifecycle(_) | Command::Rollout(_, RolloutChange::Revert { .. }) => true,
         Command::PutView(view) => view.has_renames(),
+        Command::PutDeployment(spec) => spec.ensemble.as_ref().is_some_and(|it| it.is_service_only()),
+        Command::SubmitJob { spec, .. } if spec.batch.as_ref().is_some_and(|it| it.service.is_some()) => true,
         Command::InstallSchema(view) => view.storage.is_some() || view.definition.has_renames(),
         Command::PushRows { omitted, .. } => !omitted.is_empty(),
         Command::PutDataset(manifest) => manifest.service_revision.is_some() || manifest.spec.keep_ties,
         Command::CreateVersion { spec, .. } => {
-            spec.service_revision.is_some() || spec.inputs_digest.is_some()
+            spec.service_revision.is_some() || spec.inputs_digest.is_some() || spec.verification.is_some()
         }
         _ => false,
     }

@@ -238,6 +238,7 @@ mod tests {
             file: Vec::new(),
             rows: 0,
             piece_rows: 0,
+            service: None,
             raw,
             as_of,
         }

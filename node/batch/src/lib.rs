@@ -76,15 +76,16 @@ pub async fn submit(
             with_dataset(batch, dataset)
         }
     };
-    let version = covey_serving::version_of(context, caller, &batch.deployment).await?;
+    let (version, service) = covey_serving::version_of(context, caller, &batch.deployment).await?;
     let file = RowFile::open(context, &batch.file).await?;
-    let pinned = PinnedVersion::load(context, caller, &version).await?;
+    let pinned = PinnedVersion::load(context, caller, &version, service.as_ref()).await?;
     check(context, caller, (&batch, &file), &pinned).await?;
     spec.model = version.model;
     spec.batch = Some(BatchPrediction {
         version: version.number,
         rows: file.rows(),
         piece_rows: file.partition_rows(),
+        service,
         ..batch
     });
     let (groups, part) = (&context.groups, caller.request_part(JOB_PART));
@@ -209,6 +210,7 @@ fn check_same_job(existing: Job, requested: &JobSpec) -> Result<Job, Failure> {
     if let (Some(normalized), Some(requested)) = (&mut normalized.batch, &requested.batch) {
         (normalized.version, normalized.rows, normalized.piece_rows) =
             (requested.version, requested.rows, requested.piece_rows);
+        normalized.service = None;
         if requested.file.is_empty() {
             normalized.file.clear();
         }

@@ -64,7 +64,7 @@ impl LoadedJob {
             model: job.spec.model,
             number: batch.version,
         };
-        let pinned = PinnedVersion::load(context, &caller, &version).await;
+        let pinned = PinnedVersion::load(context, &caller, &version, batch.service.as_ref()).await;
         let pinned = pinned.map_err(external::map_node_rejection)?;
         let file = RowFile::open(context, &batch.file).await?;
         let types = input_types(context, pinned.version(), batch.raw)?;

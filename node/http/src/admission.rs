@@ -47,6 +47,10 @@ use slot::RequestSlots;
 /// The longest deadline that a request may have.
 const DEADLINE_MAX: Duration = Duration::from_secs(6 * 3600);
 
+/// Registration through MLflow converts the model. It must end before the client's timeout of 120 seconds, after which a retry would
+/// register a second version.
+const MLFLOW_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(110);
+
 /// The maximum margin by which the node responds before the caller's timeout. The node's error explains the delay better than a
 /// client-side timeout.
 const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(100);
@@ -155,7 +159,8 @@ pub async fn admit(
         Ok(id) => (id, None),
         Err(failure) => (Uuid::new_v4(), call.writes().then_some(failure)),
     };
-    let mut caller = parse_caller(request.headers(), request_id, streams, started);
+    let timeout = default_timeout(method, streams);
+    let mut caller = parse_caller(request.headers(), request_id, timeout, started);
     let mut digits = Uuid::encode_buffer();
     let id = &*request_id.simple().encode_lower(&mut digits);
     let AdmissionControl { authorizer, port, .. } = &*admission;
@@ -305,19 +310,24 @@ fn parse_request_id(headers: &HeaderMap) -> Result<Uuid, Failure> {
     })
 }
 
-/// The caller according to the headers. A stream without a deadline gets the longest one, because it may last as long as there is
-/// data.
-fn parse_caller(headers: &HeaderMap, request_id: Uuid, streams: Streams, now: Instant) -> Caller {
+/// The timeout of a request that sets none. A stream gets the longest one, because it may last as long as there is data.
+fn default_timeout(method: &str, streams: Streams) -> Duration {
+    match method {
+        _ if streams.request || streams.reply => DEADLINE_MAX,
+        "api/2.0/mlflow/model-versions/create" => MLFLOW_REGISTRATION_TIMEOUT,
+        _ => DEADLINE_DEFAULT,
+    }
+}
+
+/// The caller according to the headers.
+fn parse_caller(headers: &HeaderMap, request_id: Uuid, default_timeout: Duration, now: Instant) -> Caller {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let by = text(USER).filter(|user| !user.is_empty()).unwrap_or("anonymous");
     let allowed = text("grpc-timeout")
         .and_then(parse_grpc_timeout)
         .or_else(|| covey_proto::connect::parse_timeout(text(TIMEOUT_HEADER)?))
         .map(|timeout| timeout - (timeout / 20).min(DEADLINE_MARGIN_MAX))
-        .unwrap_or(match streams.request || streams.reply {
-            true => DEADLINE_MAX,
-            false => DEADLINE_DEFAULT,
-        })
+        .unwrap_or(default_timeout)
         .min(DEADLINE_MAX);
     Caller::new(request_id.as_u128(), by, now + allowed)
 }

@@ -196,6 +196,7 @@ mod tests {
             file: vec![file("rows")],
             rows: 1,
             piece_rows: 1,
+            service: None,
             raw: false,
             as_of: None,
         };

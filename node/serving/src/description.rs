@@ -31,7 +31,7 @@ pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<
     } = served;
     let number = versions.last().copied().unwrap_or(0);
     let version = registry::version(context, caller, &model, number).await?;
-    let version = ensemble::public_version(context, caller, &record.spec, version).await?;
+    let version = ensemble::public_version(context, caller, record, version).await?;
     let inputs = adapt::inputs(context, caller, &version).await?.into_iter();
     Ok(ServedModel {
         name: name.to_owned(),

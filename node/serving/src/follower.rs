@@ -13,7 +13,7 @@ use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_state::deployment::{Deployment, Target};
+use covey_state::deployment::{DefaultService, Deployment, Target};
 use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::rollout::RolloutChange;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::loaded;
 use super::replica_table::ServedDeployment;
-use super::{health, rollback};
+use super::{default_service, ensemble, health, rollback};
 
 /// How often the log of the model's group is checked for new entries; without any, a check costs only one comparison.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -54,6 +54,10 @@ pub(super) struct FollowerState {
     /// The specification, the applied index and the time of the last successful check.
     last_check: Option<(Deployment, Option<u64>, Instant)>,
     alias: AliasTracker,
+    /// The deployment's default service.
+    service: Option<DefaultService>,
+    /// The default service with which the serving version was loaded.
+    loaded_service: Option<DefaultService>,
     not_before: Instant,
     /// The version that could not serve.
     failed: Option<FailedVersion>,
@@ -88,6 +92,8 @@ impl Actor for Follower {
             args,
             last_check: None,
             alias: AliasTracker::default(),
+            service: None,
+            loaded_service: None,
             not_before: Instant::now(),
             failed: None,
             failed_previous: None,
@@ -141,7 +147,10 @@ impl FailedVersion {
 impl FollowerState {
     async fn check(&mut self) {
         let now = Instant::now();
-        let spec = self.args.local.spec();
+        let (spec, service) = self.args.local.spec_and_service();
+        if service != self.service {
+            (self.service, self.last_check, self.failed) = (service, None, None);
+        }
         let groups = &self.args.context.groups;
         let applied = groups
             .applied(groups.group_of_name(&spec.model))
@@ -175,7 +184,7 @@ impl FollowerState {
         let serving = local
             .loaded()
             .map(|loaded| (loaded.version.model.clone(), loaded.version.number));
-        if serving == Some((spec.model.clone(), target.number)) {
+        if serving == Some((spec.model.clone(), target.number)) && self.service == self.loaded_service {
             local.set_error(target.note);
             return Ok(());
         }
@@ -252,13 +261,13 @@ impl FollowerState {
     }
 
     /// Whether the target reverted to the serving version while another one was loading.
-    async fn has_reverted(&mut self) -> bool {
+    async fn has_reverted(&mut self, loading: &VersionId) -> bool {
         let (spec, serving) = (self.args.local.spec(), self.args.local.loaded());
         let caller = Caller::internal("serving").with_deadline(Instant::now() + RESOLVE_TIMEOUT);
         let target = self.resolve_target(&caller, &spec).await.ok().flatten();
         serving.zip(target).is_some_and(|(serving, target)| {
             let VersionId { model, number } = &serving.id;
-            *model == spec.model && *number == target.number
+            serving.id != *loading && *model == spec.model && *number == target.number
         })
     }
 
@@ -277,17 +286,26 @@ impl FollowerState {
         };
         let follows_alias = matches!(spec.target, Target::Alias(_))
             && serving.id.model == next.model
+            && serving.id.number != next.number
             && catalog.deployments.contains_key(&spec.name);
-        let obstacle = match health::check_features(context, caller, next).await {
+        let checked = async {
+            if follows_alias && next.number > serving.id.number {
+                default_service::check_current(&catalog, self.service.as_ref(), next)?;
+            }
+            let next = default_service::bind(&catalog, self.service.as_ref(), next.clone())?;
+            health::check_features(context, caller, &next).await?;
+            Ok::<_, Failure>(next)
+        };
+        let obstacle = match checked.await {
             Err(Failure::Rejected(rejection)) if follows_alias => Some(rejection.to_string()),
             Err(failure) => return Err(failure),
-            Ok(()) if follows_alias => {
+            Ok(next) if follows_alias => {
                 local
                     .recent
-                    .obstacle(context, caller, (&serving.version, next))
+                    .obstacle(context, caller, (&serving.version, &next))
                     .await?
             }
-            Ok(()) => None,
+            Ok(_) => None,
         };
         let Some(reason) = obstacle else { return Ok(true) };
         tracing::warn!(
@@ -307,14 +325,25 @@ impl FollowerState {
             .map(|()| false)
     }
 
+    /// Binds the default service. A rollout candidate is checked here, because it replaces no version of its entry.
+    fn bind(&self, spec: &Deployment, version: ModelVersion) -> Result<ModelVersion, Failure> {
+        let (catalog, service) = (self.args.context.control.current(), self.service.as_ref());
+        let record = catalog.deployments.get(ensemble::deployment_of(&spec.name));
+        if record.and_then(|it| it.candidate()) == Some(spec.primary()) {
+            default_service::check_current(&catalog, service, &version)?;
+        }
+        default_service::bind(&catalog, service, version)
+    }
+
     async fn load(&mut self, caller: &Caller, spec: &Deployment, number: u64) -> Result<(), Failure> {
         let version = registry::version(&self.args.context, caller, &spec.model, number).await?;
         if !self.may_take_over(caller, spec, &version).await? {
             return Ok(());
         }
+        let version = self.bind(spec, version)?;
         let loaded = loaded::load(&self.args.context, version).await?;
         // Loading can be slow, and a version that was rolled back meanwhile must not be served.
-        if self.has_reverted().await {
+        if self.has_reverted(&loaded.id).await {
             return Ok(());
         }
         let context = &self.args.context;
@@ -326,6 +355,7 @@ impl FollowerState {
         );
         let meter = context.metrics.inference.meter(&spec.name, number);
         self.args.local.switch(loaded, meter);
+        self.loaded_service.clone_from(&self.service);
         Ok(())
     }
 }

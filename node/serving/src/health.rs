@@ -17,7 +17,7 @@ use covey_state::{DataType, Rejection};
 use tokio::time::Instant;
 
 use super::pinned::resolve;
-use super::{REPORT_TIMEOUT, adapt, ensemble, fetch_reports, with_replicas};
+use super::{REPORT_TIMEOUT, adapt, default_service, ensemble, fetch_reports, with_replicas};
 
 /// The inputs of the version that serves a deployment.
 pub(super) async fn signature(
@@ -40,9 +40,11 @@ pub(super) async fn signature(
         .chain(candidate)
         .collect();
     others.retain(|number| ![0, version.number].contains(number));
+    let service = default_service::of(&context.control.current(), record);
     for number in others {
         let other = registry::version(context, caller, &version.model, number).await;
         for input in other
+            .and_then(|other| default_service::bind(&context.control.current(), service.as_ref(), other))
             .and_then(|other| accepted_inputs(context, &other))
             .unwrap_or_default()
         {
@@ -175,7 +177,7 @@ async fn serving_version(
         None => resolve(context, caller, &spec.primary()).await?.number,
     };
     let version = registry::version(context, caller, &spec.model, number).await?;
-    ensemble::public_version(context, caller, &spec, version).await
+    ensemble::public_version(context, caller, record, version).await
 }
 
 fn accepted_inputs(context: &Context, version: &ModelVersion) -> Result<Vec<Input>, Failure> {

@@ -12,6 +12,7 @@ mod admission;
 mod cache;
 mod call;
 mod cost_model;
+mod default_service;
 mod description;
 mod driver;
 mod ensemble;

@@ -12,7 +12,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
-use covey_state::deployment::Target;
+use covey_state::deployment::{DefaultService, Target};
 use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ use super::loaded::{self, LoadedVersion};
 use super::preparation::prepare;
 use super::query::{PredictQuery, Prediction};
 use super::timeout::CallTimeout;
-use super::{call, validation};
+use super::{call, default_service, validation};
 
 /// Time limit for one call. No client waits for it, so a slow model may take longer than for a request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -29,13 +29,16 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// A loaded version.
 pub struct PinnedVersion(Arc<LoadedVersion>);
 
-/// The version that a deployment serves, or is about to serve. Rejects an ensemble.
-pub async fn version_of(context: &Context, caller: &Caller, deployment: &str) -> Result<VersionId, Failure> {
+/// The version that a deployment serves, or is about to serve, with the default service. Rejects an ensemble.
+pub async fn version_of(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+) -> Result<(VersionId, Option<DefaultService>), Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(deployment);
-    let spec = record
-        .ok_or_else(|| context.control.missing("deployment", deployment))?
-        .effective_spec();
+    let record = record.ok_or_else(|| context.control.missing("deployment", deployment))?;
+    let (spec, service) = (record.effective_spec(), default_service::of(&catalog, record));
     if let Some(ensemble) = &spec.ensemble
         && !ensemble.members().is_empty()
     {
@@ -46,7 +49,7 @@ pub async fn version_of(context: &Context, caller: &Caller, deployment: &str) ->
             hint: "predict without a job, or use a deployment with a single model".to_owned(),
         }));
     }
-    resolve(context, caller, &spec.primary()).await
+    Ok((resolve(context, caller, &spec.primary()).await?, service))
 }
 
 /// Resolves a target to a version. A deleted alias resolves to its last version.
@@ -73,16 +76,22 @@ pub(super) async fn resolve(
 }
 
 impl PinnedVersion {
-    /// Loads a version, unless a deployment on this node serves it.
-    pub async fn load(context: &Context, caller: &Caller, id: &VersionId) -> Result<Self, Failure> {
-        if let Some(loaded) = super::replica_table(context).await?.version(id) {
+    /// Loads a version, unless a deployment on this node serves it. `service` applies if the version has none.
+    pub async fn load(
+        context: &Context,
+        caller: &Caller,
+        id: &VersionId,
+        service: Option<&DefaultService>,
+    ) -> Result<Self, Failure> {
+        let version = registry::version(context, caller, &id.model, id.number).await?;
+        let version = default_service::bind(&context.control.current(), service, version)?;
+        if let Some(loaded) = super::replica_table(context).await?.version(&version) {
             return Ok(Self(loaded));
         }
-        let version = registry::version(context, caller, &id.model, id.number).await?;
         Ok(Self(loaded::load(context, version).await?))
     }
 
-    /// The version as registered.
+    /// The version with its feature service.
     pub fn version(&self) -> &ModelVersion {
         &self.0.version
     }

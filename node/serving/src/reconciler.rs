@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use covey_runtime::context::Context;
-use covey_state::deployment::DeploymentRecord;
+use covey_state::deployment::{DefaultService, DeploymentRecord};
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent, cast};
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use super::follower::{self, Follower};
 use super::replica::{self, Replica};
 use super::replica_slot::{ReplicaSlot, SlotStatus};
 use super::replica_table::{ReplicaTable, ServedDeployment};
-use super::rollout;
+use super::{default_service, rollout};
 
 /// How often the catalog is compared with the running replicas; without changes this costs almost nothing.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
@@ -143,7 +143,9 @@ impl ReconcilerState {
             self.context.metrics.serving.init_deployment(deployment_of(name));
             let desired = self.desired_replicas(record);
             if desired > 0 {
-                self.reconcile_deployment(myself, record, desired).await;
+                let declared = catalog.deployments.get(deployment_of(name));
+                let service = declared.and_then(|declared| default_service::of(&catalog, declared));
+                self.reconcile_deployment(myself, record, service, desired).await;
             }
         }
     }
@@ -154,7 +156,13 @@ impl ReconcilerState {
         record.placement.iter().filter(|placed| **placed == node).count()
     }
 
-    async fn reconcile_deployment(&mut self, myself: &ActorCell, record: &DeploymentRecord, desired: usize) {
+    async fn reconcile_deployment(
+        &mut self,
+        myself: &ActorCell,
+        record: &DeploymentRecord,
+        service: Option<DefaultService>,
+        desired: usize,
+    ) {
         let name = &record.spec.name;
         let local = self
             .replica_table
@@ -166,7 +174,7 @@ impl ReconcilerState {
             &self.replica_table,
             (&local, record),
         );
-        local.set_spec(record.effective_spec(), record.revision);
+        local.set_spec(record.effective_spec(), service, record.revision);
         rollout::update_split(&self.context, &self.replica_table, (&local, record));
         for replica_slot in local.resize(desired) {
             self.stop(&replica_slot);

@@ -14,8 +14,8 @@ use covey_registry::external::ExternalModel;
 use covey_registry::scorer::Scorer;
 use covey_runtime::metrics::Meter;
 use covey_state::NodeId;
-use covey_state::deployment::Deployment;
-use covey_state::registry::VersionId;
+use covey_state::deployment::{DefaultService, Deployment};
+use covey_state::registry::ModelVersion;
 use tokio::time::Instant;
 
 use super::ensemble::{ModelRouting, deployment_of};
@@ -69,6 +69,7 @@ pub(super) struct ServedDeployment {
 
 struct DeploymentState {
     spec: Deployment,
+    service: Option<DefaultService>,
     /// The revision of the deployment to which the specification belongs.
     revision: u64,
     loaded: Option<ServingVersion>,
@@ -120,10 +121,10 @@ impl ReplicaTable {
     }
 
     /// A version that a deployment on this node serves.
-    pub(super) fn version(&self, id: &VersionId) -> Option<Arc<LoadedVersion>> {
+    pub(super) fn version(&self, version: &ModelVersion) -> Option<Arc<LoadedVersion>> {
         let deployments = self.deployments().into_iter();
         let mut served = deployments.filter_map(|(_, local)| local.loaded());
-        served.find(|loaded| loaded.id == *id)
+        served.find(|loaded| loaded.version == *version)
     }
 
     /// The number of requests that are queued or running on this node's replicas.
@@ -195,6 +196,7 @@ impl ServedDeployment {
         let routing = ModelRouting::new(&spec);
         let state = DeploymentState {
             spec,
+            service: None,
             revision: 0,
             loaded: None,
             error: String::new(),
@@ -220,8 +222,15 @@ impl ServedDeployment {
         lock(&self.state).spec.log_predictions
     }
 
-    pub(super) fn set_spec(&self, spec: Deployment, revision: u64) {
+    /// The specification with its default service.
+    pub(super) fn spec_and_service(&self) -> (Deployment, Option<DefaultService>) {
+        let state = lock(&self.state);
+        (state.spec.clone(), state.service.clone())
+    }
+
+    pub(super) fn set_spec(&self, spec: Deployment, service: Option<DefaultService>, revision: u64) {
         let mut state = lock(&self.state);
+        state.service = service;
         state.spec = spec;
         state.revision = revision;
     }

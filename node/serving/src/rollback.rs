@@ -12,6 +12,7 @@ use covey_state::deployment::{DeploymentRecord, Target};
 use covey_state::rollout::RolloutChange;
 use covey_state::{Command, GroupId, Rejection};
 
+use super::default_service;
 use super::pinned::resolve;
 use super::{fetch_reports, health, with_replicas};
 
@@ -44,14 +45,12 @@ pub async fn roll_back(
         0 => previous_version(context, caller, &record, from).await?,
         version => version,
     };
+    let service = default_service::of(&context.control.current(), &record);
     let model = record.spec.model;
     // The version must still exist, and so must the data for its features.
-    health::check_features(
-        context,
-        caller,
-        &registry::version(context, caller, &model, to).await?,
-    )
-    .await?;
+    let version = registry::version(context, caller, &model, to).await?;
+    let version = default_service::bind(&context.control.current(), service.as_ref(), version)?;
+    health::check_features(context, caller, &version).await?;
     revert(
         context,
         caller,

@@ -20,6 +20,7 @@ impl TryFrom<v1::BatchPrediction> for BatchPrediction {
             file: file.collect::<Result<_, _>>()?,
             rows: batch.rows,
             piece_rows: batch.piece_rows,
+            service: None,
             raw: batch.raw,
             as_of: batch.as_of.map(|as_of| match as_of {
                 AsOf::AsOfColumn(column) => RowTime::Column(column),
@@ -217,6 +218,7 @@ mod tests {
                 file: vec![part.clone(); 2],
                 rows: 9,
                 piece_rows: 4,
+                service: None,
                 raw: true,
                 as_of,
             };

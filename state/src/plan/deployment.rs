@@ -64,13 +64,13 @@ pub(super) fn put(draft: &mut Draft<'_>, spec: &Deployment) -> PlanResult {
     Ok(CommandOutput::Number(revision))
 }
 
-/// The revision of the service that an ensemble names. It changes only when the ensemble's models do.
+/// The revision of the service that an ensemble names. See [`Deployment::keeps_pin`].
 fn pin_service(
     draft: &mut Draft<'_>,
     existing: Option<&DeploymentRecord>,
     spec: &Deployment,
 ) -> Result<Option<u64>, PlanError> {
-    if let Some(existing) = existing.filter(|it| it.spec.has_models_of(spec)) {
+    if let Some(existing) = existing.filter(|it| it.spec.keeps_pin(spec)) {
         return Ok(existing.service_revision);
     }
     match spec

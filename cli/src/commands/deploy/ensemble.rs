@@ -32,7 +32,7 @@ pub(super) struct EnsembleOptions {
     /// Fallback model or constant to use when the primary models cannot respond by the deadline
     #[arg(long, value_name = "MODEL|NUMBER")]
     fallback: Option<String>,
-    /// Feature service that provides the inputs for all models [default: the feature service of --model]
+    /// Feature service for all models of an ensemble, or for versions without their own [default: the feature service of --model]
     #[arg(long)]
     service: Option<String>,
 }

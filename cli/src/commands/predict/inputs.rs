@@ -191,7 +191,8 @@ async fn with_ensemble_inputs(
     ensemble: &v1::Ensemble,
     mut primary: v1::VersionSpec,
 ) -> Result<v1::VersionSpec, CliError> {
-    if !ensemble.service.is_empty() {
+    let has_members = !ensemble.steps.is_empty() || ensemble.choice.is_some();
+    if !ensemble.service.is_empty() && (has_members || primary.service.is_empty()) {
         primary.service.clone_from(&ensemble.service);
     }
     let mut members: Vec<&Option<Member>> = ensemble.steps.iter().map(|step| &step.member).collect();

@@ -29,6 +29,9 @@ pub(super) struct OnlineFeaturesRequest {
     feature_service: Option<String>,
     #[serde(default)]
     full_feature_names: bool,
+    /// An extension for the online store: also returns rows whose event time is in the future, as other Feast stores do.
+    #[serde(default)]
+    include_future: bool,
 }
 
 /// Feature vectors with the keys that they belong to.
@@ -52,6 +55,7 @@ pub(super) async fn read(
         features,
         feature_service,
         full_feature_names,
+        include_future,
     } = request;
     let plan = match (feature_service, features) {
         (Some(service), _) => plan::current(ctx, caller, &service).await?,
@@ -64,13 +68,40 @@ pub(super) async fn read(
         }
     };
     let entities = parse_entities(entities, &plan)?;
-    let timed = Arc::new(with_event_times(&plan));
-    let rows = online::read_planned(ctx, caller, timed, (&entities, Vec::new(), Freshness::Local)).await?;
+    let mut timed = with_event_times(&plan);
+    let ahead = include_future.then(|| look_ahead(&mut timed)).flatten();
+    let as_of = Vec::from_iter(ahead.map(|micros| ctx.clock.now().plus_micros(micros)));
+    let rows =
+        online::read_planned(ctx, caller, Arc::new(timed), (&entities, as_of, Freshness::Local)).await?;
     Ok(KeyedFeatures {
         entities,
         rows,
         has_full_names: full_feature_names,
     })
+}
+
+/// Returns how many microseconds ahead a read sees all rows, and extends the TTLs by as much. `None` if the plan has windows or
+/// transformations, whose values depend on the read time.
+fn look_ahead(plan: &mut ServicePlan) -> Option<i64> {
+    let has_windows = |read: &ViewPlan| {
+        read.sources
+            .iter()
+            .any(|it| matches!(it, FeatureSource::Aggregate(_)))
+    };
+    if !plan.computed.is_empty() || plan.views.iter().any(has_windows) {
+        return None;
+    }
+    let ahead = plan
+        .views
+        .iter()
+        .map(|read| read.view.definition.future_tolerance_micros)
+        .max()?;
+    for read in &mut plan.views {
+        if let Some(ttl) = read.view.definition.ttl_micros {
+            Arc::make_mut(&mut read.view).definition.ttl_micros = Some(ttl.saturating_add(ahead));
+        }
+    }
+    Some(ahead)
 }
 
 /// Groups the features by view, in order of first appearance.

@@ -25,11 +25,29 @@ use super::artifact_path::{ArtifactPath, normalize_path};
 use super::error::MlflowError;
 use super::location::artifact_uri;
 use super::logged_models::model;
+use super::mlmodel::generated_files;
 use super::names::{FILE_BYTES_MAX, escape_path, to_internal_name};
 use super::query::url_decode;
 use super::reply::{MlflowResult, Reply};
 use super::request::{Fields, MlflowRequest};
 use super::runs::load_run;
+
+/// A file that clients can download.
+pub(super) enum File {
+    /// In the artifact store.
+    Stored(Artifact),
+    /// Generated from a version's record. It requires the same permissions as the version's model file.
+    Generated { text: String, model: Artifact },
+}
+
+impl File {
+    fn bytes(&self) -> u64 {
+        match self {
+            Self::Stored(file) => file.bytes,
+            Self::Generated { text, .. } => text.len() as u64,
+        }
+    }
+}
 
 /// The last path segment.
 pub(super) fn file_name(path: &str) -> &str {
@@ -84,10 +102,24 @@ pub(super) async fn version_files(
     context: &Context,
     caller: &Caller,
     (model, number): (&str, u64),
-) -> Result<BTreeMap<String, Artifact>, MlflowError> {
+) -> Result<BTreeMap<String, File>, MlflowError> {
     let version = registry::version(context, caller, model, number).await?;
-    let files = version.spec.artifacts.into_iter();
-    files.map(|file| Ok((url_decode(&file.name)?, file))).collect()
+    let mut files = BTreeMap::new();
+    if let Some(model) = version.spec.artifacts.first() {
+        for (name, text) in generated_files(&version) {
+            files.insert(
+                name.to_owned(),
+                File::Generated {
+                    text,
+                    model: model.clone(),
+                },
+            );
+        }
+    }
+    for file in version.spec.artifacts {
+        files.insert(url_decode(&file.name)?, File::Stored(file));
+    }
+    Ok(files)
 }
 
 /// The file at an artifact path.
@@ -95,9 +127,11 @@ pub(super) async fn file(
     context: &Context,
     caller: &Caller,
     artifact_path: &ArtifactPath,
-) -> Result<Artifact, MlflowError> {
+) -> Result<File, MlflowError> {
     match artifact_path {
-        ArtifactPath::Run { id, path } => Ok(covey_tracking::file(context, caller, id, path).await?.content),
+        ArtifactPath::Run { id, path } => Ok(File::Stored(
+            covey_tracking::file(context, caller, id, path).await?.content,
+        )),
         ArtifactPath::Version { model, number, path } => {
             let mut files = version_files(context, caller, (model, *number)).await?;
             let missing = || MlflowError::not_found(format!("No such artifact: '{path}'"));
@@ -118,8 +152,14 @@ async fn send_file(
         ArtifactPath::Run { id, path } => Key::RunFile(id, path),
         ArtifactPath::Version { model, number, .. } => Key::ModelVersion(model, number),
     };
-    let bytes = file.bytes;
-    let mut response = Response::new(Body::from_stream(access.download_from(&owner, file).await?));
+    let bytes = file.bytes();
+    let mut response = Response::new(match file {
+        File::Stored(file) => Body::from_stream(access.download_from(&owner, file).await?),
+        File::Generated { text, model } => {
+            drop(access.download_from(&owner, model).await?);
+            Body::from(text)
+        }
+    });
     let headers = response.headers_mut();
     headers.insert(CONTENT_LENGTH, bytes.into());
     for (name, value) in [
@@ -233,7 +273,7 @@ pub(super) async fn entries(
         ArtifactPath::Version { model, number, path } => {
             let files = version_files(context, caller, (&model, number)).await?;
             children(
-                files.iter().map(|(path, file)| (path.as_str(), file.bytes)),
+                files.iter().map(|(path, file)| (path.as_str(), file.bytes())),
                 &path,
             )
         }

@@ -12,13 +12,12 @@ use super::artifact_path::{ArtifactPath, normalize_path};
 use super::error::MlflowError;
 use super::files;
 use super::location::{artifact_uri, cluster_uri};
+use super::mlmodel::MLMODEL_FILE;
 use super::reply::{MlflowResult, Reply};
 use super::request::MlflowRequest;
 use super::versions;
 
 const SCHEME: &str = "dbfs:";
-/// The file that describes a model.
-const MLMODEL_FILE: &str = "MLmodel";
 
 /// Marks requests under `/import`.
 #[derive(Debug, Clone, Copy)]

@@ -6,6 +6,7 @@
 //! Traces, prompts, evaluation and other LLM features are not supported; see docs/integrations/mlflow.md.
 
 mod artifact_path;
+mod binding;
 mod error;
 mod experiments;
 mod files;
@@ -13,6 +14,7 @@ mod importer;
 mod location;
 mod logged_models;
 mod logging;
+mod mlmodel;
 mod models;
 mod names;
 mod query;

@@ -48,8 +48,8 @@ pub(super) mod note {
     pub(crate) const MODEL: &str = "model_id";
     /// The location of a version's files, if they are outside the cluster.
     pub(crate) const EXTERNAL_URI: &str = "elsewhere";
-    /// Why a version cannot be served.
-    pub(crate) const UNSERVABLE_REASON: &str = "status_message";
+    /// Why a version cannot be served, or why its conversion failed.
+    pub(crate) const STATUS_MESSAGE: &str = "status_message";
 }
 
 /// A model with its aliases, notes and versions.
@@ -279,7 +279,7 @@ impl<'r> Version<'r> {
             "run_link": self.note(note::RUN_LINK).unwrap_or_default(),
             "model_id": self.note(note::MODEL).unwrap_or_default(),
             "status": "READY",
-            "status_message": self.note(note::UNSERVABLE_REASON).unwrap_or_default(),
+            "status_message": self.note(note::STATUS_MESSAGE).unwrap_or_default(),
             "tags": pairs(&self.parent.tags(number)),
             "aliases": aliases,
         })

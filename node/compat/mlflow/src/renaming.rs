@@ -16,6 +16,7 @@ use super::names::to_internal_name;
 use super::registered::{RegisteredModel, Version, note};
 use super::reply::MlflowResult;
 use super::request::MlflowRequest;
+use super::servable::check_copy;
 
 pub(super) async fn rename(request: MlflowRequest) -> MlflowResult {
     let (context, caller) = (&request.context, &request.caller);
@@ -29,6 +30,9 @@ pub(super) async fn rename(request: MlflowRequest) -> MlflowResult {
         registry::check_alias_unused(context, caller, &alias_change(&old, alias, None)).await?;
     }
     let versions = registry::versions(context, caller, &old.model.name).await?;
+    for version in &versions {
+        check_copy(&request, &version.spec, &to_internal_name(name))?;
+    }
     let new = create_hidden(&request, name, &versions).await?;
     for version in &versions {
         copy(

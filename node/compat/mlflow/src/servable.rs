@@ -1,19 +1,25 @@
 //! Builds servable model versions from logged artifacts.
 //!
-//! A client logs a directory with the model in its library's format, plus the files that Python needs to load it. If a file has a
-//! supported format, the version serves that model. Otherwise the files are only stored, and the first explains why.
+//! A client logs a directory with the model in its library's format, plus the files that Python needs to load it. The Python runtime
+//! converts and verifies it if possible. Otherwise a model file in a supported format is served unverified. Failing that, the files are
+//! only stored, and the first explains why.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use covey_formats::Format;
 use covey_registry::registry::check_cluster;
 use covey_registry::scorer::{FILES_ONLY_ALGORITHM, READ_TIMEOUT, Scorer};
-use covey_runtime::error::Failure;
+use covey_registry::{import, python};
+use covey_runtime::error::{Failure, chain};
 use covey_runtime::memory::Purpose;
-use covey_state::registry::{Artifact, FeatureKind, SignatureField, VersionSpec};
+use covey_state::registry::{Artifact, VersionSpec};
 
+use super::binding::Binding;
 use super::error::MlflowError;
+use super::mlmodel::{MLMODEL_FILE, MlModel};
 use super::names::{FILE_BYTES_MAX, escape_path};
 use super::request::MlflowRequest;
 
@@ -30,53 +36,93 @@ const UNSERVABLE_REASON_FILE: &str = "covey-why-not-served.txt";
 const EXTENSIONS: [&str; 8] = ["ubj", "xgb", "lgb", "cb", "cbm", "onnx", "json", "txt"];
 /// The file stem that clients use for the model.
 const STEM: &str = "model";
-/// What to do with a model that only Python can read.
-const ADVICE: &str = "Log it with mlflow.xgboost, mlflow.lightgbm (its `booster_`), mlflow.catboost or mlflow.onnx and register that, or \
-     serve it as an external model with `covey model import`";
+/// The name of the reference profile, chosen not to collide with a logged file.
+const PROFILE_FILE: &str = "covey-profile.json";
+/// The part of a request's time that conversion leaves for registering the version.
+const REGISTRATION_TIME: Duration = Duration::from_secs(15);
+/// The maximum length of a conversion error in a status message, in characters.
+const REASON_CHARS_MAX: usize = 1_000;
+/// The alternative to the Python runtime.
+const ADVICE: &str = "Without the Python runtime, use Covey's `log_model`, or log the model with mlflow.xgboost, mlflow.lightgbm (its \
+     `booster_`), mlflow.catboost or mlflow.onnx";
 
-/// A version to register, and why it cannot be served, if it cannot.
+/// A version to register.
 pub(super) struct PreparedVersion {
     pub(super) spec: VersionSpec,
-    pub(super) unservable_reason: Option<String>,
+    /// Why it cannot be served, or why its conversion failed.
+    pub(super) status_message: Option<String>,
     /// The location of its files, if they are outside the cluster.
     pub(super) external_uri: Option<String>,
+}
+
+impl PreparedVersion {
+    const fn new(spec: VersionSpec, status_message: Option<String>) -> Self {
+        Self {
+            spec,
+            status_message,
+            external_uri: None,
+        }
+    }
 }
 
 /// Prepares a version from files keyed by path.
 pub(super) async fn prepare_version(
     request: &MlflowRequest,
-    files: BTreeMap<String, Artifact>,
+    binding: &Binding,
+    files: &BTreeMap<String, Artifact>,
 ) -> Result<PreparedVersion, MlflowError> {
-    let mut errors = Vec::new();
-    for path in candidates(files.keys()) {
-        match read(request, &files[path]).await {
-            Ok((algorithm, signature)) => {
-                let mut spec = VersionSpec {
-                    algorithm,
-                    signature,
-                    ..VersionSpec::default()
-                };
-                let first = [(path, &files[path])].into_iter();
-                let others = files.iter().filter(|(other, _)| *other != path);
-                spec.artifacts = with_registry_names(first.chain(others))?;
-                return Ok(PreparedVersion {
-                    spec,
-                    unservable_reason: None,
-                    external_uri: None,
-                });
+    let mlmodel = Arc::new(read_mlmodel(request, files).await?);
+    let (obstacle, status_message) = match conversion_obstacle(request, &binding.model, &mlmodel) {
+        Some(obstacle) => (obstacle, None),
+        None => match convert(request, binding, files).await {
+            Ok(spec) => return Ok(PreparedVersion::new(spec, None)),
+            // Clients retry this error.
+            Err(failure @ Failure::Busy { .. }) => return Err(failure.into()),
+            Err(failure) => {
+                binding.check_cause(&failure)?;
+                let reason: String = chain(&failure).chars().take(REASON_CHARS_MAX).collect();
+                let reason = format!("Conversion in the Python runtime failed: {reason}");
+                if matches!(&failure, Failure::Invalid { field, .. } if field == "verification") {
+                    return prepare_unservable(request, reason, files).await;
+                }
+                let message = format!("The model file is served unverified. {reason}");
+                (reason, Some(message))
+            }
+        },
+    };
+    let (mut paths, mut errors) = (candidates(files.keys()), Vec::new());
+    paths.retain(|path| mlmodel.predicts_with(path));
+    for path in paths {
+        match import_file(request, binding, &mlmodel, &files[path]).await {
+            Ok(spec) => {
+                return Ok(PreparedVersion::new(
+                    with_files(spec, path, files)?,
+                    status_message,
+                ));
             }
             Err(failure) if failure.is_transient() => return Err(failure.into()),
-            Err(failure) => errors.push(format!("`{path}`: {failure}")),
+            Err(failure) => {
+                binding.check_cause(&failure)?;
+                errors.push(format!("`{path}`: {failure}"));
+            }
         }
     }
     let explanation = match errors.as_slice() {
-        [] => explain_no_model(files.keys()),
+        [] => explain_no_model(files.keys(), &obstacle),
         errors => format!(
-            "no file has a model that can be served here: {}. {ADVICE}",
+            "no file has a model that can be served here: {}. {obstacle}. {ADVICE}",
             errors.join("; ")
         ),
     };
-    prepare_unservable(request, explanation, &files).await
+    prepare_unservable(request, explanation, files).await
+}
+
+/// Checks that the caller may register a copy of a version under the model `target`.
+pub(super) fn check_copy(request: &MlflowRequest, spec: &VersionSpec, target: &str) -> Result<(), Failure> {
+    match spec.algorithm == python::ALGORITHM {
+        true => request.files.check_run_python(target),
+        false => Ok(()),
+    }
 }
 
 /// Prepares a version whose files are stored but cannot be served.
@@ -101,11 +147,94 @@ pub(super) async fn prepare_unservable(
         algorithm: FILES_ONLY_ALGORITHM.to_owned(),
         ..VersionSpec::default()
     };
-    Ok(PreparedVersion {
-        spec,
-        unservable_reason: Some(explanation),
-        external_uri: None,
-    })
+    Ok(PreparedVersion::new(spec, Some(explanation)))
+}
+
+async fn read_mlmodel(
+    request: &MlflowRequest,
+    files: &BTreeMap<String, Artifact>,
+) -> Result<MlModel, Failure> {
+    let Some(file) = files.get(MLMODEL_FILE) else {
+        return Ok(MlModel::default());
+    };
+    let (context, memory) = (&request.context, file.bytes.saturating_mul(READ_FACTOR));
+    request
+        .caller
+        .reserve(&context.memory.requests, READING, memory)?;
+    let bytes = context.artifacts.load(file).await?;
+    Ok(MlModel(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// Why the Python runtime cannot be used; `None` if it can.
+fn conversion_obstacle(request: &MlflowRequest, model: &str, mlmodel: &MlModel) -> Option<String> {
+    if !mlmodel.is_from_mlflow() {
+        Some("The Python runtime requires a model that MLflow saved".to_owned())
+    } else if !python::is_enabled(&request.context) {
+        Some("To serve it, start the nodes with --python-runtime, or use covey.start(python_runtime=True), and register it again".to_owned())
+    } else if !request.files.may_run_python(model) {
+        Some(format!(
+            "To serve it, register it again with the permission `run model/{model}`"
+        ))
+    } else {
+        None
+    }
+}
+
+/// Converts and verifies the model in the Python runtime.
+async fn convert(
+    request: &MlflowRequest,
+    binding: &Binding,
+    files: &BTreeMap<String, Artifact>,
+) -> Result<VersionSpec, Failure> {
+    let mut import = binding.import(files[MLMODEL_FILE].clone());
+    for (path, file) in files {
+        let name = escape_path(path).replace('/', "%2F");
+        if name.len() > FILE_BYTES_MAX {
+            return Err(Failure::invalid(
+                "files",
+                format!("the path `{path}` is longer than {FILE_BYTES_MAX} bytes when escaped"),
+            ));
+        }
+        import.files.push(Artifact { name, ..file.clone() });
+    }
+    let deadline = request.caller.deadline - REGISTRATION_TIME.min(request.caller.remaining() / 2);
+    let caller = request.caller.attempt().with_deadline(deadline);
+    let converted = Box::pin(python::prepare_mlflow(&request.context, &caller, import));
+    let converted = tokio::time::timeout_at(deadline, converted).await;
+    converted.map_err(|_| Failure::DeadlineExceeded {
+        what: "converting the model".to_owned(),
+    })?
+}
+
+/// Imports a model file without verification.
+async fn import_file(
+    request: &MlflowRequest,
+    binding: &Binding,
+    mlmodel: &Arc<MlModel>,
+    file: &Artifact,
+) -> Result<VersionSpec, Failure> {
+    let names = input_names(request, Arc::clone(mlmodel), file).await?;
+    let mut options = binding.import(file.clone());
+    if options.inputs.is_empty() {
+        options.inputs = names;
+    }
+    let caller = request.caller.attempt();
+    Box::pin(import::prepare(&request.context, &caller, options)).await
+}
+
+/// Gives an imported version all logged files, with the model file at `path` first.
+fn with_files(
+    spec: VersionSpec,
+    path: &str,
+    files: &BTreeMap<String, Artifact>,
+) -> Result<VersionSpec, MlflowError> {
+    let mut files = files.clone();
+    if let Some(profile) = spec.artifacts.iter().find(|it| Some(it.digest) == spec.profile) {
+        files.insert(PROFILE_FILE.to_owned(), profile.clone());
+    }
+    let others = files.iter().filter(|(other, _)| *other != path);
+    let artifacts = with_registry_names(files.get_key_value(path).into_iter().chain(others))?;
+    Ok(VersionSpec { artifacts, ..spec })
 }
 
 /// Gives the files valid registry names.
@@ -140,17 +269,23 @@ fn candidates<'f>(paths: impl Iterator<Item = &'f String>) -> Vec<&'f String> {
 }
 
 /// Explains why files without a model candidate cannot be served.
-fn explain_no_model<'f>(mut paths: impl Iterator<Item = &'f String>) -> String {
+fn explain_no_model<'f>(mut paths: impl Iterator<Item = &'f String>, obstacle: &str) -> String {
     let is_pickle =
         |path: &&String| path.ends_with(".pkl") || path.ends_with(".joblib") || path.ends_with(".skops");
     match paths.find(is_pickle) {
-        Some(path) => format!("`{path}` is a Python pickle, which Covey does not run. {ADVICE}"),
-        None => format!("there is no XGBoost, LightGBM, CatBoost or ONNX model among its files. {ADVICE}"),
+        Some(path) => format!("`{path}` is a Python pickle. {obstacle}. {ADVICE}"),
+        None => format!(
+            "there is no XGBoost, LightGBM, CatBoost or ONNX model among its files, or custom code wraps it. {obstacle}. {ADVICE}"
+        ),
     }
 }
 
-/// The algorithm and the inputs of the model in a file.
-async fn read(request: &MlflowRequest, file: &Artifact) -> Result<(String, Vec<SignatureField>), Failure> {
+/// Checks that a file can be served as it is, and returns its input names. Libraries call unnamed inputs `f0`, `f1` and so on.
+async fn input_names(
+    request: &MlflowRequest,
+    mlmodel: Arc<MlModel>,
+    file: &Artifact,
+) -> Result<Vec<String>, Failure> {
     let (context, caller) = (&request.context, &request.caller);
     check_cluster(context)?;
     // Release each candidate's memory after reading it.
@@ -158,29 +293,25 @@ async fn read(request: &MlflowRequest, file: &Artifact) -> Result<(String, Vec<S
     let memory = file.bytes.saturating_mul(READ_FACTOR);
     reading.reserve(&context.memory.requests, READING, memory)?;
     let bytes = context.artifacts.load(file).await?;
-    let read = move || {
+    let read = move || -> Result<Vec<String>, Failure> {
         let scorer = Scorer::import(&bytes)?;
+        // The directory may contain an external model descriptor, which is registered differently.
+        if Format::from_name(scorer.algorithm()).is_none() {
+            return Err(Failure::invalid("file", "it describes an external model"));
+        }
+        if let Some(difference) = mlmodel.known_difference(&bytes) {
+            return Err(Failure::invalid("file", difference));
+        }
         let inputs = scorer.inputs().into_iter().enumerate();
-        let signature = inputs.map(|(position, input)| field(position, input)).collect();
-        Ok((scorer.algorithm().to_owned(), signature))
+        Ok(inputs
+            .map(|(position, (name, _))| name.map_or_else(|| format!("f{position}"), str::to_owned))
+            .collect())
     };
     let name = format!("reading model file {}", file.digest);
-    let limit = caller.remaining().min(READ_TIMEOUT);
-    let found: Result<(String, Vec<SignatureField>), Failure> =
-        context.background.run(&name, limit, read).await?;
-    // The directory may contain an external model descriptor, which is registered differently.
-    found.and_then(|(algorithm, signature)| match Format::from_name(&algorithm) {
-        Some(_) => Ok((algorithm, signature)),
-        None => Err(Failure::invalid("file", "it describes an external model")),
-    })
-}
-
-/// A model input. Libraries name unnamed inputs `f0`, `f1` and so on.
-fn field(position: usize, (name, kind): (Option<&str>, FeatureKind)) -> SignatureField {
-    SignatureField {
-        name: name.map_or_else(|| format!("f{position}"), str::to_owned),
-        kind,
-    }
+    context
+        .background
+        .run(&name, caller.remaining().min(READ_TIMEOUT), read)
+        .await?
 }
 
 #[cfg(test)]
@@ -214,7 +345,7 @@ mod tests {
 
     #[test]
     fn pickle_error_suggests_alternatives() {
-        let explanation = explain_no_model([&"MLmodel".to_owned(), &"model.pkl".to_owned()].into_iter());
+        let explanation = explain_no_model([&"MLmodel".to_owned(), &"model.pkl".to_owned()].into_iter(), "");
         assert!(
             explanation.starts_with("`model.pkl` is a Python pickle") && explanation.contains("mlflow.onnx"),
             "{explanation}"

@@ -9,13 +9,14 @@ use covey_state::tracking::filter::{self, VERSIONS};
 use serde_json::json;
 
 use super::artifact_path::{ArtifactPath, Source};
+use super::binding::{self, Binding};
 use super::error::MlflowError;
 use super::models::{annotate, candidates, parse_notes, remove_aliases};
 use super::registered::{RegisteredModel, STAGES, Version, note};
 use super::reply::{MlflowResult, Reply};
 use super::request::{Fields, MlflowRequest};
 use super::search::select;
-use super::servable::{PreparedVersion, prepare_unservable, prepare_version};
+use super::servable::{PreparedVersion, check_copy, prepare_unservable, prepare_version};
 use super::{importer, location};
 
 /// The default and maximum page sizes.
@@ -85,7 +86,7 @@ async fn is_external(request: &MlflowRequest, source: &str) -> Result<bool, Mlfl
 async fn prepare_from_source(
     request: &MlflowRequest,
     source: &str,
-    target: &str,
+    target: &RegisteredModel,
 ) -> Result<PreparedVersion, MlflowError> {
     if is_external(request, source).await? {
         return prepare_external(request, source).await;
@@ -104,7 +105,8 @@ async fn prepare_from_source(
             if files.is_empty() {
                 return prepare_external(request, source).await;
             }
-            let mut prepared = prepare_version(request, files).await?;
+            let binding = Binding::from_tags(request, target, &found).await?;
+            let mut prepared = prepare_version(request, &binding, &files).await?;
             let metrics = found.metrics.into_iter();
             let metrics = metrics.map(|point| (point.metric, point.value.get()));
             prepared.spec.metrics = metrics.filter(|(_, value)| value.is_finite()).collect();
@@ -115,7 +117,9 @@ async fn prepare_from_source(
         Source::Version(model, selector) => (model, selector),
     };
     let found = RegisteredModel::by_name(request, &model).await?;
-    request.files.check_model_copy(&found.model.name, target)?;
+    request
+        .files
+        .check_model_copy(&found.model.name, &target.model.name)?;
     let number = selector.or_else(|alias| {
         let number = found
             .aliases
@@ -124,9 +128,13 @@ async fn prepare_from_source(
         number.ok_or_else(|| MlflowError::not_found(format!("Registered model alias {alias} not found.")))
     })?;
     let version = found.version(number)?;
+    check_copy(request, &version.version.spec, &target.model.name)?;
+    for (key, value) in request.fields.tags()? {
+        binding::check_unchanged(version, &key, &value)?;
+    }
     Ok(PreparedVersion {
         spec: version.version.spec.clone(),
-        unservable_reason: version.note(note::UNSERVABLE_REASON).map(str::to_owned),
+        status_message: version.note(note::STATUS_MESSAGE).map(str::to_owned),
         external_uri: version.note(note::EXTERNAL_URI).map(str::to_owned),
     })
 }
@@ -158,13 +166,14 @@ pub(super) async fn create(request: MlflowRequest) -> MlflowResult {
             notes.insert(note.to_owned(), text.to_owned());
         }
     }
-    let model = RegisteredModel::by_name(&request, name).await?.model.name;
+    let target = RegisteredModel::by_name(&request, name).await?;
     let PreparedVersion {
         spec,
-        unservable_reason,
+        status_message,
         external_uri,
-    } = prepare_from_source(&request, source, &model).await?;
-    notes.extend(unservable_reason.map(|reason| (note::UNSERVABLE_REASON.to_owned(), reason)));
+    } = prepare_from_source(&request, source, &target).await?;
+    let model = target.model.name;
+    notes.extend(status_message.map(|reason| (note::STATUS_MESSAGE.to_owned(), reason)));
     notes.extend(external_uri.map(|uri| (note::EXTERNAL_URI.to_owned(), uri)));
     let version = registry::register(context, caller, caller.next_request_id(), (&model, spec)).await?;
     annotate(&request, (&model, version.number), notes, Vec::new()).await?;
@@ -185,8 +194,18 @@ async fn annotate_version(
     remove: Vec<String>,
 ) -> Result<(), MlflowError> {
     let found = RegisteredModel::by_name(request, request.fields.string("name")?).await?;
-    let number = found.version(number(&request.fields)?)?.version.number;
-    annotate(request, (&found.model.name, number), set, remove).await
+    let version = found.version(number(&request.fields)?)?;
+    let removed = remove.iter().map(|name| (name, ""));
+    for (name, value) in set
+        .iter()
+        .map(|(name, value)| (name, value.as_str()))
+        .chain(removed)
+    {
+        if let Some(key) = name.strip_prefix(note::TAG) {
+            binding::check_unchanged(version, key, value)?;
+        }
+    }
+    annotate(request, (&found.model.name, version.version.number), set, remove).await
 }
 
 pub(super) async fn update(request: MlflowRequest) -> MlflowResult {

@@ -93,7 +93,8 @@ impl ServedSpine {
                 && let Entry::Vacant(entry) = spine.redefined.entry(batch.rows.version)
             {
                 let service = ServiceRef::pinned(&spec.service, fixed.revision);
-                let features = redefined(ctx, &with_step_deadline(caller), service, entry.key()).await?;
+                let features =
+                    redefined(ctx, &with_step_deadline(caller), service, deployment, entry.key()).await?;
                 entry.insert(features);
             }
         }
@@ -224,6 +225,7 @@ async fn redefined(
     ctx: &Context,
     caller: &Caller,
     service: ServiceRef<'_>,
+    deployment: &str,
     version: &VersionId,
 ) -> Result<BTreeSet<String>, Failure> {
     let (group, key) = (
@@ -240,6 +242,7 @@ async fn redefined(
         Some(Record::ModelVersion(version)) => version
             .spec
             .pinned_service()
+            .or_else(|| catalog.deployments.get(deployment)?.pinned_service())
             .into_iter()
             .filter(|it| it.name == service.name)
             .collect(),

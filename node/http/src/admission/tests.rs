@@ -30,7 +30,12 @@ fn invalid_request_id_is_rejected() {
 #[test]
 fn a_request_without_metadata_is_anonymous_and_gets_an_id_and_a_deadline() {
     let now = Instant::now();
-    let caller = parse_caller(&HeaderMap::new(), Uuid::new_v4(), Streams::default(), now);
+    let caller = parse_caller(
+        &HeaderMap::new(),
+        Uuid::new_v4(),
+        default_timeout("", Streams::default()),
+        now,
+    );
     assert_eq!(
         (&*caller.by, caller.deadline),
         ("anonymous", now + DEADLINE_DEFAULT)
@@ -43,7 +48,12 @@ fn connect_timeout_header_is_in_milliseconds() {
     let now = Instant::now();
     let mut headers = HeaderMap::new();
     headers.insert(TIMEOUT_HEADER, HeaderValue::from_static("200"));
-    let caller = parse_caller(&headers, Uuid::new_v4(), Streams::default(), now);
+    let caller = parse_caller(
+        &headers,
+        Uuid::new_v4(),
+        default_timeout("", Streams::default()),
+        now,
+    );
     assert_eq!(caller.deadline, now + Duration::from_millis(190));
 }
 
@@ -58,11 +68,16 @@ fn stream_without_a_timeout_gets_the_maximum_deadline() {
     ] {
         let streams = METHODS[method];
         assert_eq!(streams, Streams { request, reply }, "{method}");
-        let caller = parse_caller(&HeaderMap::new(), Uuid::new_v4(), streams, now);
+        let caller = parse_caller(
+            &HeaderMap::new(),
+            Uuid::new_v4(),
+            default_timeout(method, streams),
+            now,
+        );
         assert_eq!(caller.deadline, now + DEADLINE_MAX, "{method}");
         let mut headers = HeaderMap::new();
         headers.insert("grpc-timeout", HeaderValue::from_static("5S"));
-        let caller = parse_caller(&headers, Uuid::new_v4(), streams, now);
+        let caller = parse_caller(&headers, Uuid::new_v4(), default_timeout(method, streams), now);
         let with_margin = Duration::from_secs(5) - DEADLINE_MARGIN_MAX;
         assert_eq!(caller.deadline, now + with_margin, "{method}");
     }

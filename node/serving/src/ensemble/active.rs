@@ -184,12 +184,17 @@ pub(crate) fn update_routing(
     (local, record): (&ServedDeployment, &DeploymentRecord),
 ) {
     let (spec, primary) = (&record.spec, local.served());
+    let is_unbound = crate::default_service::of(catalog, record).is_some()
+        && primary
+            .as_ref()
+            .is_some_and(|(it, _)| it.version.spec.service.is_none());
     let mode = match (desired_ensemble(spec), local.routing.mode()) {
+        (None, _) if is_unbound => Err(format!("{} is not loaded yet", spec.primary())),
         (None, mode @ (ServingMode::Primary | ServingMode::Rollout(_))) => Ok(mode),
         // The primary model may have depended on other models' outputs.
         (None, ServingMode::Previous(_) | ServingMode::NotReady(_) | ServingMode::Ensemble(_)) => {
             match &primary {
-                Some((primary, _)) if is_target(&primary.version, &spec.primary()) => {
+                Some((primary, _)) if is_target(&primary.version, &record.effective_spec().primary()) => {
                     Ok(ServingMode::Primary)
                 }
                 _ => Err(format!("{} is not loaded yet", spec.primary())),

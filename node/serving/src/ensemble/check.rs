@@ -7,12 +7,13 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::ClusterVersion;
-use covey_state::deployment::Deployment;
+use covey_state::deployment::{DefaultService, Deployment, DeploymentRecord};
 use covey_state::ensemble::{Ensemble, Fallback, Member};
 use covey_state::plan::check_deployment;
 use covey_state::registry::ModelVersion;
 
 use super::active::{OutputSchema, check_output_schemas, combined_version};
+use crate::default_service;
 use crate::pinned::{PinnedVersion, resolve};
 
 /// Rejects an ensemble with incompatible models. The error names the field.
@@ -37,6 +38,14 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
         schemas.push(schema);
     }
     check_output_schemas(ensemble, &schemas)?;
+    if let Some(service) = check_default_service(context, caller, spec, &versions[0]).await? {
+        let bound = default_service::bind(
+            &context.control.current(),
+            Some(&service),
+            versions.swap_remove(0),
+        )?;
+        return check_fallback(context, caller, (ensemble, Some(&service)), (&bound, &schemas[0])).await;
+    }
     if let Some(service) = ensemble
         .service
         .as_ref()
@@ -47,7 +56,45 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
     let catalog = context.control.current();
     let combined = combined_version(&catalog, spec, &versions.iter().collect::<Vec<_>>());
     let combined = combined.map_err(|failure| context.control.adjust_not_found(failure))?;
-    check_fallback(context, caller, ensemble, (&combined, &schemas[0])).await
+    check_fallback(context, caller, (ensemble, None), (&combined, &schemas[0])).await
+}
+
+/// Validates the default service of a declaration, if it has one, and returns the revision that will be pinned.
+async fn check_default_service(
+    context: &Context,
+    caller: &Caller,
+    spec: &Deployment,
+    primary: &ModelVersion,
+) -> Result<Option<DefaultService>, Failure> {
+    let Some(name) = spec.default_service().map(str::to_owned) else {
+        return Ok(None);
+    };
+    let catalog = context.control.current();
+    if let Some(existing) = catalog
+        .deployments
+        .get(&spec.name)
+        .filter(|it| it.spec.keeps_pin(spec))
+    {
+        let service = default_service::of(&catalog, existing);
+        if existing.spec.target != spec.target {
+            let current = resolve(context, caller, &existing.spec.primary()).await?;
+            if primary.number > current.number {
+                default_service::check_current(&catalog, service.as_ref(), primary)?;
+            }
+        }
+        return Ok(service);
+    }
+    if let Some(own) = primary.spec.service.as_ref().filter(|own| **own != name)
+        && spec.ensemble.as_ref().is_some_and(Ensemble::is_service_only)
+    {
+        let reason = format!(
+            "`{name}` would be ignored, because {} has its own feature service `{own}`",
+            spec.primary()
+        );
+        return Err(Failure::invalid("ensemble.service", reason));
+    }
+    let (_, revision) = covey_runtime::revisions::pin(context, caller, &name).await?;
+    Ok(revision.map(|revision| DefaultService { name, revision }))
 }
 
 /// A member's version and output schema. This loads its model; members are loaded one at a time.
@@ -63,7 +110,7 @@ async fn inspect_member(
         other => other,
     };
     let id = resolve(context, caller, member).await.map_err(map_error)?;
-    let pinned = PinnedVersion::load(context, caller, &id)
+    let pinned = PinnedVersion::load(context, caller, &id, None)
         .await
         .map_err(map_error)?;
     Ok((pinned.version().clone(), OutputSchema::from_model(pinned.model())))
@@ -73,7 +120,7 @@ async fn inspect_member(
 async fn check_fallback(
     context: &Context,
     caller: &Caller,
-    ensemble: &Ensemble,
+    (ensemble, service): (&Ensemble, Option<&DefaultService>),
     (combined, primary): (&ModelVersion, &OutputSchema),
 ) -> Result<(), Failure> {
     let member = match &ensemble.fallback {
@@ -83,6 +130,7 @@ async fn check_fallback(
     };
     let field = "ensemble.fallback.member";
     let (version, schema) = inspect_member(context, caller, (field, member)).await?;
+    let version = default_service::bind(&context.control.current(), service, version)?;
     if schema != *primary {
         let reason = format!(
             "{member} returns {}, but the deployment's own model returns {}",
@@ -140,12 +188,14 @@ fn required_columns(context: &Context, version: &ModelVersion) -> Result<Vec<Str
 pub(crate) async fn public_version(
     context: &Context,
     caller: &Caller,
-    spec: &Deployment,
+    record: &DeploymentRecord,
     primary: ModelVersion,
 ) -> Result<ModelVersion, Failure> {
+    let spec = &record.spec;
     let members = spec.ensemble.as_ref().map(Ensemble::members).unwrap_or_default();
-    if members.is_empty() && spec.ensemble.as_ref().is_none_or(|it| it.service.is_none()) {
-        return Ok(primary);
+    if members.is_empty() {
+        let catalog = context.control.current();
+        return default_service::bind(&catalog, default_service::of(&catalog, record).as_ref(), primary);
     }
     let mut versions = vec![primary];
     for (_, member) in members {

@@ -13,7 +13,7 @@ pub(super) fn check(primary: &Member, ensemble: &Ensemble) -> Result<(), Rejecti
     let others = members.len() + usize::from(ensemble.fallback_member().is_some());
     check_limit(others, MEMBERS_MAX, "other models of a deployment")?;
     ensure(
-        !members.is_empty() || ensemble.fallback.is_some(),
+        !members.is_empty() || ensemble.fallback.is_some() || ensemble.service.is_some(),
         "ensemble",
         || "it names no other model and no fallback".to_owned(),
     )?;

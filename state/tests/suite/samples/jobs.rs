@@ -38,6 +38,7 @@ pub(crate) fn batch_job() -> JobSpec {
             file: vec![artifact("payments.parquet")],
             rows: 5,
             piece_rows: 2,
+            service: None,
             raw: false,
             as_of: Some(RowTime::Column("paid_at".to_owned())),
         }),
