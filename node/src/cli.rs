@@ -10,6 +10,7 @@ mod mirror;
 mod recover;
 mod restore;
 mod run_external;
+mod score;
 mod start;
 
 use std::process::ExitCode;
@@ -77,6 +78,9 @@ enum NodeCommand {
     /// Run an external model or custom job on behalf of the parent node
     #[command(hide = true)]
     RunExternal(run_external::RunExternal),
+    /// Score rows with a model file on behalf of the Python client
+    #[command(hide = true)]
+    Score(score::Score),
     /// Generate a shell completion script
     Completion(completion::Completion),
 }
@@ -134,6 +138,7 @@ async fn dispatch(cli: Cli) -> Result<(), CliError> {
         NodeCommand::KvNode(subcommand) => subcommand.run().await,
         NodeCommand::Fit(subcommand) => subcommand.run(),
         NodeCommand::RunExternal(subcommand) => subcommand.run().await,
+        NodeCommand::Score(subcommand) => subcommand.run(),
         NodeCommand::Completion(subcommand) => subcommand.run(),
     }
 }

@@ -14,12 +14,14 @@ from __future__ import annotations
 import atexit
 import importlib.metadata
 import os
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from . import node as _node
 from .access import access as _access
 from .access import local_access as _local_access
+from .arguments import names as _names
 from .client import AsyncClient, Client
 from .client import check_connection as _check_connection
 from .definitions import (
@@ -68,6 +70,9 @@ from .errors import (
     UnavailableError,
     UnsupportedError,
 )
+from .local import LocalModel
+from .splitting import split_by_time
+from .view_inference import infer_view
 
 __version__ = importlib.metadata.version("covey")
 
@@ -82,6 +87,7 @@ def start(
     *,
     port: int | None = None,
     stays: bool = False,
+    python_runtime: bool = False,
     options: Sequence[str] = (),
     timeout: float | str | None = None,
 ) -> Client:
@@ -95,9 +101,12 @@ def start(
         port: The client port. Defaults to 7400, or any free port if that is in use.
         stays: Whether the node keeps running after this process exits. To stop it, find its PID with
             `pgrep covey` and `kill` it.
+        python_runtime: Whether the node may run Python models, with this interpreter. Any local user who can
+            register a model can then run code as you. Has no effect on a node that is already running.
         options: Additional `covey start` options, such as `["--memory", "4GiB"]`.
         timeout: The request timeout, in seconds or as a string such as `90s`. Defaults to 30 seconds.
     """
+    options = _names("options", options) + (["--python-runtime", sys.executable] if python_runtime else [])
     local_node = _node.run(Path(folder), port=port, stays=stays, options=options)
     try:
         client = Client(_local_access(local_node.endpoint, timeout), local_node)
@@ -195,6 +204,7 @@ __all__ = [
     "Grant",
     "InvalidError",
     "Limits",
+    "LocalModel",
     "Member",
     "Model",
     "Monitor",
@@ -220,5 +230,7 @@ __all__ = [
     "UnsupportedError",
     "connect",
     "connect_async",
+    "infer_view",
+    "split_by_time",
     "start",
 ]

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from .arguments import names
 from .errors import Error, InvalidError
 from .lengths import duration_seconds
 
@@ -48,12 +49,11 @@ def access(
     timeout: float | str | None = None,
 ) -> Access:
     """Fills in omitted settings with the same precedence as the CLI."""
-    configured = endpoint or _env("COVEY_ENDPOINT")
+    configured = names("endpoint", endpoint) or names("COVEY_ENDPOINT", _env("COVEY_ENDPOINT"))
     context = context or _env("COVEY_CONTEXT")
-    raw_endpoints = [configured] if isinstance(configured, str) else list(configured or [])
     ca = ca or _env("COVEY_CA")
     secure = ca is not None
-    endpoints = [normalize_endpoint(each, is_secure=secure) for each in raw_endpoints]
+    endpoints = [normalize_endpoint(each, is_secure=secure) for each in configured]
     saved = _find_context(endpoints, context)
     if not endpoints:
         endpoints = [normalize_endpoint(saved.get("endpoint", DEFAULT_ENDPOINT), is_secure=secure)]

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from . import api, artifacts, datasets, effects, models, training
+from . import aliases, api, artifacts, datasets, effects, models, training
 from .declared import invalidate_schemas
 from .definitions import (
     Dataset,
@@ -240,10 +240,9 @@ def _is_same(model: Model, sha256: str, spec: registry.VersionSpec) -> bool:
 def _move_alias(model: Model, version: int, current_version: int) -> Plan[None]:
     """Moves the alias of a model to this version."""
     if model.alias and version != current_version:
-        request = registry.SetAliasRequest(
-            model=model.name, alias=model.alias, version=version, expected=current_version, reason="applied"
+        yield from aliases.set_alias(
+            model.name, model.alias, version, expected=current_version, reason="applied"
         )
-        yield from effects.call(api.SET_ALIAS, request)
 
 
 def _upload_file(path: Path) -> Plan[Any]:

@@ -53,7 +53,7 @@ def predict_all(
     if dataset is not None:
         spec.dataset, spec.dataset_version = parse_reference(dataset)
     else:
-        table = cast_table(to_table(rows), inputs.types)
+        table = cast_table(to_table(rows, inputs.array_columns()), inputs.types)
         names = table.column_names
         spec.batch.file.extend((yield from artifacts.upload_parts("rows.parquet", to_parquet(table))))
     if isinstance(as_of, str) and (as_of in names or (dataset is not None and not as_of[:1].isdigit())):

@@ -12,15 +12,20 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from . import (
+    aliases,
     api,
     applying,
     batches,
     datasets,
     effects,
+    jobs,
     lifecycle,
+    local,
     models,
     monitoring,
+    objects,
     reports,
+    rollouts,
     serving,
     store,
     training,
@@ -82,15 +87,26 @@ class Client:
     apply = _blocking(applying.apply)
     plan = _blocking(lifecycle.plan)
     lineage = _blocking(lifecycle.lineage)
-    delete = _blocking(lifecycle.delete)
+    list = _blocking(objects.list_objects)
+    get = _blocking(objects.get)
+    delete = _blocking(objects.delete)
+    rollout = _blocking(rollouts.rollout)
     rollback = _blocking(lifecycle.rollback)
     push = _blocking(store.push)
     features = _blocking(store.read_features)
     nearest = _blocking(store.nearest)
     dataset = _blocking(datasets.dataset)
+    build_dataset = _blocking(datasets.build_dataset)
     rebuild_dataset = _blocking(datasets.rebuild_dataset)
     train = _blocking(training.train)
+    wait_for_job = _blocking(jobs.wait_for_job)
+    cancel_job = _blocking(jobs.cancel_job)
+    job_log = _blocking(jobs.job_log)
     log_model = _blocking(models.log_model)
+    load_model = _blocking(local.load_model)
+    set_alias = _blocking(aliases.set_alias)
+    delete_alias = _blocking(aliases.delete_alias)
+    alias_history = _blocking(aliases.alias_history)
     report = _blocking(reports.report)
     predict = _blocking(serving.predict)
     predict_all = _blocking(batches.predict_all)
@@ -124,15 +140,26 @@ class AsyncClient:
     apply = _async(applying.apply)
     plan = _async(lifecycle.plan)
     lineage = _async(lifecycle.lineage)
-    delete = _async(lifecycle.delete)
+    list = _async(objects.list_objects)
+    get = _async(objects.get)
+    delete = _async(objects.delete)
+    rollout = _async(rollouts.rollout)
     rollback = _async(lifecycle.rollback)
     push = _async(store.push)
     features = _async(store.read_features)
     nearest = _async(store.nearest)
     dataset = _async(datasets.dataset)
+    build_dataset = _async(datasets.build_dataset)
     rebuild_dataset = _async(datasets.rebuild_dataset)
     train = _async(training.train)
+    wait_for_job = _async(jobs.wait_for_job)
+    cancel_job = _async(jobs.cancel_job)
+    job_log = _async(jobs.job_log)
     log_model = _async(models.log_model)
+    load_model = _async(local.load_model)
+    set_alias = _async(aliases.set_alias)
+    delete_alias = _async(aliases.delete_alias)
+    alias_history = _async(aliases.alias_history)
     report = _async(reports.report)
     predict = _async(serving.predict)
     predict_all = _async(batches.predict_all)

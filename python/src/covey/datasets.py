@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from . import api, artifacts, effects
+from .declared import EVENT_TIME, invalidate_schemas, service_inputs
 from .effects import Plan
 from .errors import (
     InvalidError,
@@ -18,7 +19,9 @@ from .errors import (
     warn,
 )
 from .frame import Frame
+from .moments import timestamp_column
 from .progress import ProgressCallback, clear_progress, progress_callback
+from .tables import Rows, cast_table, require_columns, to_parquet, to_table
 from .wire import features_pb2 as features
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -37,6 +40,10 @@ class TrainingSet(Frame):
         # The features that were added, removed or redefined since the build.
         self.stale_features = list(manifest.stale_features)
         self.label = manifest.spec.label or None
+        # The column with the time of each example.
+        self.timestamp = (
+            manifest.spec.spine.view.timestamp or manifest.spec.spine.file.timestamp or EVENT_TIME
+        )
         # SHA-256 of the Parquet file. Rebuilding a version yields the same hash.
         self.sha256 = manifest.content_sha256
         self.created_at = _EPOCH + timedelta(microseconds=manifest.created_at_micros)
@@ -60,7 +67,7 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
         name: The name of a training set built by `Client.apply`.
         version: The version number, starting at 1.
     """
-    manifest = yield from _find(name, version)
+    manifest = yield from find(name, version)
     label = f"dataset `{name}@{manifest.version}`"
     if manifest.personal:
         raise PermissionDeniedError(
@@ -74,6 +81,40 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
     return TrainingSet(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None), manifest)
 
 
+def build_dataset(
+    name: str,
+    rows: Rows,
+    *,
+    service: str,
+    label: str | None = None,
+    timestamp: str = EVENT_TIME,
+    progress: bool | ProgressCallback = True,
+) -> Plan[TrainingSet]:
+    """Joins examples with a service's features as of their timestamps, into a new training set version.
+
+    Args:
+        name: The training set name, for `Client.train`.
+        rows: The examples, with the service's join keys and request features, a timestamp and the label.
+            Other columns are ignored.
+        service: The feature service to join.
+        label: The label column.
+        timestamp: The column with the time of each example.
+        progress: Whether to show progress in a terminal or notebook, or a progress callback.
+    """
+    table = to_table(rows)
+    times = timestamp_column(table, timestamp)
+    table = table.set_column(table.column_names.index(timestamp), timestamp, times)
+    yield from invalidate_schemas()
+    types = (yield from service_inputs(service)).types
+    required = list(dict.fromkeys([*types, timestamp, label or timestamp]))
+    require_columns(table, required)
+    examples = cast_table(table.select(required) if types else table, types)
+    file = yield from artifacts.upload("spine.parquet", to_parquet(examples))
+    spine = features.Spine(file=features.Spine.FileSpine(artifact=file, timestamp=timestamp))
+    spec = features.DatasetSpec(name=name, service=service, spine=spine, label=label or "")
+    return (yield from dataset(name, (yield from build(spec, progress_callback(progress)))))
+
+
 def rebuild_dataset(name: str, *, progress: bool | ProgressCallback = True) -> Plan[int]:
     """Builds a new version of a training set with the current rows and definitions, and returns its number.
 
@@ -81,11 +122,12 @@ def rebuild_dataset(name: str, *, progress: bool | ProgressCallback = True) -> P
         name: The name of a training set built by `Client.apply`.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
-    newest = yield from _find(name, None)
+    newest = yield from find(name, None)
     return (yield from build(newest.spec, progress_callback(progress)))
 
 
-def _find(name: str, version: int | None) -> Plan[features.DatasetManifest]:
+def find(name: str, version: int | None) -> Plan[features.DatasetManifest]:
+    """Returns the manifest of a version, by default the newest."""
     manifests = yield from versions(name)
     matching = [each for each in manifests if version in (None, each.version)]
     if not matching:

@@ -46,6 +46,10 @@ class Inputs:
     # The columns that only another version reads, such as a rollout's candidate. Arrays do not have them.
     optional: frozenset[str] = frozenset()
 
+    def array_columns(self) -> list[str]:
+        """The names of an array's columns: a model's raw inputs, in order."""
+        return [name for name in self.types if self.raw and name not in self.optional]
+
     def select(self, table: pa.Table) -> pa.Table:
         """Selects the expected columns of the table, or all columns if none match."""
         requested = [name for name in table.column_names if name in self.types]

@@ -64,7 +64,7 @@ class UnsupportedError(Error):
     """The node runs a release that does not support the call."""
 
 
-_NOT_FOUND_HINT = "check the name, for example with `covey status` or the `list` subcommand"
+_NOT_FOUND_HINT = "check the name, for example with `Client.list`"
 _ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
     grpc.StatusCode.INVALID_ARGUMENT: (InvalidError, "nothing has changed; correct the value and retry"),
     grpc.StatusCode.OUT_OF_RANGE: (InvalidError, "nothing has changed; correct the value and retry"),

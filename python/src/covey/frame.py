@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
+from .display import cell_text, table_html
+
 if TYPE_CHECKING:
     import pandas
     import polars
 
-# Rows that are printed.
-_PREVIEW_ROWS = 10
+# Rows that are printed, and that a notebook shows.
+_PREVIEW_ROWS, _NOTEBOOK_ROWS = 10, 20
 
 
 class Frame:
@@ -62,13 +64,18 @@ class Frame:
     def __repr__(self) -> str:
         return "\n".join([*self._lines(), self._summary()])
 
+    def _repr_html_(self) -> str:
+        rows = [list(row.values()) for row in self.arrow.slice(0, _NOTEBOOK_ROWS).to_pylist()]
+        rest = [["..."] * len(self.columns)] if len(self) > _NOTEBOOK_ROWS else []
+        return table_html(self.columns, [*rows, *rest], self._summary())
+
     def _summary(self) -> str:
         return f"[{len(self)} rows, {len(self.columns)} columns]"
 
     def _lines(self) -> list[str]:
         """The first rows, in columns of equal width."""
         rows = self.arrow.slice(0, _PREVIEW_ROWS).to_pylist()
-        preview = [self.columns, *([_format_cell(value) for value in row.values()] for row in rows)]
+        preview = [self.columns, *([cell_text(value) for value in row.values()] for row in rows)]
         if not self.columns:
             return []
         widths = [max(map(len, cells)) for cells in zip(*preview, strict=True)]
@@ -76,12 +83,6 @@ class Frame:
             "  ".join(cell.rjust(width) for cell, width in zip(row, widths, strict=True)) for row in preview
         ]
         return [*lines, "..."] if len(self) > _PREVIEW_ROWS else lines
-
-
-def _format_cell(value: object) -> str:
-    if value is None:
-        return "-"
-    return f"{value:.6g}" if isinstance(value, float) else str(value)
 
 
 def concat(parts: list[pa.Table]) -> pa.Table:

@@ -6,12 +6,15 @@ import re
 from datetime import date, datetime, timedelta, timezone
 from typing import TypeAlias
 
+import numpy as np
+
+from .arguments import plain
 from .errors import InvalidError
 
 # `"90m"`, `timedelta(minutes=90)`.
 Duration: TypeAlias = str | timedelta
 # `"2026-01-01T00:00:00Z"`, a `datetime` or a `date`; without a zone it is UTC.
-Timestamp: TypeAlias = str | date
+Timestamp: TypeAlias = str | date | np.datetime64
 
 _UNITS = {"ms": 1_000, "s": 1_000_000, "m": 60_000_000, "h": 3_600_000_000, "d": 86_400_000_000}
 _DURATION = re.compile(r"^(\d+)(ms|s|m|h|d)$")
@@ -21,6 +24,7 @@ _MICROSECOND = timedelta(microseconds=1)
 
 def duration_micros(field: str, duration: Duration) -> int:
     """Converts a duration to microseconds."""
+    duration = plain(duration)
     if isinstance(duration, timedelta):
         return duration // _MICROSECOND
     match = _DURATION.match(duration) if isinstance(duration, str) else None
@@ -32,6 +36,7 @@ def duration_micros(field: str, duration: Duration) -> int:
 
 def duration_seconds(field: str, duration: float | Duration) -> float:
     """Converts a duration to seconds. A number is interpreted as seconds."""
+    duration = plain(duration)
     seconds = (
         float(duration) if isinstance(duration, (int, float)) else duration_micros(field, duration) / 1e6
     )
@@ -42,7 +47,7 @@ def duration_seconds(field: str, duration: float | Duration) -> float:
 
 def timestamp_micros(field: str, timestamp: Timestamp) -> int:
     """Converts a timestamp to microseconds since 1970 in UTC."""
-    parsed = timestamp
+    parsed: object = plain(timestamp)
     if isinstance(parsed, str):
         # Python 3.10 cannot parse the `Z` suffix.
         text = parsed.strip()

@@ -1,16 +1,17 @@
-"""Plans changes, shows lineage, deletes objects and rolls deployments back."""
+"""Plans changes, shows lineage and rolls deployments back."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
 from . import api, datasets, effects
 from .applying import sort_definitions
+from .arguments import check_version
 from .declared import invalidate_schemas
 from .definitions import Dataset, Definition, Training
+from .display import Card
 from .effects import Plan
-from .errors import InvalidError
 from .wire import definitions_pb2 as wire
 from .wire import serving_pb2 as serving
 
@@ -26,12 +27,10 @@ _PLANNED = {
     "Role": "roles",
     "RoleBinding": "bindings",
 }
-_DELETE = {"namespace": api.DELETE_NAMESPACE, "entity": api.DELETE_ENTITY, "view": api.DELETE_VIEW}
-_DELETE_VERSIONED = {"dataset": api.DELETE_DATASET, "model": api.DELETE_MODEL}
 
 
 @dataclass(frozen=True)
-class Change:
+class Change(Card):
     """What applying a definition would do."""
 
     kind: str
@@ -108,32 +107,6 @@ def lineage(of: str = "") -> Plan[list[tuple[str, str]]]:
     return [(edge.object, edge.depends_on) for edge in reply.edges]
 
 
-def delete(
-    kind: Literal["namespace", "entity", "view", "dataset", "model"], name: str, version: int | None = None
-) -> Plan[None]:
-    """Permanently deletes an object. Raises `StateError` with the names of its dependents, if it has any.
-
-    Args:
-        kind: The kind of object.
-        name: The object's name.
-        version: The version of a dataset or model. Without one, all versions are deleted.
-    """
-    _check_version(version)
-    if kind in _DELETE_VERSIONED:
-        yield from effects.call(
-            _DELETE_VERSIONED[kind], wire.DeleteVersionedRequest(name=name, version=version)
-        )
-    elif kind not in _DELETE:
-        raise InvalidError(
-            f"kind `{kind}` is not supported", f"pass one of {', '.join(_DELETE | _DELETE_VERSIONED)}"
-        )
-    elif version is not None:
-        raise InvalidError(f"version {version} is given, but kind `{kind}` has no versions", "omit it")
-    else:
-        yield from effects.call(_DELETE[kind], wire.DeleteRequest(name=name))
-    yield from invalidate_schemas()
-
-
 def rollback(deployment: str, *, to: int | None = None, reason: str = "manual rollback") -> Plan[int]:
     """Returns a deployment to its previous version, like `covey rollback`, and returns that version.
 
@@ -142,13 +115,8 @@ def rollback(deployment: str, *, to: int | None = None, reason: str = "manual ro
         to: The model version to serve instead of the previous one.
         reason: The reason to record in the rollout history.
     """
-    _check_version(to)
+    check_version(to)
     request = serving.RollBackRequest(name=deployment, version=to or 0, reason=reason)
     status = yield from effects.call(api.ROLL_BACK, request)
     yield from invalidate_schemas()
     return status.stable
-
-
-def _check_version(version: int | None) -> None:
-    if version is not None and version < 1:
-        raise InvalidError(f"version {version} is not valid", "versions start at 1")

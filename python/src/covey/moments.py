@@ -12,11 +12,11 @@ import pyarrow as pa
 
 from .columns import TIMESTAMP
 from .errors import InvalidError
-from .lengths import timestamp_micros
-from .tables import array, cast_table
+from .lengths import Timestamp, timestamp_micros
+from .tables import array, cast_table, require_columns
 
 # One timestamp for all rows, a timestamp column's name, or one timestamp per row.
-AsOf: TypeAlias = str | date | Iterable[Any] | None
+AsOf: TypeAlias = Timestamp | Iterable[Any] | None
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ def resolve_as_of(as_of: AsOf, table: pa.Table) -> Timestamps:
         return Timestamps()
     if isinstance(as_of, str) and as_of in table.column_names:
         return _from_column(as_of, table.column(as_of))
-    if isinstance(as_of, (str, date)):
+    if isinstance(as_of, (str, date, np.datetime64)):
         return Timestamps(shared=timestamp_micros("as_of", as_of))
     values = array("as_of", as_of)
     if len(values) != table.num_rows:
@@ -49,11 +49,19 @@ def resolve_as_of(as_of: AsOf, table: pa.Table) -> Timestamps:
     return _from_column("as_of", values)
 
 
+def timestamp_column(table: pa.Table, name: str) -> pa.ChunkedArray:
+    """Returns the column with the time of each example."""
+    require_columns(table, [name])
+    return _timestamps(name, table.column(name), "fill them, or select another column with `timestamp`")
+
+
 def _from_column(name: str, values: pa.Array | pa.ChunkedArray) -> Timestamps:
+    next_step = "fill them, select another column with `as_of`, or drop it for current values"
+    return Timestamps(per_row=_timestamps(name, values, next_step))
+
+
+def _timestamps(name: str, values: pa.Array | pa.ChunkedArray, next_step: str) -> pa.ChunkedArray:
     column = cast_table(pa.table({name: values}), {name: TIMESTAMP}).column(0)
     if len(column) and (column.null_count or column.type != TIMESTAMP):
-        reason = f"column `{name}` has rows without a timestamp"
-        raise InvalidError(
-            reason, "fill them, select another column with `as_of`, or drop it for current values"
-        )
-    return Timestamps(per_row=column)
+        raise InvalidError(f"column `{name}` has rows without a timestamp", next_step)
+    return column

@@ -10,7 +10,9 @@ from typing import Any
 import pyarrow as pa
 
 from . import api, effects
+from .arguments import is_scalar, listed
 from .columns import TIMESTAMP
+from .display import Card
 from .effects import Plan
 from .errors import InvalidError
 from .frame import Frame
@@ -38,7 +40,7 @@ _COLUMNS = pa.schema(
 
 
 @dataclass(frozen=True)
-class Labelled:
+class Labelled(Card):
     """The result of recording labels."""
 
     joined: int
@@ -96,7 +98,12 @@ def _classes(deployment: str) -> Plan[list[str]]:
 def _encode_label(label: Any, classes: list[str]) -> float:
     """Converts a label to the API's numeric form."""
     if not isinstance(label, str) or (label not in classes and _is_number(label)):
-        return float(label)
+        try:
+            return float(label)
+        except TypeError:
+            raise InvalidError(
+                f"label {label!r} is not valid", "pass a number, boolean or class name"
+            ) from None
     if label in classes:
         return float(classes.index(label))
     hint = f"; its classes are {', '.join(classes)}" if classes else ", whose labels are numbers"
@@ -111,15 +118,16 @@ def _is_number(text: str) -> bool:
     return True
 
 
-def label(deployment: str, ids: Iterable[object], labels: Iterable[Any]) -> Plan[Labelled]:
+def label(deployment: str, ids: int | Iterable[object], labels: float | Iterable[Any]) -> Plan[Labelled]:
     """Records ground-truth labels for predictions that were requested with IDs.
 
     Args:
         deployment: A deployment with `log_predictions` enabled.
-        ids: The prediction IDs.
-        labels: One label per ID: a number, a boolean or a class name.
+        ids: The prediction IDs, or one ID.
+        labels: One label per ID, or one for all: a number, a boolean or a class name.
     """
-    id_strings, raw_labels = [str(each) for each in ids], list(labels)
+    id_strings = [str(each) for each in listed("ids", ids)]
+    raw_labels = listed("labels", labels) * (len(id_strings) if is_scalar(labels) else 1)
     classes = (yield from _classes(deployment)) if any(isinstance(each, str) for each in raw_labels) else []
     numeric_labels = [_encode_label(each, classes) for each in raw_labels]
     if len(id_strings) != len(numeric_labels):

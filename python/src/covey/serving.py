@@ -116,8 +116,7 @@ def predict(
     """
     read_consistency = yield from freshness.consistency(consistency)
     inputs = yield from deployment_inputs(deployment)
-    # The columns of an array are the inputs of the model in their order.
-    table = to_table(rows, [name for name in inputs.types if inputs.raw and name not in inputs.optional])
+    table = to_table(rows, inputs.array_columns())
 
     def execute(inputs: Inputs) -> Plan[Predictions]:
         is_raw = inputs.raw if raw is None else raw
@@ -175,18 +174,20 @@ def _predictions(options: _Options, input_table: pa.Table, times: Timestamps) ->
 
     def on_response(reply: serving.PredictReply) -> None:
         replies.append(reply)
-        tables.append(_table(reply, columns.decode(reply.features)))
+        tables.append(prediction_table(reply, columns.decode(reply.features)))
         explanations.append(_explanation_table(reply.explanations))
 
     yield from effects.call_each(api.PREDICT, requests(), on_response)
     return Predictions(concat(tables), replies, concat(explanations))
 
 
-def _table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
+def prediction_table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
     """Returns a page's predictions and the features as they were scored."""
     predictions = np.asarray(reply.predictions, dtype=np.float64)
     arrays = {_PREDICTION: pa.array(predictions, mask=np.isnan(predictions))}
-    outputs = np.asarray(reply.values, dtype=np.float64).reshape(len(predictions), -1)
+    outputs = np.asarray(reply.values, dtype=np.float64).reshape(
+        len(predictions), -1 if len(predictions) else len(reply.outputs)
+    )
     if reply.classes and outputs.shape[1]:
         name = _OTHER_LABEL if _LABEL in reply.outputs else _LABEL
         arrays[name] = _predicted_classes(list(reply.outputs), outputs)

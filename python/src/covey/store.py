@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -12,8 +12,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from . import api, columns, effects
+from .arguments import listed
 from .columns import TIMESTAMP
 from .declared import CREATED_TIME, EVENT_TIME, Inputs, invalidate_schemas, service_inputs, view_columns
+from .display import Card
 from .effects import Plan
 from .errors import InvalidError, warn
 from .frame import Frame, concat
@@ -31,7 +33,7 @@ _STATUSES = ("present", "null", "not found", "outside max age", "masked", "incom
 
 
 @dataclass(frozen=True)
-class Pushed:
+class Pushed(Card):
     """The result of a push."""
 
     accepted: int = 0
@@ -315,7 +317,7 @@ def nearest(
     view: str,
     column: str,
     *,
-    vector: Sequence[float] | None = None,
+    vector: Iterable[float] | None = None,
     entity: Rows | None = None,
     by: Literal["cosine", "dot_product", "euclidean"] = "cosine",
     count: int = 10,
@@ -342,7 +344,7 @@ def nearest(
     request = features.FindNearestRequest(
         view=view,
         column=column,
-        vector=vector or (),
+        vector=() if vector is None else _query_vector(vector),
         entity=columns.encode(input_table),
         similarity=f"SIMILARITY_{by.upper()}",
         count=count,
@@ -350,6 +352,15 @@ def nearest(
     reply = yield from effects.call(api.FIND_NEAREST, request)
     neighbors = columns.decode(reply.entities)
     return Frame(neighbors.append_column("similarity", pa.array(list(reply.scores), pa.float64())))
+
+
+def _query_vector(vector: Iterable[float]) -> list[float]:
+    try:
+        return [float(each) for each in listed("vector", vector)]
+    except (TypeError, ValueError):
+        raise InvalidError(
+            f"vector {vector!r:.80} is not a list of numbers", "pass one flat vector"
+        ) from None
 
 
 def _quoted(names: list[str]) -> str:

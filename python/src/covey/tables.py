@@ -7,7 +7,7 @@ cannot be converted is sent as is, and the node rejects it with a reason.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from .arguments import is_scalar, plain
 from .columns import TIMESTAMP
 from .errors import InvalidError
 
@@ -42,7 +43,7 @@ def to_table(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
         table = _from_pandas(rows)
     elif hasattr(rows, "__arrow_c_stream__"):
         table = pa.table(rows)
-    elif isinstance(rows, np.ndarray) and names:
+    elif isinstance(rows, np.ndarray):
         table = _from_array(rows, names)
     elif isinstance(rows, Mapping):
         table = _from_mapping(rows)
@@ -76,6 +77,13 @@ def _from_pandas(frame: Any) -> pa.Table:
 
 
 def _from_array(rows: npt.NDArray[Any], names: Sequence[str]) -> pa.Table:
+    if rows.dtype.names:
+        return _from_mapping({name: rows[name] for name in rows.dtype.names})
+    if rows.ndim == 1 and all(isinstance(row, Mapping) for row in rows):
+        return _from_records(list(rows))
+    if not names:
+        reason = f"the columns of an ndarray of shape {rows.shape} have no names"
+        raise InvalidError(reason, "pass a data frame, a structured array or a mapping of columns")
     if rows.ndim != 2 or rows.shape[1] != len(names):
         reason = f"an array of shape {rows.shape} does not have the {len(names)} columns {', '.join(names)}"
         raise InvalidError(reason, "pass a row for each prediction, with these inputs in this order")
@@ -83,12 +91,14 @@ def _from_array(rows: npt.NDArray[Any], names: Sequence[str]) -> pa.Table:
 
 
 def _from_mapping(columns: Mapping[Any, Any]) -> pa.Table:
-    is_single = all(isinstance(values, str) or not hasattr(values, "__len__") for values in columns.values())
-    arrays = {
-        str(name): array(str(name), [values] if is_single else values) for name, values in columns.items()
-    }
+    """Builds a table in which scalars are repeated for every row, as in pandas."""
+    arrays = {name: array(str(name), values) for name, values in columns.items()}
+    scalars = {name for name, values in columns.items() if is_scalar(values)}
+    rows = next((len(values) for name, values in arrays.items() if name not in scalars), 1)
+    if rows != 1:
+        arrays |= {name: pa.repeat(arrays[name][0], rows) for name in scalars}
     try:
-        return pa.table(arrays)
+        return pa.table({str(name): values for name, values in arrays.items()})
     except pa.ArrowInvalid as error:
         raise InvalidError(
             f"columns differ in length: {error}", "provide one value per row in each column"
@@ -104,8 +114,20 @@ def _from_records(rows: Sequence[Any]) -> pa.Table:
 
 
 def array(name: str, values: Any) -> pa.Array:
-    """A column of Python values, a NumPy array or a series."""
+    """A column of Python values, a NumPy array or a series. A scalar yields one row."""
+    if isinstance(values, Mapping):
+        raise InvalidError(f"column `{name}` is a mapping", 'pass a list, as `to_dict("list")` returns')
     try:
+        if is_scalar(values):
+            value = plain(values)
+            # pandas has its own missing values. NaN keeps its numeric type.
+            return pa.array([value], from_pandas=not isinstance(value, float))
+        if isinstance(values, np.ndarray) and values.ndim > 1:
+            # Each row is a vector or list.
+            return pa.array(list(values))
+        if isinstance(values, np.ndarray) and values.dtype in ("M8[Y]", "M8[M]", "M8[W]", "M8[h]", "M8[m]"):
+            # Arrow does not have these units.
+            return pa.array(values.astype("M8[us]"))
         if hasattr(values, "to_arrow"):
             return values.to_arrow()
         return pa.array(values if hasattr(values, "__array__") else list(values))
@@ -117,6 +139,15 @@ def array(name: str, values: Any) -> pa.Array:
         TypeError,
     ) as error:
         raise InvalidError(f"column `{name}`: {error}", "use a single type for the column") from None
+
+
+def require_columns(table: pa.Table, names: Iterable[str]) -> None:
+    """Rejects a table that lacks one of these columns."""
+    present = set(table.column_names)
+    missing = ", ".join(f"`{name}`" for name in names if name not in present)
+    if missing:
+        next_step = f"add or rename columns; the rows have: {', '.join(table.column_names)}"
+        raise InvalidError(f"the rows have no column {missing}", next_step)
 
 
 def cast_table(table: pa.Table, types: Types | None = None) -> pa.Table:

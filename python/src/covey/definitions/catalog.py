@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias, get_args
 
+from ..arguments import Normalized
 from ..errors import InvalidError
 from ..lengths import Duration, duration_micros, timestamp_micros
 from ..wire import cluster_pb2 as cluster
@@ -32,7 +33,7 @@ Function: TypeAlias = Literal[
 
 
 @dataclass(frozen=True, kw_only=True)
-class Namespace:
+class Namespace(Normalized):
     """Dedicated groups for the rows of some entities, with a survival goal."""
 
     name: str
@@ -53,7 +54,7 @@ class Namespace:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Entity:
+class Entity(Normalized):
     """The object that features describe. `join_keys` maps names to `"string"` or `"int64"`."""
 
     name: str
@@ -81,7 +82,7 @@ class Entity:
 
 
 @dataclass(frozen=True)
-class Column:
+class Column(Normalized):
     """A column of a view, and the conditions that its values must meet."""
 
     name: str
@@ -116,7 +117,7 @@ class Column:
 
 
 @dataclass(frozen=True)
-class Aggregate:
+class Aggregate(Normalized):
     """A window aggregate. Its feature's `name` defaults to `column_function_window`.
 
     `where` filters rows, as in `"channel = 'online' and amount > 10"`. `quantile` is the quantile level, such
@@ -151,7 +152,7 @@ class Aggregate:
 
 
 @dataclass(frozen=True, kw_only=True)
-class FeatureView:
+class FeatureView(Normalized):
     """Typed columns of one entity, and their aggregates over event-time windows."""
 
     name: str
@@ -185,7 +186,7 @@ class FeatureView:
 
 
 @dataclass(frozen=True)
-class Selection:
+class Selection(Normalized):
     """Selects features of a view, or all of them if `features` is omitted.
 
     A `role`, such as `"buyer"`, lets a service read one view for several entities. The features are then
@@ -205,7 +206,7 @@ class Selection:
 
 
 @dataclass(frozen=True, kw_only=True)
-class FeatureService:
+class FeatureService(Normalized):
     """The features that a model uses.
 
     `request` maps caller-supplied features to their types. `transformations` maps derived features to SQL
@@ -241,7 +242,7 @@ class FeatureService:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Source:
+class Source(Normalized):
     """A location from which the cluster ingests a view's rows. `address` corresponds to `from` in YAML."""
 
     name: str

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
+from ..arguments import Normalized
 from ..errors import InvalidError
 from ..lengths import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as features
@@ -14,7 +15,7 @@ from ..wire import training_pb2 as training
 
 
 @dataclass(frozen=True, kw_only=True)
-class Spine:
+class Spine(Normalized):
     """The examples of a training set: a view's rows or a deployment's prediction log."""
 
     view: str | None = None
@@ -56,7 +57,7 @@ class Spine:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Dataset:
+class Dataset(Normalized):
     """A training set: a point-in-time join of examples with a service's features, plus a label."""
 
     name: str
@@ -82,7 +83,7 @@ def string_parameters(parameters: Mapping[str, float | str] | None) -> dict[str,
 
 
 @dataclass(frozen=True)
-class Search:
+class Search(Normalized):
     """A hyperparameter search that selects the best settings before training.
 
     `ranges` gives each hyperparameter's search space, as `"0.01..0.3"` or `"15,31,63"`.
@@ -108,7 +109,7 @@ class Search:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Training:
+class Training(Normalized):
     """A training job that produces a new model version."""
 
     id: str
@@ -139,7 +140,7 @@ class Training:
 
 
 @dataclass(frozen=True)
-class Gate:
+class Gate(Normalized):
     """The metric and margin by which a candidate must beat the champion."""
 
     metric: Literal["auc", "log_loss"]
@@ -147,7 +148,7 @@ class Gate:
 
 
 @dataclass(frozen=True)
-class Schedule:
+class Schedule(Normalized):
     """A pipeline schedule in cron(5) syntax: `"0 3 * * mon"` is every Monday at 03:00."""
 
     cron: str
@@ -159,7 +160,7 @@ class Schedule:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Pipeline:
+class Pipeline(Normalized):
     """Retraining, gated against the champion."""
 
     name: str

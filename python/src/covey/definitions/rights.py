@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 
+from ..arguments import Normalized
 from ..wire import access_pb2 as access
 
 
 @dataclass(frozen=True)
-class Grant:
+class Grant(Normalized):
     """Actions that are allowed on objects of these kinds and names."""
 
     actions: Sequence[str]
@@ -33,7 +34,7 @@ class Limits:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Role:
+class Role(Normalized):
     """A named set of permissions."""
 
     name: str
@@ -49,7 +50,7 @@ class Role:
 
 
 @dataclass(frozen=True, kw_only=True)
-class RoleBinding:
+class RoleBinding(Normalized):
     """Grants a role to subjects, written as `user:NAME` or `group:NAME`."""
 
     name: str

@@ -6,6 +6,7 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from ..arguments import Normalized
 from ..errors import InvalidError
 from ..lengths import Duration, duration_micros
 from ..wire import common_pb2 as common
@@ -14,7 +15,7 @@ from ..wire import serving_pb2 as serving
 
 
 @dataclass(frozen=True, kw_only=True)
-class Model:
+class Model(Normalized):
     """A model file saved by another library. For an in-memory model, use `Client.log_model`."""
 
     name: str
@@ -26,7 +27,7 @@ class Model:
 
 
 @dataclass(frozen=True)
-class Member:
+class Member(Normalized):
     """An additional model in a deployment's ensemble."""
 
     model: str
@@ -42,7 +43,7 @@ class Member:
 
 
 @dataclass(frozen=True)
-class Step:
+class Step(Normalized):
     """A model that runs first. Its output becomes the named input of later models."""
 
     input: str
@@ -50,7 +51,7 @@ class Step:
 
 
 @dataclass(frozen=True)
-class Case:
+class Case(Normalized):
     """The model for the rows in which a feature has this value."""
 
     value: bool | float | str
@@ -70,7 +71,7 @@ class Case:
 
 
 @dataclass(frozen=True)
-class Switch:
+class Switch(Normalized):
     """Routes each row to a model by a feature's value."""
 
     feature: str
@@ -78,7 +79,7 @@ class Switch:
 
 
 @dataclass(frozen=True)
-class Average:
+class Average(Normalized):
     """The weighted mean of predictions. `others` gives the additional models and their weights."""
 
     others: Sequence[tuple[Member, float]]
@@ -86,7 +87,7 @@ class Average:
 
 
 @dataclass(frozen=True)
-class Fallback:
+class Fallback(Normalized):
     """The value or model to use when the other models are unavailable or too slow."""
 
     value: float | None = None
@@ -94,7 +95,7 @@ class Fallback:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Scaling:
+class Scaling(Normalized):
     """Autoscaling between `min` and `max` replicas.
 
     The target is one of `queue_ms` (time waiting for a replica), `latency_ms` (request latency), `in_flight`
@@ -130,7 +131,7 @@ class Scaling:
 
 
 @dataclass(frozen=True)
-class Rollout:
+class Rollout(Normalized):
     """A gradual rollout of a new version, in steps that each have a traffic share and a duration.
 
     A share of 0 is shadow mode: predictions are only compared. A step without a duration lasts until manual
@@ -166,7 +167,7 @@ class Rollout:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Deployment:
+class Deployment(Normalized):
     """A served model."""
 
     name: str
@@ -232,7 +233,7 @@ class Deployment:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Monitor:
+class Monitor(Normalized):
     """Drift detection on a deployment."""
 
     name: str

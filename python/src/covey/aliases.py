@@ -1,0 +1,125 @@
+"""Moves model aliases, and waits for the deployments that follow them."""
+
+from __future__ import annotations
+
+import time
+
+from . import api, effects
+from .arguments import check_version
+from .declared import invalidate_schemas
+from .effects import Plan
+from .errors import Error, InvalidError, StateError, warn
+from .frame import Frame
+from .records import to_frame, to_record
+from .rollouts import find_deployment, pause, pending_replica
+from .wire import registry_pb2 as registry
+from .wire import serving_pb2 as serving
+
+
+def set_alias(
+    model: str, alias: str, version: int, *, expected: int | None = None, reason: str = ""
+) -> Plan[None]:
+    """Points an alias to a version, and waits until the deployments that follow it serve that version.
+
+    For a deployment with a rollout, it waits only until the rollout has started. Warns with the reason if
+    the version cannot take over.
+
+    Args:
+        model: The model name.
+        alias: The alias, such as `champion`.
+        version: The version number, starting at 1.
+        expected: Raises `ConflictError` unless the alias points to this version; 0 means it must be new.
+        reason: The reason to record in the alias history.
+    """
+    check_version(version)
+    check_version(expected or None)
+    if version is None:
+        raise InvalidError("version None is not valid", "to remove an alias, call `Client.delete_alias`")
+    request = registry.SetAliasRequest(
+        model=model, alias=alias, version=version, expected=expected, reason=reason
+    )
+    yield from effects.call(api.SET_ALIAS, request)
+    yield from wait_until_served(model, alias, version)
+
+
+def delete_alias(model: str, alias: str, *, force: bool = False, reason: str = "") -> Plan[None]:
+    """Removes an alias.
+
+    Args:
+        model: The model name.
+        alias: The alias to remove.
+        force: Whether to remove it even if deployments follow it. They keep their current version.
+        reason: The reason to record in the alias history.
+    """
+    request = registry.SetAliasRequest(model=model, alias=alias, force=force, reason=reason)
+    yield from effects.call(api.SET_ALIAS, request)
+
+
+def alias_history(model: str, alias: str) -> Plan[Frame]:
+    """Returns an alias's moves, oldest first. Version 0 means that the alias did not exist."""
+    reply = yield from effects.call(api.ALIAS_HISTORY, registry.AliasHistoryRequest(model=model, alias=alias))
+    return to_frame([to_record(each) for each in reply.moves], ["at", "version", "previous", "by", "reason"])
+
+
+def wait_until_served(model: str, alias: str | None, version: int) -> Plan[None]:
+    """Waits until each deployment that follows a moved alias serves the version or has started its rollout.
+
+    The client's timeout bounds the wait. Problems are warnings, because the alias has already moved.
+    """
+    if not alias:
+        return
+    deadline = time.monotonic() + (yield from effects.timeout())
+    subject = f"version {version} of model `{model}`"
+    try:
+        reply = yield from effects.call(api.LIST_DEPLOYMENTS, serving.ListDeploymentsRequest())
+    except Error as error:
+        warn(f"cannot check whether deployments serve {subject} yet: {error.reason}")
+        reply = serving.ListDeploymentsReply()
+    for deployment in reply.deployments:
+        spec = deployment.spec
+        if (spec.model, spec.alias) == (model, alias):
+            try:
+                yield from _wait_for(deployment, version, deadline)
+            except Error as error:
+                warn(f"deployment `{spec.name}` has not switched to {subject}: {error}")
+        elif any((each.model, each.alias) == (model, alias) for each in _members(spec.ensemble)):
+            # Replicas report only the version of the deployment's own model.
+            warn(f"the ensemble of deployment `{spec.name}` switches to {subject} in the background")
+    yield from invalidate_schemas()
+
+
+def _wait_for(deployment: serving.Deployment, version: int, deadline: float) -> Plan[None]:
+    spec = deployment.spec
+    request = registry.GetVersionRequest(model=spec.model, alias=spec.alias)
+    while pending := _pending(deployment, version):
+        current = (yield from effects.call(api.GET_VERSION, request)).number
+        if current != version:
+            reason = f"alias `{spec.alias}` points to version {current}"
+            raise StateError(reason, "see `Client.alias_history`")
+        yield from pause(deadline, pending)
+        deployment = yield from find_deployment(spec.name)
+
+
+def _pending(deployment: serving.Deployment, version: int) -> str:
+    """Describes the remaining work, if any. Raises if the version cannot take over."""
+    status, has_rollout = deployment.rollout, deployment.spec.HasField("rollout")
+    if status.candidate == version:
+        return ""
+    if status.refused == version:
+        reasons = [each.reason for each in status.history if each.version == version]
+        action = "retry" if has_rollout else "promote"
+        override = f'client.rollout("{deployment.spec.name}", "{action}")'
+        next_step = f"version {status.stable} still serves; to override, call {override}"
+        raise StateError(": ".join(["it was rolled back", *reasons[-1:]]), next_step)
+    if (has_rollout or status.stable) and (status.candidate or status.refused or status.stable) != version:
+        return "its rollout has not started"
+    return pending_replica(deployment, version)
+
+
+def _members(ensemble: serving.Ensemble) -> list[serving.Ensemble.Member]:
+    return [
+        *(each.member for each in ensemble.steps),
+        *(each.member for each in ensemble.switch.cases),
+        *(each.member for each in ensemble.average.others),
+        ensemble.fallback.member,
+    ]

@@ -1,0 +1,33 @@
+"""Follows and cancels jobs that were already submitted."""
+
+from __future__ import annotations
+
+from . import api, effects, training
+from .aliases import wait_until_served
+from .effects import Plan
+from .progress import ProgressCallback, progress_callback
+from .records import Record, to_record
+from .wire import training_pb2
+
+
+def wait_for_job(job: str, *, progress: bool | ProgressCallback = True) -> Plan[Record]:
+    """Waits until a job has succeeded and returns it. Raises `StateError` if it fails or is cancelled.
+
+    Args:
+        job: The job ID.
+        progress: Whether to show progress in a terminal or notebook, or a progress callback.
+    """
+    found = yield from effects.call(api.GET_JOB, training_pb2.GetJobRequest(id=job))
+    finished = yield from training.wait_for_success(found, progress_callback(progress))
+    yield from wait_until_served(finished.spec.model, finished.spec.alias, finished.version)
+    return to_record(finished)
+
+
+def cancel_job(job: str) -> Plan[Record]:
+    """Cancels a job by ID and returns it. Interrupting `train` or `predict_all` leaves its job running."""
+    return to_record((yield from effects.call(api.CANCEL_JOB, training_pb2.GetJobRequest(id=job))))
+
+
+def job_log(job: str) -> Plan[str]:
+    """Returns the last 128 KiB of a custom job's output."""
+    return (yield from effects.call(api.GET_JOB_LOG, training_pb2.GetJobRequest(id=job))).text

@@ -1,0 +1,204 @@
+"""Lists, gets and deletes objects. All three address an object by kind, name and optional version."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Literal, TypeAlias
+
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.message import Message
+
+from . import api, datasets, effects, versions
+from .arguments import check_version
+from .declared import invalidate_schemas
+from .effects import Method, Plan
+from .errors import Error, InvalidError, NotFoundError
+from .frame import Frame
+from .records import Record, to_frame, to_record
+from .rollouts import find_deployment, pause
+from .wire import access_pb2 as access
+from .wire import definitions_pb2 as definitions
+from .wire import features_pb2 as features
+from .wire import monitoring_pb2 as monitoring
+from .wire import serving_pb2 as serving
+from .wire import sources_pb2 as sources
+from .wire import training_pb2 as training
+
+Kind: TypeAlias = Literal[
+    "namespace",
+    "entity",
+    "view",
+    "service",
+    "source",
+    "dataset",
+    "model",
+    "job",
+    "pipeline",
+    "deployment",
+    "monitor",
+    "role",
+    "role_binding",
+]
+
+
+@dataclass(frozen=True)
+class _Listing:
+    method: Method[Any]
+    # The response field that holds the objects.
+    field: str
+    columns: str
+
+
+_LISTINGS = {
+    "namespace": _Listing(api.LIST_NAMESPACES, "namespaces", "name groups home survive"),
+    "entity": _Listing(api.GET_CATALOG, "entities", "name join_keys namespace owner tags description"),
+    "view": _Listing(api.GET_CATALOG, "views", "name entity columns schema_version owner tags description"),
+    "service": _Listing(api.GET_CATALOG, "services", "name views request owner tags description"),
+    "source": _Listing(api.LIST_SOURCES, "sources", "name view from rows refused read_at trouble"),
+    "dataset": _Listing(
+        api.LIST_DATASETS, "datasets", "name version service label rows stale_features created_at"
+    ),
+    "model": _Listing(api.LIST_MODELS, "models", "name newest_version aliases created_at description"),
+    "job": _Listing(api.LIST_JOBS, "jobs", "id state algorithm dataset model version submitted_at reason"),
+    "pipeline": _Listing(api.LIST_PIPELINES, "pipelines", "name model alias dataset algorithm"),
+    "deployment": _Listing(api.LIST_DEPLOYMENTS, "deployments", "name model alias serving ready errors"),
+    "monitor": _Listing(api.LIST_MONITORS, "monitors", "name deployment window watch pipeline"),
+    "role": _Listing(api.LIST_ROLES, "roles", "name built_in description"),
+    "role_binding": _Listing(api.LIST_ROLE_BINDINGS, "bindings", "name role subjects"),
+}
+_DELETIONS: dict[str, tuple[Method[Any], Callable[..., Message]]] = {
+    "namespace": (api.DELETE_NAMESPACE, definitions.DeleteRequest),
+    "entity": (api.DELETE_ENTITY, definitions.DeleteRequest),
+    "view": (api.DELETE_VIEW, definitions.DeleteRequest),
+    "service": (api.REMOVE_SERVICE, features.RemoveServiceRequest),
+    "source": (api.REMOVE_SOURCE, sources.RemoveSourceRequest),
+    "dataset": (api.DELETE_DATASET, definitions.DeleteVersionedRequest),
+    "model": (api.DELETE_MODEL, definitions.DeleteVersionedRequest),
+    "pipeline": (api.REMOVE_PIPELINE, monitoring.RemovePipelineRequest),
+    "deployment": (api.REMOVE_DEPLOYMENT, serving.RemoveDeploymentRequest),
+    "monitor": (api.REMOVE_MONITOR, monitoring.RemoveMonitorRequest),
+    "role": (api.REMOVE_ROLE, access.RemoveRoleRequest),
+    "role_binding": (api.REMOVE_ROLE_BINDING, access.RemoveRoleBindingRequest),
+}
+_VERSIONED = ("dataset", "model")
+# How long a deletion waits to disappear from listings.
+_LAG_SECONDS_MAX = 5.0
+
+
+def list_objects(kind: Kind, name: str | None = None) -> Plan[Frame]:
+    """Lists the objects of a kind, or the versions of one model or dataset.
+
+    A model version's `status` is `verified` or `unverified` if it was imported, and otherwise `trained`.
+
+    Args:
+        kind: The kind of object, such as `view`, `model`, `deployment` or `job`.
+        name: The model or dataset whose versions to list.
+    """
+    _check(kind, None)
+    if name is None:
+        records = yield from _records(kind)
+    elif kind == "model":
+        return (yield from versions.list_versions(name))
+    elif kind == "dataset":
+        records = [to_record(each) for each in (yield from datasets.versions(name))]
+        if not records:
+            raise _not_found(kind, name)
+    else:
+        raise InvalidError(f"name `{name}` is given, but kind `{kind}` has no versions", "call `Client.get`")
+    columns = _LISTINGS[kind].columns.split()
+    return to_frame([{column: _summary(each[column]) for column in columns} for each in records], columns)
+
+
+def get(kind: Kind, name: str, version: int | None = None, *, alias: str | None = None) -> Plan[Record]:
+    """Returns an object's definition and state as a dictionary.
+
+    Args:
+        kind: The kind of object, such as `view`, `model`, `deployment` or `job`.
+        name: The object's name, or a job's ID.
+        version: The version of a dataset or model. Defaults to the newest.
+        alias: A model alias to resolve instead of a version number.
+    """
+    _check(kind, version)
+    if kind == "model":
+        return (yield from versions.get_version(name, version, alias))
+    if alias is not None:
+        raise InvalidError(f"alias `{alias}` is given, but kind `{kind}` has no aliases", "omit it")
+    if kind == "dataset":
+        return to_record((yield from datasets.find(name, version)))
+    if kind == "job":
+        return to_record((yield from effects.call(api.GET_JOB, training.GetJobRequest(id=name))))
+    if kind == "deployment":
+        return _deployment((yield from find_deployment(name)))
+    for record in (yield from _records(kind)):
+        if record["name"] == name:
+            return record
+    raise _not_found(kind, name)
+
+
+def delete(kind: Kind, name: str, version: int | None = None) -> Plan[None]:
+    """Permanently deletes an object. Raises `StateError` with the names of its dependents, if it has any.
+
+    Args:
+        kind: The kind of object. Jobs cannot be deleted.
+        name: The object's name.
+        version: The version of a dataset or model. Without one, all versions are deleted.
+    """
+    _check(kind, version)
+    if kind not in _DELETIONS:
+        raise InvalidError(f"kind `{kind}` cannot be deleted", "to stop a job, call `Client.cancel_job`")
+    method, request = _DELETIONS[kind]
+    fields: dict[str, Any] = {"version": version} if kind in _VERSIONED else {}
+    if kind == "monitor":
+        fields["deployment"] = (yield from get(kind, name))["deployment"]
+    yield from effects.call(method, request(name=name, **fields))
+    yield from invalidate_schemas()
+    # Listings come from the node's copy of the catalog, which lags briefly. The deletion stands regardless.
+    deadline = time.monotonic() + _LAG_SECONDS_MAX
+    with contextlib.suppress(Error):
+        while kind not in _VERSIONED and name in [each["name"] for each in (yield from _records(kind))]:
+            yield from pause(deadline, f"{kind} `{name}` is still listed")
+
+
+def _check(kind: str, version: int | None) -> None:
+    check_version(version)
+    if kind not in _LISTINGS:
+        raise InvalidError(f"kind `{kind}` is not supported", f"pass one of {', '.join(_LISTINGS)}")
+    if version is not None and kind not in _VERSIONED:
+        raise InvalidError(f"version {version} is given, but kind `{kind}` has no versions", "omit it")
+
+
+def _not_found(kind: str, name: str) -> NotFoundError:
+    return NotFoundError(f"{kind} `{name}` does not exist", f'see client.list("{kind}")')
+
+
+def _records(kind: str) -> Plan[list[Record]]:
+    listing = _LISTINGS[kind]
+    # Without a filter, every list request is an empty message.
+    reply = yield from effects.call(listing.method, Empty())
+    return [
+        _deployment(it) if kind == "deployment" else to_record(it) for it in getattr(reply, listing.field)
+    ]
+
+
+def _deployment(deployment: serving.Deployment) -> Record:
+    """Describes a deployment. Its `replicas` and `rollout` are states; `declared` has their definitions."""
+    replicas, spec = deployment.replicas, to_record(deployment.spec)
+    return Record(
+        to_record(deployment),
+        declared={name: spec[name] for name in ("replicas", "rollout")},
+        serving=sorted({each.version for each in replicas if each.version}),
+        ready=sum(each.state == "ready" for each in replicas),
+        errors=sorted({each.error for each in replicas if each.error}),
+    )
+
+
+def _summary(value: Any) -> Any:
+    """Reduces nested objects to their names, and a mapping to `key=value` strings."""
+    if isinstance(value, Record):
+        return value.get("name") or value["view"]
+    if isinstance(value, dict):
+        return [f"{key}={each}" for key, each in value.items()]
+    return [_summary(each) for each in value] if isinstance(value, list) else value
