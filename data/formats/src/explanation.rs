@@ -38,6 +38,7 @@ impl ImportedModel {
                 self.explain_forest(forest, owners, &columns, frame.rows())
             }
             Scorer::Catboost(scorer) => scorer.explain(self, frame),
+            Scorer::Pipeline(pipeline) => pipeline.explain(self, frame),
             Scorer::Linear(_) => unexplained("a linear booster's file does not have the means of the inputs"),
             Scorer::Graph(_) => {
                 unexplained("the format does not record how many training rows reached each node")

@@ -13,6 +13,7 @@ mod explanation;
 mod lightgbm;
 mod model;
 mod onnx;
+mod pipeline;
 mod xgboost;
 
 pub use error::{ExportError, ImportError, Result};

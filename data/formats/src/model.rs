@@ -9,7 +9,7 @@ use covey_ml::forest::transform::Transform;
 use covey_ml::{ColumnValues, Frame};
 
 use crate::error::{ImportError, Result};
-use crate::{catboost, lightgbm, onnx, xgboost};
+use crate::{catboost, lightgbm, onnx, pipeline, xgboost};
 
 /// Maximum model file size.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 30;
@@ -27,6 +27,8 @@ pub enum Format {
     Catboost,
     /// ONNX, for example a converted scikit-learn pipeline.
     Onnx,
+    /// Covey's format for converted Python models, with their preprocessing and postprocessing.
+    Pipeline,
 }
 
 impl Format {
@@ -37,6 +39,7 @@ impl Format {
             Format::Lightgbm => "lightgbm",
             Format::Catboost => "catboost",
             Format::Onnx => "onnx",
+            Format::Pipeline => "pipeline",
         }
     }
 }
@@ -44,7 +47,13 @@ impl Format {
 impl Format {
     /// Looks up a format by name.
     pub fn from_name(name: &str) -> Option<Format> {
-        let formats = [Format::Xgboost, Format::Lightgbm, Format::Catboost, Format::Onnx];
+        let formats = [
+            Format::Xgboost,
+            Format::Lightgbm,
+            Format::Catboost,
+            Format::Onnx,
+            Format::Pipeline,
+        ];
         formats.into_iter().find(|format| format.name() == name)
     }
 }
@@ -108,6 +117,8 @@ pub(crate) enum Scorer {
     Catboost(catboost::Scorer),
     /// A graph of operators.
     Graph(onnx::Graph),
+    /// Column steps around other models.
+    Pipeline(pipeline::Pipeline),
 }
 
 /// A model imported from another library, ready to predict.
@@ -142,6 +153,7 @@ impl ImportedModel {
                 lightgbm::detect as fn(&[u8]) -> bool,
                 lightgbm::read as fn(&[u8]) -> Result<ImportedModel>,
             ),
+            (pipeline::detect, pipeline::read),
             (xgboost::detect, xgboost::read),
             (catboost::detect, catboost::read),
             (onnx::detect, onnx::read),
@@ -165,17 +177,26 @@ impl ImportedModel {
             Scorer::Linear(linear) => Ok(linear.predict(&self.numeric_columns(frame)?, frame.rows())),
             Scorer::Catboost(scorer) => scorer.predict(self, frame),
             Scorer::Graph(graph) => graph.predict(self, frame),
+            Scorer::Pipeline(pipeline) => pipeline.predict(self, frame),
+        }
+    }
+
+    /// The names of the margins that [`ImportedModel::explain`] explains.
+    pub fn margin_names(&self) -> &[String] {
+        match &self.scorer {
+            Scorer::Pipeline(pipeline) if !pipeline.margins.is_empty() => &pipeline.margins,
+            _ => &self.outputs,
         }
     }
 
     /// Makes the model output raw margins: XGBoost's `output_margin`, LightGBM's `raw_score`, CatBoost's `RawFormulaVal`. A
-    /// LightGBM random forest returns their average, whereas LightGBM divides later. Models without margins are unchanged.
+    /// LightGBM random forest returns their average, whereas LightGBM divides later. Graphs and pipelines are unchanged.
     pub fn into_margins(mut self) -> ImportedModel {
         match &mut self.scorer {
             Scorer::Forest(forest) | Scorer::CodedForest(_, forest) => forest.disable_transform(),
             Scorer::Linear(linear) => linear.transform = Transform::Identity,
             Scorer::Catboost(scorer) => scorer.output_margins(),
-            Scorer::Graph(_) => {}
+            Scorer::Graph(_) | Scorer::Pipeline(_) => {}
         }
         self
     }

@@ -63,7 +63,7 @@ fn difference(actual: &[f64], expected: &[f64]) -> f64 {
 fn tolerance(format: Format) -> f64 {
     match format {
         Format::Xgboost => 2e-6,
-        Format::Lightgbm | Format::Catboost | Format::Onnx => 1e-12,
+        Format::Lightgbm | Format::Catboost | Format::Onnx | Format::Pipeline => 1e-12,
     }
 }
 

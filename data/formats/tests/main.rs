@@ -10,4 +10,5 @@ mod hostile;
 mod lightgbm_broken;
 mod onnx_rejections;
 mod parity;
+mod pipeline;
 mod xgboost_broken;
