@@ -6,9 +6,15 @@ use super::text::{Fields, excerpt, unsupported, words};
 use crate::error::Result;
 use crate::model::OutputSemantics;
 
+/// The maximum length of the line, which has a name and at most two settings.
+const LINE_BYTES_MAX: usize = 1_024;
+
 /// Returns the transform from raw scores to predictions. A model trained with a custom objective returns raw scores.
 pub(super) fn read(head: &Fields<'_>, outputs: usize) -> Result<(Transform, OutputSemantics)> {
     let line = head.get("objective").unwrap_or("custom");
+    if line.len() > LINE_BYTES_MAX {
+        return Err(unsupported(format!("the objective {}", excerpt(line))));
+    }
     let name = words(line).next().unwrap_or("custom");
     let square = words(line).any(|word| word == "sqrt");
     let (transform, meaning) = match name {

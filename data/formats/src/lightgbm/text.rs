@@ -200,7 +200,7 @@ pub(super) fn words(line: &str) -> impl Iterator<Item = &str> {
 
 /// Consumes the next word of a line.
 fn next_word<'a>(line: &mut &'a str) -> Option<&'a str> {
-    let start = line.trim_start_matches(' ');
+    let start = line.trim_ascii_start();
     let (word, rest) = start.split_once(' ').unwrap_or((start, ""));
     *line = rest;
     (!word.is_empty()).then_some(word)

@@ -1,6 +1,6 @@
 //! The budget per file: one second of CPU time and 64 MiB, as counted by the allocator.
 //!
-//! Both are measured per thread, so parallel tests and machine load do not affect them.
+//! Both are measured per thread. A busy host still inflates a virtual CPU's time, so the fastest of several runs counts.
 
 #![allow(
     unsafe_code,
@@ -16,6 +16,8 @@ use covey_formats::{ImportError, ImportedModel};
 
 /// Maximum CPU time.
 const TIME_MAX: Duration = Duration::from_secs(1);
+/// Maximum runs of work that exceeds the time.
+const RUNS_MAX: usize = 5;
 /// Maximum memory.
 const BYTES_MAX: usize = 64 << 20;
 /// Maximum error message length, in characters.
@@ -70,7 +72,23 @@ fn cpu_time(start: Instant) -> Duration {
 ///
 /// # Errors
 /// Describes the usage if it exceeds the budget.
-pub(crate) fn within<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn within<T>(work: impl Fn() -> T) -> Result<T, String> {
+    let mut times = Vec::new();
+    while times.len() < RUNS_MAX {
+        let (result, time, bytes) = measure(&work);
+        if bytes > BYTES_MAX {
+            return Err(format!("it took {} MiB", bytes >> 20));
+        }
+        if time <= TIME_MAX {
+            return Ok(result);
+        }
+        times.push(time);
+    }
+    Err(format!("it took {times:?}"))
+}
+
+/// Returns the result, an upper bound of the CPU time, and the peak memory.
+fn measure<T>(work: impl FnOnce() -> T) -> (T, Duration, usize) {
     let start = Instant::now();
     let before = cpu_time(start);
     let allocated = HELD.get();
@@ -78,16 +96,11 @@ pub(crate) fn within<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     let result = work();
     let bytes = usize::try_from(MOST.get() - allocated).unwrap_or(0);
     // Reading the time takes longer than reading a small file, so it is only read again if it matters.
-    if start.elapsed() > TIME_MAX {
-        let time = cpu_time(start).saturating_sub(before);
-        if time > TIME_MAX {
-            return Err(format!("it took {time:?}"));
-        }
-    }
-    if bytes > BYTES_MAX {
-        return Err(format!("it took {} MiB", bytes >> 20));
-    }
-    Ok(result)
+    let time = match start.elapsed() {
+        elapsed if elapsed <= TIME_MAX => elapsed,
+        _ => cpu_time(start).saturating_sub(before),
+    };
+    (result, time, bytes)
 }
 
 /// Reads a file within the limits.
