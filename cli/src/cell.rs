@@ -27,6 +27,10 @@ pub(crate) enum ParameterValue {
     Number(f64),
     /// A string.
     Text(String),
+    /// A boolean, which only `is_unbalance` accepts.
+    Flag(bool),
+    /// No value, sent as the string `None`.
+    Null,
 }
 
 /// Parses a `name=value` argument, whose value is a number or a string.
@@ -36,6 +40,11 @@ pub(crate) fn parse_parameter(text: &str) -> Result<(String, ParameterValue), St
         Ok(number) if number.is_finite() => Ok((name, ParameterValue::Number(number))),
         Ok(_) => Err(format!("`{value}` for `{name}` is not finite")),
         Err(_) if value.is_empty() => Err(format!("`{name}` has no value")),
+        Err(_) if ["None", "null"].contains(&value.as_str()) => Ok((name, ParameterValue::Null)),
+        Err(_) if name == "is_unbalance" => match value.to_lowercase().parse() {
+            Ok(flag) => Ok((name, ParameterValue::Flag(flag))),
+            Err(_) => Err(format!("`{value}` for `{name}` is not true or false")),
+        },
         Err(_) if is_number(&name) => Err(format!("`{value}` for `{name}` is not a number")),
         Err(_) => Ok((name, ParameterValue::Text(value.to_owned()))),
     }
@@ -59,6 +68,11 @@ pub(crate) fn split_parameters(
         match setting {
             ParameterValue::Number(number) => drop(numbers.insert(name, number)),
             ParameterValue::Text(text) => drop(strings.insert(name, text)),
+            ParameterValue::Flag(flag) if name == "is_unbalance" => {
+                drop(numbers.insert(name, f64::from(flag)))
+            }
+            ParameterValue::Flag(flag) => drop(strings.insert(name, flag.to_string())),
+            ParameterValue::Null => drop(strings.insert(name, "None".to_owned())),
         }
     }
     (numbers, strings)

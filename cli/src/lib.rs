@@ -12,5 +12,6 @@ mod consistency;
 mod contexts;
 mod curve;
 mod definition;
+mod metrics;
 
 pub use commands::ClientCommand;

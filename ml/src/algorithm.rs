@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 
 use crate::boosting::settings::{Ensemble, Settings, check_range};
 use crate::training::fold::Fold;
-use crate::training::holdout::HoldoutBoundary;
+use crate::training::holdout::{HoldoutBoundary, TestSplit};
 pub use catalog::{ALGORITHMS, AlgorithmInfo, StringParameter};
 pub use constraints::NamedConstraints;
 
@@ -141,6 +141,13 @@ pub enum Algorithm {
         /// The rows that are held out.
         latest: HoldoutBoundary,
     },
+    /// An algorithm that never sees the test rows. Requires cluster version 3.
+    Tested {
+        /// The algorithm.
+        algorithm: Box<Algorithm>,
+        /// The split into training and test rows.
+        split: TestSplit,
+    },
 }
 
 impl Algorithm {
@@ -159,6 +166,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.base(),
             other => other,
         }
@@ -184,6 +192,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.info(),
         }
     }
@@ -227,6 +236,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.is_distributed(),
         }
     }
@@ -248,7 +258,7 @@ impl Algorithm {
     }
 
     /// Whether sample weights are supported.
-    pub(crate) fn supports_weights(&self) -> bool {
+    pub fn supports_weights(&self) -> bool {
         matches!(
             self.base(),
             Algorithm::LinearRegression { .. }
@@ -312,6 +322,7 @@ impl Algorithm {
             } => check_grown(settings, *validation_share),
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.check(),
             Algorithm::Named { algorithm, classes } => class_names::check(algorithm, classes),
         }

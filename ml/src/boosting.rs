@@ -35,7 +35,7 @@ pub mod partition;
 pub mod plan;
 pub mod pools;
 mod quantile;
-mod ranking;
+pub(crate) mod ranking;
 pub mod settings;
 pub mod shard;
 mod split;

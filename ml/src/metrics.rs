@@ -1,10 +1,17 @@
 //! Exact quality metrics over gathered rows, defined as in scikit-learn.
 //!
-//! Invariant: every function rejects empty input and vectors of different lengths.
+//! Invariant: every function of labels rejects empty input and vectors of different lengths.
 
 pub mod calibration;
 
+use crate::boosting::ranking::mean_ndcg;
+use crate::clusters::members::squared_distance;
 use crate::error::{Error, Result};
+use crate::frame::Frame;
+use crate::model::Artifact;
+use crate::model::parameters::Parameters;
+use crate::preprocess::encode::Encoder;
+use crate::training::growing::query_ids;
 
 /// −ln of the probability given to the label, the probability clipped to [ε, 1 − ε] as scikit-learn does for
 /// f64.
@@ -88,6 +95,34 @@ fn group_by_score(labels: &[f64], scores: &[f64]) -> Result<Vec<(u64, u64)>> {
         });
     }
     Ok(groups)
+}
+
+/// Mean NDCG at 30 with exponential gains, as in LightGBM. Rows with the same value in `column` form a query.
+pub fn ndcg(labels: &[f64], scores: &[f64], (queries, column): (&Frame, &str)) -> Result<f64> {
+    check(labels, scores)?;
+    if queries.rows() != labels.len() {
+        return Err(Error::Shape {
+            what: "query column",
+            expected: labels.len(),
+            actual: queries.rows(),
+        });
+    }
+    mean_ndcg(&query_ids(queries, column)?, labels, scores)
+}
+
+/// The sum of the squared distances of the encoded rows from their nearest centres. `None` unless the model is a clustering.
+pub fn inertia(model: &Artifact, rows: &Frame) -> Result<Option<f64>> {
+    let Parameters::KMeans { centres } = &model.parameters else {
+        return Ok(None);
+    };
+    let design = Encoder::new(&model.preprocessor).encode(rows)?;
+    let (mut sum, mut dense) = (0.0, vec![0.0; design.columns()]);
+    for row in 0..design.rows() {
+        design.row(row).write_dense(&mut dense);
+        let distances = centres.iter().map(|centre| squared_distance(centre, &dense));
+        sum += distances.fold(f64::INFINITY, f64::min);
+    }
+    Ok(Some(sum))
 }
 
 /// Mean −ln probability of the label, in nats.

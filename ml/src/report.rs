@@ -27,6 +27,9 @@ pub const SLICES_MAX: usize = 50;
 /// Number of most frequent classes that get a calibration table.
 pub const CALIBRATED_MAX: usize = 20;
 
+/// Metrics that describe the fit, and apply whichever rows are evaluated.
+const FIT_METRICS: [&str; 4] = ["converged", "iterations", "trees", "validation_loss"];
+
 /// An evaluation report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
@@ -112,6 +115,13 @@ impl Report {
             // Error metrics do not apply to ranking.
             measured.retain(|name, _| name == "rows");
         }
+        if sums.held_out {
+            // An in-sample value must not stand in for a metric that is undefined on the held-out rows.
+            metrics.retain(|name, _| FIT_METRICS.contains(&name.as_str()));
+            if is_ranked && let Some(loss) = artifact.metrics.get("validation_loss") {
+                metrics.insert("ndcg".to_owned(), 1.0 - loss);
+            }
+        }
         metrics.extend(measured);
         Report {
             rows: sums.rows,
@@ -130,6 +140,17 @@ impl Report {
                 slices(profile, sums)
             },
             curve: curve.clone(),
+        }
+    }
+
+    /// Replaces the overall metrics with exact ones on all test rows, if there are any.
+    pub fn set_test_metrics(&mut self, exact: BTreeMap<String, f64>) {
+        if let Some(rows) = exact.get("rows") {
+            self.rows = *rows as u64;
+            // Per-class metrics have names such as `recall:fraud`.
+            self.metrics
+                .retain(|name, _| name.contains(':') || FIT_METRICS.contains(&name.as_str()));
+            self.metrics.extend(exact);
         }
     }
 

@@ -15,3 +15,5 @@ pub const ARTIFACT_LOST: &str = "lost";
 pub const VALUES_KEPT: &str = "values_kept:";
 /// Training job metric prefix for a hyperparameter whose value was chosen by a search.
 pub const CHOSEN: &str = "chosen:";
+/// Training job metric prefix for a metric on the rows of `holdout_fraction`. Quality metrics without it are in-sample.
+pub const HOLDOUT: &str = "holdout_";

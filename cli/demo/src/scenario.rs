@@ -157,7 +157,7 @@ impl DemoScenario {
             let summary = training::job_summary(&self.fleet, id).await?;
             let auc = summary.job.metrics.get("auc_binned").copied().unwrap_or(f64::NAN);
             println!(
-                "  {model}: {} rows, {} steps, AUC {auc:.3}",
+                "  {model}: {} rows, {} steps, in-sample AUC {auc:.3}",
                 summary.rows, summary.job.step
             );
             self.findings

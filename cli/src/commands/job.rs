@@ -5,7 +5,7 @@ mod program;
 use std::collections::BTreeMap;
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, timestamp_json, version};
+use covey_cli_core::output::{Card, Listing, Output, timestamp_json, version};
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_proto::metadata::{CHOSEN, VALUES_KEPT};
@@ -299,12 +299,7 @@ pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
     if let Some(batch) = &spec.batch {
         return batch_card(job, &spec, batch);
     }
-    let numbers = |numbers: &BTreeMap<String, f64>| -> Map<String, Json> {
-        numbers
-            .iter()
-            .map(|(name, value)| (name.clone(), metric_json(*value, output)))
-            .collect()
-    };
+    let numbers = |numbers: &MetricMap| crate::metrics::format(numbers, output);
     // For some categorical features, the model keeps only this many of the most frequent values.
     let (truncated, metrics) = split_by_prefix(&job.metrics, VALUES_KEPT);
     let truncated: Map<String, Json> = truncated
@@ -319,7 +314,8 @@ pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
         Output::Table => curve::draw(&job.losses).into(),
         Output::Json => job.losses.clone().into(),
     };
-    Card::default()
+    let seed = spec.parameters.get("random_state").copied();
+    let card = Card::default()
         .with("job", job.id.clone())
         .with("state", state_text(job))
         .with(
@@ -333,13 +329,13 @@ pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
         .with("algorithm", spec.algorithm)
         .with("parameters", parameters)
         .with("chosen", numbers(&chosen))
-        .with("seed", spec.seed)
+        .with("seed", seed.map_or(Json::from(spec.seed), count))
         .with("exclude", spec.exclude)
         .with("dataset", format!("{}@{}", spec.dataset, spec.dataset_version))
         .with("coordinator", job.coordinator.clone())
         .with("epoch", job.epoch)
-        .with("step", job.step)
-        .with("metrics", numbers(&metrics))
+        .with("step", job.step);
+    crate::metrics::with_training_metrics(card, &metrics, output)
         .with("cut features", truncated)
         .with("losses", losses)
         .with("submitted", timestamp_json(job.submitted_at_micros))

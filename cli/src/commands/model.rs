@@ -2,6 +2,7 @@
 
 mod alias;
 mod copy;
+mod evaluate;
 mod export;
 mod external;
 mod import;
@@ -9,6 +10,7 @@ mod report;
 
 use std::path::PathBuf;
 
+use covey_ml::algorithm::ALGORITHMS;
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use serde_json::{Map, Value as Json};
@@ -17,11 +19,12 @@ pub(crate) use external::External;
 pub(crate) use import::{Import, ModelRegistration};
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, metric_json, print_notice, timestamp_json, version};
+use covey_cli_core::output::{Card, Listing, Output, print_notice, timestamp_json, version};
 use covey_client::Client;
 
 use super::{artifact, dataset::VersionedName};
 use crate::access::Access;
+use crate::metrics;
 
 /// Subcommands of `covey model`.
 #[derive(Debug, clap::Subcommand)]
@@ -40,6 +43,13 @@ pub enum Model {
         The report is computed at the end of training on the holdout set, or on the training set if no\n\
         rows were held out.")]
     Report(VersionChoice),
+    /// Compute a model version's metrics on a dataset
+    #[command(
+        after_help = "Examples:\n  covey model evaluate flight_delay@2 --dataset april\n  \
+        covey model evaluate flight_delay --alias champion --dataset april@1\n\n\
+        The dataset must have been built with the feature definitions that the version reads."
+    )]
+    Evaluate(evaluate::Evaluate),
     /// List the versions of a model
     #[command(after_help = "Examples:\n  covey model versions flight_delay")]
     Versions {
@@ -115,6 +125,7 @@ impl Model {
                     .print(access.output);
             }
             Self::Report(which) => report::print(&client, which, access.output).await?,
+            Self::Evaluate(evaluate) => evaluate.run(&client, access.output).await?,
             Self::Versions { model } => {
                 versions(&all_versions(&client, &model).await?, access.output).print(access.output)
             }
@@ -234,22 +245,54 @@ fn models(models: &[v1::Model]) -> Listing {
     listing
 }
 
-fn metrics(spec: &v1::VersionSpec, output: Output) -> Map<String, Json> {
-    spec.metrics
-        .iter()
-        .map(|(name, value)| (name.clone(), metric_json(*value, output)))
-        .collect()
+/// Whether Covey trained the version, in this cluster or in the one that it was copied from.
+fn is_trained(spec: &v1::VersionSpec) -> bool {
+    ALGORITHMS.iter().any(|known| known.name == spec.algorithm)
+}
+
+/// Whether an imported version was compared with the original model; null for one that Covey trained.
+fn verification(spec: &v1::VersionSpec) -> Json {
+    match &spec.verification {
+        Some(result) => {
+            let difference = match result.largest_difference {
+                0.0 => "0".to_owned(),
+                difference => format!("{difference:.1e}"),
+            };
+            format!("verified ({} rows, largest difference {difference})", result.rows).into()
+        }
+        None if is_trained(spec) => Json::Null,
+        None => "unverified".into(),
+    }
 }
 
 fn versions(versions: &[v1::ModelVersion], output: Output) -> Listing {
-    let mut listing = Listing::new(&["version", "algorithm", "dataset", "metrics", "created", "by"]);
+    let mut listing = Listing::new(&[
+        "version",
+        "algorithm",
+        "dataset",
+        "evaluation",
+        "metrics",
+        "verification",
+        "created",
+        "by",
+    ]);
     for version in versions {
         let spec = version.spec.clone().unwrap_or_default();
+        let (holdout, _) = metrics::split(&spec.metrics, output);
+        let all = metrics::format(&spec.metrics, output);
+        let (evaluation, shown) = match (is_trained(&spec), holdout.contains_key("rows"), output) {
+            (false, ..) => ("", all),
+            (true, false, _) => ("in-sample", all),
+            (true, true, Output::Table) => ("holdout", holdout),
+            (true, true, Output::Json) => ("in-sample, except holdout_*", all),
+        };
         listing.row([
             version.number.into(),
             spec.algorithm.clone().into(),
             dataset_text(&spec).into(),
-            metrics(&spec, output).into(),
+            evaluation.into(),
+            shown.into(),
+            verification(&spec),
             timestamp_json(version.created_at_micros),
             version.created_by.clone().into(),
         ]);
@@ -284,7 +327,7 @@ fn card(version: &v1::ModelVersion, output: Output) -> Card {
         .iter()
         .map(|(view, number)| (view.clone(), (*number).into()))
         .collect();
-    Card::default()
+    let card = Card::default()
         .with("model", version.model.clone())
         .with("version", version.number)
         .with("algorithm", spec.algorithm.clone())
@@ -294,9 +337,14 @@ fn card(version: &v1::ModelVersion, output: Output) -> Card {
             covey_cli_core::output::version(spec.service_revision),
         )
         .with("inputs", inputs)
-        .with("classes", spec.classes.clone())
-        .with("metrics", metrics(&spec, output))
-        .with("dataset", dataset_text(&spec))
+        .with("classes", spec.classes.clone());
+    let card = if is_trained(&spec) {
+        metrics::with_training_metrics(card, &spec.metrics, output)
+    } else {
+        card.with("verification", verification(&spec))
+            .with("metrics", metrics::format(&spec.metrics, output))
+    };
+    card.with("dataset", dataset_text(&spec))
         .with("schema versions", views)
         .with("job", lineage.job)
         .with("files", files)

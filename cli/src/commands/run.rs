@@ -101,6 +101,7 @@ impl Run {
                 };
                 let reply = client.tracking().search_runs(request).await?.into_inner();
                 listing(&reply.runs, access.output).print(access.output);
+                print_metrics_note(&reply.runs, access.output);
                 if !reply.next_page_token.is_empty() {
                     print_notice("more runs match: filter with --where, or raise --limit");
                 }
@@ -118,6 +119,7 @@ impl Run {
                     found.push(get(&client, run, experiment.clone()).await?);
                 }
                 comparison(&found, all, access.output).print(access.output);
+                print_metrics_note(&found, access.output);
             }
             Self::Files(files) => files.run(&client, access.output).await?,
             Self::Upload(upload) => upload.run(&client).await?,
@@ -131,6 +133,14 @@ async fn get(client: &Client, run: String, experiment: Option<String>) -> Result
     let experiment = experiment.unwrap_or_default();
     let request = v1::GetRunRequest { run, experiment };
     Ok(client.tracking().get_run(request).await?.into_inner())
+}
+
+/// Prints below a table which rows the metrics of training jobs describe, if any run is one.
+fn print_metrics_note(runs: &[v1::Run], output: Output) {
+    let note = runs.iter().find_map(|run| run.tags.get("covey.metrics"));
+    if let (Some(note), Output::Table) = (note, output) {
+        print_notice(&format!("training job metrics are {note}"));
+    }
 }
 
 fn status(run: &v1::Run) -> &'static str {

@@ -29,6 +29,12 @@ pub struct Train {
     parameters: Vec<(String, ParameterValue)>,
     #[command(flatten)]
     search: SearchOptions,
+    /// Fraction of the latest rows to exclude from training and compute holdout metrics on [default: none; metrics are in-sample]
+    #[arg(long, value_name = "FRACTION")]
+    holdout_fraction: Option<f64>,
+    /// Numeric column of the training set that holds sample weights
+    #[arg(long, value_name = "COLUMN")]
+    weight_column: Option<String>,
     /// Features to exclude from training
     #[arg(long, value_name = "FEATURE")]
     exclude: Vec<String>,
@@ -90,7 +96,7 @@ impl SearchOptions {
 /// Help text with examples, and with every algorithm and its default hyper-parameters.
 fn help() -> String {
     let mut text = "Examples:\n  \
-        covey train --dataset flight_delay --algorithm logistic_regression --model flight_delay --alias champion --wait\n  \
+        covey train --dataset flight_delay --algorithm logistic_regression --model flight_delay --holdout-fraction 0.2 --alias champion --wait\n  \
         covey train --dataset flight_delay@2 --algorithm random_forest --model flight_delay --set trees=100 --set depth_max=10\n  \
         covey train --dataset prices --algorithm gradient_boosting --model prices --set objective=quantile --set alpha=0.9\n  \
         covey train --dataset flight_delay --algorithm gradient_boosting --model flight_delay --search halving --trials 30 \
@@ -119,7 +125,23 @@ fn help() -> String {
 impl Train {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         let client = access.connect().await?;
-        let (parameters, text_parameters) = cell::split_parameters(self.parameters);
+        let mut parameters = self.parameters;
+        for (name, value) in [
+            (
+                "holdout_fraction",
+                self.holdout_fraction.map(ParameterValue::Number),
+            ),
+            ("weight_column", self.weight_column.map(ParameterValue::Text)),
+        ] {
+            if value.is_some() && parameters.iter().any(|(set, _)| set == name) {
+                return Err(CliError::usage(
+                    format!("`{name}` is also given with --set"),
+                    "leave one out",
+                ));
+            }
+            parameters.extend(value.map(|value| (name.to_owned(), value)));
+        }
+        let (parameters, text_parameters) = cell::split_parameters(parameters);
         let spec = v1::JobSpec {
             dataset: self.dataset.name,
             dataset_version: self.dataset.version,

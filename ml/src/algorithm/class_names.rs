@@ -11,7 +11,9 @@ impl Algorithm {
     pub fn classes(&self) -> &[String] {
         match self {
             Algorithm::Named { classes, .. } => classes,
-            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => algorithm.classes(),
+            Algorithm::Tried { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Tested { algorithm, .. } => algorithm.classes(),
             _ => &[],
         }
     }
@@ -19,9 +21,9 @@ impl Algorithm {
     /// The algorithm without its fold and holdout wrappers, as recorded in a model.
     pub(crate) fn without_holdout(&self) -> &Algorithm {
         match self {
-            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => {
-                algorithm.without_holdout()
-            }
+            Algorithm::Tried { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Tested { algorithm, .. } => algorithm.without_holdout(),
             other => other,
         }
     }
@@ -39,6 +41,10 @@ impl Algorithm {
             Algorithm::Dated { algorithm, latest } => {
                 let algorithm = Box::new(algorithm.with_class_names(classes)?);
                 return Ok(Algorithm::Dated { algorithm, latest });
+            }
+            Algorithm::Tested { algorithm, split } => {
+                let algorithm = Box::new(algorithm.with_class_names(classes)?);
+                return Ok(Algorithm::Tested { algorithm, split });
             }
             other => other,
         };

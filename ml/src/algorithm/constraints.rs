@@ -28,6 +28,8 @@ enum ClassWeight {
     Balanced,
     /// Unlisted classes have weight 1.
     Named(BTreeMap<String, f64>),
+    /// LightGBM's `is_unbalance`: the smaller of two classes gets the total weight of the larger. Requires cluster version 3.
+    MatchMajority,
 }
 
 /// A class name and its row count, if known.
@@ -60,6 +62,11 @@ impl NamedConstraints {
                 }
             },
         })
+    }
+
+    /// Replaces the class weights with those of LightGBM's `is_unbalance`.
+    pub(super) fn match_majority(&mut self) {
+        self.class_weight = ClassWeight::MatchMajority;
     }
 
     /// Wraps the algorithm, unless there is nothing to resolve.
@@ -119,6 +126,17 @@ impl NamedConstraints {
                 let weight = |(name, _): &Class| weights.get(name).copied().unwrap_or(1.0);
                 Ok(classes.iter().map(weight).collect())
             }
+            ClassWeight::MatchMajority => match classes {
+                [(_, Some(negatives)), (_, Some(positives))] => {
+                    let majority = *negatives.max(positives) as f64;
+                    Ok(vec![majority / *negatives as f64, majority / *positives as f64])
+                }
+                _ => Err(Error::Setting {
+                    name: "is_unbalance",
+                    value: format!("set, but there are {} classes", classes.len()),
+                    expected: "needs two classes; use class_weight=balanced",
+                }),
+            },
             ClassWeight::Balanced => {
                 let counts: Option<Vec<u64>> = classes.iter().map(|(_, rows)| *rows).collect();
                 let counts = counts.ok_or(Error::Setting {
@@ -144,9 +162,9 @@ impl Algorithm {
     pub fn check_constraints(&self, features: &[FeatureSpec]) -> Result<()> {
         match self {
             Algorithm::Wishing { wishes, .. } => wishes.directions(features).map(drop),
-            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => {
-                algorithm.check_constraints(features)
-            }
+            Algorithm::Tried { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Tested { algorithm, .. } => algorithm.check_constraints(features),
             _ => Ok(()),
         }
     }
@@ -168,6 +186,10 @@ impl Algorithm {
             Algorithm::Dated { algorithm, latest } => Ok(Algorithm::Dated {
                 algorithm: Box::new(algorithm.resolve_constraints(features, classes)?),
                 latest,
+            }),
+            Algorithm::Tested { algorithm, split } => Ok(Algorithm::Tested {
+                algorithm: Box::new(algorithm.resolve_constraints(features, classes)?),
+                split,
             }),
             Algorithm::Wishing {
                 mut algorithm,
@@ -208,6 +230,7 @@ impl Algorithm {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
             | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Tested { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.trees_mut(),
             _ => None,
         }

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::message::{Extent, to_fixed};
+use super::message::{Extent, ratio, to_fixed};
 use super::objective::exp;
 use crate::error::{Error, Result};
 
@@ -172,6 +172,14 @@ impl Queries {
             }
         }
     }
+}
+
+/// The mean NDCG of the queries, as training measures it.
+pub(crate) fn mean_ndcg(query_ids: &[u32], labels: &[f64], scores: &[f64]) -> Result<f64> {
+    let mut queries = Queries::default();
+    queries.add(0, query_ids, labels, &vec![true; labels.len()])?;
+    let extent = queries.compute_gradients((labels, scores), |_| 1.0, &mut Vec::new());
+    Ok(1.0 - ratio(extent.loss, extent.weight))
 }
 
 /// The undiscounted DCG gain of a label.

@@ -4,6 +4,7 @@
 
 use super::TrainingSpec;
 use super::growing::{PartitionSpan, report_rows, with_rows};
+use super::holdout::without_test_rows;
 use super::task::{Partial, PreparedTask, Task};
 use crate::algorithm::Algorithm;
 use crate::bayes::ClassMoments;
@@ -25,9 +26,10 @@ use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
 use crate::report::sums::ReportSums;
 
-/// A worker's per-partition cache between k-means rounds: the encoded rows and their distance bounds.
+/// A worker's per-partition cache between k-means rounds: the encoded rows and their distance bounds. The row count
+/// distinguishes jobs that hold out different rows.
 #[derive(Debug, Default)]
-pub struct PartitionCache(Option<(Preprocessor, ClusterPartition)>);
+pub struct PartitionCache(Option<(Preprocessor, ClusterPartition, usize)>);
 
 impl PartitionCache {
     fn get_or_encode(
@@ -36,15 +38,18 @@ impl PartitionCache {
         preprocessor: &Preprocessor,
         (partition, clusters): (&Frame, usize),
     ) -> Result<&mut ClusterPartition> {
-        let cached = self
-            .0
-            .take()
-            .filter(|(cached, rows)| cached == preprocessor && rows.clusters() == clusters);
+        let cached = self.0.take().filter(|(cached, rows, size)| {
+            cached == preprocessor && *size == partition.rows() && rows.clusters() == clusters
+        });
         let cached = match cached {
             Some(cached) => cached,
             None => {
                 let design = encode(spec, preprocessor, partition)?;
-                (preprocessor.clone(), ClusterPartition::new(design, clusters))
+                (
+                    preprocessor.clone(),
+                    ClusterPartition::new(design, clusters),
+                    partition.rows(),
+                )
             }
         };
         Ok(&mut self.0.insert(cached).1)
@@ -66,6 +71,18 @@ impl PreparedTask {
     /// # Errors
     /// As [`PreparedTask::execute`].
     pub fn execute_in(
+        &self,
+        (partition, span): (&Frame, &PartitionSpan),
+        cache: &mut PartitionCache,
+    ) -> Result<Partial> {
+        if matches!(self.task, Task::Report { .. }) {
+            return self.compute((partition, span), cache);
+        }
+        let (training, span) = without_test_rows(&self.task.spec().algorithm, partition, span)?;
+        self.compute((&*training, &span), cache)
+    }
+
+    fn compute(
         &self,
         (partition, span): (&Frame, &PartitionSpan),
         cache: &mut PartitionCache,

@@ -108,9 +108,9 @@ pub fn load_shard<F: Borrow<Frame>>(
     let capacity = spans.iter().map(|span| span.rows).sum();
     let mut builder = ShardBuilder::new(plan.clone(), capacity, storage)?;
     for span in spans {
-        with_rows(spec, (read(span)?.borrow(), span), |rows| {
-            builder.add_partition(rows)
-        })?;
+        let partition = read(span)?;
+        let (training, span) = holdout::without_test_rows(&spec.algorithm, partition.borrow(), span)?;
+        with_rows(spec, (&*training, &span), |rows| builder.add_partition(rows))?;
     }
     Ok(builder.finish())
 }
@@ -133,13 +133,25 @@ pub(super) fn with_rows<T>(
     })
 }
 
-/// The rows for evaluating the finished model: the held-out rows, or all if there are none. Also returns whether they were held
-/// out.
+/// The rows for evaluating the finished model: the test rows, or else the validation rows, or else all. Also returns whether they
+/// were held out.
 pub(super) fn report_rows<'a>(
     spec: &TrainingSpec,
     partition: &'a Frame,
     span: &PartitionSpan,
 ) -> Result<(TrainingRows<'a>, bool)> {
+    if let Some(split) = spec.algorithm.test_split() {
+        let mut mask = split.test_mask(partition, span.first)?;
+        let classes = spec.algorithm.classes().len();
+        if let Some(label) = spec.label.as_ref().filter(|_| classes > 0) {
+            // The report's tables have no entry for a class that occurs only in test rows.
+            let labels = spec.numeric_labels(partition, label)?;
+            for (is_included, class) in mask.iter_mut().zip(labels.iter()) {
+                *is_included &= *class < classes as f64;
+            }
+        }
+        return Ok((spec.rows_where(partition, |row| mask[row])?, true));
+    }
     let latest = holdout::mask(&spec.algorithm, partition, span)?;
     let is_evaluated = |row: usize| latest.as_ref().is_none_or(|latest| latest[row]);
     Ok((spec.rows_where(partition, is_evaluated)?, latest.is_some()))
@@ -163,7 +175,14 @@ fn queries(spec: &TrainingSpec, frame: &Frame) -> Result<Vec<u32>> {
     else {
         return Ok(Vec::new());
     };
-    let missing = || Error::MissingColumn { name: column.clone() };
+    query_ids(frame, column)
+}
+
+/// Numbers the distinct values of a query column.
+pub(crate) fn query_ids(frame: &Frame, column: &str) -> Result<Vec<u32>> {
+    let missing = || Error::MissingColumn {
+        name: column.to_owned(),
+    };
     let values = &frame.column(column).ok_or_else(missing)?.values;
     let name = |row: usize| match values {
         ColumnValues::Float(numbers) if numbers[row].is_nan() => QueryKey::Missing(row),

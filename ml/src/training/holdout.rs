@@ -1,12 +1,17 @@
 //! Selects the held-out rows: the latest by timestamp, with ties broken by row order.
 //!
+//! Test rows are removed before training sees a partition. Validation rows, for early stopping and calibration, are the latest of
+//! the remaining ones.
+//!
 //! Invariant: they are the last rows after a stable sort by time, so a sorted training set needs no timestamps.
+
+use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
 use super::growing::PartitionSpan;
 use crate::algorithm::Algorithm;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::frame::Frame;
 
 /// The start of the held-out rows.
@@ -20,28 +25,159 @@ pub struct HoldoutBoundary {
     row: u64,
 }
 
+impl HoldoutBoundary {
+    /// The boundary after the earliest `train_rows` of `times`, which must have more.
+    fn after(train_rows: usize, column: &str, times: &[f64]) -> HoldoutBoundary {
+        let mut rows: Vec<usize> = (0..times.len()).collect();
+        let by_time = |one: &usize, other: &usize| times[*one].total_cmp(&times[*other]).then(one.cmp(other));
+        let row = *rows.select_nth_unstable_by(train_rows, by_time).1;
+        HoldoutBoundary {
+            column: column.to_owned(),
+            time: times[row],
+            row: row as u64,
+        }
+    }
+
+    fn holds_out(&self, row: usize, time: f64) -> bool {
+        let order = time.total_cmp(&self.time);
+        order.then((row as u64).cmp(&self.row)).is_ge()
+    }
+
+    /// Whether each row is held out, for a partition that starts at row `first`.
+    fn mask(&self, partition: &Frame, first: usize) -> Result<Vec<bool>> {
+        let rows = partition.floats(&self.column)?.iter().zip(first..);
+        Ok(rows.map(|(time, row)| self.holds_out(row, *time)).collect())
+    }
+}
+
+/// Divides a dataset into training rows and the test rows of `holdout_fraction`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TestSplit {
+    boundary: HoldoutBoundary,
+    /// The number of training rows in each partition.
+    training_sizes: Vec<usize>,
+}
+
+impl TestSplit {
+    /// Holds out the latest `fraction` of the rows. `times` are the values of `column` in partitions of these `sizes`.
+    ///
+    /// # Errors
+    /// As [`TestSplit::test_rows`].
+    pub fn new(fraction: f64, (column, times): (&str, &[f64]), sizes: &[u64]) -> Result<TestSplit> {
+        let test_rows = TestSplit::test_rows(fraction, times.len() as u64)?;
+        let boundary = HoldoutBoundary::after(times.len() - test_rows as usize, column, times);
+        let mut rows = times.iter().enumerate();
+        let mut training_sizes = Vec::with_capacity(sizes.len());
+        for size in sizes {
+            let partition = rows.by_ref().take(*size as usize);
+            training_sizes.push(
+                partition
+                    .filter(|(row, time)| !boundary.holds_out(*row, **time))
+                    .count(),
+            );
+        }
+        Ok(TestSplit {
+            boundary,
+            training_sizes,
+        })
+    }
+
+    /// The number of test rows out of `rows`.
+    ///
+    /// # Errors
+    /// [`Error::Setting`] if either side of the split would be empty.
+    pub fn test_rows(fraction: f64, rows: u64) -> Result<u64> {
+        let test_rows = (rows as f64 * fraction).round() as u64;
+        if (1..rows).contains(&test_rows) {
+            return Ok(test_rows);
+        }
+        Err(Error::Setting {
+            name: "holdout_fraction",
+            value: format!("{fraction} of {rows} rows"),
+            expected: "must be between 0 and 1, and leave at least one training row and one held-out row",
+        })
+    }
+
+    /// The number of rows that are not test rows.
+    pub fn training_rows(&self) -> u64 {
+        self.training_sizes.iter().sum::<usize>() as u64
+    }
+
+    /// Whether each row is a test row, for a partition that starts at row `first`.
+    ///
+    /// # Errors
+    /// If the timestamp column is missing.
+    pub fn test_mask(&self, partition: &Frame, first: usize) -> Result<Vec<bool>> {
+        self.boundary.mask(partition, first)
+    }
+}
+
 impl Algorithm {
-    /// Sets the holdout boundary from `times`, the values of `column` across all partitions in order.
+    /// Hides the test rows, if any, from the algorithm. Call this before adding a fold or timestamps.
+    pub fn with_test_split(self, split: Option<TestSplit>) -> Algorithm {
+        match split {
+            Some(split) => Algorithm::Tested {
+                algorithm: Box::new(self),
+                split,
+            },
+            None => self,
+        }
+    }
+
+    /// The split into training and test rows, if there is one.
+    pub fn test_split(&self) -> Option<&TestSplit> {
+        match self {
+            Algorithm::Tested { split, .. } => Some(split),
+            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => algorithm.test_split(),
+            _ => None,
+        }
+    }
+
+    /// Removes the test rows from the timestamps of all rows.
+    pub fn training_times(&self, times: Vec<f64>) -> Vec<f64> {
+        let Some(split) = self.test_split() else {
+            return times;
+        };
+        let rows = times.into_iter().enumerate();
+        let training = rows.filter(|(row, time)| !split.boundary.holds_out(*row, *time));
+        training.map(|(_, time)| time).collect()
+    }
+
+    /// Sets the start of the validation rows from `times`, the values of `column` in order, without the test rows.
     pub fn with_timestamps(self, column: &str, times: &[f64]) -> Algorithm {
         let is_sorted = times.is_sorted_by(|one, next| one.total_cmp(next).is_le());
         let Some(train_rows) = count_training_rows(&self, times.len()).filter(|_| !is_sorted) else {
             return self;
         };
-        let mut rows: Vec<usize> = (0..times.len()).collect();
-        let by_time = |one: &usize, other: &usize| times[*one].total_cmp(&times[*other]).then(one.cmp(other));
-        let row = *rows.select_nth_unstable_by(train_rows, by_time).1;
         Algorithm::Dated {
             algorithm: Box::new(self),
-            latest: HoldoutBoundary {
-                column: column.to_owned(),
-                time: times[row],
-                row: row as u64,
-            },
+            latest: HoldoutBoundary::after(train_rows, column, times),
         }
     }
 }
 
-/// Whether each row of a partition is held out, or `None` if the dataset has no held-out rows.
+/// A partition and its position, as if the dataset had no test rows.
+pub(super) fn without_test_rows<'a>(
+    algorithm: &Algorithm,
+    partition: &'a Frame,
+    span: &PartitionSpan,
+) -> Result<(Cow<'a, Frame>, PartitionSpan)> {
+    let Some(split) = algorithm.test_split() else {
+        return Ok((Cow::Borrowed(partition), *span));
+    };
+    let is_test = split.test_mask(partition, span.first)?;
+    let is_training: Vec<bool> = is_test.into_iter().map(|is_test| !is_test).collect();
+    let training = partition.filter(&is_training)?;
+    let span = PartitionSpan {
+        first: split.training_sizes.iter().take(span.number).sum(),
+        rows: training.rows(),
+        total_rows: split.training_sizes.iter().sum(),
+        ..*span
+    };
+    Ok((training, span))
+}
+
+/// Whether each row of a partition is a validation row, or `None` if the dataset has none.
 pub(super) fn mask(
     algorithm: &Algorithm,
     partition: &Frame,
@@ -52,12 +188,7 @@ pub(super) fn mask(
         let train_rows = count_training_rows(algorithm, span.total_rows);
         return Ok(train_rows.map(|train_rows| rows.map(|row| row >= train_rows).collect()));
     };
-    let is_latest = |(row, time): (usize, &f64)| {
-        let order = time.total_cmp(&latest.time);
-        order.then((row as u64).cmp(&latest.row)).is_ge()
-    };
-    let times = partition.floats(&latest.column)?;
-    Ok(Some(rows.zip(times).map(is_latest).collect()))
+    latest.mask(partition, span.first).map(Some)
 }
 
 /// The number of training rows out of `rows`, or `None` if none are held out.

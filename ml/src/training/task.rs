@@ -208,6 +208,25 @@ impl Task {
         }
     }
 
+    /// The training spec.
+    pub(super) fn spec(&self) -> &TrainingSpec {
+        match self {
+            Task::Preprocess { spec }
+            | Task::Gram { spec, .. }
+            | Task::Gradient { spec, .. }
+            | Task::Local { spec, .. }
+            | Task::Bins { spec }
+            | Task::Grow { spec, .. }
+            | Task::Evaluate { spec, .. }
+            | Task::Profile { spec, .. }
+            | Task::Moments { spec, .. }
+            | Task::Sample { spec, .. }
+            | Task::Cluster { spec, .. }
+            | Task::Report { spec, .. }
+            | Task::Pool { spec, .. } => spec,
+        }
+    }
+
     /// The bytes that a worker caches between rounds for `rows` rows, or 0 if the task has no cache.
     pub fn cache_bytes(&self, rows: u64) -> u64 {
         if let Task::Cluster { spec, .. } = self {

@@ -49,6 +49,22 @@ impl TrainingApi {
         Ok(!pii_policy.hidden_in_dataset(&manifest).is_empty())
     }
 
+    /// Whether a job reads its sample weights from a column that is hidden from the caller.
+    async fn has_hidden_weights(
+        &self,
+        caller: &Caller,
+        spec: &JobSpec,
+        pii_policy: &PiiPolicy,
+    ) -> Result<bool, Failure> {
+        let Some(column) = covey_training::weight_column(spec).filter(|_| !pii_policy.is_unrestricted())
+        else {
+            return Ok(false);
+        };
+        let version = Some(spec.dataset_version).filter(|version| *version > 0);
+        let manifest = dataset::manifest(&self.context, caller, &spec.dataset, version).await?;
+        Ok(pii_policy.hidden_in_dataset(&manifest).contains(&column))
+    }
+
     /// The warnings about the features that a submitted job trains on.
     async fn warnings(&self, caller: &Caller, spec: &JobSpec) -> Vec<String> {
         if !spec.is_training() {
@@ -109,13 +125,11 @@ impl Training for TrainingApi {
             id
         };
         let spec = JobSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
-        if self.outputs_hidden_columns(&caller, &spec, &pii_policy).await? {
-            let dataset = &spec.dataset;
-            files.audit_denied_dataset(dataset);
-            let reason = format!(
-                "training set `{dataset}` has personal data that you may not see; build one yourself"
-            );
-            return Err(Failure::Denied { reason }.into());
+        if self.outputs_hidden_columns(&caller, &spec, &pii_policy).await?
+            || self.has_hidden_weights(&caller, &spec, &pii_policy).await?
+        {
+            files.audit_denied_dataset(&spec.dataset);
+            return Err(hidden_dataset_error(&spec.dataset).into());
         }
         if let Some(batch) = &spec.batch {
             files.check_inputs(&batch.file).await?;
@@ -199,6 +213,32 @@ impl Training for TrainingApi {
         let text = String::from_utf8_lossy(&job.checkpoint).into_owned();
         Ok(Response::new(v1::JobLog { text }))
     }
+
+    async fn evaluate(
+        &self,
+        request: Request<v1::EvaluateRequest>,
+    ) -> Result<Response<v1::Evaluation>, Status> {
+        let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));
+        let (files, request) = (Guard::files(request.extensions())?, request.into_inner());
+        if request.dataset.is_empty() {
+            return Err(Failure::invalid("dataset", "must not be empty").into());
+        }
+        let version = Some(request.dataset_version).filter(|version| *version > 0);
+        let manifest = dataset::manifest(&self.context, &caller, &request.dataset, version).await?;
+        // The caller chooses the model, which could reveal its inputs through the metrics.
+        if !pii_policy.hidden_in_dataset(&manifest).is_empty() {
+            files.audit_denied_dataset(&request.dataset);
+            return Err(hidden_dataset_error(&request.dataset).into());
+        }
+        let evaluation = covey_training::evaluate_dataset(&self.context, &caller, &request, &manifest);
+        Ok(Response::new(evaluation.await?))
+    }
+}
+
+fn hidden_dataset_error(dataset: &str) -> Failure {
+    let reason =
+        format!("training set `{dataset}` has personal data that you may not see; build one yourself");
+    Failure::Denied { reason }
 }
 
 /// Strips a job's chunk lists, which can have thousands of entries, and the contents of its script files.

@@ -9,16 +9,18 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::dataset::DatasetManifest;
+use covey_state::job::JobSpec;
 use covey_state::registry::FeatureKind;
 use covey_state::{ClusterVersion, DataType};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
-/// The inputs of a model trained on `dataset`, in service order, without the excluded ones.
+/// The inputs of a model trained on `dataset`, in service order, without the excluded ones and the sample weights.
 pub(super) fn features(
     catalog: &ControlState,
     dataset: &DatasetManifest,
-    exclude: &[String],
+    job: &JobSpec,
 ) -> Result<Vec<FeatureSpec>, Failure> {
+    let (exclude, weights) = (&job.exclude, super::weight_column(job));
     let plan = ServicePlan::from_catalog(catalog, dataset.pinned_service())?;
     if let Some(unknown) = exclude.iter().find(|name| !plan.names.contains(name)) {
         let reason = format!(
@@ -30,6 +32,7 @@ pub(super) fn features(
     let available = plan.names.into_iter().zip(plan.data_types);
     let selected: Vec<FeatureSpec> = available
         .filter(|(name, _)| dataset.columns.contains(name) && !exclude.contains(name))
+        .filter(|(name, _)| weights.as_ref() != Some(name))
         .map(|(name, data_type)| spec(name, data_type))
         .collect::<Result<_, _>>()?;
     if selected.is_empty() {

@@ -17,7 +17,7 @@ use super::claim::Claim;
 use super::finish::TrainingMetadata;
 use super::order::WorkerTask;
 use super::{
-    checkpoint, columns, fan_out, finish, growth, progress, reporting, settings, time_split, tuning,
+    checkpoint, columns, evaluate, fan_out, finish, growth, progress, reporting, settings, time_split, tuning,
 };
 
 /// The actor type.
@@ -125,8 +125,8 @@ impl ClaimedJob {
         let trainer = match trainer {
             Some(trainer) => trainer,
             None => {
-                time_split::with_time_split(context, &dataset, Self::new_trainer(context, job, &dataset)?)
-                    .await?
+                let trainer = Self::new_trainer(context, job, &dataset)?;
+                time_split::with_time_split(context, (&job.spec, &dataset), trainer).await?
             }
         };
         Ok((dataset, search, search_bytes, trainer))
@@ -140,7 +140,7 @@ impl ClaimedJob {
         } else {
             1
         };
-        let features = columns::features(&context.control.current(), dataset, &job.spec.exclude)
+        let features = columns::features(&context.control.current(), dataset, &job.spec)
             .map_err(|failure| context.control.adjust_not_found(failure))?;
         let is_clustering = matches!(algorithm.output(), covey_ml::algorithm::Output::Cluster);
         let label = if is_clustering {
@@ -152,7 +152,7 @@ impl ClaimedJob {
             algorithm,
             features,
             label,
-            weight: None,
+            weight: super::weight_column(&job.spec),
         };
         Trainer::new(spec, partitions).map_err(|error| Failure::invalid("job", error.to_string()))
     }
@@ -165,7 +165,13 @@ impl ClaimedJob {
         let watched = self.claim.clone();
         let Some(search) = &mut self.search else {
             let spec = &self.claim.job.spec;
-            let started = tuning::begin(&self.claim.context, (spec, &search_spec), &self.dataset).await?;
+            let started = tuning::begin(
+                &self.claim.context,
+                (spec, &search_spec),
+                &self.dataset,
+                &self.trainer,
+            )
+            .await?;
             self.claim
                 .advance(checkpoint::encode_search(&started)?, 0.0)
                 .await?;
@@ -190,7 +196,7 @@ impl ClaimedJob {
         }
         let spec = &self.claim.job.spec;
         let best = tuning::best(spec, search, &self.trainer)?;
-        self.trainer = time_split::with_time_split(&self.claim.context, &self.dataset, best).await?;
+        self.trainer = time_split::with_time_split(&self.claim.context, (spec, &self.dataset), best).await?;
         let version = self.claim.context.control.current().version();
         let end_marker = checkpoint::encode_search_end()?;
         self.search_bytes = self.claim.job.checkpoint.len() + end_marker.len();
@@ -279,7 +285,12 @@ impl ClaimedJob {
             report = reporting::report(&self.claim, &self.dataset, model, (search, &classes)) => report?,
             () = self.claim.revoked() => return Ok(()),
         };
+        let holdout = tokio::select! {
+            holdout = evaluate::holdout_metrics(context, &self.dataset, model) => holdout?,
+            () = self.claim.revoked() => return Ok(()),
+        };
         let metadata = TrainingMetadata {
+            holdout,
             search,
             report,
             classes,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use covey_ml::search::Search;
 use covey_ml::training::TrainedModel;
-use covey_proto::metadata::{CHOSEN, VALUES_KEPT};
+use covey_proto::metadata::{CHOSEN, HOLDOUT, VALUES_KEPT};
 use covey_registry::registry::report::{self, ModelReport};
 use covey_registry::registry::{self, AliasChange};
 use covey_runtime::caller::Caller;
@@ -28,6 +28,8 @@ const TRIALS_FILE: &str = "trials.json";
 
 /// Metadata about a trained model.
 pub(super) struct TrainingMetadata<'a> {
+    /// The metrics on the test rows; empty without any.
+    pub(super) holdout: BTreeMap<String, f64>,
     /// The hyperparameter search, if any.
     pub(super) search: Option<&'a Search>,
     /// The evaluation report.
@@ -54,8 +56,12 @@ pub(super) async fn register(
         .await?;
     let mut artifacts = vec![model, profile.clone()];
     let mut metrics = metrics(trained);
-    if let Some(report) = &metadata.report {
-        let report = serde_json::to_vec(report);
+    for (name, value) in &metadata.holdout {
+        metrics.insert(format!("{HOLDOUT}{name}"), *value);
+    }
+    if let Some(mut report) = metadata.report {
+        report.report.set_test_metrics(metadata.holdout);
+        let report = serde_json::to_vec(&report);
         let report = report.map_err(|error| Failure::internal("writing the report", error))?;
         artifacts.push(context.artifacts.store(report::FILE, Bytes::from(report)).await?);
     }
@@ -81,6 +87,7 @@ pub(super) async fn register(
         classes: metadata.classes,
         service_revision: dataset.pinned_service().revision,
         inputs_digest: None,
+        verification: None,
     };
     let version =
         registry::create_version(context, caller, request_id(job, 0), (&job.spec.model, spec)).await?;

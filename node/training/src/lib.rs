@@ -14,11 +14,14 @@ mod coordinator;
 pub mod custom_jobs;
 mod dataset_rows;
 mod evaluate;
+mod evaluation;
 mod fan_out;
 mod finish;
 mod fitting;
 mod grower;
 mod growth;
+mod measurements;
+mod options;
 mod order;
 pub mod pipelines;
 mod progress;
@@ -41,8 +44,10 @@ use covey_state::{Command, Key, Record, Rejection};
 
 pub use claim::{Claim, unfinished};
 pub use evaluate::{column, evaluate, time_column};
+pub use evaluation::evaluate_dataset;
 pub use fitting::serve as serve_fit;
 pub use grower::grow;
+pub use options::weight_column;
 pub use progress::{collect as progress, local_progress};
 pub use supervisor::spawn;
 pub use worker::train;
@@ -61,11 +66,11 @@ pub async fn submit(context: &Context, caller: &Caller, id: &str, mut spec: JobS
     let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
     let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
     spec.dataset_version = dataset.version;
-    settings::check_columns(&algorithm, &dataset)?;
+    settings::check_dataset(&algorithm, &options::Options::of(&spec)?, &dataset)?;
     if let Some(search) = &spec.search {
         tuning::check(&spec, search, &dataset)?;
     }
-    let features = columns::features(&context.control.current(), &dataset, &spec.exclude)
+    let features = columns::features(&context.control.current(), &dataset, &spec)
         .map_err(|failure| context.control.adjust_not_found(failure))?;
     algorithm
         .check_constraints(&features)
@@ -156,8 +161,8 @@ fn job_of(record: Record) -> Option<Job> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use covey_state::Timestamp;
     use covey_state::job::JobState;
+    use covey_state::{ClusterVersion, Timestamp};
 
     use super::*;
 
@@ -175,6 +180,31 @@ mod tests {
             text_parameters: BTreeMap::new(),
             search: None,
             run: None,
+        }
+    }
+
+    #[test]
+    fn parameters_that_older_nodes_reject_need_cluster_version_3() {
+        for (algorithm, name, value, is_released) in [
+            ("k_means", "holdout_fraction", "0.2", false),
+            ("k_means", "random_state", "7", false),
+            ("k_means", "n_jobs", "-1", false),
+            ("linear_regression", "weight_column", "exposure", false),
+            ("random_forest", "max_depth", "-1", false),
+            ("random_forest", "max_depth", "3", true),
+            ("gradient_boosting", "is_unbalance", "1", false),
+            ("gradient_boosting", "max_depth", "None", false),
+            ("gradient_boosting", "max_depth", "-1", true),
+            ("gradient_boosting", "class_weight", "balanced", true),
+        ] {
+            let mut job = spec(1, algorithm);
+            match value.parse::<f64>() {
+                Ok(number) => job.parameters = [(name.to_owned(), number)].into(),
+                Err(_) => job.text_parameters = [(name.to_owned(), value.to_owned())].into(),
+            }
+            settings::algorithm(&job, ClusterVersion::V3).unwrap();
+            let before = settings::algorithm(&job, ClusterVersion::V2);
+            assert_eq!(before.is_ok(), is_released, "{algorithm}: {name}={value}");
         }
     }
 

@@ -16,6 +16,7 @@ use covey_state::job::Job;
 
 use super::claim::Claim;
 use super::fan_out;
+use super::options::Options;
 use super::order::WorkerTask;
 
 /// The report; `None` in a cluster with release 0.1 nodes, which do not support it. `names` are the class names, if any.
@@ -90,7 +91,7 @@ fn trained_on(
         algorithm: job.spec.algorithm.clone(),
         parameters,
         text_parameters: job.spec.text_parameters.clone(),
-        seed: job.spec.seed,
+        seed: Options::of(&job.spec).map_or(job.spec.seed, |options| options.seed),
         job: job.id.clone(),
         search_metrics,
     }

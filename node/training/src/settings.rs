@@ -1,6 +1,7 @@
 //! Determines the algorithm of a job.
 
 use covey_ml::boosting::plan::RowBytes;
+use covey_ml::training::holdout::TestSplit;
 use covey_ml::{Algorithm, Error};
 use covey_runtime::byte_count::ByteCount;
 use covey_runtime::context::Context;
@@ -9,19 +10,21 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::job::JobSpec;
 use covey_state::{ClusterVersion, Rejection};
 
+use super::options::Options;
 use super::{fan_out, worker};
 
 /// The algorithm with the job's name and parameters, as a cluster at `version` trains it. An error names the invalid field of the job.
 pub(super) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algorithm, Failure> {
-    let algorithm = if version < ClusterVersion::V2 && spec.text_parameters.is_empty() {
-        Algorithm::from_name_legacy(&spec.algorithm, &spec.parameters, spec.seed)
+    let options = Options::of(spec)?;
+    if version < ClusterVersion::V3
+        && let Some(name) = options.first_needing_v3(spec)
+    {
+        return Err(too_old(version, &format!("this value of `{name}`")));
+    }
+    let algorithm = if version < ClusterVersion::V2 && options.strings.is_empty() {
+        Algorithm::from_name_legacy(&spec.algorithm, &options.numbers, options.seed)
     } else {
-        Algorithm::from_parameters(
-            &spec.algorithm,
-            &spec.parameters,
-            &spec.text_parameters,
-            spec.seed,
-        )
+        Algorithm::from_parameters(&spec.algorithm, &options.numbers, &options.strings, options.seed)
     };
     let algorithm = algorithm.map_err(|error| {
         let field = match &error {
@@ -33,21 +36,45 @@ pub(super) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algor
         Failure::invalid(field, error.to_string())
     })?;
     check_cluster(&algorithm, version)?;
+    if let Some(column) = options.weight_column.filter(|_| !algorithm.supports_weights()) {
+        let reason = format!(
+            "is `{column}`, but {} does not support sample weights",
+            spec.algorithm
+        );
+        return Err(Failure::invalid("parameters.weight_column", reason));
+    }
     Ok(algorithm)
 }
 
-/// Rejects a dataset that lacks a column which the algorithm reads besides the features.
-pub(super) fn check_columns(algorithm: &Algorithm, dataset: &DatasetManifest) -> Result<(), Failure> {
-    match algorithm.base() {
-        Algorithm::GrownTrees {
-            queries: Some(column),
-            ..
-        } if !dataset.columns.contains(column) => {
+/// Rejects a dataset that lacks a column which the job reads besides the features, or is too small for its holdout.
+pub(super) fn check_dataset(
+    algorithm: &Algorithm,
+    options: &Options,
+    dataset: &DatasetManifest,
+) -> Result<(), Failure> {
+    let weights = options.weight_column.as_ref();
+    for (field, column) in [
+        ("parameters.group_column", query_column(algorithm)),
+        ("parameters.weight_column", weights),
+    ] {
+        if let Some(column) = column.filter(|column| !dataset.columns.contains(column)) {
             let (name, columns) = (&dataset.spec.name, dataset.columns.join(", "));
             let reason = format!("`{column}` is not a column of `{name}`, which has {columns}");
-            Err(Failure::invalid("parameters.group_column", reason))
+            return Err(Failure::invalid(field, reason));
         }
-        _ => Ok(()),
+    }
+    if let Some(fraction) = options.holdout_fraction {
+        TestSplit::test_rows(fraction, dataset.rows)
+            .map_err(|error| Failure::invalid("parameters", error.to_string()))?;
+    }
+    Ok(())
+}
+
+/// The column that identifies queries, if the algorithm ranks.
+pub(super) fn query_column(algorithm: &Algorithm) -> Option<&String> {
+    match algorithm.base() {
+        Algorithm::GrownTrees { queries, .. } => queries.as_ref(),
+        _ => None,
     }
 }
 
@@ -86,10 +113,14 @@ pub(super) fn check_cluster(algorithm: &Algorithm, version: ClusterVersion) -> R
         Algorithm::Named { .. } => "a string label column",
         _ => return Ok(()),
     };
-    Err(Failure::Rejected(Rejection::WrongState {
+    Err(too_old(version, what))
+}
+
+fn too_old(version: ClusterVersion, what: &str) -> Failure {
+    Failure::Rejected(Rejection::WrongState {
         kind: "cluster version".to_owned(),
         name: version.to_string(),
         state: format!("too old for {what}"),
         hint: "finish the upgrade with `covey upgrade finalize`".to_owned(),
-    }))
+    })
 }

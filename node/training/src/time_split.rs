@@ -1,32 +1,41 @@
-//! Identifies the latest rows for a trainer's hold-out split when the training set may be unsorted.
+//! Identifies the latest rows of a training set: the test rows, and before them the validation rows.
 //!
 //! Invariant: the training set is not modified, and one that is sorted by time trains the same model either way.
 
+use covey_ml::training::holdout::TestSplit;
 use covey_ml::{Trainer, TrainingSpec};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::dataset::{DatasetManifest, Spine};
+use covey_state::job::JobSpec;
 
 use super::evaluate;
+use super::options::Options;
 
 /// Configures a new trainer with the timestamps of its rows.
 pub(super) async fn with_time_split(
     context: &Context,
-    dataset: &DatasetManifest,
+    (job, dataset): (&JobSpec, &DatasetManifest),
     trainer: Trainer,
 ) -> Result<Trainer, Failure> {
     let is_sorted = match dataset.spec.spine {
         Spine::View { .. } => true,
         Spine::File { .. } | Spine::Served { .. } => false,
     };
-    if is_sorted || trainer.spec().algorithm.held_out_share().is_none() {
+    let fraction = Options::of(job)?.holdout_fraction;
+    if fraction.is_none() && (is_sorted || trainer.spec().algorithm.held_out_share().is_none()) {
         return Ok(trainer);
     }
     let column = evaluate::time_column(&dataset.spec).to_owned();
     let times = evaluate::column(context, dataset, &column).await?;
-    let configured = move || {
+    let sizes = dataset.partitions.clone();
+    let configured = move || -> covey_ml::Result<Trainer> {
         let spec = trainer.spec().clone();
-        let algorithm = spec.algorithm.with_timestamps(&column, &times);
+        let split =
+            fraction.map(|fraction| TestSplit::new(fraction, (column.as_str(), times.as_slice()), &sizes));
+        let algorithm = spec.algorithm.with_test_split(split.transpose()?);
+        let times = algorithm.training_times(times);
+        let algorithm = algorithm.with_timestamps(&column, &times);
         Trainer::new(TrainingSpec { algorithm, ..spec }, trainer.partitions())
     };
     let configured = context.compute.run(configured).await;

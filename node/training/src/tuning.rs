@@ -18,14 +18,23 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::job::{JobSpec, SearchMethod, SearchSpec};
 
 use super::claim::Claim;
+use super::options::Options;
 use super::order::WorkerTask;
 use super::{evaluate, fan_out, growth};
 
 /// The algorithm of a job with some of its hyperparameters replaced.
 pub(super) fn algorithm(spec: &JobSpec, chosen: &BTreeMap<String, f64>) -> covey_ml::Result<Algorithm> {
-    let mut numbers = spec.parameters.clone();
+    let Options {
+        mut numbers,
+        strings,
+        seed,
+        ..
+    } = Options::of(spec).map_err(|failure| Error::Fit {
+        algorithm: "a trial",
+        reason: failure.to_string(),
+    })?;
     numbers.extend(chosen.iter().map(|(name, value)| (name.clone(), *value)));
-    Algorithm::from_parameters(&spec.algorithm, &numbers, &spec.text_parameters, spec.seed)
+    Algorithm::from_parameters(&spec.algorithm, &numbers, &strings, seed)
 }
 
 /// A job's search plan, without folds. Rejects ranges that the algorithm does not accept.
@@ -53,7 +62,7 @@ pub(super) fn plan(spec: &JobSpec, search_spec: &SearchSpec) -> Result<Plan, Fai
         },
         trials: search_spec.trials,
         folds: Vec::new(),
-        seed: spec.seed,
+        seed: Options::of(spec)?.seed,
         metric: search_spec.metric.clone(),
         ranges,
     };
@@ -68,7 +77,9 @@ fn is_unset(spec: &JobSpec, name: &str) -> bool {
         return false;
     };
     let value = range.boundary_values().first().copied().unwrap_or_default();
-    !spec.parameters.contains_key(name) && algorithm(spec, &[(name.to_owned(), value)].into()).is_ok()
+    !spec.parameters.contains_key(name)
+        && !spec.text_parameters.contains_key(name)
+        && algorithm(spec, &[(name.to_owned(), value)].into()).is_ok()
 }
 
 /// Rejects a search that cannot run on this dataset.
@@ -99,6 +110,7 @@ pub(super) async fn begin(
     context: &Context,
     (spec, search_spec): (&JobSpec, &SearchSpec),
     dataset: &DatasetManifest,
+    trainer: &Trainer,
 ) -> Result<Search, Failure> {
     let plan = plan(spec, search_spec)?;
     let folds = match &search_spec.group_column {
@@ -106,7 +118,11 @@ pub(super) async fn begin(
         None => {
             let column = evaluate::time_column(&dataset.spec);
             let times = evaluate::column(context, dataset, column).await?;
-            Split::by_time(column, times, search_spec.folds)
+            Split::by_time(
+                column,
+                trainer.spec().algorithm.training_times(times),
+                search_spec.folds,
+            )
         }
     };
     let folds = folds.map_err(|error| Failure::invalid("search.folds", error.to_string()))?;
@@ -132,6 +148,7 @@ pub(super) async fn attempt(
     let _guard = context.jobs.begin(&job.id, progress);
     let chosen = &search.trials[attempt.trial as usize].parameters;
     let algorithm = algorithm(&job.spec, chosen).map_err(data_error)?;
+    let algorithm = algorithm.with_test_split(spec.algorithm.test_split().cloned());
     let whole = !algorithm.is_distributed();
     let spec = TrainingSpec {
         algorithm: algorithm.for_fold(search.fold(&attempt)),

@@ -340,6 +340,11 @@ pub(super) fn training_error(error: covey_ml::Error) -> Failure {
             what: "the disk of a training worker".to_owned(),
             source: Some(Box::new(error)),
         },
+        // The value is omitted, because a pipeline can name any column, including one with PII.
+        covey_ml::Error::Value { expected, .. } if expected.starts_with("a weight") => Failure::invalid(
+            "parameters.weight_column",
+            format!("the column has a missing or invalid value: {expected}"),
+        ),
         error => Failure::invalid("task", error.to_string()),
     }
 }

@@ -261,6 +261,8 @@ const ROWS: &[Row] = &[
     row("covey.v1.Training/GetJob", &[to(Describe, Job, "id")]),
     row("covey.v1.Training/WatchJob", &[to(Describe, Job, "id")]),
     row("covey.v1.Training/GetJobLog", &[to(Read, Job, "id")]),
+    // The node also checks the PII columns of the dataset.
+    row("covey.v1.Training/Evaluate", &[to(Read, Model, "model"), to(Read, Dataset, "dataset")]),
     row("covey.v1.Training/ListJobs", &[all(Describe, Job)]),
     row("covey.v1.Training/CancelJob", &[to(Alter, Job, "id")]),
 

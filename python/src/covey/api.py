@@ -61,6 +61,7 @@ ALIAS_HISTORY = method("Registry/AliasHistory", registry.AliasHistoryReply)
 
 SUBMIT_JOB = method("Training/SubmitJob", training.Job)
 WATCH_JOB = method("Training/WatchJob", training.Job)
+EVALUATE = method("Training/Evaluate", training.Evaluation)
 GET_JOB = method("Training/GetJob", training.Job)
 LIST_JOBS = method("Training/ListJobs", training.ListJobsReply)
 CANCEL_JOB = method("Training/CancelJob", training.Job)

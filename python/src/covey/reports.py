@@ -9,6 +9,7 @@ from typing import Any
 import pyarrow as pa
 
 from . import api, effects
+from .display import Card
 from .effects import Plan
 from .errors import InvalidError
 from .frame import Frame
@@ -24,7 +25,7 @@ _IMPORTANCE = pa.schema([("feature", pa.string()), ("mean_amount", pa.float64())
 
 
 @dataclass(frozen=True)
-class Report:
+class Report(Card):
     """The report of a version that was trained in Covey."""
 
     model: str
@@ -33,7 +34,7 @@ class Report:
     # The training set as NAME@VERSION.
     dataset: str
     metrics: dict[str, float]
-    # The number of evaluation rows, and whether they were held out from training.
+    # The number of evaluation rows, and whether they were held out. If not, the metrics are in-sample.
     rows: int
     held_out: bool
     # Per-class metrics.
@@ -66,7 +67,7 @@ def report(model: str, version: int | None = None, *, alias: str | None = None) 
         version=message.version,
         algorithm=trained_on.algorithm,
         dataset=f"{trained_on.dataset}@{trained_on.dataset_version}",
-        metrics=dict(message.metrics),
+        metrics=dict(sorted(message.metrics.items())),
         rows=message.rows,
         held_out=message.held_out,
         classes=_frame(map(_class_metrics, message.classes), _CLASSES),

@@ -43,13 +43,13 @@ fn card(report: &v1::ModelReport) -> Card {
     let evaluated_on = if report.held_out {
         format!("{} rows held out", report.rows)
     } else {
-        format!("the {} rows that it was trained on", report.rows)
+        format!("the {} rows that it was trained on (in-sample)", report.rows)
     };
-    let metrics = |metrics: &std::collections::BTreeMap<String, f64>| -> Map<String, Json> {
-        let entries = metrics.iter();
-        entries
-            .map(|(name, value)| (name.clone(), metric_json(*value, Output::Table)))
-            .collect()
+    let metrics = |metrics| crate::metrics::format(metrics, Output::Table);
+    let title = if report.held_out {
+        "holdout metrics"
+    } else {
+        "in-sample metrics"
     };
     let mut parameters = metrics(&trained_on.parameters);
     let strings = trained_on.text_parameters.iter();
@@ -64,8 +64,8 @@ fn card(report: &v1::ModelReport) -> Card {
         .with("label", trained_on.label.clone())
         .with("features", trained_on.features.clone())
         .with("job", trained_on.job.clone())
-        .with("judged by", evaluated_on)
-        .with("metrics", metrics(&report.metrics))
+        .with("evaluated on", evaluated_on)
+        .with(title, metrics(&report.metrics))
         .with("metrics of the search", metrics(&trained_on.search_metrics))
         .with("losses", curve::draw(&report.learnt_losses))
         .with("losses held out", curve::draw(&report.held_out_losses))

@@ -26,6 +26,7 @@ const PARAMETERS: &[(&str, f64)] = &[
     ("quantile", 0.9),
     ("tweedie_variance_power", 1.5),
     ("scale_pos_weight", 1.0),
+    ("is_unbalance", 0.0),
 ];
 
 /// Aliases and their canonical names.

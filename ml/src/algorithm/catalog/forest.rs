@@ -1,7 +1,7 @@
 //! Decision trees and random forests. Their hyper-parameters are those of release 0.1, which trained them with a library.
 
 use super::{AlgorithmInfo, Hyperparameters, objective};
-use crate::algorithm::{Algorithm, GROWN_LEAVES_MAX, Output};
+use crate::algorithm::{Algorithm, GROWN_LEAVES_MAX, Output, TREE_DEPTH_MAX};
 use crate::boosting::settings::{LEAVES_MAX, Settings as TreeSettings};
 use crate::error::Result;
 
@@ -26,7 +26,7 @@ pub(crate) static DECISION_TREE: AlgorithmInfo = AlgorithmInfo {
     make: |given| {
         let before = linfa_tree(given)?;
         before.check()?;
-        let depth_max = given.count("depth_max")?;
+        let depth_max = depth(given)?;
         let settings = TreeSettings {
             depth_max,
             leaves_max: leaves(depth_max, 1),
@@ -76,7 +76,7 @@ pub(crate) static RANDOM_FOREST: AlgorithmInfo = AlgorithmInfo {
             share > 0.0 && share <= 1.0,
             "must be a fraction above 0 and at most 1",
         )?;
-        let (trees, depth_max) = (given.count("trees")?, given.count("depth_max")?);
+        let (trees, depth_max) = (given.count("trees")?, depth(given)?);
         let settings = TreeSettings {
             rounds: trees,
             depth_max,
@@ -107,6 +107,14 @@ fn grown(settings: TreeSettings) -> Algorithm {
     }
 }
 
+/// The depth limit. -1 selects the largest.
+fn depth(params: &Hyperparameters) -> Result<u32> {
+    if params.number("depth_max") == -1.0 {
+        return Ok(TREE_DEPTH_MAX);
+    }
+    params.count("depth_max")
+}
+
 /// The leaf limit per tree, bounded by the depth and the model-wide limit.
 fn leaves(depth_max: u32, trees: u32) -> u32 {
     let by_depth = 1_u32.checked_shl(depth_max).unwrap_or(LEAVES_MAX);
@@ -115,7 +123,7 @@ fn leaves(depth_max: u32, trees: u32) -> u32 {
 
 fn linfa_tree(params: &Hyperparameters) -> Result<Algorithm> {
     Ok(Algorithm::DecisionTree {
-        depth_max: params.count("depth_max")?,
+        depth_max: depth(params)?,
         leaf_rows_min: params.count("leaf_rows_min")?,
     })
 }
@@ -123,7 +131,7 @@ fn linfa_tree(params: &Hyperparameters) -> Result<Algorithm> {
 fn linfa_forest(params: &Hyperparameters) -> Result<Algorithm> {
     Ok(Algorithm::RandomForest {
         trees: params.count("trees")?,
-        depth_max: params.count("depth_max")?,
+        depth_max: depth(params)?,
         row_share: params.number("row_share"),
         column_share: params.number("column_share"),
         seed: params.seed,

@@ -141,10 +141,24 @@ pub(super) fn with_constraints(params: &Hyperparameters, algorithm: Algorithm) -
         _ => 0,
     };
     params.require("class_weight", classes > 0, "needs an objective with classes")?;
-    let constraints = NamedConstraints::parse(
+    let mut constraints = NamedConstraints::parse(
         params.string("monotone_constraints"),
         params.string("class_weight"),
     )?;
+    if params.is_explicit("is_unbalance") && params.number("is_unbalance") != 0.0 {
+        let is_alone = params.string("class_weight").is_empty() && params.number("scale_pos_weight") == 1.0;
+        for (condition, expected) in [
+            (params.number("is_unbalance") == 1.0, "must be true or false"),
+            (classes == 2, "needs two classes"),
+            (
+                is_alone,
+                "conflicts with class_weight and scale_pos_weight; set only one",
+            ),
+        ] {
+            params.require("is_unbalance", condition, expected)?;
+        }
+        constraints.match_majority();
+    }
     Ok(constraints.attach(algorithm))
 }
 

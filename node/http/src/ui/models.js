@@ -7,7 +7,11 @@ import { at, badge, card, empty, facts, head, lineage, link, pair, quiet, row, t
 import { ago, bytes, count, measure, number, plural, timestamp, word } from './words.js';
 
 /** Quality metrics in order of preference. */
-const QUALITY_METRICS = ['auc', 'auc_binned', 'log_loss', 'rmse', 'accuracy', 'mae', 'r2'];
+const QUALITY_METRICS = ['auc', 'auc_binned', 'log_loss', 'rmse', 'accuracy', 'mae', 'r2', 'ndcg'];
+/** The prefix of metrics on the rows of `holdout_fraction`. */
+const HOLDOUT = 'holdout_';
+/** The algorithms that Covey trains. */
+const TRAINED = /^(gradient_boosting(_regression)?|(linear|logistic)_regression|decision_tree|random_forest|naive_bayes|k_means)$/;
 /** The color of reference lines. */
 const GREY = 6;
 /** The maximum number of training curves. */
@@ -72,8 +76,7 @@ async function all(model) {
   const versions = list(found.versions);
   const newest = versions.toReversed();
   const serving = list(deployed?.deployments).filter(({ spec }) => spec.model === model);
-  const metric = QUALITY_METRICS.find((name) => versions.some(({ spec }) => name in (spec.metrics ?? {}))) ?? '';
-  const quality = (/** @type {any} */ { spec }) => number(spec.metrics?.[metric] ?? NaN);
+  const qualities = qualityColumns(versions);
   const reports = await Promise.all(
     newest.slice(0, CURVES).map(({ number }) => tryCall('Registry/GetReport', { model, number })),
   );
@@ -83,12 +86,7 @@ async function all(model) {
     newest.length ? origin(newest[0], serving) : empty('No versions yet.', 'covey train --help'),
     pair(
       curves.length > 0 && card('Training curves', 'loss after each step', lines('Loss after each step', curves)),
-      metric &&
-        versions.length > 1 &&
-        card(
-          'Quality by version',
-          lines(metric, [{ name: metric, points: versions.map((version) => [number(version.number), quality(version)]) }]),
-        ),
+      qualities.length > 0 && versions.length > 1 && card('Quality by version', qualityChart(versions, qualities)),
     ),
     newest.length > 0 &&
       card(
@@ -97,7 +95,8 @@ async function all(model) {
           version: ({ number }) => h('a', { href: at('models', model, number) }, `version ${number}`),
           algorithm: ({ spec }) => spec.algorithm,
           'trained on': ({ spec }) => (spec.lineage?.dataset ? `${spec.lineage.dataset}@${spec.lineage.datasetVersion}` : '–'),
-          ...(metric && { [`#${metric}`]: (version) => measure(quality(version)) }),
+          ...Object.fromEntries(qualities.map(({ name, of }) => [`#${name}`, (version) => measure(of(version))])),
+          ...(versions.some(verification) && { verification: (version) => verification(version) || '–' }),
           aliases: ({ number }) =>
             Object.keys(aliases)
               .filter((alias) => aliases[alias] === number)
@@ -119,6 +118,55 @@ async function all(model) {
         }),
       ),
   ];
+}
+
+/**
+ * The preferred holdout, in-sample and user-reported metric. They are not comparable, so each gets its own column.
+ * @param {any[]} versions
+ */
+function qualityColumns(versions) {
+  const kinds = [
+    { label: 'holdout ', prefix: HOLDOUT, trained: true },
+    { label: 'in-sample ', prefix: '', trained: true },
+    { label: '', prefix: '', trained: false },
+  ];
+  return kinds.flatMap(({ label, prefix, trained }) => {
+    const metrics = (/** @type {any} */ { spec }) => (TRAINED.test(spec.algorithm) === trained && spec.metrics) || {};
+    const metric = QUALITY_METRICS.find((name) => versions.some((version) => prefix + name in metrics(version)));
+    const of = (/** @type {any} */ version) => number(metrics(version)[prefix + metric] ?? NaN);
+    return metric ? [{ name: label + metric, of }] : [];
+  });
+}
+
+/**
+ * @param {any[]} versions
+ * @param {ReturnType<typeof qualityColumns>} qualities
+ */
+const qualityChart = (versions, qualities) =>
+  lines(
+    qualities.map(({ name }) => name).join(', '),
+    qualities.map(({ name, of }) => ({ name, points: versions.map((version) => [number(version.number), of(version)]) })),
+  );
+
+/**
+ * Whether an imported version was compared with the original model; empty for one that Covey trained.
+ * @param {any} version
+ */
+function verification({ spec }) {
+  if (!spec.verification) return TRAINED.test(spec.algorithm) ? '' : 'unverified';
+  const { rows = 0, largestDifference = 0 } = spec.verification;
+  return `verified (${rows} rows, largest difference ${largestDifference && number(largestDifference).toExponential(1)})`;
+}
+
+/**
+ * Describes the rows that a version's metrics were computed on.
+ * @param {any} spec
+ * @param {any} report
+ */
+function evaluatedOn(spec, report) {
+  if (!report) return TRAINED.test(spec.algorithm) && `in-sample, except ${HOLDOUT}*`;
+  const rows = plural(number(report.rows), 'row');
+  return report.heldOut ? `on ${rows} that were held out` : `in-sample: on ${rows} that it was trained on`;
 }
 
 /**
@@ -196,7 +244,7 @@ async function one(model, version) {
     pair(
       card(
         'Metrics',
-        report && `on ${plural(number(report.rows), 'row')} that ${report.heldOut ? 'were held out' : 'it was trained on'}`,
+        evaluatedOn(spec, report),
         facts(Object.fromEntries(metrics.map(([name, value]) => [name, measure(value)]))),
       ),
       ...(report ? reportCards(report) : []),

@@ -68,6 +68,10 @@ const value = (run, name) => measure(list(run.metrics).find(({ metric }) => metr
 /** The names of the metrics of some runs. @param {any[]} runs */
 const metricsOf = (runs) => [...new Set(runs.flatMap(({ metrics }) => list(metrics).map(({ metric }) => metric)))].sort();
 
+/** Which rows the metrics of training jobs describe, if any run is one. @param {any[]} runs */
+const metricsNotes = (runs) =>
+  [...new Set(runs.flatMap(({ tags }) => tags?.['covey.metrics'] ?? []))].map((note) => `training job metrics are ${note}`);
+
 /** The names of the parameters of some runs. @param {any[]} runs */
 const paramsOf = (runs) => [...new Set(runs.flatMap(({ params }) => Object.keys(params ?? {})))].sort();
 
@@ -87,6 +91,7 @@ async function all(experiment) {
     comparison(experiment, runs),
     card(
       'Runs',
+      metricsNotes(runs)[0],
       table(runs, {
         '': ({ id, name }) =>
           h('input', { type: 'checkbox', 'aria-label': `Select ${name}`, checked: selected.has(id), onchange: toggle(id) }),
@@ -152,7 +157,11 @@ async function compare(experiment, ids) {
           series.some(({ points }) => points.length > 1) && card(metrics[index], 'by step', lines(metrics[index], series)),
       ),
     ),
-    card('Metrics', 'last values', metrics.length ? matrix('metric', metrics, value) : quiet('None.')),
+    card(
+      'Metrics',
+      ['last values', ...metricsNotes(runs)].join('; '),
+      metrics.length ? matrix('metric', metrics, value) : quiet('None.'),
+    ),
     card('Parameters', params.length ? matrix('parameter', params, ({ params }, name) => params?.[name] ?? '–') : quiet('None.')),
     card(
       'Runs',

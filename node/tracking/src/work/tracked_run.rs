@@ -20,6 +20,8 @@ use crate::{propose, short_id};
 const PARENT: &str = "mlflow.parentRunId";
 /// The metric with the loss of each step.
 const LOSS: &str = "loss";
+/// Explains which rows the metrics of a training job describe.
+const METRICS_NOTE: &str = "in-sample, except holdout_* and validation_loss";
 /// The maximum length of a failure reason, in characters.
 const REASON_CHARS_MAX: usize = 1_000;
 
@@ -79,6 +81,9 @@ impl TrackedRun {
             JobState::Pending | JobState::Running => None,
             JobState::Succeeded { version } => {
                 tags.insert("covey.model".to_owned(), format!("{}/{version}", job.spec.model));
+                if job.spec.is_training() {
+                    tags.insert("covey.metrics".to_owned(), METRICS_NOTE.to_owned());
+                }
                 Some(RunStatus::Finished)
             }
             JobState::Failed { reason } => {
@@ -282,7 +287,8 @@ fn params_of(job: &Job) -> Vec<(String, String)> {
         }
         None => {
             params.insert("algorithm".to_owned(), spec.algorithm.clone());
-            params.insert("seed".to_owned(), spec.seed.to_string());
+            let seed = spec.parameters.get("random_state").map(f64::to_string);
+            params.insert("seed".to_owned(), seed.unwrap_or_else(|| spec.seed.to_string()));
         }
     }
     params.into_iter().collect()

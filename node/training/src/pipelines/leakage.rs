@@ -3,12 +3,13 @@
 
 use std::ops::Range;
 
-use covey_features::frames::DatasetFile;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
+
+use crate::evaluate::span;
 
 /// The rows of `holdout` outside the time range of the champion's training set. These are all rows if that range is unknown,
 /// because the version was trained elsewhere or its training set was deleted.
@@ -49,14 +50,6 @@ fn rows_outside(times: &[f64], (first, last): (i64, i64)) -> Range<u64> {
     } else {
         0..before
     }
-}
-
-/// The first and the last time of a training set, according to the statistics in its file.
-async fn span(context: &Context, dataset: &DatasetManifest) -> Result<Option<(i64, i64)>, Failure> {
-    let file = context.artifacts.open_verified(&dataset.artifact).await?;
-    let column = crate::time_column(&dataset.spec).to_owned();
-    let read_span = move || DatasetFile::open(file).map(|file| file.span(&column));
-    context.compute.run(read_span).await
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from ..arguments import Normalized
+from ..arguments import Normalized, is_scalar
 from ..errors import InvalidError
 from ..lengths import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as features
@@ -72,14 +72,23 @@ class Dataset(Normalized):
         )
 
 
-def numeric_parameters(parameters: Mapping[str, float | str] | None) -> dict[str, float]:
+def numeric_parameters(parameters: Mapping[str, float | str | None] | None) -> dict[str, float]:
     """Returns the numeric hyperparameters, which the API separates from string-valued ones."""
-    return {name: value for name, value in (parameters or {}).items() if not isinstance(value, str)}
+    numbers = {}
+    for name, value in (parameters or {}).items():
+        if value is None or isinstance(value, str):
+            continue
+        if not is_scalar(value) or not hasattr(value, "__float__"):
+            reason = f"parameter `{name}` is a {type(value).__name__}"
+            raise InvalidError(reason, "pass a number, a string or None; sample weights are a column name")
+        numbers[name] = float(value)
+    return numbers
 
 
-def string_parameters(parameters: Mapping[str, float | str] | None) -> dict[str, str]:
-    """Returns the string-valued hyperparameters."""
-    return {name: value for name, value in (parameters or {}).items() if isinstance(value, str)}
+def string_parameters(parameters: Mapping[str, float | str | None] | None) -> dict[str, str]:
+    """Returns the string-valued hyperparameters. The API takes `None` as a string too."""
+    items = (parameters or {}).items()
+    return {name: str(value) for name, value in items if value is None or isinstance(value, str)}
 
 
 @dataclass(frozen=True)
@@ -117,7 +126,7 @@ class Training(Normalized):
     algorithm: str
     model: str
     dataset_version: int = 0
-    parameters: Mapping[str, float | str] = field(default_factory=dict)
+    parameters: Mapping[str, float | str | None] = field(default_factory=dict)
     search: Search | None = None
     seed: int = 0
     exclude: Sequence[str] = ()
@@ -172,7 +181,7 @@ class Pipeline(Normalized):
     gate: Gate
     cooldown: Duration
     lookback: Duration | None = None
-    parameters: Mapping[str, float | str] = field(default_factory=dict)
+    parameters: Mapping[str, float | str | None] = field(default_factory=dict)
     seed: int = 0
     exclude: Sequence[str] = ()
     schedule: Schedule | None = None
