@@ -122,7 +122,7 @@ named_enum! {
         Alter = 4 "alter",
         /// Joins the cluster as a node.
         Join = 5 "join",
-        /// Runs arbitrary code on nodes as a custom job.
+        /// Runs arbitrary code on nodes as a custom job or a Python model.
         Run = 6 "run",
     }
 }

@@ -181,6 +181,30 @@ pub struct VersionSpec {
     #[n(9)]
     #[serde(skip)]
     pub inputs_digest: Option<Digest>,
+    /// How an imported model was compared with its original, if it was.
+    #[n(10)]
+    #[serde(skip)]
+    pub verification: Option<Box<Verification>>,
+}
+
+/// The result of comparing an imported model with the outputs of its original.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Verification {
+    /// Digest of the inputs and expected outputs among the version's artifacts.
+    #[n(0)]
+    pub file: Digest,
+    /// The number of compared rows.
+    #[n(1)]
+    pub rows: u64,
+    /// The allowed difference, as a fraction of the expected value.
+    #[n(2)]
+    pub relative_tolerance: f64,
+    /// The difference that is allowed in addition.
+    #[n(3)]
+    pub absolute_tolerance: f64,
+    /// The largest absolute difference at registration.
+    #[n(4)]
+    pub largest_difference: f64,
 }
 
 /// An immutable version of a model.

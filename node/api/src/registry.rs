@@ -7,6 +7,7 @@ use covey_http::masking;
 use covey_proto::v1;
 use covey_proto::v1::registry_server::Registry;
 use covey_registry::import::{self, Import};
+use covey_registry::python;
 use covey_registry::registry::{self, AliasChange};
 use covey_runtime::artifacts::Upload;
 use covey_runtime::caller::Caller;
@@ -79,6 +80,9 @@ impl Registry for RegistryApi {
         let v1::CreateVersionRequest { model, spec } = request.into_inner();
         let spec = VersionSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
         files.check_inputs(&spec.artifacts).await?;
+        if spec.algorithm == python::ALGORITHM {
+            files.check_run_python(&model)?;
+        }
         let id = caller.next_request_id();
         // A copied version has the revision number of another cluster; its digest selects the local one.
         let spec = VersionSpec {
@@ -96,13 +100,11 @@ impl Registry for RegistryApi {
         let caller = Caller::of(&request);
         let files = Guard::files(request.extensions())?;
         let model_import = Import::from_wire(request.into_inner())?;
-        for inputs in [
-            std::slice::from_ref(&model_import.file),
-            model_import.reference.as_slice(),
-            &model_import.files,
-        ] {
-            files.check_inputs(inputs).await?;
+        if model_import.file.name == python::DESCRIPTION_FILE {
+            files.check_run_python(&model_import.model)?;
         }
+        let inputs: Vec<Artifact> = model_import.artifacts().map(|(_, file)| file.clone()).collect();
+        files.check_inputs(&inputs).await?;
         let version = import::import(&self.context, &caller, model_import).await?;
         Ok(Response::new(version.into()))
     }
@@ -116,7 +118,7 @@ impl Registry for RegistryApi {
         let hidden = pii_policy
             .hidden_in_model(&self.context, &caller, &version.spec)
             .await?;
-        Ok(Response::new(masking::version(version, hidden)))
+        Ok(Response::new(masking::version(version, hidden, &pii_policy)))
     }
 
     async fn get_report(
@@ -154,7 +156,7 @@ impl Registry for RegistryApi {
             let hidden = pii_policy
                 .hidden_in_model(&self.context, &caller, &version.spec)
                 .await?;
-            versions.push(masking::version(version, hidden));
+            versions.push(masking::version(version, hidden, &pii_policy));
         }
         Ok(Response::new(v1::ListVersionsReply { versions }))
     }

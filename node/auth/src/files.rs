@@ -119,6 +119,30 @@ impl FileAccess {
             .authorize(&self.requester, self.caller.request_id, &needed)
     }
 
+    /// Whether the caller may register Python code as a version of this model.
+    pub fn may_run_python(&self, model: &str) -> bool {
+        !self.requester.is_authenticated() || self.may(Action::Run, &Object::named(ObjectKind::Model, model))
+    }
+
+    /// Like [`Self::may_run_python`], but a denial is audited and names the permission.
+    pub fn check_run_python(&self, model: &str) -> Result<(), Failure> {
+        self.check(Action::Run, Object::named(ObjectKind::Model, model))
+    }
+
+    /// Checks that the caller may bind a model to this feature service.
+    pub fn check_read_service(&self, service: &str) -> Result<(), Failure> {
+        self.check(Action::Read, Object::named(ObjectKind::Service, service))
+    }
+
+    fn check(&self, action: Action, object: Object) -> Result<(), Failure> {
+        if !self.requester.is_authenticated() {
+            return Ok(());
+        }
+        let needed = [(action, object)];
+        self.authorizer
+            .authorize(&self.requester, self.caller.request_id, &needed)
+    }
+
     /// Audits a rejected request that would have copied the rows of a training set.
     pub fn audit_denied_dataset(&self, name: &str) {
         let dataset = Object::named(ObjectKind::Dataset, name);

@@ -62,11 +62,8 @@ impl PiiPolicy {
         let manifest = stored_manifest(context, caller, name, *version).await?;
         let is_hidden = |column: &&String| match &manifest {
             Some(manifest) => self.hides_values(manifest, column),
-            // The version was copied from another cluster. Any of its views may have been the spine.
-            None => {
-                let mut views = spec.lineage.view_versions.keys();
-                self.hides(column) || views.any(|view| self.hides_column(Some(view), column))
-            }
+            // The version was copied from another cluster.
+            None => self.hides_in_lineage(spec, column),
         };
         let inputs = spec.signature.iter().map(|input| &input.name);
         let label = manifest
@@ -76,6 +73,21 @@ impl PiiPolicy {
             inputs: inputs.filter(is_hidden).cloned().collect(),
             label: label.filter(is_hidden).cloned(),
         })
+    }
+
+    /// The hidden inputs whose example values are in a version's verification rows.
+    pub fn hidden_in_verification(&self, spec: &VersionSpec) -> Vec<String> {
+        let inputs = spec.signature.iter().map(|input| &input.name);
+        inputs
+            .filter(|input| spec.verification.is_some() && self.hides_in_lineage(spec, input))
+            .cloned()
+            .collect()
+    }
+
+    /// Whether an input of a version without a local training set is hidden. Any of its views may have been the spine.
+    fn hides_in_lineage(&self, spec: &VersionSpec, input: &str) -> bool {
+        let mut views = spec.lineage.view_versions.keys();
+        self.hides(input) || views.any(|view| self.hides_column(Some(view), input))
     }
 
     /// Whether the label of a training job is hidden.

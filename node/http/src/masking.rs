@@ -117,7 +117,11 @@ pub fn dataset(manifest: DatasetManifest, pii_policy: &PiiPolicy) -> v1::Dataset
 
 /// Masks a model version. The files of a model trained here contain input categories and bounds, so they are restricted like
 /// training sets.
-pub fn version(mut version: ModelVersion, hidden: HiddenInModel) -> v1::ModelVersion {
+pub fn version(mut version: ModelVersion, hidden: HiddenInModel, pii_policy: &PiiPolicy) -> v1::ModelVersion {
+    if !pii_policy.hidden_in_verification(&version.spec).is_empty() {
+        let rows = version.spec.verification.as_ref().map(|it| it.file);
+        version.spec.artifacts.retain(|file| Some(file.digest) != rows);
+    }
     if hidden.label.is_some() {
         version.spec.classes.clear();
         remove_class_metrics(&mut version.spec.metrics);

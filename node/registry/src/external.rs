@@ -18,10 +18,11 @@ mod process;
 mod watchdog;
 mod workdir;
 
-pub(crate) use description::Description;
+pub(crate) use description::{Description, Invocation, SOCKET};
 pub use guard::{guard, own_binary};
 pub use job::{JobConnection, JobProcess, has_container_engine};
 pub use model::ExternalModel;
+pub(crate) use process::run_to_end;
 pub use workdir::{WorkDir, clean};
 
 /// The name under which versions with external models are registered, in place of an algorithm.

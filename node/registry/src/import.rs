@@ -15,12 +15,16 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
-use covey_state::Digest;
 use covey_state::plan::check_name;
 use covey_state::registry::{Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec};
+use covey_state::{ClusterVersion, Digest};
 
-use crate::registry::{AliasChange, check_cluster, create_model, external, register, set_alias};
+use crate::python;
+use crate::registry::{
+    AliasChange, check_cluster, check_format, create_model, external, register, set_alias,
+};
 use crate::scorer::{READ_TIMEOUT, Scorer};
+use crate::verification::ExpectedOutputs;
 
 /// The purpose of the reserved memory, for error messages.
 const IMPORTING: Purpose = Purpose {
@@ -49,9 +53,35 @@ pub struct Import {
     pub alias: Option<String>,
     /// Additional files for the directory of an external model's process.
     pub files: Vec<Artifact>,
+    /// The outputs that the model must reproduce.
+    pub expected: Option<ExpectedOutputs>,
 }
 
 impl Import {
+    /// An import of one file, without options.
+    pub fn new(model: String, file: Artifact) -> Self {
+        Self {
+            model,
+            file,
+            service: None,
+            service_revision: None,
+            inputs: Vec::new(),
+            reference: None,
+            alias: None,
+            files: Vec::new(),
+            expected: None,
+        }
+    }
+
+    /// All files, each with the field that names it.
+    pub fn artifacts(&self) -> std::vec::IntoIter<(&'static str, &Artifact)> {
+        let mut all = vec![("file", &self.file)];
+        all.extend(self.reference.iter().map(|file| ("reference", file)));
+        all.extend(self.files.iter().map(|file| ("files", file)));
+        all.extend(self.expected.iter().map(|it| ("expected", &it.file)));
+        all.into_iter()
+    }
+
     /// Converts a request.
     pub fn from_wire(wire: v1::ImportModelRequest) -> Result<Self, Failure> {
         let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
@@ -66,6 +96,7 @@ impl Import {
             inputs: wire.inputs,
             reference: wire.reference.map(Artifact::try_from).transpose()?,
             alias: non_empty(wire.alias),
+            expected: wire.expected.map(ExpectedOutputs::from_wire).transpose()?,
             files: wire
                 .files
                 .into_iter()
@@ -77,6 +108,25 @@ impl Import {
 
 /// Registers the version and moves the alias.
 pub async fn import(context: &Context, caller: &Caller, import: Import) -> Result<ModelVersion, Failure> {
+    let (model, alias) = (import.model.clone(), import.alias.clone());
+    let spec = prepare(context, caller, import).await?;
+    create_model(context, caller, &model, "").await?;
+    let version = register(context, caller, caller.next_request_id(), (&model, spec)).await?;
+    if let Some(alias) = alias {
+        let change = AliasChange {
+            model,
+            alias,
+            version: Some(version.number),
+            expected: None,
+            reason: format!("imported from {}", version.spec.algorithm),
+        };
+        set_alias(context, caller, change).await?;
+    }
+    Ok(version)
+}
+
+/// Checks a model, and returns the version to register.
+pub async fn prepare(context: &Context, caller: &Caller, import: Import) -> Result<VersionSpec, Failure> {
     check_cluster(context)?;
     // The groups validate names too, but would reject a bad alias only after the version is registered.
     check_name("model", &import.model)?;
@@ -92,6 +142,15 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
     let read = move || Scorer::import(&bytes);
     let limit = caller.remaining().min(READ_TIMEOUT);
     let scorer = context.background.run(&name, limit, read).await??;
+    if scorer.is_python() && import.file.name != python::DESCRIPTION_FILE {
+        let reason = format!(
+            "`{}` describes a Python model, so it must be named `{}`",
+            import.file.name,
+            python::DESCRIPTION_FILE
+        );
+        return Err(Failure::invalid("file", reason));
+    }
+    check_format(context, &scorer, import.expected.is_some())?;
     let signature = signature(&scorer, &import.inputs)?;
     let mut spec = VersionSpec {
         signature: signature.clone(),
@@ -102,7 +161,18 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
     bind_service(context, caller, &mut spec).await?;
     let algorithm = scorer.algorithm().to_owned();
     let classes = scorer.class_names().to_vec();
-    let scorer = start_scorer(context, caller, &import, scorer).await?;
+    let mut scorer = start_scorer(context, caller, &import, scorer).await?;
+    let mut files = import.files;
+    if let Some(expected) = import.expected {
+        let name = format!("model file {} on {}", import.file.digest, expected.file.digest);
+        let verification;
+        (scorer, verification) = expected.verify(context, &name, scorer).await?;
+        // During an upgrade, the model is checked but the result cannot be stored.
+        if context.control.current().version() >= ClusterVersion::V3 {
+            spec.verification = Some(Box::new(verification));
+            files.push(expected.file);
+        }
+    }
     let mut artifacts = vec![import.file];
     if let Some(reference) = &import.reference {
         let files = (artifacts[0].digest, reference);
@@ -110,27 +180,14 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
         artifacts.push(context.artifacts.store(PROFILE_FILE, profile).await?);
     }
     let profile = artifacts.get(1).map(|profile| profile.digest);
-    artifacts.extend(import.files);
-    let spec = VersionSpec {
+    artifacts.extend(files);
+    Ok(VersionSpec {
         profile,
         artifacts,
         algorithm,
         classes,
         ..spec
-    };
-    create_model(context, caller, &import.model, "").await?;
-    let version = register(context, caller, caller.next_request_id(), (&import.model, spec)).await?;
-    if let Some(alias) = import.alias {
-        let change = AliasChange {
-            model: import.model,
-            alias,
-            version: Some(version.number),
-            expected: None,
-            reason: format!("imported from {}", version.spec.algorithm),
-        };
-        set_alias(context, caller, change).await?;
-    }
-    Ok(version)
+    })
 }
 
 /// Pins a version's feature service, checks that it provides the inputs, and records its views.
@@ -160,7 +217,7 @@ async fn bind_service(context: &Context, caller: &Caller, spec: &mut VersionSpec
 }
 
 /// The file name of the reference profile.
-const PROFILE_FILE: &str = "profile.json";
+pub(crate) const PROFILE_FILE: &str = "profile.json";
 
 /// Rejects incomplete uploads and duplicate names among the additional files.
 async fn check_uploaded(context: &Context, import: &Import) -> Result<(), Failure> {
@@ -171,9 +228,7 @@ async fn check_uploaded(context: &Context, import: &Import) -> Result<(), Failur
             format!("`{}` is listed twice", file.name),
         ));
     }
-    let reference = import.reference.iter().map(|file| ("reference", file));
-    let files = import.files.iter().map(|file| ("files", file));
-    for (field, artifact) in [("file", &import.file)].into_iter().chain(reference).chain(files) {
+    for (field, artifact) in import.artifacts() {
         if !context.artifacts.is_complete(artifact).await {
             let reason = format!("not every chunk of `{}` has been uploaded", artifact.name);
             return Err(Failure::invalid(field, reason));
@@ -195,16 +250,21 @@ async fn start_scorer(
     }
     let name = format!("the new version of model `{}`", import.model);
     let files: Vec<&Artifact> = import.files.iter().collect();
+    let field = if scorer.is_python() {
+        "model"
+    } else {
+        "file.command"
+    };
     let started = async {
         let started = external::start(context, (name.clone(), &import.model), scorer, &files).await;
         let started = started.map_err(|failure| match failure {
             // The executable or image itself failed, which the caller can fix.
             Failure::Internal { what, source } if what == name => {
-                Failure::invalid("file.command", format!("failed to start: {source}"))
+                Failure::invalid(field, format!("failed to start: {source}"))
             }
             failure => failure,
         })?;
-        if let Scorer::External(model) = &started {
+        if let (Scorer::External(model), None) = (&started, &import.expected) {
             model.check_outputs().await?;
         }
         Ok(started)
@@ -285,7 +345,8 @@ async fn profile(
     (model, reference): (Digest, &Artifact),
 ) -> Result<Bytes, Failure> {
     let name = format!("scoring the reference rows {} for {model}", reference.digest);
-    let file = DatasetFile::open(context.artifacts.load(reference).await?)?;
+    let file = DatasetFile::open(context.artifacts.load(reference).await?)
+        .map_err(|_| Failure::invalid("reference", format!("`{}` is not a Parquet file", reference.name)))?;
     caller.reserve(&context.memory.requests, IMPORTING, file.memory_bytes())?;
     let specs: Vec<FeatureSpec> = signature.iter().map(spec).collect();
     let build = move || {

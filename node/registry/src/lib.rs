@@ -2,5 +2,7 @@
 
 pub mod external;
 pub mod import;
+pub mod python;
 pub mod registry;
 pub mod scorer;
+pub mod verification;

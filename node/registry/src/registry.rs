@@ -2,12 +2,14 @@
 
 mod check;
 pub mod external;
+mod load;
 mod pin;
 pub mod report;
 
 use std::collections::BTreeMap;
 
 pub use check::check_cluster;
+pub(crate) use check::check_format;
 use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;
 use covey_ml::feature::{FeatureKind as MlKind, FeatureSpec};
@@ -19,6 +21,7 @@ use covey_state::registry::{
     AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
 };
 use covey_state::{Command, Key, Record, Rejection, RequestId, Timestamp};
+pub use load::load;
 pub(crate) use pin::pin;
 
 /// A change of an alias, with its precondition.
@@ -117,7 +120,7 @@ pub async fn create_version(
     id: RequestId,
     (model, mut spec): (&str, VersionSpec),
 ) -> Result<ModelVersion, Failure> {
-    check::files(context, &spec).await?;
+    check::files(context, model, &mut spec).await?;
     pin(context, caller, &mut spec).await?;
     check::service(context, &spec)?;
     register(context, caller, id, (model, spec)).await

@@ -12,6 +12,7 @@ use covey_state::registry::{FeatureKind, SignatureField};
 use tokio::time::Instant;
 
 use crate::external::{self, Description, ExternalModel};
+use crate::python;
 
 /// Time limit for reading a model file.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
@@ -115,7 +116,17 @@ impl ModelScores {
 impl Scorer {
     /// Reads the model file of a version. `algorithm` is the version's algorithm; for an imported model, the name of its format.
     pub fn read(algorithm: &str, bytes: &[u8]) -> Result<Self, Failure> {
-        if algorithm == external::ALGORITHM {
+        let scorer = Self::read_as(algorithm, bytes)?;
+        // Requests are authorized by the algorithm, so no other one may hide a Python model.
+        if scorer.is_python() != (algorithm == python::ALGORITHM) {
+            let reason = format!("is `{algorithm}`, but the file is of `{}`", scorer.algorithm());
+            return Err(Failure::invalid("algorithm", reason));
+        }
+        Ok(scorer)
+    }
+
+    fn read_as(algorithm: &str, bytes: &[u8]) -> Result<Self, Failure> {
+        if [external::ALGORITHM, python::ALGORITHM].contains(&algorithm) {
             return Ok(Self::External(Box::new(ExternalModel::read(bytes)?)));
         }
         if algorithm == FILES_ONLY_ALGORITHM {
@@ -134,7 +145,7 @@ impl Scorer {
         match ImportedModel::read(bytes) {
             Ok(model) => Ok(Self::Imported(Box::new(model))),
             Err(ImportError::UnknownFormat(_)) if Description::detect(bytes) => {
-                Self::read(external::ALGORITHM, bytes)
+                Self::read_as(external::ALGORITHM, bytes)
             }
             Err(error) => Err(Failure::invalid("file", error.to_string())),
         }
@@ -145,6 +156,7 @@ impl Scorer {
         match self {
             Self::Native(model) => model.artifact().algorithm.info().name,
             Self::Imported(model) => model.format.name(),
+            Self::External(_) if self.is_python() => python::ALGORITHM,
             Self::External(_) => external::ALGORITHM,
         }
     }
@@ -258,7 +270,7 @@ impl Scorer {
                 [_, positive] => vec![positive.clone()],
                 classes => classes.to_vec(),
             },
-            Self::Imported(model) => model.outputs.clone(),
+            Self::Imported(model) => model.margin_names().to_vec(),
             Self::External(model) => model.description().output_schema().1.to_vec(),
         }
     }
@@ -272,6 +284,7 @@ impl Scorer {
                 values.map_err(|error| error.to_string())
             }
             (Self::Native(_), None) => Err("the version has no reference profile".to_owned()),
+            _ if self.is_python() => Err("the Python runtime has no exact explanations".to_owned()),
             (Self::External(_), _) => Err("an external model has no exact explanations".to_owned()),
             (Self::Imported(model), _) => {
                 let explained = model.explain(inputs);
@@ -332,6 +345,12 @@ impl Scorer {
         let scores = Box::pin(model.predict(inputs, deadline)).await;
         let (meaning, _) = model.description().output_schema();
         Some(scores.map(|scores| ModelScores::new(meaning, scores)))
+    }
+
+    /// Whether the Python runtime serves the model.
+    pub fn is_python(&self) -> bool {
+        self.external()
+            .is_some_and(|model| model.description().is_python())
     }
 
     /// The external model, if it is one.

@@ -112,6 +112,8 @@ pub struct Config {
     pub finalize_upgrades: bool,
     /// Whether the node runs the commands and images of external models.
     pub allow_external_models: bool,
+    /// The interpreter that runs Python models, if they are allowed.
+    pub python_runtime: Option<PathBuf>,
     /// Whether the node runs the commands of jobs, as its own user.
     pub allow_job_commands: bool,
     /// Whether the node runs the container images of jobs.
@@ -174,6 +176,7 @@ impl Config {
             lease_reads: options.lease_reads,
             finalize_upgrades: options.finalize_upgrades,
             allow_external_models: options.allow_external_models,
+            python_runtime: options.python_runtime.map(interpreter).transpose()?,
             allow_job_commands: options.allow_job_commands,
             allow_job_images: options.allow_job_images,
             tls: certificate::open(files, min_version)?,
@@ -275,6 +278,15 @@ impl Config {
     pub fn store_path(&self, part: &str) -> PathBuf {
         self.data_dir.join(part)
     }
+}
+
+/// Makes an interpreter's path absolute. Symbolic links stay unresolved, because they select a virtual environment.
+fn interpreter(path: PathBuf) -> Result<PathBuf, Failure> {
+    let absolute = std::path::absolute(&path).ok().filter(|path| path.is_file());
+    absolute.ok_or_else(|| {
+        let reason = format!("`{}` is not the path of a Python interpreter", path.display());
+        Failure::invalid("python-runtime", reason)
+    })
 }
 
 /// Checks that other machines can use an address: it needs a specific host and a port.

@@ -1,6 +1,6 @@
 //! A call: one execution of a model, for the rows of one or several requests.
 //!
-//! Invariants: batching does not change any request's result bits. A panic fails only the call. A call that outlives its
+//! Invariants: batching does not change any request's result bits, except by rounding in a Python model. A panic fails only the call. A call that outlives its
 //! [`CallTimeout`] neither holds a compute pool slot nor blocks other versions; until it ends, its version gets no other call on
 //! this node.
 

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_ml::profile::ReferenceProfile;
 use covey_registry::registry;
-use covey_registry::scorer::{READ_TIMEOUT, Scorer};
+use covey_registry::scorer::Scorer;
+use covey_registry::verification::ExpectedOutputs;
 use covey_runtime::context::{ComputePool, Context, Overdue};
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::{Account, LoadedModelGuard, Metrics, ModelFault};
@@ -127,25 +128,17 @@ impl LoadedVersion {
 
 /// Loads a version, with files from this node or from any other one that has them.
 pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc<LoadedVersion>, Failure> {
-    let artifact = version
-        .spec
-        .artifacts
-        .first()
-        .ok_or_else(|| Failure::not_found("artifact", "model"))?;
-    let bytes = context.artifacts.load(artifact).await?;
+    let model = registry::load(context, &version).await?;
     let profile = registry::profile(context, &version).await?;
-    let (background, name) = (&context.background, name(&version));
-    let algorithm = version.spec.algorithm.clone();
-    let read = move || Scorer::read(&algorithm, &bytes);
-    let (reading, warming_up) = (format!("reading {name}"), format!("warming up {name}"));
-    let model = background.run(&reading, READ_TIMEOUT, read).await??;
-    let files = registry::external::process_files(&version.spec);
-    let names = (name, version.model.as_str());
-    let model = registry::external::start(context, names, model, &files).await?;
+    let verified_rows = match ExpectedOutputs::of(&version.spec)? {
+        Some(expected) => Some(expected.read(context, version.spec.signature.len()).await?.0),
+        None => None,
+    };
+    let (background, warming_up) = (&context.background, format!("warming up {}", name(&version)));
     let resources = (context.compute.clone(), Arc::clone(&context.metrics));
     let loaded = LoadedVersion::new(version, (model, profile), resources);
     let warmed_up = background.run(&warming_up, warm_up::TIMEOUT, move || {
-        warm_up::run(&loaded).map(|()| loaded)
+        warm_up::run(&loaded, verified_rows.as_ref()).map(|()| loaded)
     });
     let loaded = warmed_up.await?;
     loaded

@@ -1,7 +1,7 @@
 //! Warms up a version before it serves, by scoring a few rows as requests do. This fills CPU caches, measures call costs, and
 //! detects models that cannot predict.
 //!
-//! The rows come from the reference profile's bins, so they are typical. Without a profile they are synthetic, and the model may
+//! The rows come from the verification or from the reference profile's bins. Without either they are synthetic, and the model may
 //! reject them or return no prediction: it then serves anyway, and is warmed up with the first rows that it scores.
 
 use std::sync::Arc;
@@ -30,10 +30,13 @@ const BATCH_CALLS: usize = 5;
 const SYNTHETIC_VALUES: [f64; ROWS] = [0.0, 1.0, 0.5, -1.0, 10.0, 2.0, 100.0, 0.1];
 
 /// Warms up a version and records the measurements. The error says why it cannot serve.
-pub(super) fn run(loaded: &LoadedVersion) -> Result<(), BoxError> {
+pub(super) fn run(loaded: &LoadedVersion, verified_rows: Option<&Frame>) -> Result<(), BoxError> {
     fail::fail_point!("serving::trial", |_| Err("as the test wants".into()));
     let spec = &loaded.version.spec;
-    let rows = warm_up_rows(&spec.signature, loaded.profile.as_ref())?;
+    let rows = match verified_rows {
+        Some(rows) => rows.slice(0..rows.rows().min(ROWS))?,
+        None => warm_up_rows(&spec.signature, loaded.profile.as_ref())?,
+    };
     let score = |rows: &Frame| Ok(predict(loaded, rows)?.0);
     // Some models accept only integers.
     let tried = measure(&rows, score).or_else(|failure| {
@@ -87,14 +90,16 @@ pub(super) fn observe_rows(loaded: &Arc<LoadedVersion>, served: &Frame) {
 
 /// Stores a version's measurements.
 fn record(loaded: &LoadedVersion, measurements: &Measurements) {
-    if !measurements.is_batchable && measurements.scores.predictions.len() > 1 {
+    // Linear algebra libraries round by batch size. Registration has shown a Python model's rows to be independent within its tolerance.
+    let is_batchable = measurements.is_batchable || loaded.model.is_python();
+    if !is_batchable && measurements.scores.predictions.len() > 1 {
         let version = loaded.name();
         tracing::warn!(
             version,
             "rows affect each other's predictions, so each request is scored alone"
         );
     }
-    loaded.finish_warm_up(measurements.is_batchable, measurements.cost_model);
+    loaded.finish_warm_up(is_batchable, measurements.cost_model);
 }
 
 /// The results of a warm-up.

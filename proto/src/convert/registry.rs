@@ -2,7 +2,7 @@
 
 use covey_state::Timestamp;
 use covey_state::registry::{
-    AliasMove, Artifact, FeatureKind, Lineage, Model, ModelVersion, SignatureField, VersionSpec,
+    AliasMove, Artifact, FeatureKind, Lineage, Model, ModelVersion, SignatureField, Verification, VersionSpec,
 };
 
 use super::{InvalidField, convert_all, digest, non_empty, required, try_convert_all};
@@ -131,6 +131,11 @@ impl TryFrom<v1::VersionSpec> for VersionSpec {
             inputs_digest: non_empty(spec.inputs_sha256)
                 .map(|text| digest(&text, "inputs_sha256"))
                 .transpose()?,
+            verification: spec
+                .verification
+                .map(Verification::try_from)
+                .transpose()?
+                .map(Box::new),
             classes: spec.classes,
         })
     }
@@ -151,7 +156,34 @@ impl From<VersionSpec> for v1::VersionSpec {
                 .map(|digest| digest.to_string())
                 .unwrap_or_default(),
             profile_sha256: spec.profile.map(|digest| digest.to_string()).unwrap_or_default(),
+            verification: spec.verification.map(|it| (*it).into()),
             classes: spec.classes,
+        }
+    }
+}
+
+impl TryFrom<v1::Verification> for Verification {
+    type Error = InvalidField;
+
+    fn try_from(wire: v1::Verification) -> Result<Self, InvalidField> {
+        Ok(Self {
+            file: digest(&wire.rows_sha256, "verification.rows_sha256")?,
+            rows: wire.rows,
+            relative_tolerance: wire.relative_tolerance,
+            absolute_tolerance: wire.absolute_tolerance,
+            largest_difference: wire.largest_difference,
+        })
+    }
+}
+
+impl From<Verification> for v1::Verification {
+    fn from(verification: Verification) -> Self {
+        Self {
+            rows_sha256: verification.file.to_string(),
+            rows: verification.rows,
+            relative_tolerance: verification.relative_tolerance,
+            absolute_tolerance: verification.absolute_tolerance,
+            largest_difference: verification.largest_difference,
         }
     }
 }
@@ -238,6 +270,7 @@ mod tests {
             classes: ["late", "on time"].map(str::to_owned).to_vec(),
             service_revision: None,
             inputs_digest: None,
+            verification: None,
         };
         let created_at = Timestamp::from_micros(5);
         ModelVersion {

@@ -48,7 +48,12 @@ impl Transfer {
             .await
             .map_err(in_destination)?;
         let (model, cluster) = (&original.model, cluster_name(from).await?);
-        let spec = qualify_lineage(original.spec.unwrap_or_default(), &cluster);
+        let mut spec = qualify_lineage(original.spec.unwrap_or_default(), &cluster);
+        let is_withheld =
+            |it: &mut v1::Verification| spec.artifacts.iter().all(|file| file.sha256 != it.rows_sha256);
+        if spec.verification.take_if(is_withheld).is_some() {
+            print_notice("the verification rows hold PII that you may not read, so they are not copied");
+        }
         let existing = all_versions(&to, model).await.map_err(in_destination)?;
         let existing = existing.into_iter().find(|version| is_copy(version, &spec));
         let is_new = existing.is_none();

@@ -62,6 +62,7 @@ impl Import {
             reference,
             alias: self.alias.clone().unwrap_or_default(),
             files: self.external.upload(client).await?,
+            expected: None,
         };
         // Importing a large model or starting an external one can be slow.
         let registered = client.registry().import_model(with_long_timeout(request)).await?;
@@ -126,7 +127,9 @@ impl Import {
         let names = spec.signature.iter().map(|field| &field.name);
         let has_file = spec.artifacts.first().is_some_and(|file| file.sha256 == digest);
         let files = spec.artifacts.iter().skip(1);
-        let files = files.filter(|file| file.sha256 != spec.profile_sha256);
+        let verified_rows = spec.verification.as_ref().map(|it| &it.rows_sha256);
+        let files =
+            files.filter(|file| file.sha256 != spec.profile_sha256 && Some(&file.sha256) != verified_rows);
         has_file
             && files
                 .map(|file| (file.name.clone(), file.sha256.clone()))

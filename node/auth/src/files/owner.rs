@@ -38,7 +38,7 @@ impl FileAccess {
         file: &Artifact,
     ) -> Result<Decision, Failure> {
         match (key, record) {
-            (_, Record::ModelVersion(version)) => self.decide_model(version).await,
+            (_, Record::ModelVersion(version)) => self.decide_model(version, file).await,
             (_, Record::Dataset(manifest)) => Ok(self.decide_dataset(manifest, file)),
             (_, Record::Job(job)) => self.decide_job(job).await,
             (Key::RunFile(run, _), Record::RunFile(_)) => self.decide_run(run).await,
@@ -49,7 +49,7 @@ impl FileAccess {
         }
     }
 
-    async fn decide_model(&self, version: &ModelVersion) -> Result<Decision, Failure> {
+    async fn decide_model(&self, version: &ModelVersion, file: &Artifact) -> Result<Decision, Failure> {
         let model = Object::named(ObjectKind::Model, &version.model);
         if !self.may(Action::Read, &model) {
             return Ok(self.unreadable(model));
@@ -58,7 +58,16 @@ impl FileAccess {
             .pii_policy
             .hidden_in_model(&self.context, &self.caller, &version.spec)
             .await?;
-        Ok(unless_hidden(model, &hidden.into_columns()))
+        let mut hidden = hidden.into_columns();
+        if version
+            .spec
+            .verification
+            .as_ref()
+            .is_some_and(|it| it.file == file.digest)
+        {
+            hidden.extend(self.pii_policy.hidden_in_verification(&version.spec));
+        }
+        Ok(unless_hidden(model, &hidden))
     }
 
     fn decide_dataset(&self, manifest: &DatasetManifest, file: &Artifact) -> Decision {

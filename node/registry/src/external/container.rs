@@ -164,10 +164,12 @@ mod tests {
             "image: scores:1\ncommand: [serve, '{argument}']\ninputs: [{{name: a}}]\nmemory: 1GiB\n\
              environment: {{HOME: /model}}\n"
         );
+        let description = Description::read(text.as_bytes()).unwrap();
         let plan = Plan {
             name: "version 1 of model `scores`".to_owned(),
             model: "scores".to_owned(),
-            description: Description::read(text.as_bytes()).unwrap(),
+            invocation: description.invocation(),
+            description,
             workdir: WorkDir::new(parent.path()).await.unwrap(),
         };
         command(("docker", "covey-1"), &plan, ("scores:1", port))

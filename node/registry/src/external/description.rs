@@ -18,13 +18,13 @@ const BYTES_MAX: usize = 64 << 10;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// The default and minimum memory limits.
-const MEMORY: ByteCount = ByteCount(2 << 30);
+pub(super) const MEMORY: ByteCount = ByteCount(2 << 30);
 const MEMORY_MIN: ByteCount = ByteCount(64 << 20);
 
 /// Placeholder for the port on which the process must listen.
 pub(super) const PORT: &str = "{port}";
 /// Placeholder for the path of the Unix socket on which the process must listen.
-pub(super) const SOCKET: &str = "{socket}";
+pub(crate) const SOCKET: &str = "{socket}";
 
 /// The static description of an external model.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -33,6 +33,9 @@ pub struct Description {
     /// The command and its arguments, or the container's arguments for an image.
     #[serde(default)]
     pub(super) command: Vec<String>,
+    /// Whether the Python runtime serves the model, instead of a command or an image.
+    #[serde(default)]
+    python_runtime: bool,
     /// The container image.
     pub(super) image: Option<String>,
     /// The inputs, in the order in which they are sent.
@@ -54,6 +57,13 @@ pub struct Description {
     pub(super) environment: BTreeMap<String, String>,
     start_within: Option<TimeSpan>,
     memory: Option<ByteCount>,
+}
+
+/// A command with its environment variables.
+#[derive(Debug)]
+pub(crate) struct Invocation {
+    pub(crate) command: Vec<String>,
+    pub(crate) environment: BTreeMap<String, String>,
 }
 
 /// An input of the model.
@@ -92,7 +102,11 @@ impl Description {
         let text = std::str::from_utf8(bytes)
             .ok()
             .filter(|text| text.len() <= BYTES_MAX);
-        text.is_some_and(|text| text.contains("command") || text.contains("image"))
+        text.is_some_and(|text| {
+            ["command", "image", "python_runtime"]
+                .iter()
+                .any(|key| text.contains(key))
+        })
     }
 
     /// Reads a description.
@@ -117,6 +131,15 @@ impl Description {
 
     /// The first invalid field, and the reason.
     fn first_error(&self) -> Option<(&'static str, String)> {
+        if self.python_runtime {
+            if !self.command.is_empty() || self.image.is_some() || !self.environment.is_empty() {
+                return Some((
+                    "python_runtime",
+                    "it excludes `command`, `image` and `environment`".to_owned(),
+                ));
+            }
+            return self.schema_error().or_else(|| self.limits_error());
+        }
         if self.command.is_empty() && self.image.is_none() {
             return Some(("command", "either a command or an image is needed".to_owned()));
         }
@@ -234,7 +257,20 @@ impl Description {
     /// Whether the process listens on a Unix socket instead of a port.
     pub(super) fn has_socket(&self) -> bool {
         let mut strings = self.command.iter().chain(self.environment.values());
-        strings.any(|text| text.contains(SOCKET))
+        self.python_runtime || strings.any(|text| text.contains(SOCKET))
+    }
+
+    /// Whether the Python runtime serves the model.
+    pub(crate) fn is_python(&self) -> bool {
+        self.python_runtime
+    }
+
+    /// The model's own command.
+    pub(crate) fn invocation(&self) -> Invocation {
+        Invocation {
+            command: self.command.clone(),
+            environment: self.environment.clone(),
+        }
     }
 }
 

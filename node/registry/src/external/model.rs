@@ -9,8 +9,9 @@ use covey_formats::PredictionMatrix;
 use covey_ml::{Column, ColumnValues, Frame};
 use covey_proto::convert::inference::client::{InputColumn, OutputMatrix, RemoteInferRequest};
 use covey_proto::convert::inference::error::InferError;
-use covey_proto::inference::ModelInferRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
+use covey_proto::inference::infer_parameter::ParameterChoice;
+use covey_proto::inference::{InferParameter, ModelInferRequest};
 use covey_runtime::error::Failure;
 use covey_state::registry::FeatureKind;
 use tokio::runtime::Handle;
@@ -18,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Status};
 
 use super::container;
-use super::description::Description;
+use super::description::{Description, Invocation};
 use super::process::{Plan, describe_status};
 use super::watchdog::{BACKOFF_MAX, ProcessWatchdog, State};
 use super::workdir::WorkDir;
@@ -64,13 +65,19 @@ impl ExternalModel {
     }
 
     /// Starts the process. `name` identifies the version in messages, and `model` is its registry name.
-    pub async fn start(self, (name, model): (String, &str), workdir: WorkDir) -> Result<Self, Failure> {
+    pub(crate) async fn start(
+        self,
+        (name, model): (String, &str),
+        invocation: Invocation,
+        workdir: WorkDir,
+    ) -> Result<Self, Failure> {
         let description = self.description;
         let named = description.model.clone();
         let plan = Arc::new(Plan {
             name,
             model: named.unwrap_or_else(|| model.to_owned()),
             description: description.clone(),
+            invocation,
             workdir,
         });
         let watchdog = ProcessWatchdog::start(Arc::clone(&plan)).await?;
@@ -195,6 +202,9 @@ impl Process {
             State::Down(reason) => return Err(self.unavailable(reason)),
         };
         let mut request = Request::new(ModelInferRequest::from(self.build_request(rows)?));
+        if self.plan.description.is_python() {
+            mark_missing_strings(request.get_mut(), rows);
+        }
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
         let client = GrpcInferenceServiceClient::new(channel);
         let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
@@ -271,6 +281,20 @@ impl Process {
     fn deadline_exceeded(&self) -> Failure {
         Failure::DeadlineExceeded {
             what: self.plan.name.clone(),
+        }
+    }
+}
+
+/// The protocol sends missing strings as empty ones, so the parameter `missing` lists their rows.
+fn mark_missing_strings(request: &mut ModelInferRequest, rows: &Frame) {
+    for (tensor, column) in request.inputs.iter_mut().zip(rows.columns()) {
+        if let ColumnValues::Text(strings) = &column.values {
+            let missing = strings.iter().enumerate().filter(|(_, text)| text.is_none());
+            let missing: Vec<String> = missing.map(|(row, _)| row.to_string()).collect();
+            let parameter_choice = Some(ParameterChoice::StringParam(missing.join(" ")));
+            tensor
+                .parameters
+                .insert("missing".to_owned(), InferParameter { parameter_choice });
         }
     }
 }

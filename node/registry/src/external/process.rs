@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use covey_proto::inference::ModelReadyRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
+use covey_runtime::byte_count::ByteCount;
 use covey_runtime::error::Failure;
 use tokio::net::TcpSocket;
 use tokio::process::{Child, ChildStdin, Command};
@@ -18,7 +19,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 use super::container::Container;
-use super::description::{Description, PORT, SOCKET};
+use super::description::{Description, Invocation, MEMORY, PORT, SOCKET};
 use super::guard;
 use super::output::Output;
 use super::workdir::WorkDir;
@@ -41,6 +42,7 @@ pub(super) struct Plan {
     /// The name of the model in the process.
     pub(super) model: String,
     pub(super) description: Description,
+    pub(super) invocation: Invocation,
     pub(super) workdir: WorkDir,
 }
 
@@ -226,38 +228,64 @@ impl Address {
 
 /// The guard's command line, which wraps the model's.
 fn command(plan: &Plan, address: &Address) -> Result<Command, Failure> {
-    let description = &plan.description;
-    let binary = guard::own_binary().map_err(|error| Failure::internal(plan.name.clone(), error))?;
-    let mut command = Command::new(binary);
-    command.args([guard::SUBCOMMAND, "--memory", &description.memory().0.to_string()]);
-    if let Some(image) = &description.image {
+    let mut command = guard_command(&plan.name, plan.description.memory(), &plan.workdir)?;
+    if let Some(image) = &plan.description.image {
         // The container engine needs the node's environment. The container does not inherit it.
         let container = Container::new(plan, image, address.port())?;
         command
             .args(["--container", &container.name, "--"])
             .args(container.command);
     } else {
-        let directory = plan.workdir.files();
-        command
-            .arg("--")
-            .args(description.command.iter().map(|text| address.fill(text)));
-        command.env_clear();
-        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        command
-            .env("LANG", "C.UTF-8")
-            .env("HOME", directory)
-            .env("TMPDIR", directory);
-        let variables = description.environment.iter();
-        command.envs(variables.map(|(name, value)| (name, address.fill(value))));
+        invoke(&mut command, &plan.invocation, &plan.workdir, |text| {
+            address.fill(text)
+        });
     }
+    Ok(command)
+}
+
+/// Runs a command with a model's default limits, and describes how it ended. Dropping the future stops it.
+pub(crate) async fn run_to_end(
+    name: &str,
+    invocation: &Invocation,
+    workdir: &WorkDir,
+) -> Result<String, Failure> {
+    let mut command = guard_command(name, MEMORY, workdir)?;
+    invoke(&mut command, invocation, workdir, str::to_owned);
+    let mut guard = command
+        .spawn()
+        .map_err(|error| Failure::internal(name.to_owned(), error))?;
+    // Waiting would close the input.
+    let _stdin = guard.stdin.take();
+    let mut output = Output::follow(name, &mut guard);
+    Ok(wait_for_exit(&mut guard, &mut output).await)
+}
+
+fn guard_command(name: &str, memory: ByteCount, workdir: &WorkDir) -> Result<Command, Failure> {
+    let binary = guard::own_binary().map_err(|error| Failure::internal(name.to_owned(), error))?;
+    let mut command = Command::new(binary);
     command
-        .current_dir(plan.workdir.files())
+        .args([guard::SUBCOMMAND, "--memory", &memory.0.to_string()])
+        .current_dir(workdir.files())
         // Ctrl-C is for the node, which then closes the input.
         .process_group(0)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     Ok(command)
+}
+
+/// Completes a guard's command line with an executable. `fill` replaces placeholders.
+fn invoke(guard: &mut Command, invocation: &Invocation, workdir: &WorkDir, fill: impl Fn(&str) -> String) {
+    let variables = invocation.environment.iter();
+    guard
+        .arg("--")
+        .args(invocation.command.iter().map(|text| fill(text)))
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+        .env("LANG", "C.UTF-8")
+        .env("HOME", workdir.files())
+        .env("TMPDIR", workdir.files())
+        .envs(variables.map(|(name, value)| (name, fill(value))));
 }
 
 #[cfg(test)]

@@ -74,7 +74,7 @@ impl WorkDir {
     }
 
     /// The process's working directory.
-    pub(super) fn files(&self) -> &Path {
+    pub(crate) fn files(&self) -> &Path {
         &self.files
     }
 

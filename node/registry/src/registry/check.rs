@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use covey_formats::Format;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
@@ -9,10 +10,15 @@ use covey_state::registry::{FeatureKind, SignatureField, VersionSpec};
 use covey_state::{ClusterVersion, Rejection};
 
 use super::external;
-use crate::scorer::{READ_TIMEOUT, Scorer};
+use crate::scorer::Scorer;
+use crate::verification::ExpectedOutputs;
 
-/// Rejects a version if its files are missing, if its model cannot be loaded, or if its signature differs from that of the model.
-pub(super) async fn files(context: &Context, spec: &VersionSpec) -> Result<(), Failure> {
+/// Rejects a version if its files are missing, if its model cannot be loaded, or if its signature or outputs differ from the model's.
+pub(super) async fn files(
+    context: &Context,
+    model_name: &str,
+    spec: &mut VersionSpec,
+) -> Result<(), Failure> {
     let Some(model) = spec.artifacts.first() else {
         return Err(Failure::invalid(
             "artifacts",
@@ -25,16 +31,48 @@ pub(super) async fn files(context: &Context, spec: &VersionSpec) -> Result<(), F
             return Err(Failure::invalid("artifacts", reason));
         }
     }
-    let bytes = context.artifacts.load(model).await?;
-    let algorithm = spec.algorithm.clone();
-    let read = move || Scorer::read(&algorithm, &bytes);
-    let name = format!("reading model file {}", model.digest);
-    let scorer = context.background.run(&name, READ_TIMEOUT, read).await??;
+    let name = format!("model file {}", model.digest);
+    let scorer = super::load::read(context, &name, spec).await?;
     if !matches!(scorer, Scorer::Native(_)) {
         check_cluster(context)?;
     }
     external::check_node(context, &scorer)?;
-    scorer.check_signature(&spec.signature)
+    scorer.check_signature(&spec.signature)?;
+    check_format(context, &scorer, spec.verification.is_some())?;
+    if let Some(expected) = ExpectedOutputs::of(spec)? {
+        let scorer = external::start(
+            context,
+            (name.clone(), model_name),
+            scorer,
+            &external::process_files(spec),
+        )
+        .await?;
+        spec.verification = Some(Box::new(expected.verify(context, &name, scorer).await?.1));
+    }
+    Ok(())
+}
+
+/// Rejects formats that release 0.2 nodes cannot read until the upgrade is finalized, and Python models that cannot be verified.
+pub(crate) fn check_format(
+    context: &Context,
+    scorer: &Scorer,
+    has_expected_outputs: bool,
+) -> Result<(), Failure> {
+    let format = scorer.algorithm();
+    let is_new = scorer.is_python() || format == Format::Pipeline.name();
+    if is_new && context.control.current().version() < ClusterVersion::V3 {
+        let reason = format!(
+            "a {format} model requires cluster version 3; finish the upgrade with `covey upgrade finalize`"
+        );
+        return Err(Failure::invalid("file", reason));
+    }
+    match scorer.is_python() && !has_expected_outputs {
+        true => Err(Failure::invalid(
+            "expected",
+            "a Python model needs expected outputs; register it with `log_model`",
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Rejects a version whose signature does not match its feature service.

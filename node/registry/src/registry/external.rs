@@ -5,7 +5,8 @@ use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use covey_state::registry::{Artifact, VersionSpec};
 
-use crate::external::WorkDir;
+use crate::external::{SOCKET, WorkDir};
+use crate::python;
 use crate::scorer::Scorer;
 
 /// The subdirectory of the data directory for external processes.
@@ -19,6 +20,9 @@ pub fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failure> {
     let Scorer::External(model) = scorer else {
         return Ok(());
     };
+    if scorer.is_python() {
+        return python::worker(context, &[]).map(drop);
+    }
     let (state, hint) = if !context.config.allow_external_models {
         (
             "not allowed to run external models",
@@ -32,12 +36,17 @@ pub fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
-    Err(Failure::Rejected(Rejection::WrongState {
+    Err(node_rejection(context, state, hint))
+}
+
+/// A rejection that concerns only this node.
+pub(crate) fn node_rejection(context: &Context, state: &str, hint: &str) -> Failure {
+    Failure::Rejected(Rejection::WrongState {
         kind: NODE.to_owned(),
         name: context.groups.node().to_string(),
         state: state.to_owned(),
         hint: hint.to_owned(),
-    }))
+    })
 }
 
 /// Maps a node-specific load failure to an unavailable error, so that callers try other nodes.
@@ -56,10 +65,11 @@ pub fn map_node_rejection(failure: Failure) -> Failure {
     }
 }
 
-/// The files placed in the directory of a version's process: all except the description and the profile.
+/// The files placed in the directory of a version's process: all except the description, the profile and the expected outputs.
 pub fn process_files(spec: &VersionSpec) -> Vec<&Artifact> {
     let others = spec.artifacts.iter().skip(1);
-    others.filter(|file| Some(file.digest) != spec.profile).collect()
+    let own = [spec.profile, spec.verification.as_ref().map(|it| it.file)];
+    others.filter(|file| !own.contains(&Some(file.digest))).collect()
 }
 
 /// Starts an external model's process and waits until it is ready. Other models are returned unchanged. `name` identifies the
@@ -74,12 +84,23 @@ pub async fn start(
     let Scorer::External(external) = scorer else {
         return Ok(scorer);
     };
+    let invocation = match external.description().is_python() {
+        true => python::worker(context, &["serve", SOCKET])?,
+        false => external.description().invocation(),
+    };
+    let started = external
+        .start((name, model), invocation, workdir(context, files).await?)
+        .await?;
+    Ok(Scorer::External(Box::new(started)))
+}
+
+/// Creates a working directory with these files.
+pub(crate) async fn workdir(context: &Context, files: &[&Artifact]) -> Result<WorkDir, Failure> {
     let directory = WorkDir::new(&context.config.store_path(EXTERNAL_DIR)).await?;
     for file in files {
         directory
             .add(&file.name, &context.artifacts.load(file).await?)
             .await?;
     }
-    let started = external.start((name, model), directory).await?;
-    Ok(Scorer::External(Box::new(started)))
+    Ok(directory)
 }

@@ -24,6 +24,7 @@ impl Config {
                 self.receivers.names().collect::<Vec<_>>().join(" "),
             ),
             ("allow-external-models", is_on(self.allow_external_models)),
+            ("python-runtime", is_on(self.python_runtime.is_some())),
             ("finalize-upgrades", is_on(self.finalize_upgrades)),
             ("without-authentication", is_on(self.without_authentication)),
         ];

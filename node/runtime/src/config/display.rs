@@ -30,6 +30,9 @@ impl fmt::Display for Config {
         writeln!(f, "lease-reads = {}", self.lease_reads)?;
         writeln!(f, "finalize-upgrades = {}", self.finalize_upgrades)?;
         writeln!(f, "allow-external-models = {}", self.allow_external_models)?;
+        if let Some(python) = &self.python_runtime {
+            writeln!(f, "python-runtime = {:?}", python.display().to_string())?;
+        }
         writeln!(f, "allow-job-commands = {}", self.allow_job_commands)?;
         writeln!(f, "allow-job-images = {}", self.allow_job_images)?;
         let sources: Vec<String> = self.allowed_sources.iter().map(Address::to_string).collect();

@@ -76,6 +76,10 @@ pub struct Options {
     /// execute code as the node's OS user
     #[arg(long, env = "COVEY_ALLOW_EXTERNAL_MODELS", value_parser = BoolishValueParser::new())]
     pub allow_external_models: bool,
+    /// Run Python models with this interpreter, which must have the `covey` package. Anyone with the `run` permission on a model
+    /// can then execute code as the node's OS user
+    #[arg(long, env = "COVEY_PYTHON_RUNTIME", value_name = "PYTHON")]
+    pub python_runtime: Option<PathBuf>,
     /// Allow jobs to run commands as the node's OS user. Anyone with the `run` permission on jobs can then read the node's data
     /// and keys
     #[arg(long, env = "COVEY_ALLOW_JOB_COMMANDS", value_parser = BoolishValueParser::new())]
@@ -221,6 +225,7 @@ impl Options {
             lease_reads: self.lease_reads || file.lease_reads,
             finalize_upgrades: self.finalize_upgrades || file.finalize_upgrades,
             allow_external_models: self.allow_external_models || file.allow_external_models,
+            python_runtime: self.python_runtime.or(file.python_runtime),
             allow_job_commands: self.allow_job_commands || file.allow_job_commands,
             allow_job_images: self.allow_job_images || file.allow_job_images,
             allow_source: Some(self.allow_source)

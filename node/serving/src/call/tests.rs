@@ -23,7 +23,7 @@ const LINEAR: &[u8] = include_bytes!("../../../../data/formats/tests/data/onnx/l
 /// A model as a deployment serves it.
 pub(crate) fn load_model(file: &[u8]) -> LoadedVersion {
     let loaded = load_without_warm_up(file);
-    warm_up::run(&loaded).unwrap();
+    warm_up::run(&loaded, None).unwrap();
     loaded
 }
 

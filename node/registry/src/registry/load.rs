@@ -1,0 +1,48 @@
+//! Makes a stored version ready to score.
+
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_state::registry::{ModelVersion, VersionSpec};
+
+use super::external::{process_files, start};
+use crate::scorer::{READ_TIMEOUT, Scorer};
+use crate::verification::ExpectedOutputs;
+
+/// Reads a version's model, starts its process if it has one, and repeats its verification.
+pub async fn load(context: &Context, version: &ModelVersion) -> Result<Scorer, Failure> {
+    let (spec, name) = (
+        &version.spec,
+        format!("version {} of model `{}`", version.number, version.model),
+    );
+    let scorer = read(context, &name, spec).await?;
+    let scorer = start(
+        context,
+        (name.clone(), &version.model),
+        scorer,
+        &process_files(spec),
+    )
+    .await?;
+    let Some(expected) = ExpectedOutputs::of(spec)? else {
+        return Ok(scorer);
+    };
+    match expected.verify(context, &name, scorer).await {
+        Ok((scorer, _)) => Ok(scorer),
+        // It passed at registration, so the cause is on this node and not in the request.
+        Err(Failure::Invalid { reason, .. }) => Err(Failure::internal(format!("verifying {name}"), reason)),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Reads a version's model without starting a process.
+pub(super) async fn read(context: &Context, name: &str, spec: &VersionSpec) -> Result<Scorer, Failure> {
+    let file = spec
+        .artifacts
+        .first()
+        .ok_or_else(|| Failure::not_found("artifact", "model"))?;
+    let (bytes, algorithm) = (context.artifacts.load(file).await?, spec.algorithm.clone());
+    let read = move || Scorer::read(&algorithm, &bytes);
+    context
+        .background
+        .run(&format!("reading {name}"), READ_TIMEOUT, read)
+        .await?
+}
