@@ -61,7 +61,11 @@ def write_wire_code(protos: Path, target: Path) -> None:
         raise RuntimeError("protoc could not read the .proto files; its messages are above")
     public = target / "covey" / "v1"
     (public / "__init__.py").write_text(PUBLIC_INIT)
-    write_isolated_copy(public, target / "covey" / "_isolated")
+    isolated = target / "covey" / "_isolated"
+    write_isolated_copy(public, isolated)
+    descriptors = ["--include_imports", f"--descriptor_set_out={isolated / 'inference.pb'}"]
+    if protoc.main(["protoc", f"-I{protos}", *descriptors, "inference/service.proto"]) != 0:
+        raise RuntimeError("protoc could not read the Open Inference Protocol; its messages are above")
 
 
 def write_isolated_copy(public: Path, target: Path) -> None:

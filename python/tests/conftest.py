@@ -24,7 +24,7 @@ def _isolated_settings(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Non
 @pytest.fixture(scope="session")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
     """A client for a shared, initially empty node."""
-    with covey.start(tmp_path_factory.mktemp("nodes") / "node", timeout=60) as client:
+    with covey.start(tmp_path_factory.mktemp("nodes") / "node", timeout=60, python_runtime=True) as client:
         yield client
 
 

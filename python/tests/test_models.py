@@ -69,15 +69,17 @@ def test_served_predictions_match_the_source_library(
     client.apply(covey.Deployment(name=name, model=name, alias="champion"))
     predictions = client.predict(name, rows)
     expected = model.predict_proba(rows)[:, 1] if hasattr(model, "predict_proba") else model.predict(rows)
-    # scikit-learn is served as ONNX, whose sums are in another order.
+    # scikit-learn sums in another order.
     assert np.allclose(predictions["prediction"].to_numpy(), expected, rtol=1e-5, atol=1e-6)
     assert (predictions.model, predictions.version) == (name, logged.version)
 
 
-def test_a_pipeline_that_names_columns_needs_their_types(client: covey.Client) -> None:
-    with pytest.raises(covey.InvalidError, match="channel") as rejected:
-        client.log_model(mixed_type_pipeline().fit(ROWS, FRAUD), name="untyped")
-    assert "example" in rejected.value.next_step
+def test_a_pipeline_without_an_example_gets_its_types_from_its_encoders(client: covey.Client) -> None:
+    model = mixed_type_pipeline().fit(ROWS, FRAUD)
+    client.log_model(model, name="untyped")
+    client.apply(covey.Deployment(name="untyped", model="untyped", version=1))
+    served = client.predict("untyped", ROWS)["prediction"].to_numpy()
+    assert np.allclose(served, model.predict_proba(ROWS)[:, 1], rtol=1e-9)
 
 
 def test_a_model_trained_on_an_array_accepts_an_array(client: covey.Client) -> None:

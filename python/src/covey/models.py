@@ -1,39 +1,59 @@
-"""Registers in-memory models from other libraries."""
+"""Registers model objects from other libraries, after the server has verified their predictions."""
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal
 
 import pyarrow as pa
 
-from . import api, artifacts, effects
+from . import aliases, api, arguments, artifacts, declared, effects
+from .display import Card
 from .effects import Plan
-from .errors import Error, InvalidError
-from .tables import Rows, cast_table, to_parquet, to_table
+from .errors import InvalidError, PermissionDeniedError, StateError, warn
+from .importing import native, original
+from .importing.inputs import to_arrow
+from .runtime import stored
+from .tables import Rows, to_parquet
+from .wire import features_pb2 as features
 from .wire import registry_pb2 as registry
+
+# Errors about these fields concern one conversion, so another may succeed.
+_CONVERSION_ERROR = re.compile(r"(file|verification) is invalid")
 
 
 @dataclass(frozen=True)
-class Logged:
+class Verification(Card):
+    """The result of comparing a version's outputs with those of the original model."""
+
+    rows: int
+    relative_tolerance: float
+    absolute_tolerance: float
+    largest_difference: float
+
+    @classmethod
+    def of(cls, spec: registry.VersionSpec) -> Verification | None:
+        """The verification of a version, if it has one."""
+        if not spec.HasField("verification"):
+            return None
+        result = spec.verification
+        return cls(
+            result.rows, result.relative_tolerance, result.absolute_tolerance, result.largest_difference
+        )
+
+
+@dataclass(frozen=True)
+class Logged(Card):
     """A version of a model in the registry."""
 
     model: str
     version: int
     # The names of its inputs, in the order of the model.
     inputs: list[str]
-
-
-@dataclass(frozen=True)
-class _SerializedModel:
-    """A model serialized by its own library."""
-
-    file: str
-    data: bytes
-    inputs: list[str]
+    runtime: Literal["native", "python"] = field(default="native", compare=False)
+    verification: Verification | None = field(default=None, compare=False)
 
 
 def log_model(
@@ -43,32 +63,56 @@ def log_model(
     alias: str | None = None,
     service: str | None = None,
     service_revision: int | None = None,
-    inputs: Sequence[str] = (),
+    inputs: arguments.Names = (),
     example: Rows | None = None,
+    method: str | None = None,
+    classes: Iterable[object] = (),
+    runtime: Literal["auto", "native", "python"] = "auto",
+    tolerance: float = original.TOLERANCE,
+    requirements: arguments.Names = (),
+    memory: str | None = None,
 ) -> Plan[Logged]:
-    """Registers an XGBoost, LightGBM, CatBoost or scikit-learn model, with bit-identical predictions.
+    """Registers a model if Covey reproduces its predictions on the example and on generated probes.
 
     Args:
-        model: The trained model, or a scikit-learn pipeline (which requires the `skl2onnx` package).
+        model: A fitted estimator or pipeline, a function of a DataFrame, an ONNX model or an MLflow pyfunc.
         name: The registered model's name. It is created if it does not exist.
         alias: An alias to point to the new version, such as the one that a deployment serves.
         service: The feature service that provides the inputs. Without one, callers pass them to `predict`.
         service_revision: The revision that the model was trained on, from `TrainingSet.service_revision`.
             Defaults to the current definitions.
         inputs: Input names in model order. Defaults to the names used in training.
-        example: Example inputs, such as the training set. Used as the drift reference and to infer
-            scikit-learn input types.
+        example: Example inputs, such as the training set. They provide the input types and the drift
+            reference, and up to 2,000 of them are stored with the version.
+        method: The method to serve. Defaults to `predict_proba`, or else `predict`.
+        classes: The class names of a model that has no `classes_`.
+        runtime: `auto` uses the Python runtime only if no native conversion passes verification.
+        tolerance: The allowed relative difference from the original's outputs.
+        requirements: For the Python runtime: pip requirements besides the detected ones.
+        memory: For the Python runtime: the worker's memory limit. Defaults to `2GiB`.
     """
-    rows = None if example is None else to_table(example)
-    saved = _serialize(model, rows, list(inputs))
-    reference = None
-    if rows is not None:
-        available = [each for each in saved.inputs if each in rows.column_names]
-        reference = yield from artifacts.upload(
-            "reference.parquet", to_parquet(cast_table(rows.select(available) if available else rows))
-        )
-    file = yield from artifacts.upload(saved.file, saved.data)
-    return (yield from register(name, file, (service, service_revision), saved.inputs, reference, alias))
+    if runtime not in ("auto", "native", "python"):
+        raise InvalidError(f"runtime: `{runtime}` is unknown", "use `auto`, `native` or `python`")
+    names, packages = arguments.names("inputs", inputs), arguments.names("requirements", requirements)
+    types = (yield from _feature_types(service)) if service else {}
+    recorded = original.record(
+        model, original.Options(example, names, method, list(classes), tolerance, types)
+    )
+    request = _request(name, (service, service_revision), recorded.names, alias)
+    yield from _upload_rows(recorded, request)
+    result: Logged | str = "" if runtime == "python" else (yield from _import_native(recorded, request))
+    if isinstance(result, str):
+        why = result and f"the {type(model).__name__} cannot be served natively: {result}"
+        if runtime == "native":
+            raise InvalidError(why, 'pass runtime="auto" to use the Python runtime')
+        files = stored.describe(recorded.predictor.signature, memory)
+        files |= stored.serialize(recorded.predictor, packages)
+        result = yield from _import_python(recorded, request, files, why)
+    if result.verification is None:
+        warn("the version is unverified, because the cluster has not been upgraded to version 3")
+    if alias:
+        yield from aliases.wait_until_served(name, alias, result.version)
+    return result
 
 
 def register(
@@ -80,100 +124,84 @@ def register(
     alias: str | None,
 ) -> Plan[Logged]:
     """Registers an uploaded file as the next version of a model. `service` is a name and a revision."""
-    request = registry.ImportModelRequest(
+    request = _request(name, service, inputs, alias)
+    if reference is not None:
+        request.reference.CopyFrom(reference)
+    return (yield from _import(request, file))
+
+
+def _request(
+    name: str, service: tuple[str | None, int | None], inputs: Sequence[str], alias: str | None
+) -> registry.ImportModelRequest:
+    return registry.ImportModelRequest(
         model=name,
-        file=file,
         service=service[0] or "",
         service_revision=service[1] or 0,
         inputs=inputs,
-        reference=reference,
         alias=alias or "",
     )
-    version = yield from effects.call(api.IMPORT_MODEL, request, is_long=True)
-    return Logged(version.model, version.number, [field.name for field in version.spec.signature])
 
 
-def _serialize(model: Any, rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
-    """Serializes a model in its library's format, detecting the library from the model's classes."""
-    libraries = {kind.__module__.partition(".")[0] for kind in type(model).__mro__}
-    for library, save in _SAVERS.items():
-        if library in libraries:
-            try:
-                return save(model, rows, inputs)
-            except Error:
-                raise
-            except Exception as error:
-                # Each library raises its own exceptions for untrained or unserializable models.
-                reason = f"the {type(model).__name__} cannot be serialized: {error}"
-                raise InvalidError(reason, "train it first, or remove the unsupported component") from error
-    next_step = (
-        "pass an XGBoost, LightGBM, CatBoost or scikit-learn model, or register its file with covey.Model"
-    )
-    raise InvalidError(f"unsupported model type {type(model).__module__}.{type(model).__name__}", next_step)
-
-
-def _save_xgboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
-    booster = model.get_booster() if hasattr(model, "get_booster") else model
-    return _SerializedModel(
-        "model.ubj", bytes(booster.save_raw("ubj")), inputs or list(booster.feature_names or ())
-    )
-
-
-def _save_lightgbm(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
-    booster = getattr(model, "booster_", model)
-    return _SerializedModel("model.txt", booster.model_to_string().encode(), inputs)
-
-
-def _save_catboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
-    with tempfile.TemporaryDirectory() as directory:
-        path = Path(directory) / "model.json"
-        model.save_model(str(path), format="json")
-        return _SerializedModel(path.name, path.read_bytes(), inputs)
-
-
-def _save_sklearn(model: Any, rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
+def _feature_types(service: str) -> Plan[dict[str, pa.DataType]]:
+    """The types of a service's request features and view columns, if the caller may see them."""
+    types = dict((yield from declared.service_inputs(service)).types)
     try:
-        from skl2onnx import to_onnx
-    except ImportError:
-        next_step = "pip install skl2onnx, and retry"
-        raise InvalidError("a scikit-learn model requires the package `skl2onnx`", next_step) from None
-    names = inputs or [str(name) for name in getattr(model, "feature_names_in_", ())]
-    names = names or [f"x{index}" for index in range(model.n_features_in_)]
-    options = {id(model): {"zipmap": False}} if hasattr(model, "predict_proba") else None
-    converted = to_onnx(model, initial_types=_tensors(model, rows, names), options=options)
-    return _SerializedModel("model.onnx", converted.SerializeToString(), names)
+        catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
+    except PermissionDeniedError:
+        return types
+    for view in (each.view for found in catalog.services if found.name == service for each in found.views):
+        columns = yield from declared.view_columns(view, ())
+        types |= {f"{view}__{column}": kind for column, kind in columns.items()}
+    return {name: kind for name, kind in types.items() if kind in (pa.string(), pa.int64(), pa.bool_())}
 
 
-def _tensors(model: Any, rows: pa.Table | None, names: list[str]) -> list[tuple[str, Any]]:
-    """Returns the ONNX inputs: one tensor, or one per column if the model selects columns by name."""
-    from skl2onnx.common import data_types as onnx
-
-    if not _selects_columns(model):
-        return [("inputs", onnx.FloatTensorType([None, len(names)]))]
-    missing = set(names) - set(rows.column_names if rows is not None else ())
-    if missing or rows is None:
-        reason = f"the types of the columns {', '.join(sorted(missing))} are not known"
-        raise InvalidError(reason, "pass sample rows with these columns to log_model(..., example=...)")
-    tensor_types = {
-        pa.string(): onnx.StringTensorType,
-        pa.int64(): onnx.Int64TensorType,
-        pa.bool_(): onnx.BooleanTensorType,
-    }
-    columns = cast_table(rows.select(names)).schema
-    return [
-        (column.name, tensor_types.get(column.type, onnx.FloatTensorType)([None, 1])) for column in columns
-    ]
+def _upload_rows(recorded: original.Original, request: registry.ImportModelRequest) -> Plan[None]:
+    rows = yield from artifacts.upload(original.EXPECTED_FILE, recorded.expected_file())
+    request.expected.rows.CopyFrom(rows)
+    request.expected.relative_tolerance = recorded.relative_tolerance
+    request.expected.absolute_tolerance = recorded.absolute_tolerance
+    if recorded.example is not None:
+        data = to_parquet(to_arrow(recorded.example, recorded.names))
+        request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", data)))
 
 
-def _selects_columns(model: Any) -> bool:
-    """Whether a pipeline's steps select columns by name."""
-    parts = [step for _, step in getattr(model, "steps", ())]
-    return hasattr(model, "transformers") or any(_selects_columns(part) for part in parts)
+def _import_native(recorded: original.Original, request: registry.ImportModelRequest) -> Plan[Logged | str]:
+    """Registers the first conversion that passes verification, or returns why there is none."""
+    reasons = []
+    try:
+        for conversion in recorded.conversions():
+            file = yield from artifacts.upload(conversion.file, conversion.data)
+            try:
+                return (yield from _import(request, file))
+            except InvalidError as error:
+                if not _CONVERSION_ERROR.match(error.reason):
+                    raise
+                reasons.append(recorded.with_row(error.reason))
+    except native.UnsupportedError as error:
+        reasons.append(str(error))
+    return reasons[0]
 
 
-_SAVERS: dict[str, Callable[[Any, pa.Table | None, list[str]], _SerializedModel]] = {
-    "xgboost": _save_xgboost,
-    "lightgbm": _save_lightgbm,
-    "catboost": _save_catboost,
-    "sklearn": _save_sklearn,
-}
+def _import_python(
+    recorded: original.Original, request: registry.ImportModelRequest, files: dict[str, bytes], why: str
+) -> Plan[Logged]:
+    description = yield from artifacts.upload(stored.DESCRIPTION, files.pop(stored.DESCRIPTION))
+    for name, data in files.items():
+        request.files.append((yield from artifacts.upload(name, data)))
+    try:
+        return (yield from _import(request, description))
+    except (InvalidError, PermissionDeniedError, StateError) as error:
+        reason = f"{why}{why and '. '}Python runtime: {recorded.with_row(error.reason)}"
+        # Callers expect `InvalidError` for a model that cannot be served.
+        kind = PermissionDeniedError if isinstance(error, PermissionDeniedError) else InvalidError
+        raise kind(reason, error.next_step, error.code) from None
+
+
+def _import(request: registry.ImportModelRequest, file: registry.Artifact) -> Plan[Logged]:
+    request.file.CopyFrom(file)
+    version = yield from effects.call(api.IMPORT_MODEL, request, is_long=True)
+    spec, inputs = version.spec, [each.name for each in version.spec.signature]
+    is_python = spec.algorithm == "python"
+    return Logged(
+        version.model, version.number, inputs, "python" if is_python else "native", Verification.of(spec)
+    )

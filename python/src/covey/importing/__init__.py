@@ -1,0 +1,1 @@
+"""Converts Python model objects into verified model versions."""

@@ -1,0 +1,100 @@
+"""Generates rows on which a conversion is likely to differ from its original."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from .predictor import Columns, take
+from .signature import Input
+
+# Split thresholds, sentinels and categories, by input position.
+Notable: TypeAlias = Mapping[int, Sequence[float | str]]
+
+_SENTINELS = (0.0, -1.0, -999.0)
+_UNSEEN = "covey-unseen"
+_SYNTHETIC_ROWS = 200
+# How many rows receive each value, if the budget allows it.
+_REPEATS = 4
+# Calls to separate the rows that a model accepts from those that it rejects.
+_CALLS_MAX = 48
+
+
+def synthetic(inputs: Sequence[Input], notable: Notable) -> Columns:
+    """Substitutes for an example."""
+    random = np.random.default_rng(0)
+
+    def column(position: int, spec: Input) -> Any:
+        known = _known(spec, notable.get(position, ()))
+        if spec.is_text:
+            return random.choice(np.array(known or ["a", "b", "1"], dtype=object), _SYNTHETIC_ROWS)
+        values = np.array(known, dtype=float) if known else random.uniform(0, 3, _SYNTHETIC_ROWS)
+        return _representable(spec, random.choice(values, _SYNTHETIC_ROWS))
+
+    return [column(position, spec) for position, spec in enumerate(inputs)]
+
+
+def variations(inputs: Sequence[Input], base: Columns, notable: Notable, budget: int) -> Iterator[Columns]:
+    """Yields batches of about `budget` rows in total. Each row is a base row with one value replaced."""
+    random = np.random.default_rng(0)
+    missing = [[None if spec.is_text else np.nan] for spec in inputs]
+    unusual = [[_UNSEEN, ""] if spec.is_text else _representable(spec, _SENTINELS) for spec in inputs]
+    edges = [_edges(spec, notable.get(position, ())) for position, spec in enumerate(inputs)]
+    kinds: list[tuple[Any, int]] = [(missing, budget // 4), (unusual, budget // 4), (edges, budget // 2)]
+    for values, rows in kinds:
+        cells = [(position, value) for position, each in enumerate(values) for value in each]
+        if not cells or not rows:
+            continue
+        chosen = np.sort(np.resize(random.permutation(len(cells)), min(rows, _REPEATS * len(cells))))
+        batch = take(base, random.integers(len(base[0]), size=len(chosen)))
+        for row, cell in enumerate(chosen):
+            position, value = cells[cell]
+            batch[position][row] = value
+        yield batch
+
+
+def accepted(call: Callable[[Columns], object], rows: Columns) -> Columns:
+    """Returns rows for which `call` raises no exception, found by bisection."""
+    pending, kept = deque([np.arange(len(rows[0]))]), np.zeros(len(rows[0]), dtype=bool)
+    for _ in range(_CALLS_MAX):
+        if not pending:
+            break
+        part = pending.popleft()
+        try:
+            call(take(rows, part))
+        except Exception:
+            # Libraries reject missing and unknown values with exceptions of their own.
+            pending.extend(np.array_split(part, 2) if len(part) > 1 else ())
+        else:
+            kept[part] = True
+    return take(rows, kept)
+
+
+def _known(spec: Input, notable: Sequence[float | str]) -> list[Any]:
+    values: list[Any] = [each for each in spec.categories or notable if isinstance(each, str) == spec.is_text]
+    return values if spec.is_text else [each for each in values if abs(each) < np.finfo(np.float32).max]
+
+
+def _edges(spec: Input, notable: Sequence[float | str]) -> Any:
+    """The notable values, and for numbers their nearest neighbors."""
+    known = _known(spec, notable)
+    if spec.is_text:
+        return known
+    values = np.array(known, dtype=float)
+    if spec.dtype.startswith("float"):
+        # Libraries disagree on subnormal numbers, which real inputs do not contain.
+        narrow = values[np.abs(values) > 1e-30].astype(np.float32)
+        near = [np.nextafter(narrow, np.float32(limit)) for limit in (-np.inf, np.inf)]
+    else:
+        near = [values - 1, values + 1]
+    return np.unique(_representable(spec, np.concatenate([values, *near])))
+
+
+def _representable(spec: Input, values: Any) -> Any:
+    """Rounds numbers to values that an input's type can hold."""
+    if spec.dtype.startswith("float"):
+        return np.asarray(values).astype(spec.dtype).astype(float)
+    return np.clip(np.rint(values), *((0, 1) if spec.dtype == "bool" else (-(2**53), 2**53))) + 0.0

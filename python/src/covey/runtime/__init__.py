@@ -1,0 +1,1 @@
+"""The worker process in which a node runs Python models."""

@@ -1,0 +1,72 @@
+"""A model is served only if Covey reproduces its outputs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+from lightgbm import LGBMClassifier, LGBMRegressor
+
+import covey
+
+RANDOM = np.random.default_rng(3)
+ROWS = pd.DataFrame({"debt": RANDOM.uniform(1, 100, 300), "age": RANDOM.integers(18, 80, 300)})
+
+
+def regressor() -> Any:
+    return LGBMRegressor(n_estimators=5, verbose=-1).fit(ROWS, ROWS["debt"])
+
+
+def test_the_result_is_stored_with_the_version(client: covey.Client) -> None:
+    with_example = client.log_model(regressor(), name="verified", example=ROWS).verification
+    without_example = client.log_model(regressor(), name="verified").verification
+    assert with_example
+    assert with_example.rows > len(ROWS)
+    assert (with_example.relative_tolerance, with_example.largest_difference) == (1e-5, 0)
+    assert without_example
+    assert without_example.rows > 200
+
+
+@pytest.mark.parametrize(("value", "shown"), [(np.nan, "None"), (-999, "-999.0")])
+def test_a_difference_outside_the_example_is_found(client: covey.Client, value: float, shown: str) -> None:
+    model = regressor()
+    predict = model.predict
+    # The exported trees do not include this step.
+    model.predict = lambda rows: predict(rows.assign(debt=rows["debt"].replace(value, 90.0)))
+    with pytest.raises(covey.InvalidError, match=f"the original returns .*'debt': {shown}"):
+        client.log_model(model, name="differing", alias="live", example=ROWS, runtime="native")
+    with pytest.raises(covey.NotFoundError):
+        client.load_model("differing", 1)
+
+
+def test_class_labels_are_the_models_own(client: covey.Client) -> None:
+    model = LGBMClassifier(n_estimators=5, verbose=-1).fit(ROWS, (ROWS["debt"] // 34).astype(int) + 1)
+    assert client.log_model(model, name="graded", alias="live", example=ROWS).runtime == "native"
+    client.apply(covey.Deployment(name="graded", model="graded", alias="live"))
+    labels = client.predict("graded", ROWS)["label"].to_pylist()
+    assert labels == [str(label) for label in model.predict(ROWS)]
+
+
+@pytest.mark.parametrize(
+    ("model", "options", "reason"),
+    [
+        (lambda rows: rows["debt"] - rows["debt"].mean(), {}, "depends on the other rows"),
+        (lambda rows: RANDOM.random(len(rows)), {}, "is random"),
+        (lambda rows: rows["id"] % 2, {"example": pd.DataFrame({"id": [2**60 + 1]})}, "id: int64"),
+        (lambda rows: np.where(rows["age"] > 0, "yes", "no"), {}, "labels such as `yes`"),
+        (lambda rows: rows["debt"], {"example": None}, "example"),
+        (lambda rows: rows["debt"], {"inputs": ["income"]}, "no column `income`"),
+        (lambda rows: rows["debt"], {"tolerance": -1}, "tolerance: -1"),
+        (lambda rows: rows["debt"], {"method": "score"}, "no method `score`"),
+        (lambda rows: rows["debt"], {"requirements": ["--upgrade"]}, "`--upgrade`"),
+        (lambda rows: rows["debt"], {"memory": "1MiB"}, "memory"),
+    ],
+)
+def test_a_model_that_cannot_be_verified_is_rejected(
+    client: covey.Client, model: Any, options: dict[str, Any], reason: str
+) -> None:
+    arguments: dict[str, Any] = {"example": ROWS, **options}
+    with pytest.raises(covey.InvalidError, match=reason):
+        client.log_model(model, name="unverifiable", **arguments)
