@@ -37,11 +37,15 @@ class Browser:
         os.close(responses)
         self._buffer, self._request_id, self._session = b"", 0, ""
         self.errors: list[str] = []
-        pages = self.call("Target.getTargets")["targetInfos"]
-        page = next(target["targetId"] for target in pages if target["type"] == "page")
+        page = poll(self._first_tab, "about:blank")
         self._session = self.call("Target.attachToTarget", targetId=page, flatten=True)["sessionId"]
         for domain in ("Runtime", "Log", "Page"):
             self.call(f"{domain}.enable")
+
+    def _first_tab(self) -> str | None:
+        """The tab's target ID. Chromium may respond before it has opened the tab."""
+        targets = self.call("Target.getTargets")["targetInfos"]
+        return next((str(each["targetId"]) for each in targets if each["type"] == "page"), None)
 
     def call(self, method: str, **parameters: object) -> dict[str, Any]:
         """Sends a DevTools command and returns its result."""

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from browser import Browser, call_api, needs_chromium
+from browser import Browser, call_api, needs_chromium, poll
 
 import covey
 
@@ -136,7 +136,7 @@ def test_a_secured_web_ui_requires_a_token_and_keeps_it_for_the_tab(browser: Bro
         assert "covey token create" in browser.open(address, "Sign in")
         field, button = "document.getElementById('token')", "document.querySelector('#content button')"
         browser.run(f"{field}.value = 'covey_made-up'; {button}.click()")
-        browser.wait_for("token")
+        poll(lambda: browser.run("document.querySelector('.login .error')?.textContent"), "the rejection")
         browser.run(f"{field}.value = 'covey_{secret.hex()}'; {button}.click()")
         browser.wait_for("Needs attention")
         assert browser.run("localStorage.length") == 0

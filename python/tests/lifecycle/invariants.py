@@ -29,7 +29,10 @@ def check(project: Project) -> None:
 
 def check_doctor(project: Project, reported: set[str]) -> None:
     """Follows `check`, which has shown that the deployment serves."""
-    require(Invariant.DOCTOR, project.deployment not in reported, "it reports a deployment that serves")
+    name, detail = project.deployment, "it reports a deployment that serves"
+    # A busy node counts as unreachable whenever its report takes more than a second.
+    if name in reported:
+        eventually(lambda: require(Invariant.DOCTOR, name not in project.cluster.cannot_serve(), detail))
 
 
 def _rows(points: list[Point]) -> pa.Table:
