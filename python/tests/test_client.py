@@ -134,6 +134,9 @@ def test_objects_are_listed_described_and_deleted(client: covey.Client) -> None:
     assert client.get("monitor", name)["window"] == dt.timedelta(days=1)
     assert client.get("view", "nb")["columns"][0]["data_type"] == "float64"
     assert client.get("dataset", name)["spine"]["view"]["from"].isoformat() == "2026-01-01T00:00:00+00:00"
+    with pytest.raises(covey.NotFoundError, match="nb_absent"):
+        client.list("model", "nb_absent")
+    kind: Any
     for kind in get_args(Kind):
         assert client.list(kind).to_pandas().columns[0] in ("name", "id")
         with pytest.raises(covey.NotFoundError, match="nb_absent"):
@@ -195,6 +198,8 @@ def test_a_version_that_cannot_take_over_is_reported(client: covey.Client, tmp_p
     assert client.predict(name, np.ones((1, 2))).version == 2
     assert len(client.predict_all(name, np.ones((3, 2)))) == 3
     assert client.list("model", name)["status"].to_pylist() == ["unverified", "verified"]
+    _import(client, tmp_path / "model.txt", name, "a")
+    assert client.predict(name, {"a": 1}).version == 1
 
 
 @pytest.mark.parametrize(
@@ -230,6 +235,8 @@ def test_a_job_is_found_by_its_id(client: covey.Client) -> None:
     _train(client, "nb_job", job="nb-job")
     assert "nb-job" in client.list("job")["id"].to_pylist()
     assert client.wait_for_job("nb-job")["state"] == client.get("job", "nb-job")["state"] == "succeeded"
+    assert "in_sample_accuracy" in client.get("job", "nb-job")["metrics"]
+    assert "in_sample_accuracy" in client.list("model", "nb_job").columns
     with pytest.raises(covey.StateError):
         client.cancel_job("nb-job")
 

@@ -71,6 +71,7 @@ from .errors import (
     UnsupportedError,
 )
 from .local import LocalModel
+from .models import Verification
 from .splitting import split_by_time
 from .view_inference import infer_view
 
@@ -228,6 +229,7 @@ __all__ = [
     "UnauthenticatedError",
     "UnavailableError",
     "UnsupportedError",
+    "Verification",
     "connect",
     "connect_async",
     "infer_view",

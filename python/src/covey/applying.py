@@ -228,6 +228,7 @@ def _apply_model(model: Model) -> Plan[int]:
     logged = yield from models.register(
         model.name, file, (model.service, None), model.inputs, reference, model.alias
     )
+    yield from aliases.wait_until_served(model.name, model.alias, logged.version)
     return logged.version
 
 

@@ -6,8 +6,13 @@ from . import api, effects, training
 from .aliases import wait_until_served
 from .effects import Plan
 from .progress import ProgressCallback, progress_callback
-from .records import Record, to_record
+from .records import Record, label_metrics, to_record
 from .wire import training_pb2
+
+
+def get_job(job: str) -> Plan[Record]:
+    """Describes a job."""
+    return _describe((yield from effects.call(api.GET_JOB, training_pb2.GetJobRequest(id=job))))
 
 
 def wait_for_job(job: str, *, progress: bool | ProgressCallback = True) -> Plan[Record]:
@@ -20,14 +25,19 @@ def wait_for_job(job: str, *, progress: bool | ProgressCallback = True) -> Plan[
     found = yield from effects.call(api.GET_JOB, training_pb2.GetJobRequest(id=job))
     finished = yield from training.wait_for_success(found, progress_callback(progress))
     yield from wait_until_served(finished.spec.model, finished.spec.alias, finished.version)
-    return to_record(finished)
+    return _describe(finished)
 
 
 def cancel_job(job: str) -> Plan[Record]:
     """Cancels a job by ID and returns it. Interrupting `train` or `predict_all` leaves its job running."""
-    return to_record((yield from effects.call(api.CANCEL_JOB, training_pb2.GetJobRequest(id=job))))
+    return _describe((yield from effects.call(api.CANCEL_JOB, training_pb2.GetJobRequest(id=job))))
 
 
 def job_log(job: str) -> Plan[str]:
     """Returns the last 128 KiB of a custom job's output."""
     return (yield from effects.call(api.GET_JOB_LOG, training_pb2.GetJobRequest(id=job))).text
+
+
+def _describe(job: training_pb2.Job) -> Record:
+    is_training = not (job.spec.HasField("batch") or job.spec.HasField("run"))
+    return label_metrics(to_record(job)) if is_training else to_record(job)

@@ -57,7 +57,8 @@ def timestamp_micros(field: str, timestamp: Timestamp) -> int:
         except ValueError:
             next_step = "use a format such as 2026-01-01T12:00:00Z or 2026-01-01"
             raise InvalidError(f"{field}: `{timestamp}` is not a valid timestamp", next_step) from None
-    if not isinstance(parsed, date):
+    # The pandas `NaT` is a datetime that differs from itself.
+    if not isinstance(parsed, date) or parsed != parsed:
         raise InvalidError(
             f"{field}: `{timestamp}` is not a valid timestamp", "pass a string, a date or a datetime"
         )

@@ -11,7 +11,7 @@ from typing import Any, Literal, TypeAlias
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
 
-from . import api, datasets, effects, versions
+from . import api, datasets, effects, jobs, versions
 from .arguments import check_version
 from .declared import invalidate_schemas
 from .effects import Method, Plan
@@ -25,7 +25,6 @@ from .wire import features_pb2 as features
 from .wire import monitoring_pb2 as monitoring
 from .wire import serving_pb2 as serving
 from .wire import sources_pb2 as sources
-from .wire import training_pb2 as training
 
 Kind: TypeAlias = Literal[
     "namespace",
@@ -129,7 +128,7 @@ def get(kind: Kind, name: str, version: int | None = None, *, alias: str | None 
     if kind == "dataset":
         return to_record((yield from datasets.find(name, version)))
     if kind == "job":
-        return to_record((yield from effects.call(api.GET_JOB, training.GetJobRequest(id=name))))
+        return (yield from jobs.get_job(name))
     if kind == "deployment":
         return _deployment((yield from find_deployment(name)))
     for record in (yield from _records(kind)):

@@ -41,6 +41,16 @@ def to_record(message: Message) -> Record:
     return record
 
 
+def label_metrics(record: Record) -> Record:
+    """Prefixes the training metrics that were computed on the training rows with `in_sample_`."""
+    held_out = ("holdout_", "validation_")
+    metrics = {
+        name if name.startswith(held_out) else f"in_sample_{name}": value
+        for name, value in record["metrics"].items()
+    }
+    return Record(record, metrics=metrics)
+
+
 def to_frame(records: Sequence[Mapping[str, Any]], columns: Iterable[str]) -> Frame:
     """Selects fields as columns."""
     return Frame(pa.table({name: [each.get(name) for each in records] for name in columns}))

@@ -41,6 +41,10 @@ def to_table(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
         table = pa.Table.from_batches([rows])
     elif type(rows).__module__.partition(".")[0] == "pandas" and hasattr(rows, "columns"):
         table = _from_pandas(rows)
+    elif type(rows).__module__.partition(".")[0] == "pandas" and type(rows).__name__ == "Series":
+        raise InvalidError(
+            "rows cannot be of type Series", "pass `to_frame()` for a column or a mapping for a row"
+        )
     elif hasattr(rows, "__arrow_c_stream__"):
         table = pa.table(rows)
     elif isinstance(rows, np.ndarray):

@@ -7,7 +7,7 @@ from .arguments import check_version
 from .effects import Plan
 from .errors import InvalidError, NotFoundError, PermissionDeniedError
 from .frame import Frame
-from .records import Record, to_frame, to_record
+from .records import Record, label_metrics, to_frame, to_record
 from .wire import registry_pb2 as registry
 
 _COLUMNS = ("version", "aliases", "algorithm", "status", "service", "dataset", "created_at", "created_by")
@@ -51,7 +51,10 @@ def _aliases(model: str) -> Plan[dict[str, int] | None]:
         reply = yield from effects.call(api.LIST_MODELS, registry.ListModelsRequest())
     except PermissionDeniedError:
         return None
-    return next((dict(each.aliases) for each in reply.models if each.name == model), {})
+    for each in reply.models:
+        if each.name == model:
+            return dict(each.aliases)
+    raise NotFoundError(f"model `{model}` does not exist", 'see client.list("model")')
 
 
 def _describe(version: registry.ModelVersion, aliases: dict[str, int] | None) -> Record:
@@ -61,7 +64,7 @@ def _describe(version: registry.ModelVersion, aliases: dict[str, int] | None) ->
         "model": version.model,
         "version": number,
         "aliases": None if aliases is None else sorted(name for name in aliases if aliases[name] == number),
-        "status": "verified" if fields.get("verification") else "trained" if lineage.job else "unverified",
+        "status": "verified" if fields["verification"] else "trained" if lineage.job else "unverified",
         "dataset": f"{lineage.dataset}@{lineage.dataset_version}" if lineage.dataset else None,
     }
-    return Record(summary | fields)
+    return Record(summary | (label_metrics(fields) if lineage.job else fields))
