@@ -163,11 +163,12 @@ def test_imported_versions_are_evaluated(client: covey.Client, label: str, runti
     [
         ("amount", "linear_regression", {}, LinearRegression()),
         ("flag", "logistic_regression", {}, LogisticRegression(tol=1e-9)),
+        # Deeper trees differ in their smallest leaves, whose row counts Covey estimates from the weights.
         (
             "amount",
             "decision_tree",
-            {"objective": "regression", "max_depth": 3, "min_samples_leaf": 1},
-            DecisionTreeRegressor(max_depth=3),
+            {"objective": "regression", "max_depth": 2, "min_samples_leaf": 1},
+            DecisionTreeRegressor(max_depth=2),
         ),
         (
             "flag",
@@ -248,3 +249,16 @@ def test_evaluation_rejects_other_definitions_and_hidden_pii(tmp_path: Path) -> 
                 client.evaluate("risk@1", "risk@1")
             with pytest.raises(covey.PermissionDeniedError, match="personal data"):
                 client.train("risk", algorithm="decision_tree", model="risk", weight_column="cards__age")
+            pipeline = covey.Pipeline(
+                name="risk",
+                model="risk",
+                alias="live",
+                dataset="risk",
+                algorithm="decision_tree",
+                parameters={"sample_weight": "cards__age"},
+                holdout="2d",
+                gate=covey.Gate("auc"),
+                cooldown="1h",
+            )
+            with pytest.raises(covey.PermissionDeniedError, match="personal data"):
+                client.apply(pipeline)

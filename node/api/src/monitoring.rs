@@ -146,6 +146,7 @@ impl Monitoring for MonitoringApi {
     ) -> Result<Response<v1::Pipeline>, Status> {
         let caller = Caller::of(&request);
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
+        let pii_policy = Guard::pii_policy(request.extensions());
         let pipeline = request.into_inner().pipeline.unwrap_or_default();
         let mut pipeline = Pipeline::try_from(pipeline).map_err(Failure::from)?;
         if let Some(program) = &mut pipeline.run {
@@ -157,6 +158,7 @@ impl Monitoring for MonitoringApi {
                 program,
             )?;
         }
+        crate::training::check_pipeline_weights(&self.context, &caller, &pipeline, &pii_policy).await?;
         let pipeline = pipelines::apply(&self.context, &caller, pipeline).await?;
         Ok(Response::new(pipeline.into()))
     }

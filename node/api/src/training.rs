@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_auth::PiiPolicy;
+use covey_auth::{PiiPolicy, spine_view};
 use covey_features::dataset;
 use covey_http::admission::Guard;
 use covey_http::masking::{self, HiddenInJob};
@@ -13,7 +13,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::job::{Job, JobSpec};
-use covey_training::custom_jobs;
+use covey_state::pipeline::Pipeline;
+use covey_training::{WEIGHT_PARAMETERS, custom_jobs};
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
@@ -233,6 +234,27 @@ impl Training for TrainingApi {
         let evaluation = covey_training::evaluate_dataset(&self.context, &caller, &request, &manifest);
         Ok(Response::new(evaluation.await?))
     }
+}
+
+/// Rejects a pipeline whose sample weights are hidden from the caller, because pipelines train on unmasked data.
+pub(crate) async fn check_pipeline_weights(
+    context: &Context,
+    caller: &Caller,
+    pipeline: &Pipeline,
+    pii_policy: &PiiPolicy,
+) -> Result<(), Failure> {
+    for name in WEIGHT_PARAMETERS {
+        let Some(column) = pipeline.text_parameters.get(name) else {
+            continue;
+        };
+        let versions = dataset::list(context, caller, &pipeline.dataset).await?;
+        let view = versions.last().and_then(|newest| spine_view(&newest.spec.spine));
+        if pii_policy.hides_column(view, column) {
+            let reason = format!("{name} `{column}` has personal data that you may not see");
+            return Err(Failure::Denied { reason });
+        }
+    }
+    Ok(())
 }
 
 fn hidden_dataset_error(dataset: &str) -> Failure {

@@ -47,7 +47,7 @@ pub use evaluate::{column, evaluate, time_column};
 pub use evaluation::evaluate_dataset;
 pub use fitting::serve as serve_fit;
 pub use grower::grow;
-pub use options::weight_column;
+pub use options::{WEIGHT_PARAMETERS, weight_column};
 pub use progress::{collect as progress, local_progress};
 pub use supervisor::spawn;
 pub use worker::train;

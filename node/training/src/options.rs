@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use covey_runtime::error::Failure;
 use covey_state::job::JobSpec;
 
+/// The names of the parameter that selects the column of sample weights.
+pub const WEIGHT_PARAMETERS: [&str; 2] = ["weight_column", "sample_weight"];
 /// The string that stands for Python's `None` and YAML's `null`.
 const NONE: &str = "None";
 /// The names of the depth limit, which `None` lifts.
@@ -67,7 +69,7 @@ impl Options {
                 return Err(invalid("random_state", reason));
             }
         }
-        for name in ["weight_column", "sample_weight"] {
+        for name in WEIGHT_PARAMETERS {
             if let Some(number) = options.numbers.get(name) {
                 return Err(invalid(name, format!("{number} is not the name of a column")));
             }

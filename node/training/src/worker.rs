@@ -340,7 +340,7 @@ pub(super) fn training_error(error: covey_ml::Error) -> Failure {
             what: "the disk of a training worker".to_owned(),
             source: Some(Box::new(error)),
         },
-        // The value is omitted, because a pipeline can name any column, including one with PII.
+        // The value is omitted, because it may be PII and other users can read a job's error.
         covey_ml::Error::Value { expected, .. } if expected.starts_with("a weight") => Failure::invalid(
             "parameters.weight_column",
             format!("the column has a missing or invalid value: {expected}"),
