@@ -10,7 +10,7 @@ import pytest
 from catboost import CatBoostClassifier
 from lightgbm import LGBMClassifier, LGBMRegressor
 from numpy.testing import assert_allclose
-from sklearn import ensemble, linear_model, model_selection
+from sklearn import cluster, ensemble, linear_model, model_selection, neighbors, svm
 from sklearn import preprocessing as pre
 from sklearn.calibration import CalibratedClassifierCV
 from sklearn.compose import TransformedTargetRegressor, make_column_transformer
@@ -123,6 +123,10 @@ def cases() -> dict[str, tuple[Any, pd.DataFrame, Any]]:
         "sigmoid": (CalibratedClassifierCV(small(LGBMClassifier), cv=2), HOLES, NAMED),
         "isotonic": (CalibratedClassifierCV(small(XGBClassifier), method="isotonic", cv=2), HOLES, BINARY),
         "temperature": (CalibratedClassifierCV(logistic(), method="temperature", cv=2), NUMBERS, BINARY),
+        "bagged-trees": (small(ensemble.BaggingClassifier, max_features=2), HOLES, NAMED),
+        "bagged-svm": (small(ensemble.BaggingClassifier, estimator=svm.SVC(kernel="poly")), NUMBERS, BINARY),
+        "svm": (svm.SVC(), NUMBERS, NAMED),
+        "clusters": (cluster.KMeans(3, random_state=0), NUMBERS, VALUE),
         "voting": (ensemble.VotingClassifier(members, weights=[1, 1]), NUMBERS, NAMED),
         "stacking": (ensemble.StackingClassifier(members, cv=2, passthrough=True), NUMBERS, BINARY),
         "targets": (MultiOutputRegressor(logarithmic), NUMBERS, np.column_stack([VALUE, GRADE])),
@@ -228,6 +232,12 @@ def test_probes_have_sentinels_and_unscaled_thresholds() -> None:
     model.fit([[10.0], [30.0]], [0, 1])
     assert native.probe_values(model, Signature((Input("x0"),))) == {0: [-7, 20]}
     assert native.probe_values(object(), Signature((Input("x0"),))) == {}
+
+
+def test_nearest_neighbors_do_not_convert_because_ties_would_differ() -> None:
+    model = make_pipeline(neighbors.KNeighborsRegressor(1)).fit([[1], [2]], [0, 1])
+    with pytest.raises(native.UnsupportedError, match="ties"):
+        next(native.conversions(model, Signature((Input("x0"),))))
 
 
 def test_an_unsupported_part_is_named() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from . import boosters, linear, links, transformers, trees
+from . import boosters, kernels, linear, links, transformers, trees
 from .conversion import sklearn_class, unsupported
 from .graph import Column, Table
 
@@ -58,7 +58,8 @@ def _calibrate(member: Any, table: Table) -> list[Column]:
 
 def _apply_calibrator(calibrator: Any, column: Column) -> Column:
     if sklearn_class(calibrator) != "IsotonicRegression":
-        return (column * -calibrator.a_ - calibrator.b_).apply("logistic").astype("float64")
+        margin: Column = column * -calibrator.a_ - calibrator.b_
+        return margin.apply("logistic").astype("float64")
     dtype = calibrator.X_thresholds_.dtype.name
     points = np.column_stack([calibrator.X_thresholds_, calibrator.y_thresholds_]).tolist()
     curve = column.graph.add("interpolate", {"column": column.astype(dtype).number, "points": points})
@@ -91,6 +92,26 @@ def _voting(model: Any, table: Table, method: str) -> list[Column]:
     members = [score(member, table, response) for member in model.estimators_]
     scores = _average(members, model._weights_not_none)  # noqa: SLF001
     return links.label(scores) if method == "predict" and hasattr(model, "classes_") else scores
+
+
+def _bagging(model: Any, table: Table, method: str) -> list[Column]:
+    classes = len(getattr(model, "classes_", ()))
+    response = "predict_proba" if hasattr(model.estimator_, "predict_proba") else "predict"
+    if method == "decision_function":
+        response = method
+    if any(len(getattr(member, "classes_", ())) != classes for member in model.estimators_):
+        raise unsupported(model, "a sample that lacks a class")
+    pairs = zip(model.estimators_, model.estimators_features_, strict=True)
+    if sklearn_class(model.estimator_) and hasattr(model.estimators_[0], "tree_"):
+        return trees.averaged(model, table, method)
+    columns = table.as_array().columns
+    scores = _average(
+        [
+            score(member, Table([columns[each] for each in features], table.is_sparse), response)
+            for member, features in pairs
+        ]
+    )
+    return links.label(scores) if classes and method == "predict" else scores
 
 
 def _stacking(model: Any, table: Table, method: str) -> list[Column]:
@@ -138,6 +159,7 @@ _FAMILIES: dict[str, _Converter] = {
     "ExtraTrees": trees.averaged,
     "GradientBoosting": trees.gradient_boosting,
     "HistGradientBoosting": trees.histogram_boosting,
+    "Bagging": _bagging,
     "Voting": _voting,
     "Stacking": _stacking,
 }
@@ -146,6 +168,8 @@ _CONVERTERS: dict[str, _Converter] = {
     **dict.fromkeys(_SEARCHES, lambda model, table, method: score(model.best_estimator_, table, method)),
     "FrozenEstimator": lambda model, table, method: score(model.estimator, table, method),
     "IsolationForest": trees.isolation_forest,
+    **dict.fromkeys(("SVC", "NuSVC"), kernels.support_vectors),
+    **dict.fromkeys(("KMeans", "MiniBatchKMeans"), kernels.nearest_center),
     "Pipeline": _pipeline,
     "CalibratedClassifierCV": _calibrated,
     "FixedThresholdClassifier": _thresholded,

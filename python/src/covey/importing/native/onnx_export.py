@@ -10,6 +10,7 @@ from .conversion import Conversion, UnsupportedError
 
 # Errors of skl2onnx can include the whole model.
 _REASON_MAX = 160
+_NEIGHBOR_MODELS = ("KNNImputer", "LocalOutlierFactor")
 
 
 def convert(model: Any, signature: Signature) -> Conversion | None:
@@ -17,6 +18,10 @@ def convert(model: Any, signature: Signature) -> Conversion | None:
     is_sklearn = any(base.__module__.startswith("sklearn.") for base in type(model).__mro__)
     if not is_sklearn or boosters.library(model) is not None:
         return None
+    parts = [model, *getattr(getattr(model, "best_estimator_", model), "get_params", dict)().values()]
+    if any("Neighbors" in type(part).__name__ or type(part).__name__ in _NEIGHBOR_MODELS for part in parts):
+        # Verification rarely hits a tie, so it would accept a graph that differs.
+        raise UnsupportedError("ONNX breaks ties between nearest neighbors differently")
     try:
         from skl2onnx import to_onnx
     except ImportError:

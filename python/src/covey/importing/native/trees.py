@@ -22,18 +22,20 @@ _LARGEST = sys.float_info.max
 
 
 def averaged(model: Any, table: Table, method: str) -> list[Column]:
-    """Converts a decision tree, a random forest or extra trees."""
+    """Converts a decision tree, a random forest, extra trees or bagged trees."""
     members = getattr(model, "estimators_", [model])
     is_classifier = hasattr(model, "classes_")
-    if is_classifier and model.n_outputs_ > 1:
+    if is_classifier and members[0].n_outputs_ > 1:
         raise unsupported(model, "several targets")
     trees = []
-    for member in members:
+    for index, member in enumerate(members):
         values = member.tree_.value.reshape(member.tree_.node_count, -1)
         if is_classifier and not np.isclose(values[0].sum(), 1):
             # Versions before 1.4 store counts.
             values = values / values.sum(axis=1, keepdims=True)
         trees.append(_tree(member.tree_, values))
+        if hasattr(model, "estimators_features_"):
+            trees[-1]["feature"] = model.estimators_features_[index][trees[-1]["feature"]].tolist()
     columns = table.validated("float32", allow_nan=allows_nan(members[0]) and not table.is_sparse)
     scores = _forest(columns, trees, [0.0] * trees[0]["width"], len(trees))
     return links.label(scores) if is_classifier and method == "predict" else scores

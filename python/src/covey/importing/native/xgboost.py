@@ -24,8 +24,7 @@ def serialize(model: Any) -> bytes | None:
 def embed(model: Any, table: Table) -> list[Column]:
     """Records a `model` step that receives category codes, and NaN for every kind of missing value."""
     file = json.loads(_booster(model).save_raw("json"))
-    booster, parameters = file["learner"]["gradient_booster"], file["learner"]["learner_model_param"]
-    forest = booster.get("gbtree", booster)["model"]
+    forest, parameters = _forest(file), file["learner"]["learner_model_param"]
     encodings = dict(enumerate(forest.pop("cats", {}).get("enc", ())))
     columns = []
     for position, column in enumerate(table.columns):
@@ -54,9 +53,25 @@ def _booster(model: Any) -> Any:
     is_wrapper = hasattr(model, "get_booster")
     booster = model.get_booster() if is_wrapper else model
     best = booster.attr("best_iteration") if is_wrapper and model.booster != "gblinear" else None
-    booster = booster.copy() if best is None else booster[: int(best) + 1]
+    booster = booster.copy() if best is None else _truncate(booster, int(best) + 1)
     booster.set_attr(scikit_learn=None)
     return booster
+
+
+def _truncate(booster: Any, rounds: int) -> Any:
+    """Returns the first rounds with the training categories, which slicing drops."""
+    sliced = booster[:rounds]
+    if "c" in (booster.feature_types or ()):
+        whole, file = (json.loads(each.save_raw("json")) for each in (booster, sliced))
+        if "cats" in _forest(whole):
+            _forest(file)["cats"] = _forest(whole)["cats"]
+            sliced.load_model(bytearray(json.dumps(file, ensure_ascii=False).encode()))
+    return sliced
+
+
+def _forest(file: dict[str, Any]) -> Any:
+    booster = file["learner"]["gradient_booster"]
+    return booster.get("gbtree", booster)["model"]
 
 
 def _sentinel(model: Any) -> float | None:
