@@ -37,18 +37,21 @@ test-unit: nextest ## run only the unit tests, which need no network or Python
 	@cargo nextest run $(WORKSPACE) --lib --bins
 
 .PHONY: test-long
-test-long: ## run the minimal build check, simulation, parity matrix, fuzzing, lifecycle test and soak test
-	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity fuzz lifecycle jepsen-long
+test-long: ## run the minimal build check, simulation, parity matrix, model zoo, fuzzing, lifecycle test and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity zoo fuzz lifecycle jepsen-long
 
 .PHONY: check-minimal
 check-minimal: prerequisites ## check that the server compiles without its optional features
 	@cargo check --locked --package covey --no-default-features
 
+# The environment that `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses Clippy's output instead of checking every crate again.
+AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
+
 .PHONY: check
 check: prerequisites ## check formatting, lints, docs, licenses and deployment files
 	@cargo fmt --all --check
 	@cargo clippy $(WORKSPACE) --all-targets -- -D warnings
-	@RUSTDOCFLAGS="-D warnings" cargo doc $(WORKSPACE) --no-deps
+	@$(AS_CLIPPY) RUSTDOCFLAGS="-D warnings" cargo doc $(WORKSPACE) --no-deps
 	@cargo test --locked --package covey-tidy
 	@if cargo deny --version >/dev/null 2>&1; then cargo deny check licenses bans sources; fi
 	@for script in .ci/run deploy/*.sh; do bash -n "$$script" || exit 1; done
@@ -172,6 +175,17 @@ lifecycle: release python-environment ## check SEQUENCES=500 random lifecycle se
 	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
 	@cd python && COVEY_LIFECYCLE_SEQUENCES=$(SEQUENCES) COVEY_LIFECYCLE_SEED=$(FIRST) \
 		$(PYTHON)/environment/bin/python -m pytest tests/test_lifecycle.py
+
+.PHONY: zoo
+zoo: release python-environment ## serve every model of the zoo through log_model and MLflow, and compare it with the original
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@cd python/tests && OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m zoo
+
+.PHONY: pipeline-bench
+pipeline-bench: release python-environment ## benchmark a scikit-learn pipeline in both runtimes against MLServer
+	@deploy/prerequisites.sh --bench
+	@$(MAKE) --no-print-directory python-install COVEY=$(RELEASE)
+	@$(PYTHON)/environment/bin/python python/benchmarks/pipeline.py $(CACHE)/peers/mlserver
 
 # Failing inputs are written to tmp/ in the target directory, one file per kind of failure.
 SECONDS ?= 60

@@ -93,6 +93,13 @@ def test_a_known_fault_is_fixed(cluster: Cluster, fault: str) -> None:
     assert run.steps == steps
 
 
+def test_an_imported_model_keeps_its_predictions_after_an_edit(cluster: Cluster) -> None:
+    steps = [*PUSHED, *map(Step, ("build", "import_model", "deploy", "edit_expression", "delete_all"))]
+    run = replay(cluster, steps)
+    assert not run.violation, str(run.violation)
+    assert run.steps == steps
+
+
 def test_random_sequences_match_the_reference(cluster: Cluster) -> None:
     for batch in explore(cluster, range(SEED, SEED + SEQUENCES)):
         if failed := {seed: run for seed, run in batch.items() if run.violation}:

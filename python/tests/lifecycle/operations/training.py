@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import numpy as np
+from sklearn.tree import DecisionTreeRegressor
+
 import covey
 from covey.v1 import features_pb2
 
@@ -62,6 +65,29 @@ def train(project: Project, choice: int) -> None:
         progress=False,
     )
     state.models[trained.version] = dataset
+
+
+@operation(3, when=lambda state: state.datasets and len(state.models) <= len(state.datasets) + 1)
+def import_model(project: Project, choice: int) -> None:
+    """Registers a scikit-learn model, whose own predictions become the expected ones."""
+    state = project.state
+    dataset = pick(sorted(state.datasets), choice)
+    definitions, built = state.datasets[dataset].definitions, project.client.dataset(project.dataset, dataset)
+    vectors = [tuple(project.vector(row, definitions).values()) for row in built]
+    rows = np.array(vectors, dtype=float)
+    # Each distinct row gets its own integer, so predictions are exact.
+    model = DecisionTreeRegressor(random_state=0).fit(rows, [vectors.index(each) for each in vectors])
+    logged = project.client.log_model(
+        model,
+        name=project.model,
+        service=project.service,
+        service_revision=built.service_revision,
+        inputs=[*(f"{project.view}__{name}" for name in definitions.names), "scaled"],
+    )
+    require(Invariant.OUTCOME, logged.verification is not None, f"version {logged.version} is not verified")
+    state.models[logged.version] = dataset
+    for vector, prediction in zip(vectors, model.predict(rows), strict=True):
+        project.predictions[logged.version, vector] = float(prediction)
 
 
 def _has_history(state: State) -> bool:

@@ -1,0 +1,74 @@
+"""The two ways to register a fitted model. Each creates version 1 of a new model."""
+
+from __future__ import annotations
+
+import importlib
+import os
+from typing import Any
+from unittest import mock
+
+import numpy as np
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import FunctionTransformer
+
+import covey
+
+from .case import Case
+
+
+def log_model(client: covey.Client, name: str, case: Case, model: Any) -> None:
+    client.log_model(model, name=name, example=case.example(), method=case.method)
+
+
+def log_with_mlflow(client: covey.Client, name: str, case: Case, model: Any) -> None:
+    assert client.node
+    uri = f"http://{client.node.endpoint.removeprefix('http://')}"
+    settings = {"MLFLOW_DISABLE_TELEMETRY": "true", "MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT": "true"}
+    with mock.patch.dict(os.environ, settings):
+        import mlflow
+
+        mlflow.set_tracking_uri(uri)
+        try:
+            flavor, options = _flavor(case, model)
+            with mlflow.start_run(experiment_id=mlflow.create_experiment(name)):
+                importlib.import_module(f"mlflow.{flavor}").log_model(
+                    name="model",
+                    registered_model_name=name,
+                    input_example=case.example(),
+                    pip_requirements=[],
+                    metadata={"covey.method": "predict"} if case.method == "predict" else None,
+                    **options,
+                )
+            if message := mlflow.MlflowClient().get_model_version(name, "1").status_message:
+                raise RuntimeError(message)
+        finally:
+            mlflow.set_tracking_uri("")
+
+
+def _flavor(case: Case, model: Any) -> tuple[str, dict[str, Any]]:
+    """Returns the MLflow flavor that stores the whole model, and its arguments."""
+    if case.inputs == "categorical" and type(model).__module__.startswith("xgboost"):
+        # XGBoost corrupts non-ASCII categories when saving, and MLflow does not store the example's.
+        dtypes = dict(case.example().select_dtypes("category").dtypes)
+        model = make_pipeline(FunctionTransformer(lambda rows: rows.astype(dtypes)), model)
+    library = type(model).__module__.partition(".")[0]
+    if callable(model):
+        return "pyfunc", {"python_model": model}
+    # The XGBoost flavor does not store `missing`.
+    if library == "xgboost" and np.isnan(getattr(model, "missing", np.nan)):
+        return library, {"xgb_model": model}
+    if library == "lightgbm":
+        return library, {"lgb_model": model, "serialization_format": "cloudpickle"}
+    if library == "catboost":
+        return library, {"cb_model": model}
+    if library.startswith("onnx"):
+        return "onnx", {"onnx_model": model}
+    options = {"sk_model": model, "pyfunc_predict_fn": case.method or "predict"}
+    # MLflow's default format, skops, rejects most other models unless their types are listed.
+    is_trusted = type(model).__module__.startswith("sklearn.linear_model") and not hasattr(
+        model, "_base_loss"
+    )
+    return "sklearn", options if is_trusted else {**options, "serialization_format": "cloudpickle"}
+
+
+ROUTES = {"log_model": log_model, "mlflow": log_with_mlflow}
