@@ -17,7 +17,11 @@ from typing import Any
 
 import pandas as pd
 from feast import Entity, FeatureService, FeatureStore, FeatureView, Field, FileSource, RepoConfig, ValueType
+from feast.repo_operations import parse_repo
 from feast.types import Array, Bool, Float32, Int32, Int64, String, UnixTimestamp
+
+from covey.feast.__main__ import to_yaml
+from covey.feast.translation import translate_repository
 
 # Older than the TTL: Feast also returns expired values.
 AT = datetime(2026, 3, 1, 12, 30, 15, 250_000, tzinfo=timezone.utc)
@@ -143,6 +147,23 @@ def remote(endpoint: str, directory: Path) -> dict[str, Any]:
     }
 
 
+def local_time(endpoint: str, directory: Path) -> dict[str, Any]:
+    """Writes and reads a row with the naive local time of UTC+14."""
+    feature_store = store(directory, {"type": "covey.feast.CoveyOnlineStore", "endpoint": endpoint})
+    now = datetime.now(timezone(timedelta(hours=14))).replace(tzinfo=None)
+    row = rows().tail(1).assign(driver_id=1014, trips=14, event_timestamp=now, created=now)
+    feature_store.write_to_online_store("driver_stats", df=row)
+    return read(feature_store, ["driver_stats:trips"], [1014])
+
+
+def imported(endpoint: str, directory: Path) -> str:
+    """The definitions that `covey feast import` writes for a view that the online store created."""
+    feature_store = store(directory, {"type": "covey.feast.CoveyOnlineStore", "endpoint": endpoint})
+    contents = parse_repo(directory)
+    contents.feature_views.append(feature_store.get_feature_view("driver_stats"))
+    return to_yaml(translate_repository(contents, feature_store.config))
+
+
 def capture_error(action: Callable[[], object]) -> dict[str, str]:
     """The exception that Feast raises."""
     try:
@@ -154,5 +175,8 @@ def capture_error(action: Callable[[], object]) -> dict[str, str]:
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as temp_dir:
-        results = {each.__name__: each(sys.argv[1], Path(temp_dir)) for each in (plugin, remote)}
+        results = {
+            each.__name__: each(sys.argv[1], Path(temp_dir))
+            for each in (plugin, remote, local_time, imported)
+        }
     sys.stdout.write(json.dumps(results, default=str))

@@ -6,6 +6,7 @@ import importlib.metadata
 import json
 import os
 import subprocess
+import urllib.request
 from pathlib import Path
 from typing import Any
 
@@ -83,6 +84,28 @@ def test_the_feast_remote_store_reads_and_writes(feast_results: Any) -> None:
     assert feast_results["read"]["city"] == ["Kyiv", None]
     assert "nothing to materialize" in feast_results["materialize"]["message"]
     assert feast_results["unknown"]["class"] == "FeatureViewNotFoundException"
+
+
+def test_the_store_returns_rows_with_local_times_ahead_of_utc(feast_results: Any) -> None:
+    assert feast_results["local_time"]["trips"] == [14]
+
+
+def test_a_view_of_the_store_can_be_imported(
+    client: covey.Client, feast_results: Any, tmp_path: Path
+) -> None:
+    assert client.node
+    shell, endpoint = Shell(tmp_path), client.node.endpoint
+    shell.environment["COVEY_ENDPOINT"] = f"http://{endpoint}"
+    (tmp_path / "imported.yaml").write_text(feast_results["imported"].replace("ttl: 2h", "ttl: 10m"))
+    shell.run("covey apply -f imported.yaml")
+    query = {"entities": {"driver_id": [1014, 1001]}, "features": ["driver_stats:places"]}
+    body, headers = (
+        json.dumps(query | {"include_future": True}).encode(),
+        {"content-type": "application/json"},
+    )
+    request = urllib.request.Request(f"http://{endpoint}/get-online-features", body, headers)
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+        assert json.load(response)["results"][1]["statuses"] == ["PRESENT", "OUTSIDE_MAX_AGE"]
 
 
 def test_a_repository_becomes_definitions_and_omissions_are_reported(

@@ -68,11 +68,11 @@ pub(super) async fn read(
         }
     };
     let entities = parse_entities(entities, &plan)?;
-    let mut timed = with_event_times(&plan);
-    let ahead = include_future.then(|| look_ahead(&mut timed)).flatten();
-    let as_of = Vec::from_iter(ahead.map(|micros| ctx.clock.now().plus_micros(micros)));
-    let rows =
-        online::read_planned(ctx, caller, Arc::new(timed), (&entities, as_of, Freshness::Local)).await?;
+    let timed = Arc::new(with_event_times(&plan));
+    let rows = match include_future {
+        true => read_latest(ctx, caller, timed, &entities).await?,
+        false => online::read_planned(ctx, caller, timed, (&entities, Vec::new(), Freshness::Local)).await?,
+    };
     Ok(KeyedFeatures {
         entities,
         rows,
@@ -80,28 +80,47 @@ pub(super) async fn read(
     })
 }
 
-/// Returns how many microseconds ahead a read sees all rows, and extends the TTLs by as much. `None` if the plan has windows or
-/// transformations, whose values depend on the read time.
-fn look_ahead(plan: &mut ServicePlan) -> Option<i64> {
-    let has_windows = |read: &ViewPlan| {
-        read.sources
-            .iter()
-            .any(|it| matches!(it, FeatureSource::Aggregate(_)))
+/// Reads each entity's latest row of one view, even if its event time is in the future. `plan` includes the event time.
+async fn read_latest(
+    ctx: &Context,
+    caller: &Caller,
+    plan: Arc<ServicePlan>,
+    entities: &TableRows,
+) -> Result<OnlineRows, Failure> {
+    let [view] = plan.views.as_slice() else {
+        return Err(Failure::invalid(
+            "include_future",
+            format!("it supports one view, not {}", plan.views.len()),
+        ));
     };
-    if !plan.computed.is_empty() || plan.views.iter().any(has_windows) {
-        return None;
-    }
-    let ahead = plan
-        .views
+    let read = |as_of| {
+        online::read_planned(
+            ctx,
+            caller,
+            Arc::clone(&plan),
+            (entities, as_of, Freshness::Local),
+        )
+    };
+    let (definition, now) = (&view.view.definition, ctx.clock.now());
+    let latest = read(vec![now.plus_micros(definition.future_tolerance_micros)]).await?;
+    let has_windows = view
+        .sources
         .iter()
-        .map(|read| read.view.definition.future_tolerance_micros)
-        .max()?;
-    for read in &mut plan.views {
-        if let Some(ttl) = read.view.definition.ttl_micros {
-            Arc::make_mut(&mut read.view).definition.ttl_micros = Some(ttl.saturating_add(ahead));
-        }
+        .any(|it| matches!(it, FeatureSource::Aggregate(_)));
+    if definition.ttl_micros.is_none() && !has_windows && plan.computed.is_empty() {
+        return Ok(latest);
     }
-    Some(ahead)
+    // These values depend on the read time, so each entity is read no further ahead than its latest row.
+    let event_times = &latest.features.columns()[view.sources.len() - 1];
+    let as_of: Vec<_> = event_times
+        .iter()
+        .map(|time| match time {
+            // An as-of read excludes rows at exactly that time.
+            Value::Timestamp(at) => now.max(at.plus_micros(1)),
+            _ => now,
+        })
+        .collect();
+    read(as_of).await
 }
 
 /// Groups the features by view, in order of first appearance.

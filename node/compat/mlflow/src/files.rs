@@ -116,7 +116,14 @@ pub(super) async fn version_files(
             );
         }
     }
-    for file in version.spec.artifacts {
+    // Clients download every file, but the verification rows may hold PII that the caller cannot read.
+    let hidden = version.spec.verification.as_ref().map(|it| it.file);
+    for file in version
+        .spec
+        .artifacts
+        .into_iter()
+        .filter(|it| Some(it.digest) != hidden)
+    {
         files.insert(url_decode(&file.name)?, File::Stored(file));
     }
     Ok(files)

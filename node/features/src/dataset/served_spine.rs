@@ -93,8 +93,7 @@ impl ServedSpine {
                 && let Entry::Vacant(entry) = spine.redefined.entry(batch.rows.version)
             {
                 let service = ServiceRef::pinned(&spec.service, fixed.revision);
-                let features =
-                    redefined(ctx, &with_step_deadline(caller), service, deployment, entry.key()).await?;
+                let features = redefined(ctx, &with_step_deadline(caller), service, entry.key()).await?;
                 entry.insert(features);
             }
         }
@@ -225,7 +224,6 @@ async fn redefined(
     ctx: &Context,
     caller: &Caller,
     service: ServiceRef<'_>,
-    deployment: &str,
     version: &VersionId,
 ) -> Result<BTreeSet<String>, Failure> {
     let (group, key) = (
@@ -239,14 +237,13 @@ async fn redefined(
         ctx.control.current(),
     );
     let served: Vec<_> = match &record {
-        Some(Record::ModelVersion(version)) => version
+        Some(Record::ModelVersion(version)) if version.spec.service.is_some() => version
             .spec
             .pinned_service()
-            .or_else(|| catalog.deployments.get(deployment)?.pinned_service())
             .into_iter()
             .filter(|it| it.name == service.name)
             .collect(),
-        // A deleted version may have used any revision.
+        // A deleted version, or one with its deployment's service, may have used any revision.
         _ => catalog
             .revisions_of(service.name)
             .map(|(number, _)| ServiceRef::pinned(service.name, Some(number)))

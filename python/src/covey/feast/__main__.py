@@ -33,7 +33,7 @@ def main() -> int:
     )
     args = parser.parse_args()
     try:
-        translation = translate_repository(read(args.repository))
+        translation = translate_repository(*read(args.repository))
     except Error as error:
         sys.stderr.write(f"error: {error}\n")
         return 1

@@ -42,7 +42,7 @@ class HttpClient:
         if access.ca is not None:
             self._session.verify = str(access.ca)
         if access.certificate is not None:
-            self._session.cert = tuple(map(str, access.certificate))
+            self._session.cert = (str(access.certificate[0]), str(access.certificate[1]))
         retries = Retry(
             total=_RETRIES,
             connect=0,
@@ -57,7 +57,12 @@ class HttpClient:
 
     def features(self, entities: dict[str, list[Any]], references: list[str]) -> dict[str, Any]:
         """Fetches features, named `view:feature`, for the given entities."""
-        request = {"entities": entities, "features": references, "full_feature_names": True}
+        request: dict[str, Any] = {
+            "entities": entities,
+            "features": references,
+            "full_feature_names": True,
+            "include_future": True,
+        }
         endpoints = self._access.endpoints
         last_error: Exception | None = None
         for offset in range(len(endpoints)):

@@ -19,6 +19,14 @@ from .values import data_type
 # Names for the dummy entity of entityless views, whose Feast names are invalid in Covey.
 _DUMMY_NAMES = {DUMMY_ENTITY_NAME: "everything", DUMMY_ENTITY_ID: "everything_id"}
 _ORIGIN = "from the Feast project "
+# Feast treats naive timestamps as UTC, so local times are up to 14 hours ahead. One more is for skew.
+FUTURE_TOLERANCE_HOURS = 15
+_HOUR_MICROS = 3_600_000_000
+
+
+def origin(project: str) -> str:
+    """Returns the description that marks a view as belonging to a project."""
+    return f"{_ORIGIN}`{project}`"
 
 
 def covey_name(name: str) -> str:
@@ -49,10 +57,11 @@ def declare(project: str, tables: Sequence[Any]) -> Plan[None]:
                 name=table.name,
                 entity=entity.name,
                 columns=_columns(table),
-                description=f"{_ORIGIN}`{project}`",
+                description=origin(project),
+                future_tolerance=f"{FUTURE_TOLERANCE_HOURS}h",
             )
             request.views.append(created.wire())
-        elif _add_missing_columns(view, project, table):
+        elif _extend(view, project, table):
             request.views.append(view)
         if request.views:
             yield from effects.call(api.APPLY_CATALOG, request)
@@ -65,11 +74,11 @@ def _columns(table: Any) -> list[Column]:
     return [Column(name, data_type(kind), nullable=True) for name, kind in kinds]
 
 
-def _add_missing_columns(view: features.FeatureView, project: str, table: Any) -> bool:
+def _extend(view: features.FeatureView, project: str, table: Any) -> bool:
     """Adds the missing parts of a view and returns whether it changed."""
-    origin = view.description
-    if origin.startswith(_ORIGIN) and origin != f"{_ORIGIN}`{project}`":
-        reason = f"view `{view.name}` is {origin}, and this is `{project}`"
+    is_own = view.description == origin(project)
+    if view.description.startswith(_ORIGIN) and not is_own:
+        reason = f"view `{view.name}` is {view.description}, and this is `{project}`"
         raise InvalidError(reason, "rename one of the views: Covey does not isolate Feast projects")
     declared = {column.name: column for column in view.columns}
     missing = []
@@ -85,4 +94,8 @@ def _add_missing_columns(view: features.FeatureView, project: str, table: Any) -
             reason = f"column `{column.name}` of view `{view.name}` is {actual}, but Feast expects {expected}"
             raise InvalidError(reason, "rename the feature, or declare it in Feast with the existing type")
     view.columns.extend(missing)
+    # Earlier releases created views with the default tolerance.
+    if is_own and view.future_tolerance_micros == _HOUR_MICROS:
+        view.future_tolerance_micros = FUTURE_TOLERANCE_HOURS * _HOUR_MICROS
+        return True
     return bool(missing)

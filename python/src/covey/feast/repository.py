@@ -19,8 +19,8 @@ from ..errors import InvalidError
 _SETTINGS = "feature_store.yaml"
 
 
-def read(directory: Path) -> Any:
-    """Loads a repository's definitions, inferring omitted types from its data like `feast apply`."""
+def read(directory: Path) -> tuple[Any, Any]:
+    """Loads a repository's definitions and configuration, inferring omitted types like `feast apply`."""
     settings = directory / _SETTINGS
     if not settings.is_file():
         next_step = "specify a Feast repository directory"
@@ -34,7 +34,7 @@ def read(directory: Path) -> Any:
             _infer_types(view, (provider, contents.entities, config))
         for service in contents.feature_services:
             service.infer_features({view.name: view for view in views})
-    return contents
+    return contents, config
 
 
 def _infer_types(view: Any, context: tuple[Any, ...]) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 
 from feast.feature_view import DUMMY_ENTITY_NAME
 
-from .declaring import covey_name, entity_of
+from .declaring import FUTURE_TOLERANCE_HOURS, covey_name, entity_of, origin
 from .values import data_type, is_native
 
 # A definition as a YAML document.
@@ -34,7 +34,9 @@ _UNITS = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
 class Translation:
     """A repository's translated definitions, and the items that could not be translated."""
 
-    def __init__(self) -> None:
+    def __init__(self, store_project: str | None = None) -> None:
+        # Set if the project uses Covey's online store, which must be able to keep writing to the views.
+        self._store_project = store_project
         self.documents: list[Document] = []
         # Omitted items, each with its reason.
         self.omissions: list[str] = []
@@ -59,15 +61,20 @@ class Translation:
         document = {"kind": "FeatureView", "name": view.name, **_metadata(view), "entity": entity}
         if view.ttl:
             document["ttl"] = format_duration(view.ttl)
+        if self._store_project is not None:
+            document.setdefault("description", origin(self._store_project))
+            document["future_tolerance"] = f"{FUTURE_TOLERANCE_HOURS}h"
         document["columns"] = columns
-        aggregates = list(self._aggregates(subject, view, {column["name"] for column in columns}))
+        encoded = {field.name for field in view.features if not is_native(field.dtype.to_value_type())}
+        features = [column["name"] for column in columns if column["name"] not in encoded]
+        aggregates = list(self._aggregates(subject, view, set(features)))
         if aggregates:
             document["aggregates"] = aggregates
         if getattr(view, "feature_transformation", None) or getattr(view, "udf", None):
             reason = "its transformation runs in Feast only; transform the rows before they are pushed"
             self._unsupported(subject, reason)
         self.documents.append(document)
-        self._features[view.name] = [column["name"] for column in columns]
+        self._features[view.name] = features
         return None
 
     def _entity(self, subject: str, view: Any) -> str | None:
@@ -100,7 +107,9 @@ class Translation:
             if not is_native(kind):
                 reason = f"Covey has no type for {field.dtype}; its online store keeps it for Feast alone"
                 self._unsupported(f"feature `{field.name}` of {subject}", reason)
-            elif not _is_valid_name(field.name):
+                if self._store_project is None:
+                    continue
+            if not _is_valid_name(field.name):
                 self._unsupported(f"feature `{field.name}` of {subject}", _INVALID_NAME)
             else:
                 yield {"name": field.name, "type": data_type(kind), "nullable": True}
@@ -217,9 +226,12 @@ def format_duration(duration: timedelta) -> str:
     return f"{seconds // size}{unit}"
 
 
-def translate_repository(contents: Any) -> Translation:
+def translate_repository(contents: Any, config: Any) -> Translation:
     """Translates a repository after type inference."""
-    translation = Translation()
+    # The raw settings are used because `online_store` imports the store's driver, which may not be installed.
+    store = config.online_config
+    uses_store = isinstance(store, dict) and str(store.get("type")).endswith(".CoveyOnlineStore")
+    translation = Translation(config.project if uses_store else None)
     steps: list[tuple[Callable[[Any], None], Iterable[Any]]] = [
         (translation.view, [*contents.feature_views, *contents.stream_feature_views]),
         (translation.on_demand_view, contents.on_demand_feature_views),

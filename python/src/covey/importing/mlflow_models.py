@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import importlib
+import importlib.metadata
 import re
 import shutil
 import string
@@ -70,6 +70,9 @@ def requirements(directory: Path) -> list[str]:
     lines = file.read_text(encoding="utf-8").splitlines() if file.exists() else []
     lines = [line.split(" #")[0].strip() for line in lines]
     lines = [_MLFLOW.sub("mlflow-skinny", line) for line in lines if line and line[0] not in "#-"]
+    # MLflow records `xgboost` even for the CPU build, which provides the same module.
+    if any(importlib.metadata.distributions(name="xgboost-cpu")):
+        lines = [re.sub(r"^xgboost(?===|$)", "xgboost-cpu", line) for line in lines]
     return lines if any(line.startswith("mlflow-skinny") for line in lines) else ["mlflow-skinny", *lines]
 
 
@@ -86,10 +89,12 @@ def load(directory: Path) -> tuple[object, pa.Table | None]:
 
 
 def method(directory: Path) -> str | None:
-    """The `pyfunc_predict_fn` of a library's object; `None` for MLflow's default, `predict`."""
-    flavors = importlib.import_module("mlflow.models").Model.load(str(directory)).flavors
-    name = flavors.get("python_function", {}).get("predict_fn")
-    return None if name == "predict" or _flavor(flavors) == "pyfunc" else name
+    """The method named by the metadata `covey.method`, or by a `pyfunc_predict_fn` other than the default."""
+    model = importlib.import_module("mlflow.models").Model.load(str(directory))
+    if requested := (model.metadata or {}).get("covey.method"):
+        return str(requested)
+    name = model.flavors.get("python_function", {}).get("predict_fn")
+    return None if name == "predict" or _flavor(model.flavors) == "pyfunc" else name
 
 
 def _restore(model: Any, directory: Path) -> Path:
