@@ -151,7 +151,11 @@ def local_time(endpoint: str, directory: Path) -> dict[str, Any]:
     """Writes and reads a row with the naive local time of UTC+14."""
     feature_store = store(directory, {"type": "covey.feast.CoveyOnlineStore", "endpoint": endpoint})
     now = datetime.now(timezone(timedelta(hours=14))).replace(tzinfo=None)
-    row = rows().tail(1).assign(driver_id=1014, trips=14, event_timestamp=now, created=now)
+    row = (
+        rows()
+        .tail(1)
+        .assign(driver_id=1014, trips=14, event_timestamp=now, created=now + timedelta(seconds=1))
+    )
     feature_store.write_to_online_store("driver_stats", df=row)
     return read(feature_store, ["driver_stats:trips"], [1014])
 

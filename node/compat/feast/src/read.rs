@@ -110,13 +110,17 @@ async fn read_latest(
     if definition.ttl_micros.is_none() && !has_windows && plan.computed.is_empty() {
         return Ok(latest);
     }
-    // These values depend on the read time, so each entity is read no further ahead than its latest row.
+    // An as-of read sees rows created before its time, so plain columns are read as late as their TTL allows. Other values depend
+    // on the read time, and are read just after the row.
+    let ahead_micros = match definition.ttl_micros {
+        Some(ttl) if !has_windows && plan.computed.is_empty() => ttl,
+        _ => 1,
+    };
     let event_times = &latest.features.columns()[view.sources.len() - 1];
     let as_of: Vec<_> = event_times
         .iter()
         .map(|time| match time {
-            // An as-of read excludes rows at exactly that time.
-            Value::Timestamp(at) => now.max(at.plus_micros(1)),
+            Value::Timestamp(at) => now.max(at.plus_micros(ahead_micros)),
             _ => now,
         })
         .collect();
