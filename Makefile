@@ -166,7 +166,7 @@ python-install: python-environment
 .PHONY: python-check
 python-check: python-install
 	@cd python && for tool in "ruff check" "ruff format --check" mypy pytest; do \
-		$(PYTHON)/environment/bin/python -m $$tool || exit 1; done
+		OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m $$tool || exit 1; done
 
 SEQUENCES ?= 500
 
