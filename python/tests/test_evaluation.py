@@ -158,6 +158,12 @@ def test_imported_versions_are_evaluated(client: covey.Client, label: str, runti
     assert cli(client, "model", "versions", logged.model)[-1]["verification"].startswith("verified (")
 
 
+def test_numeric_labels_are_not_taken_for_the_indexes_of_named_classes(client: covey.Client) -> None:
+    model = LogisticRegression().fit(EARLY[INPUTS], np.where(EARLY["flag"], "churn", "stay"))
+    with pytest.raises(covey.InvalidError, match="`flag` holds numbers"):
+        client.evaluate(client.log_model(model, name="named_classes"), "late_flag")
+
+
 @pytest.mark.parametrize(
     ("label", "algorithm", "parameters", "peer"),
     [

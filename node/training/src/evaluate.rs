@@ -155,6 +155,17 @@ pub async fn column(context: &Context, dataset: &DatasetManifest, name: &str) ->
     Ok(numbers)
 }
 
+/// Whether a dataset has this column as numbers.
+pub(super) async fn is_numeric(
+    context: &Context,
+    dataset: &DatasetManifest,
+    name: &str,
+) -> Result<bool, Failure> {
+    let file = context.artifacts.open_verified(&dataset.artifact).await?;
+    let (frame, _memory) = read(context, (file, dataset), 0..1).await?;
+    Ok(frame.floats(name).is_ok())
+}
+
 /// The column of a dataset with the time of each example.
 pub fn time_column(spec: &DatasetSpec) -> &str {
     match &spec.spine {

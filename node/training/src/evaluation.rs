@@ -9,7 +9,7 @@ use covey_runtime::error::Failure;
 use covey_state::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
 
-use super::evaluate::{load, measure, span};
+use super::evaluate::{is_numeric, load, measure, span};
 use super::measurements::relevant;
 
 /// Evaluates the requested version on all rows of `dataset`, which the caller must be allowed to read.
@@ -36,6 +36,17 @@ pub async fn evaluate_dataset(
         let (model, outputs) = (&version.model, scorer.outputs().len());
         let reason = format!("`{model}` predicts {outputs} values per row, but a dataset has one label");
         return Err(Failure::invalid("model", reason));
+    }
+    let is_name =
+        |class: &String| class.parse::<f64>().is_err() && class.to_lowercase().parse::<bool>().is_err();
+    if let Some(label) = &dataset.spec.label
+        && scorer.class_names().iter().any(is_name)
+        && is_numeric(context, dataset, label).await?
+    {
+        let reason = format!(
+            "`{label}` holds numbers or booleans, but the model's classes have names; use those as labels"
+        );
+        return Err(Failure::invalid("dataset.label", reason));
     }
     let metrics = measure(context, (scorer, signature), dataset, 0..dataset.rows, None).await?;
     Ok(v1::Evaluation {
