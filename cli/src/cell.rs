@@ -69,7 +69,7 @@ pub(crate) fn split_parameters(
             ParameterValue::Number(number) => drop(numbers.insert(name, number)),
             ParameterValue::Text(text) => drop(strings.insert(name, text)),
             ParameterValue::Flag(flag) if name == "is_unbalance" => {
-                drop(numbers.insert(name, f64::from(flag)))
+                numbers.insert(name, f64::from(flag));
             }
             ParameterValue::Flag(flag) => drop(strings.insert(name, flag.to_string())),
             ParameterValue::Null => drop(strings.insert(name, "None".to_owned())),

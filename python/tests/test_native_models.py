@@ -234,10 +234,11 @@ def test_probes_have_sentinels_and_unscaled_thresholds() -> None:
     assert native.probe_values(object(), Signature((Input("x0"),))) == {}
 
 
-def test_nearest_neighbors_do_not_convert_because_ties_would_differ() -> None:
-    model = make_pipeline(neighbors.KNeighborsRegressor(1)).fit([[1], [2]], [0, 1])
-    with pytest.raises(native.UnsupportedError, match="ties"):
-        next(native.conversions(model, Signature((Input("x0"),))))
+def test_nearest_neighbors_are_native_only_with_a_warning(client: covey.Client) -> None:
+    model = make_pipeline(neighbors.KNeighborsRegressor(1)).fit([[1], [2]], [0.0, 1.0])
+    assert client.log_model(model, name="neighbors").runtime == "python"
+    with pytest.warns(UserWarning, match="ties"):
+        assert client.log_model(model, name="neighbors", runtime="native").runtime == "native"
 
 
 def test_an_unsupported_part_is_named() -> None:

@@ -6,7 +6,7 @@ import importlib
 import os
 import time
 import zipfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,13 @@ from test_security import enable_auth
 import covey
 
 ROWS = pd.DataFrame({"count": [1, 2, 30, 4], "note": ["a", "", None, "lost card"]})
+
+
+@pytest.fixture(scope="module")
+def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
+    """A separate node, so that its workers end with this module."""
+    with covey.start(tmp_path_factory.mktemp("runtime") / "node", timeout=60, python_runtime=True) as client:
+        yield client
 
 
 def deploy(client: covey.Client, name: str, model: Callable[[Any], Any], **options: Any) -> None:
@@ -33,12 +40,15 @@ def test_online_batch_and_monitored_predictions_match_the_function(client: covey
     client.apply(covey.Monitor(name="lengths", deployment="lengths", window="1d"))
     expected = [101, 100, 207, 109]
     assert client.predict("lengths", ROWS, ids=list("abcd"))["prediction"].to_pylist() == expected
-    assert client.predict_all("lengths", ROWS)["prediction"].to_pylist() == expected
+    batch = client.predict_all("lengths", ROWS)
+    assert (batch["prediction"].to_pylist(), str(batch["count"].type)) == (expected, "int64")
     assert set(client.drift("lengths", flush=True)["feature"].to_pylist()) >= {"count", "note"}
     assert client.label("lengths", ["a"], [1.0]).joined == 1
     # The first row's 7 does not become 7.0.
     mixed = client.predict("lengths", {"count": [7, None], "note": "a"})
     assert mixed["prediction"].to_pylist() == [101, 301]
+    with pytest.raises(covey.InvalidError, match="`count` has a magnitude"):
+        client.predict("lengths", {"count": 2**60 + 3, "note": "a"})
 
 
 def test_exceptions_memory_exhaustion_and_crashes_affect_only_their_rows(client: covey.Client) -> None:
@@ -116,11 +126,11 @@ def test_the_runtime_needs_the_operators_opt_in_and_its_own_permission(tmp_path:
         return client.log_model(lambda rows: rows["count"], name=name, example=ROWS).version
 
     with (
-        covey.start(tmp_path / "node") as client,
+        covey.start(tmp_path / "node", timeout=60) as client,
         pytest.raises(covey.InvalidError, match="python_runtime=True"),
     ):
         register(client, "own")
-    with covey.start(tmp_path / "node", python_runtime=True) as client:
+    with covey.start(tmp_path / "node", timeout=60, python_runtime=True) as client:
         assert client.node
         grants = [
             covey.Grant(["read", "write"], ["model", "artifact"]),

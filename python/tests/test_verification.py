@@ -41,6 +41,11 @@ def test_a_difference_outside_the_example_is_found(client: covey.Client, value: 
         client.load_model("differing", 1)
 
 
+def test_inputs_in_another_order_are_rejected(client: covey.Client) -> None:
+    with pytest.raises(covey.InvalidError, match="`age` would be passed as the model's `debt`"):
+        client.log_model(regressor(), name="swapped", inputs=["age", "debt"], example=ROWS)
+
+
 def test_class_labels_are_the_models_own(client: covey.Client) -> None:
     model = LGBMClassifier(n_estimators=5, verbose=-1).fit(ROWS, (ROWS["debt"] // 34).astype(int) + 1)
     assert client.log_model(model, name="graded", alias="live", example=ROWS).runtime == "native"
@@ -53,6 +58,7 @@ def test_class_labels_are_the_models_own(client: covey.Client) -> None:
     ("model", "options", "reason"),
     [
         (lambda rows: rows["debt"] - rows["debt"].mean(), {}, "depends on the other rows"),
+        (lambda rows: rows["debt"].fillna(rows["debt"].median()), {}, "depends on the other rows"),
         (lambda rows: RANDOM.random(len(rows)), {}, "is random"),
         (lambda rows: rows["id"] % 2, {"example": pd.DataFrame({"id": [2**60 + 1]})}, "id: int64"),
         (lambda rows: np.where(rows["age"] > 0, "yes", "no"), {}, "labels such as `yes`"),

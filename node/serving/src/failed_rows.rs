@@ -28,10 +28,14 @@ pub(super) fn reasons(loaded: &LoadedVersion, inputs: &Frame, scores: &mut Model
     loaded.record_faults(ModelFault::NotANumber, faults);
     let width = loaded.model.outputs().len();
     let mut reasons = vec![String::new(); scores.predictions.len()];
+    let hint = match loaded.model.algorithm() {
+        "pipeline" => " (the original rejects unknown categories or missing values)",
+        _ => "",
+    };
     for row in failed {
         scores.predictions[row] = f64::NAN;
         scores.outputs[row * width..(row + 1) * width].fill(f64::NAN);
-        reasons[row] = reason(&loaded.name(), inputs, row);
+        reasons[row] = reason(&loaded.name(), inputs, row) + hint;
     }
     reasons
 }

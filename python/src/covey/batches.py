@@ -49,11 +49,12 @@ def predict_all(
     inputs = yield from deployment_inputs(deployment)
     batch = training.BatchPrediction(deployment=deployment, raw=inputs.raw if raw is None else raw)
     spec = training.JobSpec(batch=batch)
-    names = []
+    names, given = [], pa.table({})
     if dataset is not None:
         spec.dataset, spec.dataset_version = parse_reference(dataset)
     else:
-        table = cast_table(to_table(rows, inputs.array_columns()), inputs.types)
+        given = cast_table(to_table(rows, inputs.array_columns()))
+        table = cast_table(given, inputs.types)
         names = table.column_names
         spec.batch.file.extend((yield from artifacts.upload_parts("rows.parquet", to_parquet(table))))
     if isinstance(as_of, str) and (as_of in names or (dataset is not None and not as_of[:1].isdigit())):
@@ -64,4 +65,9 @@ def predict_all(
     data = b""
     for part in finished.output:
         data += yield from artifacts.download(part)
-    return Frame(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None))
+    result = pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None)
+    # Raw inputs were sent as floats.
+    for index, name in enumerate(result.column_names[: len(names)]):
+        if batch.raw and name in names and name in inputs.types:
+            result = result.set_column(index, name, given[name])
+    return Frame(result)

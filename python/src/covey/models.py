@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -100,14 +100,12 @@ def log_model(
     )
     request = _request(name, (service, service_revision), recorded.names, alias)
     yield from _upload_rows(recorded, request)
-    result: Logged | str = "" if runtime == "python" else (yield from _import_native(recorded, request))
-    if isinstance(result, str):
-        why = result and f"the {type(model).__name__} cannot be served natively: {result}"
-        if runtime == "native":
-            raise InvalidError(why, 'pass runtime="auto" to use the Python runtime')
-        files = stored.describe(recorded.predictor.signature, memory)
-        files |= stored.serialize(recorded.predictor, packages)
-        result = yield from _import_python(recorded, request, files, why)
+
+    def python_files() -> dict[str, bytes]:
+        predictor = recorded.predictor
+        return stored.describe(predictor.signature, memory) | stored.serialize(predictor, packages)
+
+    result = yield from _import_best(recorded, request, runtime, python_files)
     if result.verification is None:
         warn("the version is unverified, because the cluster has not been upgraded to version 3")
     if alias:
@@ -165,21 +163,51 @@ def _upload_rows(recorded: original.Original, request: registry.ImportModelReque
         request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", data)))
 
 
-def _import_native(recorded: original.Original, request: registry.ImportModelRequest) -> Plan[Logged | str]:
-    """Registers the first conversion that passes verification, or returns why there is none."""
-    reasons = []
+def _import_best(
+    recorded: original.Original,
+    request: registry.ImportModelRequest,
+    runtime: str,
+    python_files: Callable[[], dict[str, bytes]],
+) -> Plan[Logged]:
+    """Tries the native conversions, then the Python runtime, and last the conversions with a caveat."""
+    reasons: list[str] = []
+    inexact = []
     try:
-        for conversion in recorded.conversions():
-            file = yield from artifacts.upload(conversion.file, conversion.data)
-            try:
-                return (yield from _import(request, file))
-            except InvalidError as error:
-                if not _CONVERSION_ERROR.match(error.reason):
-                    raise
-                reasons.append(recorded.with_row(error.reason))
+        for conversion in () if runtime == "python" else recorded.conversions():
+            if conversion.caveat:
+                inexact.append(conversion)
+                reasons.append(conversion.caveat)
+            elif logged := (yield from _import_native(conversion, request, reasons)):
+                return logged
     except native.UnsupportedError as error:
         reasons.append(str(error))
-    return reasons[0]
+    kind = type(recorded.predictor.model).__name__
+    why = f"the {kind} cannot be served natively: {recorded.with_row(reasons[0])}" if reasons else ""
+    try:
+        if runtime == "native":
+            raise InvalidError(why, 'pass runtime="auto" to use the Python runtime')
+        return (yield from _import_python(recorded, request, python_files(), why))
+    except (InvalidError, PermissionDeniedError):
+        for conversion in inexact:
+            if logged := (yield from _import_native(conversion, request, reasons)):
+                warn(f"{conversion.caveat}; the Python runtime would serve this model exactly")
+                return logged
+        raise
+
+
+def _import_native(
+    conversion: native.Conversion, request: registry.ImportModelRequest, reasons: list[str]
+) -> Plan[Logged | None]:
+    """Registers a conversion, or adds to `reasons` why the server has rejected it."""
+    file = yield from artifacts.upload(conversion.file, conversion.data)
+    del request.files[:]
+    try:
+        return (yield from _import(request, file))
+    except InvalidError as error:
+        if not _CONVERSION_ERROR.match(error.reason):
+            raise
+        reasons.append(error.reason)
+        return None
 
 
 def _import_python(
@@ -191,7 +219,7 @@ def _import_python(
     try:
         return (yield from _import(request, description))
     except (InvalidError, PermissionDeniedError, StateError) as error:
-        reason = f"{why}{why and '. '}Python runtime: {recorded.with_row(error.reason)}"
+        reason = f"{why}{why and '. Python runtime: '}{recorded.with_row(error.reason)}"
         # Callers expect `InvalidError` for a model that cannot be served.
         kind = PermissionDeniedError if isinstance(error, PermissionDeniedError) else InvalidError
         raise kind(reason, error.next_step, error.code) from None

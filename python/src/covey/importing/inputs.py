@@ -45,9 +45,7 @@ def match(model: Any, example: Any, requested: Sequence[str], declared: Mapping[
         is_named = own != [f"f{index}" for index in range(len(own))]
     if not own:
         raise InvalidError(f"the inputs of the {type(model).__name__} are not known", _EXAMPLE_HINT)
-    if requested and len(requested) != len(own):
-        reason = f"inputs: {len(requested)} names for a model with {len(own)} inputs"
-        raise InvalidError(reason, "name every input, in the model's order")
+    _check_names(requested, own, is_named=is_named)
     sources = own if table is None else _sources(own, requested, columns, is_named=is_named)
     names = list(requested or sources)
     frame = _original_frame(example, sources, own) if is_named else None
@@ -76,6 +74,15 @@ def to_arrow(columns: Columns, names: Sequence[str]) -> pa.Table:
     types = [pa.string() if column.dtype == object else pa.float64() for column in columns]
     arrays = [pa.array(column, kind, from_pandas=True) for column, kind in zip(columns, types, strict=True)]
     return pa.Table.from_arrays(arrays, names=list(names))
+
+
+def _check_names(requested: Sequence[str], own: list[str], *, is_named: bool) -> None:
+    next_step = f"name every input, in the model's order: {', '.join(own)}"
+    if requested and len(requested) != len(own):
+        raise InvalidError(f"inputs: {len(requested)} names for a model with {len(own)} inputs", next_step)
+    for name, trained in zip(requested, own, strict=False):
+        if is_named and name != trained and name in own:
+            raise InvalidError(f"inputs: `{name}` would be passed as the model's `{trained}`", next_step)
 
 
 def _as_array(example: Any) -> Any:

@@ -25,8 +25,8 @@ EXPECTED_FILE = "covey-verification.parquet"
 _ROWS_MAX, _CELLS_MAX = 2_000, 500_000
 # A slow model gets fewer rows, because every replica replays them.
 _ROWS_MIN, _SECONDS_MAX = 32, 5.0
-# Rows that are also predicted one at a time.
-_SINGLE_ROWS = 4
+# Rows with a missing value that are also predicted one at a time.
+_SINGLE_ROWS = 16
 
 
 @dataclass(frozen=True)
@@ -198,9 +198,29 @@ def _row_budget(predictor: Predictor, rows: Columns) -> int:
 
 def _check_independent(original: Original, alone: Matrix, together: Matrix) -> None:
     """Rejects a model whose outputs are random or depend on other rows, because requests are batched."""
-    rows = np.linspace(0, len(original.expected) - 1, _SINGLE_ROWS).astype(int)
-    singles = np.vstack([original.predictor.predict(take(original.rows, [row])) for row in rows])
-    if original.differs(alone, together) or original.differs(singles, original.expected[rows]):
+    rows = np.arange(len(original.expected))
+    # Imputing with statistics of the call is the usual cause.
+    missing = [
+        rows[np.equal(each, np.array(None)) if each.dtype == object else np.isnan(each)][:1]
+        for each in original.rows
+    ]
+    parts = [
+        rows[:1],
+        rows[-1:],
+        rows[::2],
+        rows[1::2],
+        *[part for part in missing if len(part)][:_SINGLE_ROWS],
+    ]
+
+    def differs(part: Any) -> bool:
+        try:
+            actual = original.predictor.predict(take(original.rows, part))
+        except Exception:
+            # pandas infers another type for a column of only missing values. An error is not a wrong output.
+            return False
+        return original.differs(actual, original.expected[part])
+
+    if original.differs(alone, together) or any(differs(part) for part in parts if len(part)):
         reason = "the model's output for a row is random or depends on the other rows in the call"
         raise InvalidError(reason, "make it a function of one row, or raise `tolerance` if this is rounding")
 

@@ -97,4 +97,4 @@ def _representable(spec: Input, values: Any) -> Any:
     """Rounds numbers to values that an input's type can hold."""
     if spec.dtype.startswith("float"):
         return np.asarray(values).astype(spec.dtype).astype(float)
-    return np.clip(np.rint(values), *((0, 1) if spec.dtype == "bool" else (-(2**53), 2**53))) + 0.0
+    return np.clip(np.rint(values), *((0, 1) if spec.dtype == "bool" else (1 - 2**53, 2**53 - 1))) + 0.0

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 
 from .predictor import is_from
 from .signature import Category, DType, Input
@@ -100,7 +101,8 @@ def _categories(model: Any, inputs: Sequence[Input]) -> dict[int, list[Category]
             return {}
         known = booster.get_categories(export_to_arrow=True)
         columns = [] if known.empty() else known.to_arrow()
-        return {index: values.to_pylist() for index, (_, values) in enumerate(columns) if values is not None}
+        stored = {index: values for index, (_, values) in enumerate(columns) if values is not None}
+        return {index: _xgboost_categories(values, inputs[index]) for index, values in stored.items()}
     if not is_from(model, "lightgbm"):
         return {}
     booster = getattr(model, "booster_", model)
@@ -113,3 +115,12 @@ def _categories(model: Any, inputs: Sequence[Input]) -> dict[int, list[Category]
         if len(positions) != len(lists):
             raise ValueError("its categorical columns are unknown without an example that has their dtypes")
     return dict(zip(positions, lists, strict=False))
+
+
+def _xgboost_categories(stored: pa.Array, spec: Input) -> list[Category]:
+    """XGBoost splits non-ASCII names at the wrong offsets, so those must come from the example."""
+    if spec.categories is not None and len(spec.categories) == len(stored):
+        return list(spec.categories)
+    if pa.types.is_string(stored.type) and not stored.buffers()[2].to_pybytes().isascii():
+        raise ValueError(f"`{spec.name}` has non-ASCII categories; the example must have its training dtype")
+    return list(stored.to_pylist())

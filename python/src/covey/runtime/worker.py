@@ -12,7 +12,7 @@ import numpy as np
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.message_factory import GetMessages
 
-from ..importing.predictor import Predictor
+from ..importing.predictor import Columns, Predictor
 
 _MESSAGE_CHARS_MAX = 1_000
 _OPTIONS = [("grpc.max_receive_message_length", -1)]
@@ -29,6 +29,7 @@ def serve(predictor: Predictor, socket: str) -> None:
         request = messages["inference.ModelInferRequest"].FromString(data)
         columns = [_column(*pair) for pair in zip(request.inputs, request.raw_input_contents, strict=True)]
         try:
+            _check_integers(predictor, columns)
             outputs = predictor.predict(columns)
         except MemoryError:
             context.abort(grpc.StatusCode.INTERNAL, "the model has exceeded its `memory`")
@@ -50,6 +51,13 @@ def serve(predictor: Predictor, socket: str) -> None:
     gc.freeze()
     server.start()
     server.wait_for_termination()
+
+
+def _check_integers(predictor: Predictor, columns: Columns) -> None:
+    """Rejects integers that may have been rounded, because the server holds numbers as float64."""
+    for spec, column in zip(predictor.signature.inputs, columns, strict=True):
+        if spec.dtype == "int64" and (np.abs(column) >= 2**53).any():
+            raise ValueError(f"`{spec.name}` has a magnitude of 2^53 or more; use a string input for it")
 
 
 def _column(tensor: Any, data: bytes) -> Any:

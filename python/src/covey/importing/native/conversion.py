@@ -12,6 +12,8 @@ class Conversion:
 
     file: str
     data: bytes
+    # Why it can differ from the original even if it passes verification.
+    caveat: str = ""
 
 
 class UnsupportedError(Exception):

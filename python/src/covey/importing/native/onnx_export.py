@@ -19,9 +19,9 @@ def convert(model: Any, signature: Signature) -> Conversion | None:
     if not is_sklearn or boosters.library(model) is not None:
         return None
     parts = [model, *getattr(getattr(model, "best_estimator_", model), "get_params", dict)().values()]
-    if any("Neighbors" in type(part).__name__ or type(part).__name__ in _NEIGHBOR_MODELS for part in parts):
-        # Verification rarely hits a tie, so it would accept a graph that differs.
-        raise UnsupportedError("ONNX breaks ties between nearest neighbors differently")
+    kinds = [type(part).__name__ for part in parts]
+    has_ties = any("Neighbors" in kind or kind in _NEIGHBOR_MODELS for kind in kinds)
+    caveat = "ONNX breaks ties between nearest neighbors differently" if has_ties else ""
     try:
         from skl2onnx import to_onnx
     except ImportError:
@@ -32,7 +32,7 @@ def convert(model: Any, signature: Signature) -> Conversion | None:
     except Exception as error:
         reason = str(error).partition("\n")[0][:_REASON_MAX]
         raise UnsupportedError(f"skl2onnx cannot convert the {type(model).__name__}: {reason}") from error
-    return Conversion("model.onnx", converted.SerializeToString())
+    return Conversion("model.onnx", converted.SerializeToString(), caveat)
 
 
 def _tensors(model: Any, signature: Signature) -> list[tuple[str, Any]]:
