@@ -46,6 +46,8 @@ def test_edits_do_not_change_the_inputs(client: covey.Client) -> None:
     deployment = deploy(client, "fed")
     define(client, "fed", "amount * 3")
     client.apply(replace(deployment, fallback=covey.Fallback(value=0.5)))
+    # The fallback responds while the model loads.
+    wait_until(lambda: not client.predict("fed", {"amount": 3.0}).fallback)
     assert served(client, "fed") == (1, 6)
     assert client.predict_all("fed", {"amount": [3.0]})["prediction"].to_pylist() == pytest.approx([6])
     with pytest.warns(Warning, match="`size`, which has changed"):
