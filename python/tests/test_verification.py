@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import Any
 
 import numpy as np
@@ -44,6 +45,19 @@ def test_a_difference_outside_the_example_is_found(client: covey.Client, value: 
 def test_inputs_in_another_order_are_rejected(client: covey.Client) -> None:
     with pytest.raises(covey.InvalidError, match="`age` would be passed as the model's `debt`"):
         client.log_model(regressor(), name="swapped", inputs=["age", "debt"], example=ROWS)
+
+
+def test_other_warnings_are_not_hidden_while_a_model_is_probed(client: covey.Client) -> None:
+    model = regressor()
+    predict = model.predict
+
+    def warn_and_predict(rows: Any) -> Any:
+        warnings.warn("from the application", stacklevel=1)
+        return predict(rows)
+
+    model.predict = warn_and_predict
+    with pytest.warns(UserWarning, match="from the application"):
+        client.log_model(model, name="warning", example=ROWS)
 
 
 def test_class_labels_are_the_models_own(client: covey.Client) -> None:

@@ -100,12 +100,14 @@ class State:
     # In order of arrival.
     events: list[Event] = field(default_factory=list)
     datasets: dict[int, Dataset] = field(default_factory=dict)
-    # The dataset version of each model version.
+    # The dataset version of each model version; 0 for an import, which only pins definitions.
     models: dict[int, int] = field(default_factory=dict)
+    imported: dict[int, Definitions] = field(default_factory=dict)
     deployment: Deployment | None = None
 
     def pinned(self, version: int) -> Definitions:
-        return self.datasets[self.models[version]].definitions
+        dataset = self.models[version]
+        return self.datasets[dataset].definitions if dataset else self.imported[version]
 
     def servable(self) -> list[int]:
         return [each for each in self.models if self.pinned(each).can_read(self.definitions, self.retention)]

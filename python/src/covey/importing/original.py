@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import threading
 import time
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,6 +28,9 @@ _ROWS_MAX, _CELLS_MAX = 2_000, 500_000
 _ROWS_MIN, _SECONDS_MAX = 32, 5.0
 # Rows with a missing value that are also predicted one at a time.
 _SINGLE_ROWS = 16
+# Warning filters affect all threads, so only these libraries are silenced, by one thread at a time.
+_LIBRARIES = r"(sklearn|xgboost|lightgbm|catboost|scipy|numpy|pandas)(\.|$)"
+_FILTERS_LOCK = threading.RLock()
 
 
 @dataclass(frozen=True)
@@ -94,8 +98,8 @@ def record(model: Any, options: Options) -> Original:
         raise InvalidError(f"tolerance: {options.tolerance!r} is out of range", "use 0 <= tolerance < 1")
     try:
         # Probes are unusual on purpose.
-        with warnings.catch_warnings(), np.errstate(all="ignore"):
-            warnings.simplefilter("ignore")
+        with _FILTERS_LOCK, warnings.catch_warnings(), np.errstate(all="ignore"):
+            warnings.filterwarnings("ignore", module=_LIBRARIES)
             original = _record(unwrap(model), options)
             disagreements = 0 if options.method else _label_disagreements(original)
     except Error:

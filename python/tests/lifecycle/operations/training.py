@@ -85,7 +85,7 @@ def import_model(project: Project, choice: int) -> None:
         inputs=[*(f"{project.view}__{name}" for name in definitions.names), "scaled"],
     )
     require(Invariant.OUTCOME, logged.verification is not None, f"version {logged.version} is not verified")
-    state.models[logged.version] = dataset
+    state.models[logged.version], state.imported[logged.version] = 0, definitions
     for vector, prediction in zip(vectors, model.predict(rows), strict=True):
         project.predictions[logged.version, vector] = float(prediction)
 
