@@ -174,5 +174,6 @@ def _signature_types(signature: Iterable[registry.SignatureField]) -> dict[str, 
 def invalidate_schemas() -> Plan[None]:
     """Invalidates cached schemas after definitions may have changed."""
     cache = yield from effects.get_cache()
-    for name in [name for name, cached in cache.items() if isinstance(cached, Inputs)]:
-        del cache[name]
+    for name in [name for name, cached in cache.copy().items() if isinstance(cached, Inputs)]:
+        # Another thread may have removed it already.
+        cache.pop(name, None)
