@@ -128,6 +128,8 @@ def _predict(project: Project, points: list[Point]) -> Predictions:
     require(
         Invariant.DEPLOYMENT, scored.version in project.state.serving(), f"version {scored.version} serves"
     )
+    # A response that is split between two versions reports the stable one as its version.
+    require(Invariant.DEPLOYMENT, "answered_by" not in scored.columns, "two versions serve one request")
     return scored
 
 
