@@ -16,6 +16,8 @@ use tokio::time::{Instant, timeout};
 
 /// How long one view is backfilled before its progress is reported and the next view takes its turn. Also the retry interval.
 const TURN: Duration = Duration::from_secs(1);
+/// The size of a step. A request that shares a CPU with a step can wait until it ends.
+const STEP_ROWS: u64 = 256;
 
 /// Runs as long as the node does.
 pub async fn run(ctx: Context) {
@@ -40,7 +42,7 @@ async fn take_turn(ctx: &Context, view: &InstalledView, progress: &BackfillProgr
     while groups < view.span.groups && Instant::now() < end {
         let (group, step) = (
             GroupId::new(view.span.first + groups),
-            Command::Lifecycle(LifecycleCommand::Backfill(view.id)),
+            Command::Lifecycle(LifecycleCommand::Backfill(view.id, STEP_ROWS)),
         );
         match ctx
             .groups

@@ -195,7 +195,7 @@ fn adds_data(command: &Command) -> bool {
             Command::CreateModel { .. }
                 | Command::CreateVersion { .. }
                 | Command::PutDataset(_)
-                | Command::Lifecycle(covey_state::lifecycle::LifecycleCommand::Backfill(_))
+                | Command::Lifecycle(covey_state::lifecycle::LifecycleCommand::Backfill(..))
                 | Command::SubmitJob { .. }
                 | Command::AdvanceJob { .. }
                 | Command::FlushDrift { .. }

@@ -25,8 +25,6 @@ use crate::state_reader::Fault;
 use crate::tile::{Layout, Tile};
 use crate::window::{DAY, Hop};
 
-/// A step ends at the first day boundary after this many rows, so that it delays other entries only briefly.
-const STEP_ROWS: u64 = 512;
 /// Entity records are scanned in pages of this size.
 const PAGE_ENTITIES: usize = 16;
 /// Maximum number of pages per step.
@@ -64,8 +62,8 @@ pub(super) fn begin(
     Ok(())
 }
 
-/// Performs one step and returns the number of rows read, or `Done` if no backfill is running.
-pub(super) fn step(draft: &mut Draft<'_>, id: ViewId) -> PlanResult {
+/// Performs one step of about `rows` rows. Returns the number read, or `Done` if no backfill is running.
+pub(super) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
     let key = Key::Backfill(id);
     let head = newest_schema(draft, id, draft.get(&Key::SchemaHead(id))?)?;
     let Some((cursor, view)) = draft.get::<BackfillCursor>(&key)?.zip(head) else {
@@ -86,6 +84,7 @@ pub(super) fn step(draft: &mut Draft<'_>, id: ViewId) -> PlanResult {
         hops,
         oldest,
         rows: 0,
+        rows_max: rows.max(1),
     };
     let (next, rows) = (step.run(draft)?, step.rows);
     match next {
@@ -146,6 +145,8 @@ struct Step<'a> {
     /// The oldest event time that every replica still stores.
     oldest: Timestamp,
     rows: u64,
+    /// The step ends at the first day boundary after this many rows.
+    rows_max: u64,
 }
 
 impl Step<'_> {
@@ -213,7 +214,7 @@ impl Step<'_> {
             if row.event_time < self.oldest {
                 return ControlFlow::Break(());
             }
-            if last_day.replace(day) != Some(day) && self.rows >= STEP_ROWS {
+            if last_day.replace(day) != Some(day) && self.rows >= self.rows_max {
                 remaining = Some(day.plus_micros(DAY - 1));
                 return ControlFlow::Break(());
             }

@@ -20,7 +20,7 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &LifecycleCommand) -> PlanR
     match command {
         LifecycleCommand::Pin(service) => pin(draft, service).map(CommandOutput::Number),
         LifecycleCommand::Apply(declarations) => apply(draft, declarations),
-        LifecycleCommand::Backfill(view) => backfill::step(draft, *view),
+        LifecycleCommand::Backfill(view, rows) => backfill::step(draft, *view, *rows),
         LifecycleCommand::ReportBackfill {
             view,
             schema_version,

@@ -2,21 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_state::catalog::{Column, FeatureView, InstalledView};
+use covey_state::catalog::{Column, FeatureView, InstalledView, Rule};
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::invariants::violations;
 use covey_state::lifecycle::LifecycleCommand;
 use covey_state::output::{CommandOutput, RowWarning};
 use covey_state::read::{self, AsOf, ReadTime};
 use covey_state::row::IncomingRow;
+use covey_state::window::condition::from_text;
 use covey_state::window::{Aggregate, DAY, Function, HOUR};
-use covey_state::{Command, DataType, Key, Value};
+use covey_state::{ClusterVersion, Command, DataType, Key, Value};
 use proptest::prelude::*;
 
 use super::samples::{self, VIEW};
 use super::world::{START, TestGroup};
 
-const STEP: Command = Command::Lifecycle(LifecycleCommand::Backfill(VIEW));
+const STEP: Command = Command::Lifecycle(LifecycleCommand::Backfill(VIEW, 512));
 const NOW: AsOf = AsOf {
     read_time: ReadTime::Before(START),
     through: None,
@@ -245,6 +246,99 @@ fn a_backfill_over_many_rows_and_entities_is_exact_at_every_step() {
         "{steps:?}"
     );
     assert!(violations(&store.0.map).is_empty());
+}
+
+/// A view with a float32 column `x` and a weekly count for each condition.
+fn float32_view(conditions: &[&str]) -> FeatureView {
+    let count = |(index, text): (usize, &&str)| Aggregate {
+        conditions: from_text(text).unwrap(),
+        title: Some(format!("count_{index}")),
+        ..Aggregate::new("x", Function::Count, 7 * DAY)
+    };
+    FeatureView {
+        columns: vec![column("x", DataType::Float32)],
+        aggregates: conditions.iter().enumerate().map(count).collect(),
+        ..samples::payments()
+    }
+}
+
+fn float_row(hours_ago: i64, number: f64) -> IncomingRow {
+    IncomingRow {
+        values: vec![Value::Float64(number)],
+        ..row(hours_ago, &[])
+    }
+}
+
+#[test]
+fn conditions_compare_float32_values_at_their_precision_before_and_after_widening() {
+    // As float32, 0.1 is rounded up and 0.7 down.
+    let mut declared = float32_view(&[
+        "x = 0.1",
+        "x != 0.1",
+        "x <= 0.1",
+        "x > 0.1",
+        "x < 0.7",
+        "x >= 0.7",
+        "x = 16777217",
+    ]);
+    let mut store = Store::new(&declared);
+    store.push(
+        vec![
+            float_row(30, 0.1),
+            float_row(29, 0.7),
+            float_row(28, 16_777_217.0),
+        ],
+        &[],
+    );
+    let pinned = store.head();
+    assert_eq!(
+        store.windows(&pinned, NOW),
+        [1, 2, 1, 2, 1, 2, 1].map(Value::Int64)
+    );
+    declared.columns[0].data_type = DataType::Float64;
+    store.declare(&declared);
+    assert!(store.head().backfill().is_none());
+    store.push(vec![float_row(9, 0.1), float_row(8, 0.100_000_001)], &[]);
+    for schema in [pinned, store.head()] {
+        assert_eq!(
+            store.windows(&schema, NOW),
+            [2, 3, 2, 3, 3, 2, 1].map(Value::Int64)
+        );
+    }
+    store.declare(&declared);
+    assert_eq!(store.head().schema_version, 2);
+    assert!(violations(&store.0.map).is_empty());
+}
+
+#[test]
+fn a_float32_condition_of_version_2_keeps_its_values_and_is_backfilled_when_declared_again() {
+    let declared = float32_view(&["x = 0.1", "x = 0.5"]);
+    let commands = [samples::init(), Command::PutEntity(samples::card())];
+    let mut store = Store(TestGroup::at_version(ClusterVersion::V2, commands));
+    store.declare(&declared);
+    store.push(vec![float_row(30, 0.1), float_row(29, 0.5)], &[]);
+    let pinned = store.head();
+    assert_eq!(pinned.definition, declared);
+    store.0.version = Some(ClusterVersion::V3);
+    store.declare(&declared);
+    assert_eq!(store.head().backfill().unwrap().features, ["count_0"]);
+    store.push(vec![float_row(5, 0.1)], &[]);
+    loop {
+        assert_eq!(store.windows(&pinned, NOW), [0, 1].map(Value::Int64));
+        assert_eq!(store.windows(&store.head(), NOW), [2, 1].map(Value::Int64));
+        if store.0.execute(STEP).unwrap() == CommandOutput::Done {
+            break;
+        }
+    }
+    assert!(violations(&store.0.map).is_empty());
+}
+
+#[test]
+fn a_float32_column_accepts_a_value_that_equals_its_bound() {
+    let mut declared = float32_view(&["x > 0"]);
+    declared.columns[0].rules = vec![Rule::Min(0.7), Rule::Max(1.1)];
+    let mut store = Store::new(&declared);
+    assert_eq!(store.push(vec![float_row(9, 0.7), float_row(8, 1.1)], &[]).0, 2);
 }
 
 proptest! {
