@@ -3,8 +3,8 @@
 //! A call has a fixed cost and a per-row cost. Both are estimated from moving averages of single-row and multi-row calls.
 //! Batching requests also has a cost.
 //!
-//! Invariants: a batch never waits for future requests. A request joins a batch only if that saves the queued requests more time
-//! than it costs those already in the batch, and none of those misses its deadline as a result.
+//! Invariant: a request joins a batch only if that saves the queued requests more time than it costs those already in the batch,
+//! and none of those misses its deadline as a result.
 
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ use std::time::Duration;
 pub(super) const BATCH_ROWS_MAX: usize = 1_024;
 /// The approximate round-trip time of handing a request to a replica.
 const HANDOFF_TIME: Duration = Duration::from_micros(10);
+/// The lowest fixed cost for which a replica waits for a batch, because timers have a resolution of one millisecond.
+const WAIT_COST_MIN: Duration = Duration::from_millis(2);
 /// The weight of the newest call in a moving average.
 const EWMA_ALPHA: f64 = 1.0 / 16.0;
 /// Samples are capped at this multiple of the average, because the thread may have been preempted.
@@ -89,6 +91,11 @@ impl CostModel {
         let (call, row) = self.costs();
         let nanos = call + row * rows as f64;
         (nanos > 0.0).then(|| Duration::from_secs_f64(nanos / 1e9))
+    }
+
+    /// The fixed cost of a call, if it is high enough to wait for a larger batch.
+    pub(super) fn high_fixed_cost(&self) -> Option<Duration> {
+        Some(Duration::from_secs_f64(self.costs().0 / 1e9)).filter(|cost| *cost >= WAIT_COST_MIN)
     }
 
     /// Whether a request finishes sooner inline than on a replica, and within `limit`. Batching on a replica could only save the

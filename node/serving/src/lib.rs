@@ -9,6 +9,7 @@
 
 mod adapt;
 mod admission;
+mod batch_window;
 mod cache;
 mod call;
 mod cost_model;

@@ -1,8 +1,8 @@
 //! A replica: an actor that scores the requests that are sent to it, each with the version for which it was sent.
 //!
 //! Requests are processed in FIFO order. Those already queued are batched if the version's cost model predicts that this is
-//! faster; a batch never waits for more requests. Requests that finish faster than a handoff run inline and never get here, but
-//! still hold a queue slot.
+//! faster. Only a model with a high fixed cost waits for more requests; see [`BatchWindow`]. Requests that finish faster than a
+//! handoff run inline and never get here, but still hold a queue slot.
 //!
 //! Invariants: a request is never scored, alone or in a batch, after its caller has stopped waiting. A model fault affects only
 //! the requests in its call; any other panic ends the actor, and its supervisor restarts it.
@@ -19,8 +19,10 @@ use tokio::time::Instant;
 use tracing::{Instrument, Span};
 
 use super::admission::Permit;
+use super::batch_window::{BatchWindow, Decision};
 use super::call::{self, ScoredRows};
 use super::cost_model::QueuedRequest;
+use super::loaded::LoadedVersion;
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::ServedDeployment;
 use super::scoring::{ReplicaContext, ScoreRequest, ScoreResponse};
@@ -47,6 +49,8 @@ pub(super) enum Message {
     Score(Work),
     /// Scores the next batch. The actor sends this to itself, so that all earlier requests are queued first.
     Next,
+    /// Ends the wait for a larger batch.
+    Timeout,
 }
 
 /// A request to the replica.
@@ -71,6 +75,7 @@ pub(super) struct ReplicaState {
     unbatched: usize,
     /// Whether [`Message::Next`] is pending.
     is_scheduled: bool,
+    window: BatchWindow,
 }
 
 impl Actor for Replica {
@@ -91,6 +96,7 @@ impl Actor for Replica {
             queue: VecDeque::new(),
             unbatched: 0,
             is_scheduled: false,
+            window: BatchWindow::default(),
         })
     }
 
@@ -109,6 +115,20 @@ impl Actor for Replica {
                 }
             }
             Message::Next => state.is_scheduled = false,
+            // The timer of an earlier wait must not start a batch while requests are still in the mailbox.
+            Message::Timeout => return state.schedule(&myself),
+        }
+        if state.queue.is_empty() {
+            return Ok(());
+        }
+        let deadlines = state.queue.iter().map(|work| work.request.deadline);
+        match state.window.decide(deadlines, Instant::now()) {
+            Decision::Score => {}
+            Decision::KeepWaiting => return Ok(()),
+            Decision::StartWaiting(duration) => {
+                myself.send_after(duration, || Message::Timeout);
+                return Ok(());
+            }
         }
         fail::fail_point!("serving::score");
         state.score_next_batch().await;
@@ -148,6 +168,7 @@ impl ReplicaState {
                 .score(call_timeout)
                 .instrument(work.span.clone())
                 .await;
+            self.open_window(&work.request.loaded);
             return self.respond(work, scored, started);
         }
         let loaded = Arc::clone(&batch[0].request.loaded);
@@ -158,6 +179,7 @@ impl ReplicaState {
             .strict(batch.iter().any(|work| work.request.has_fallback));
         match call::score(&loaded, &inputs, call_timeout).await {
             Ok(scored) => {
+                self.open_window(&loaded);
                 for (work, scored) in batch.into_iter().zip(scored) {
                     self.respond(work, Ok(scored), started);
                 }
@@ -177,6 +199,18 @@ impl ReplicaState {
                     .rev()
                     .for_each(|work| self.queue.push_front(work));
             }
+        }
+    }
+
+    /// Lets the next batch wait for the current callers, unless the last one left requests behind. Must precede the responses, which
+    /// release their queue slots.
+    fn open_window(&mut self, loaded: &LoadedVersion) {
+        if self.queue.is_empty()
+            && loaded.is_batchable()
+            && let Some(cost) = loaded.cost_model().high_fixed_cost()
+        {
+            let callers = self.args.replica_slot.admission.waiting() as usize;
+            self.window.open(callers, cost, Instant::now());
         }
     }
 
