@@ -22,8 +22,8 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
 
 use super::loaded;
-use super::replica_table::ServedDeployment;
-use super::{default_service, ensemble, health, rollback};
+use super::replica_table::{ReplicaTable, ServedDeployment};
+use super::{default_service, ensemble, health, rollback, takeover};
 
 /// How often the log of the model's group is checked for new entries; without any, a check costs only one comparison.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -45,6 +45,7 @@ pub(super) struct CheckTarget;
 /// The arguments of the actor.
 pub(super) struct FollowerArgs {
     pub(super) context: Context,
+    pub(super) replica_table: ReplicaTable,
     pub(super) local: Arc<ServedDeployment>,
 }
 
@@ -271,25 +272,40 @@ impl FollowerState {
         })
     }
 
-    /// Checks a version before it replaces the serving one. If an alias names one that cannot serve the current requests, the
-    /// deployment is rolled back, so that all nodes keep the same version.
+    /// Checks a version before it replaces the serving one. If a moved alias or a rollout names one that cannot serve the current
+    /// requests, the deployment is rolled back, so that all nodes keep the same version.
     async fn may_take_over(
         &self,
         caller: &Caller,
         spec: &Deployment,
         next: &ModelVersion,
     ) -> Result<bool, Failure> {
-        let FollowerArgs { context, local } = &self.args;
-        let catalog = context.control.current();
+        let context = &self.args.context;
+        let (catalog, name) = (context.control.current(), ensemble::deployment_of(&spec.name));
+        let progress = catalog.deployments.get(name).and_then(|it| it.progress.as_ref());
+        // A rollout candidate has its own entry, and is checked against the requests of the deployment itself.
+        let primary = self.args.replica_table.local(name).filter(|primary| {
+            let versions = progress.zip(primary.loaded());
+            name != spec.name
+                && versions.is_some_and(|(progress, loaded)| {
+                    takeover::is_first_attempt(progress, (loaded.id.number, next.number))
+                })
+        });
+        let local = primary.as_ref().unwrap_or(&self.args.local);
         let Some(serving) = local.loaded().filter(|_| catalog.version() >= ClusterVersion::V3) else {
             return Ok(true);
         };
-        let follows_alias = matches!(spec.target, Target::Alias(_))
+        let record = catalog.deployments.get(&spec.name);
+        if record.is_some_and(|it| it.effective_spec().target != spec.target) {
+            // The reconciler has yet to pass on a rollback or promotion, which a second rollback would undo.
+            return Ok(false);
+        }
+        let follows_alias = record.is_some() && matches!(spec.target, Target::Alias(_));
+        let may_revert = (follows_alias || primary.is_some())
             && serving.id.model == next.model
-            && serving.id.number != next.number
-            && catalog.deployments.contains_key(&spec.name);
+            && serving.id.number != next.number;
         let checked = async {
-            if follows_alias && next.number > serving.id.number {
+            if may_revert && next.number > serving.id.number {
                 default_service::check_current(&catalog, self.service.as_ref(), next)?;
             }
             let next = default_service::bind(&catalog, self.service.as_ref(), next.clone())?;
@@ -297,9 +313,9 @@ impl FollowerState {
             Ok::<_, Failure>(next)
         };
         let obstacle = match checked.await {
-            Err(Failure::Rejected(rejection)) if follows_alias => Some(rejection.to_string()),
+            Err(Failure::Rejected(rejection)) if may_revert => Some(rejection.to_string()),
             Err(failure) => return Err(failure),
-            Ok(next) if follows_alias => {
+            Ok(next) if may_revert => {
                 local
                     .recent
                     .obstacle(context, caller, (&serving.version, &next))
@@ -309,7 +325,7 @@ impl FollowerState {
         };
         let Some(reason) = obstacle else { return Ok(true) };
         tracing::warn!(
-            deployment = spec.name,
+            deployment = name,
             version = next.number,
             reason,
             "version does not take over"
@@ -320,7 +336,7 @@ impl FollowerState {
             to: serving.id.number,
             reason,
         };
-        rollback::revert(context, caller, &spec.name, change)
+        rollback::revert(context, caller, name, change)
             .await
             .map(|()| false)
     }

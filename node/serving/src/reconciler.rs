@@ -202,6 +202,7 @@ impl ReconcilerState {
     async fn start_follower(&mut self, myself: &ActorCell, name: &str, local: &Arc<ServedDeployment>) {
         let args = follower::FollowerArgs {
             context: self.context.clone(),
+            replica_table: self.replica_table.clone(),
             local: Arc::clone(local),
         };
         match Actor::spawn_linked(None, Follower, args, myself.clone()).await {

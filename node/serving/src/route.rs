@@ -128,7 +128,8 @@ pub(super) async fn predict_local(
         }
         // Boxed, so that it does not enlarge the future for other deployments.
         ServingMode::Rollout(split) => {
-            return Box::pin(rollout::predict(context, caller, query, (&local, &split))).await;
+            let result = Box::pin(rollout::predict(context, caller, query, (&local, &split))).await;
+            return result.inspect(|_| local.recent.record(query));
         }
         ServingMode::NotReady(reason) => {
             return Err(Failure::Unavailable {

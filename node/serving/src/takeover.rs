@@ -7,6 +7,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::registry::ModelVersion;
+use covey_state::rollout::{Progress, Stage};
 
 use super::adapt;
 use super::query::PredictQuery;
@@ -86,6 +87,21 @@ impl RecentRequests {
         }
         Ok(None)
     }
+}
+
+/// Whether a rollout from `serving` to `next` is loading, and is not a retry, which overrides the check.
+pub(super) fn is_first_attempt(progress: &Progress, (serving, next): (u64, u64)) -> bool {
+    let mut current = progress.current.iter();
+    let mut earlier = progress
+        .history
+        .iter()
+        .rev()
+        .filter(|it| it.number != progress.number);
+    progress.stable == serving
+        && current.any(|it| it.version == next && it.step.is_none())
+        && earlier
+            .next()
+            .is_none_or(|it| (it.version, it.to) != (next, Stage::RolledBack))
 }
 
 impl Shape {

@@ -285,6 +285,8 @@ async fn a_version_that_fails_requests_the_stable_one_serves_rolls_back() {
         ..v1::ApplyCatalogRequest::default()
     };
     cluster.features(0).apply_catalog(declared).await.unwrap();
+    let served = ServedVersions::default();
+    send_traffic(&cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], &served).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, BY_GUSTS).unwrap();
     let imported = Command::new(env!("CARGO_BIN_EXE_covey"))
@@ -303,19 +305,30 @@ async fn a_version_that_fails_requests_the_stable_one_serves_rolls_back() {
     let imported = imported.await.unwrap();
     assert!(imported.status.success(), "{imported:?}");
 
-    let served = ServedVersions::default();
-    let status = until("the failing version to roll back", async || {
-        send_traffic(&cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], &served).await;
-        rollout_status(&cluster, 0)
+    let reason = rollback_reason(&cluster, 1, &served).await;
+    assert!(reason.contains("needs the column `gusts`"), "{reason}");
+    // A retry overrides the takeover check, so the version reaches the shadow step.
+    let retry = v1::SteerRolloutRequest {
+        name: "live".to_owned(),
+        order: v1::steer_rollout_request::Order::Retry.into(),
+        reason: "test".to_owned(),
+    };
+    cluster.serving(0).steer_rollout(retry).await.unwrap();
+    let reason = rollback_reason(&cluster, 2, &served).await;
+    assert!(reason.contains("fail"), "{reason}");
+    assert!(served.borrow().values().all(|versions| *versions == [1]));
+}
+
+/// Sends traffic until the rollout with this number has rolled back version 2.
+async fn rollback_reason(cluster: &Cluster, number: u64, served: &ServedVersions) -> String {
+    let mut status = until("the failing version to roll back", async || {
+        send_traffic(cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], served).await;
+        rollout_status(cluster, 0)
             .await
-            .filter(|status| status.refused == 2)
+            .filter(|status| (status.number, status.refused) == (number, 2))
     })
     .await;
-    assert!(
-        status.history.last().unwrap().reason.contains("fail"),
-        "{status:?}"
-    );
-    assert!(served.borrow().values().all(|versions| *versions == [1]));
+    status.history.pop().unwrap().reason
 }
 
 /// A LightGBM model: a trip is likely to be late if there are gusts of more than 20.
