@@ -2,7 +2,7 @@
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
-use covey_runtime::catalog_sync::wait_for_propagation;
+use covey_runtime::catalog_sync::{self, wait_for_propagation};
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
@@ -171,9 +171,5 @@ pub async fn read(ctx: &Context, caller: &Caller) -> Result<StoredCatalog, Failu
 
 /// Removes a service.
 pub async fn remove_service(ctx: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
-    let command = Command::Remove(Removable::Service, name);
-    ctx.groups
-        .propose_unique(caller, GroupId::CONTROL, command)
-        .await
-        .map(drop)
+    catalog_sync::commit(ctx, caller, Command::Remove(Removable::Service, name)).await
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
-use covey_state::NodeId;
 use covey_state::topology::NodeState;
+use covey_state::{Command, GroupId, NodeId};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
@@ -18,6 +18,14 @@ use crate::error::{Failure, chain};
 
 /// The timeout for a peer's response.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Proposes a command to the control group, and waits until every responsive node has applied it.
+pub async fn commit(context: &Context, caller: &Caller, command: Command) -> Result<(), Failure> {
+    let proposal = context.groups.propose_unique(caller, GroupId::CONTROL, command);
+    let index = proposal.await?.position.index;
+    let is_applied = |catalog: &ControlState| catalog.index >= index;
+    wait_for_propagation(context, caller, is_applied).await.map(drop)
+}
 
 /// Waits until this node's copy of the catalog satisfies `applied`, and every responsive peer has reached the same index.
 pub async fn wait_for_propagation(

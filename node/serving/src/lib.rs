@@ -54,7 +54,7 @@ use covey_drift::Tallies;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
-use covey_runtime::catalog_sync::wait_for_propagation;
+use covey_runtime::catalog_sync::{self, wait_for_propagation};
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
@@ -122,12 +122,7 @@ pub async fn apply(
 
 /// Removes a deployment.
 pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
-    let command = Command::Remove(Removable::Deployment, name);
-    context
-        .groups
-        .propose_unique(caller, GroupId::CONTROL, command)
-        .await
-        .map(|_| ())
+    catalog_sync::commit(context, caller, Command::Remove(Removable::Deployment, name)).await
 }
 
 /// Removes a monitor of this deployment.
@@ -148,9 +143,7 @@ pub async fn remove_monitor(
             .control
             .missing("monitor", format!("{deployment}/{monitor}")));
     }
-    let command = Command::Remove(Removable::Monitor, monitor);
-    let removed = context.groups.propose_unique(caller, GroupId::CONTROL, command);
-    removed.await.map(drop)
+    catalog_sync::commit(context, caller, Command::Remove(Removable::Monitor, monitor)).await
 }
 
 /// The deployment with this name, or all deployments, with the state of their replicas.

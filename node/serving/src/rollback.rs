@@ -5,12 +5,12 @@ use std::time::Duration;
 use covey_proto::v1;
 use covey_registry::registry;
 use covey_runtime::caller::Caller;
-use covey_runtime::catalog_sync::wait_for_propagation;
+use covey_runtime::catalog_sync;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::deployment::{DeploymentRecord, Target};
 use covey_state::rollout::RolloutChange;
-use covey_state::{Command, GroupId, Rejection};
+use covey_state::{Command, Rejection};
 
 use super::default_service;
 use super::pinned::resolve;
@@ -89,14 +89,7 @@ pub(super) async fn revert(
     name: &str,
     change: RolloutChange,
 ) -> Result<(), Failure> {
-    let command = Command::Rollout(name.to_owned(), change);
-    let applied = context
-        .groups
-        .propose_unique(caller, GroupId::CONTROL, command)
-        .await?;
-    wait_for_propagation(context, caller, |catalog| catalog.index >= applied.position.index)
-        .await
-        .map(drop)
+    catalog_sync::commit(context, caller, Command::Rollout(name.to_owned(), change)).await
 }
 
 /// The version that served before `target`. After a rollback this is the serving one, so repeating a rollback changes nothing.

@@ -12,7 +12,7 @@ mod schedule;
 
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
-use covey_runtime::catalog_sync::wait_for_propagation;
+use covey_runtime::catalog_sync::{self, wait_for_propagation};
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
@@ -56,9 +56,7 @@ pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -
 
 /// Removes a pipeline. Its runs are retained.
 pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
-    let command = Command::Remove(Removable::Pipeline, name);
-    let removed = context.groups.propose_unique(caller, GroupId::CONTROL, command);
-    removed.await.map(drop)
+    catalog_sync::commit(context, caller, Command::Remove(Removable::Pipeline, name)).await
 }
 
 /// All pipelines.
