@@ -258,3 +258,41 @@ def test_the_upgrade_pins_existing_versions(tmp_path: Path) -> None:
         assert client.apply(PERCENT, DATASET)[1].version == 2
         assert scores(client) == before
         cli(client, "dataset", "verify", "risk@1")
+
+
+def test_float32_features_are_compared_with_constants_at_their_precision(client: covey.Client) -> None:
+    view = covey.FeatureView(
+        name="rates",
+        entity="rated",
+        columns=[Column("x", "float32")],
+        aggregates=[
+            covey.Aggregate("x", "count", "1d", where="x = 0.1", name="hits"),
+            covey.Aggregate("x", "max", "1d", name="top"),
+            covey.Aggregate("x", "last_n", "1d", count=2, name="recent"),
+        ],
+    )
+    conditions = [
+        "rates.x = 0.1",
+        "not rates.x != 0.1",
+        "rates.x <= 0.1",
+        "not 0.1 < rates.x",
+        "rates.x in (0.3, 0.1)",
+        "rates.x between 0 and 0.1",
+        "-rates.x = -0.1",
+        "coalesce(rates.x, 0) = 0.1",
+        "nullif(rates.x, 0.1) is null",
+        "case rates.x when 0.1 then true else false end",
+        "rates.top = 0.1",
+        "contains(rates.recent, 0.1)",
+        "rates.hits = 1",
+    ]
+    checks = {f"check_{index}": text for index, text in enumerate(conditions)}
+    service = covey.FeatureService(name="rates", views=[covey.Selection("rates")], transformations=checks)
+    client.apply(covey.Entity(name="rated", join_keys={"id": "int64"}), view, service)
+    client.push("rates", pd.DataFrame({"id": [0, 1], "x": [0.1, 0.2]}), event_time="2025-01-01")
+    client.apply(replace(view, columns=[Column("x", "float64")]))
+    client.push("rates", pd.DataFrame({"id": [2], "x": [0.1]}), event_time="2025-01-01")
+    assert client.plan(service)[0].action == "unchanged"
+    rows = client.features("rates", pd.DataFrame({"id": [0, 1, 2]}), as_of="2025-01-01T12:00:00Z")
+    for name, text in checks.items():
+        assert rows[name].to_pylist() == [True, False, True], text

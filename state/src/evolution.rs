@@ -106,6 +106,18 @@ impl InstalledView {
         columns.map(Column::last_name).collect()
     }
 
+    /// Whether the stored column at this position is float32, or was widened from it.
+    pub(crate) fn holds_float32(&self, position: usize) -> bool {
+        let narrow = self
+            .storage
+            .as_ref()
+            .and_then(|storage| storage.narrow_types.get(&position));
+        narrow
+            .copied()
+            .unwrap_or(self.stored().columns[position].data_type)
+            == DataType::Float32
+    }
+
     /// Converts the values of widened columns to their stored form.
     pub(crate) fn narrow(&self, values: &mut [Value]) {
         for (position, data_type) in self.storage.iter().flat_map(|storage| &storage.narrow_types) {

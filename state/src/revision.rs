@@ -17,6 +17,9 @@ use crate::window::{Aggregate, format_time_span};
 /// The revision that the upgrade to cluster version 3 creates for every service. Older objects are pinned to it.
 pub const UPGRADE_REVISION: u64 = 1;
 
+/// Marks the text of a definition that compares at float32 precision. The same declaration did not before cluster version 3.
+const ROUNDED: &str = "in float32";
+
 /// A feature service with the schemas of its views.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct ServiceRevision {
@@ -99,7 +102,10 @@ impl ServiceRevision {
         });
         let computed = self.service.transformations.iter().map(|it| FeatureDefinition {
             name: it.name.clone(),
-            text: it.text.clone(),
+            text: match it.is_rounded {
+                true => format!("{} {ROUNDED}", it.text),
+                false => it.text.clone(),
+            },
             columns: Vec::new(),
             inputs: it.expression.features().into_iter().map(str::to_owned).collect(),
         });
@@ -205,6 +211,9 @@ fn describe(aggregate: &Aggregate) -> (String, Vec<&String>) {
     );
     if !aggregate.conditions.is_empty() {
         parts.push(format!("where {}", to_text(&aggregate.conditions)));
+    }
+    if aggregate.is_rounded() {
+        parts.push(ROUNDED.to_owned());
     }
     let filters = aggregate.conditions.iter().map(|condition| &condition.column);
     (parts.join(" "), filters.chain([&aggregate.column]).collect())

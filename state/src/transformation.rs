@@ -8,6 +8,7 @@
 
 mod calendar;
 mod compute;
+mod float32;
 mod formula;
 mod function;
 mod signature;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::value::Value;
 
+pub(crate) use float32::Float32Features;
 pub use formula::Formula;
 pub use function::Function;
 
@@ -41,6 +43,10 @@ pub struct Transformation {
     /// The parsed expression.
     #[n(2)]
     pub expression: Expression,
+    /// Whether the expression was rewritten to compare float32 features with constants at float32 precision.
+    #[cbor(n(3), skip_if = "std::ops::Not::not")]
+    #[serde(skip)]
+    pub is_rounded: bool,
 }
 
 /// An expression with unresolved names.

@@ -131,7 +131,10 @@ fn needs_v3(command: &Command) -> bool {
         Command::PutView(view) => view.has_renames(),
         Command::PutDeployment(spec) => spec.ensemble.as_ref().is_some_and(|it| it.is_service_only()),
         Command::SubmitJob { spec, .. } if spec.batch.as_ref().is_some_and(|it| it.service.is_some()) => true,
-        Command::InstallSchema(view) => view.storage.is_some() || view.definition.has_renames(),
+        Command::InstallSchema(view) => {
+            let is_rounded = view.definition.aggregates.iter().any(Aggregate::is_rounded);
+            view.storage.is_some() || view.definition.has_renames() || is_rounded
+        }
         Command::PushRows { omitted, .. } => !omitted.is_empty(),
         Command::PutDataset(manifest) => manifest.service_revision.is_some() || manifest.spec.keep_ties,
         Command::CreateVersion { spec, .. } => {

@@ -250,6 +250,13 @@ impl Aggregate {
         self.function.is_legacy() && is_plain
     }
 
+    /// Whether a condition compares at float32 precision; see [`Condition::rounded`].
+    pub fn is_rounded(&self) -> bool {
+        self.conditions
+            .iter()
+            .any(|condition| condition.rounded.is_some())
+    }
+
     /// The hop size of its tiles.
     pub const fn hop(&self) -> Hop {
         if self.window_micros >= 12 * DAY {

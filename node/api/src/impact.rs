@@ -201,11 +201,22 @@ fn fields(record: &Record) -> Fields {
                 .aggregates
                 .iter_mut()
                 .for_each(|it| it.title = Some(it.name()));
-            diff::fields("FeatureView", &v1::FeatureView::from(view.definition))
+            let rounded = view.definition.aggregates.iter().filter(|it| it.is_rounded());
+            let mut all: Fields = rounded.map(|it| precision("aggregates", &it.name())).collect();
+            all.extend(diff::fields(
+                "FeatureView",
+                &v1::FeatureView::from(view.definition),
+            ));
+            all
         }
         Record::Namespace(it) => diff::fields("Namespace", &v1::Namespace::from(it)),
         Record::Entity(it) => diff::fields("Entity", &v1::Entity::from(it)),
-        Record::Service(it) => diff::fields("FeatureService", &v1::FeatureService::from(it)),
+        Record::Service(service) => {
+            let rounded = service.transformations.iter().filter(|it| it.is_rounded);
+            let mut all: Fields = rounded.map(|it| precision("transformations", &it.name)).collect();
+            all.extend(diff::fields("FeatureService", &v1::FeatureService::from(service)));
+            all
+        }
         Record::Pipeline(it) => diff::fields("Pipeline", &v1::Pipeline::from(*it)),
         Record::Deployment(it) => diff::fields("DeploymentSpec", &v1::DeploymentSpec::from(it.spec)),
         Record::Monitor(it) => diff::fields("Monitor", &v1::Monitor::from(it)),
@@ -214,4 +225,10 @@ fn fields(record: &Record) -> Fields {
         Record::RoleBinding(it) => diff::fields("RoleBinding", &v1::RoleBinding::from(it)),
         _ => Fields::new(),
     }
+}
+
+/// The derived field of a feature that compares at float32 precision. It is the only change when a definition from before
+/// cluster version 3 is applied again.
+fn precision(list: &str, feature: &str) -> (String, String) {
+    (format!("{list}[{feature}].precision"), "float32".to_owned())
 }

@@ -59,6 +59,7 @@ impl TryFrom<v1::Transformation> for Transformation {
             name,
             text,
             expression,
+            is_rounded: false,
         })
     }
 }

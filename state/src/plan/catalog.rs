@@ -111,6 +111,10 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanR
     check_annotations(&definition.annotations)?;
     let key = Key::View(definition.name.clone());
     let existing = draft.get::<InstalledView>(&key)?;
+    let definition = &match draft.version >= ClusterVersion::V3 {
+        true => evolution::round_constants(existing.as_ref(), definition),
+        false => definition.clone(),
+    };
     let kept_since = existing
         .as_ref()
         .and_then(|existing| existing.retained_since(draft.now));
@@ -207,6 +211,7 @@ pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> Pl
     ensure(!features.is_empty(), "views", || {
         "a feature service needs at least one feature".to_owned()
     })?;
+    let service = &transformations::round_constants(draft, service)?;
     transformations::declare(draft, service)?;
     let key = Key::Service(service.name.clone());
     if draft.get::<FeatureService>(&key)?.as_ref() != Some(service) {

@@ -60,6 +60,12 @@ impl Value {
         }
     }
 
+    /// The value that a float32 column stores for this number, if rounding changes it.
+    pub(crate) fn inexact_float32(&self) -> Option<f32> {
+        let number = self.as_number()?;
+        nearest_f32(number).filter(|single| f64::from(*single) != number)
+    }
+
     /// The slow path of [`Self::stored_as`].
     fn converted(&self, target: DataType) -> Option<Self> {
         #[allow(

@@ -73,6 +73,11 @@ pub struct Condition {
     /// The constant operand.
     #[n(2)]
     pub constant: Value,
+    /// The constant as a float32 column stores it, which counts as equal to it. Since cluster version 3, declaring a view sets this
+    /// if the two differ and the column is or was float32.
+    #[n(3)]
+    #[serde(skip)]
+    pub rounded: Option<f32>,
 }
 
 impl Condition {
@@ -96,6 +101,11 @@ impl Condition {
 
     /// Whether a column value matches.
     pub(crate) fn matches(&self, value: &Value) -> bool {
+        if let Some(rounded) = self.rounded
+            && value.as_number() == Some(f64::from(rounded))
+        {
+            return self.comparison.matches(Ordering::Equal);
+        }
         let order = match (value, &self.constant) {
             (Value::Bool(value), Value::Bool(constant)) => Some(value.cmp(constant)),
             (Value::Int64(value), Value::Int64(constant)) => Some(value.cmp(constant)),
@@ -170,6 +180,7 @@ fn parse_comparison(text: &str) -> Result<(Condition, &str), String> {
         column: column.to_owned(),
         comparison,
         constant,
+        rounded: None,
     };
     Ok((condition, rest))
 }

@@ -40,17 +40,8 @@ pub(super) async fn run(
         Err(error) => return Err(error),
     };
     let mut listing = Listing::new(&["kind", "name", "change"]);
-    for (object, change) in objects.iter().zip(changes) {
-        let is_stale = |version| {
-            planned.values().any(|it| {
-                it.stale_datasets
-                    .contains(&format!("{}@{version}", object.name()))
-            })
-        };
-        let change = match change {
-            Change::KeepVersion(version) if is_stale(version) => Change::Update,
-            change => change,
-        };
+    for (position, (object, change)) in objects.iter().zip(changes).enumerate() {
+        let change = refined(change, (position, object), &planned);
         listing.row([object.kind().name(), object.name(), change.text()].map(Json::from));
     }
     for object in undefined {
@@ -85,6 +76,22 @@ pub(super) async fn run(
             format!("the cluster would reject:{details}"),
             "nothing has changed; correct the definitions, beginning with the first",
         )),
+    }
+}
+
+/// Corrects the comparison of declarations with the server's analysis.
+fn refined(change: Change, (position, object): (usize, &Object), planned: &Planned) -> Change {
+    let is_stale = |version: u64| {
+        let label = format!("{}@{version}", object.name());
+        planned.values().any(|it| it.stale_datasets.contains(&label))
+    };
+    // The server may resolve an unchanged declaration differently after an upgrade.
+    let is_redefined = matches!(object, Object::FeatureView(_) | Object::FeatureService(_))
+        && planned.get(&position).is_some_and(|it| !it.fields.is_empty());
+    match change {
+        Change::Keep if is_redefined => Change::Update,
+        Change::KeepVersion(version) if is_stale(version) => Change::Update,
+        change => change,
     }
 }
 

@@ -35,6 +35,7 @@ fn evaluate(text: &str) -> Result<Value, String> {
         name: "it".to_owned(),
         text: text.to_owned(),
         expression: parse(text)?,
+        is_rounded: false,
     };
     let formula = Formula::new(&transformation, &|name| find(name).map(|feature| feature.1))?;
     let column = |name: &String| std::slice::from_ref(&find(name).unwrap().2);

@@ -14,6 +14,27 @@ use crate::window::Aggregate;
 /// Maximum number of stored columns, and of stored aggregates, including dropped ones.
 const STORED_MAX: usize = 2_000;
 
+/// The declaration with [`crate::window::condition::Condition::rounded`] set for the columns that hold float32 values.
+///
+/// An aggregate that was stored without it is a different aggregate, so it keeps its tiles and the revisions that pin it.
+pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &FeatureView) -> FeatureView {
+    // `evolve` rejects columns that cannot be matched.
+    let positions = previous.and_then(|view| match_columns(view.stored(), declared).ok());
+    let holds_float32 = |index: usize| {
+        let stored = previous.zip(positions.as_ref().and_then(|positions| positions[index]));
+        declared.columns[index].data_type == DataType::Float32
+            || stored.is_some_and(|(view, position)| view.holds_float32(position))
+    };
+    let mut resolved = declared.clone();
+    for condition in resolved.aggregates.iter_mut().flat_map(|it| &mut it.conditions) {
+        let is_float32 = declared
+            .column_position(&condition.column)
+            .is_some_and(holds_float32);
+        condition.rounded = condition.constant.inexact_float32().filter(|_| is_float32);
+    }
+    resolved
+}
+
 /// The storage schema that `previous` has once it is declared as `next`.
 pub(super) fn evolve(previous: &InstalledView, next: &FeatureView) -> Result<StorageSchema, Rejection> {
     let before = previous.stored();

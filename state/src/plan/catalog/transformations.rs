@@ -11,11 +11,33 @@ use crate::key::Key;
 use crate::plan::draft::{Draft, PlanError};
 use crate::plan::field::{check_column_name, check_limit, check_text, ensure, invalid};
 use crate::record::Record;
-use crate::transformation::{Formula, TRANSFORMATIONS_MAX};
+use crate::transformation::{Float32Features, Formula, TRANSFORMATIONS_MAX};
 use crate::value::DataType;
+use crate::version::ClusterVersion;
 
 /// The types of features by their names in vectors.
 type Types = BTreeMap<String, DataType>;
+
+/// The service as it is stored: since cluster version 3, it compares float32 features with constants at float32 precision.
+pub(super) fn round_constants(
+    draft: &Draft<'_>,
+    service: &FeatureService,
+) -> Result<FeatureService, PlanError> {
+    let mut resolved = service.clone();
+    if draft.version < ClusterVersion::V3 || service.transformations.is_empty() {
+        return Ok(resolved);
+    }
+    let mut features = Float32Features::default();
+    for selection in &service.views {
+        let name = &selection.view;
+        let installed: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
+        features.add_view(&installed, selection);
+    }
+    for transformation in &mut resolved.transformations {
+        features.resolve(transformation);
+    }
+    Ok(resolved)
+}
 
 /// Validates the transformations of an otherwise valid service, and records their lineage.
 pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result<(), PlanError> {

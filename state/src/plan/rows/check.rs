@@ -42,6 +42,8 @@ struct Limits {
     bytes: usize,
     /// The largest magnitude of a float that needs no other check; negative if the column has rules or another type.
     unchecked: f64,
+    /// Whether a float32 that a bound rounds to is within that bound, since cluster version 3.
+    rounds_bounds: bool,
 }
 
 impl<'a> Checker<'a> {
@@ -55,7 +57,7 @@ impl<'a> Checker<'a> {
         let limits = columns
             .iter()
             .enumerate()
-            .map(|(position, column)| Limits::of(head, position, column))
+            .map(|(position, column)| Limits::of(head, position, column, version))
             .collect();
         let latest = now.plus_micros(schema.definition.future_tolerance_micros);
         Self {
@@ -184,7 +186,7 @@ fn key_part(key: &JoinKey, value: &Value) -> Result<KeyPart, String> {
 }
 
 impl Limits {
-    fn of(head: &FeatureView, position: usize, column: &Column) -> Self {
+    fn of(head: &FeatureView, position: usize, column: &Column, version: ClusterVersion) -> Self {
         let name = &head.columns.get(position).unwrap_or(column).name;
         let windows = || head.aggregates.iter().filter(|window| window.column == *name);
         let magnitudes = windows().filter_map(|window| match window.function {
@@ -202,6 +204,7 @@ impl Limits {
         let magnitude = magnitudes.reduce(f64::min);
         Self {
             magnitude,
+            rounds_bounds: version >= ClusterVersion::V3,
             unchecked: match column.data_type == DataType::Float64 && column.rules.is_empty() {
                 true => magnitude.unwrap_or(f64::MAX),
                 false => -1.0,
@@ -251,9 +254,21 @@ fn check_value(column: &Column, value: &Value, limits: Limits) -> Result<Value, 
         ));
     }
     for rule in &column.rules {
-        check_rule(rule, name, &stored)?;
+        if !(limits.rounds_bounds && is_rounded_bound(rule, &stored)) {
+            check_rule(rule, name, &stored)?;
+        }
     }
     Ok(stored)
+}
+
+/// Whether a value is the rule's bound as a float32 column stores it.
+fn is_rounded_bound(rule: &Rule, value: &Value) -> bool {
+    match (rule, value) {
+        (Rule::Min(bound) | Rule::Max(bound), Value::Float32(number)) => {
+            Value::Float64(*bound).inexact_float32() == Some(*number)
+        }
+        _ => false,
+    }
 }
 
 fn check_rule(rule: &Rule, name: &str, value: &Value) -> Result<(), String> {
