@@ -296,3 +296,24 @@ def test_float32_features_are_compared_with_constants_at_their_precision(client:
     rows = client.features("rates", pd.DataFrame({"id": [0, 1, 2]}), as_of="2025-01-01T12:00:00Z")
     for name, text in checks.items():
         assert rows[name].to_pylist() == [True, False, True], text
+
+
+def test_a_plan_warns_that_a_shorter_retention_deletes_rows(live: covey.Client, tmp_path: Path) -> None:
+    def warnings(fields: str) -> Any:
+        (tmp_path / "cards.yaml").write_text(
+            f"kind: FeatureView\nname: cards\nentity: card\n{fields}\n"
+            "columns: [{name: cap, type: float64}, {name: age, type: int32}]\n"
+        )
+        return cli(live, "plan", "-f", str(tmp_path / "cards.yaml"))[0]["warnings"]
+
+    cli(live, "deploy", "remove", "risk")
+    live.apply(replace(CARDS, ttl="90d"), DATASET)
+    train(live)
+    assert warnings("ttl: 80d") == []
+    assert warnings("ttl: 90d\nretention: 100d") == [
+        "rows older than 100d will be permanently deleted, except each entity's current row",
+        "datasets that cannot be verified or rebuilt once their rows are deleted: risk@1, risk@2",
+        # Version 1 is pinned to the definition without a TTL.
+        "model versions that can no longer serve: risk@1",
+        "model versions that cannot predict as of times whose rows are deleted: risk@2",
+    ]

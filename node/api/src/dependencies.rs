@@ -1,6 +1,6 @@
 //! Reads the dependency graph from all groups, for lineage, impact analysis and deletion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
 use covey_proto::v1;
@@ -10,6 +10,7 @@ use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::dataset::Spine;
 use covey_state::graph::{Graph, Kind, Vertex};
 use covey_state::lifecycle::{Deletion, LifecycleCommand};
 use covey_state::registry::VersionSpec;
@@ -20,6 +21,8 @@ use covey_state::{Command, GroupId, Record};
 pub(crate) struct Dependencies {
     pub(crate) graph: Graph,
     pub(crate) versions: BTreeMap<Vertex, VersionSpec>,
+    /// The dataset versions that are computed from the rows of views, not from a prediction log.
+    pub(crate) joined_datasets: BTreeSet<Vertex>,
 }
 
 impl Dependencies {
@@ -42,6 +45,13 @@ impl Dependencies {
                 while let Some(page) = pages.next().await? {
                     for (key, record) in page {
                         found.graph.add(&key, &record);
+                        if let Record::Dataset(it) = &record
+                            && !matches!(it.spec.spine, Spine::Served { .. })
+                        {
+                            found
+                                .joined_datasets
+                                .insert(Kind::Dataset.at(&it.spec.name, it.version));
+                        }
                         if let Record::ModelVersion(it) = record {
                             found
                                 .versions

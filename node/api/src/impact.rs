@@ -14,6 +14,7 @@ use covey_state::graph::{Kind, Vertex};
 use covey_state::lifecycle::Declarations;
 use covey_state::registry::VersionSpec;
 use covey_state::revision::ServiceRef;
+use covey_state::window::format_time_span;
 use covey_state::{ClusterVersion, Command, Record, Rejection};
 
 use crate::dependencies::Dependencies;
@@ -51,9 +52,8 @@ pub(crate) async fn check_views(
 
 /// Whether a declaration drops a column or shortens the retention while there are deployments.
 pub(crate) fn may_discard_data(catalog: &ControlState, next: &FeatureView) -> bool {
-    let retention = |view: &FeatureView| view.retention_micros.unwrap_or(i64::MAX);
     let discards = |view: &InstalledView| {
-        retention(next) < retention(&view.definition)
+        shortened_retention(&view.definition, next).is_some()
             || view
                 .definition
                 .columns
@@ -63,6 +63,12 @@ pub(crate) fn may_discard_data(catalog: &ControlState, next: &FeatureView) -> bo
     catalog.version() >= ClusterVersion::V3
         && !catalog.deployments.is_empty()
         && catalog.views.get(&next.name).is_some_and(discards)
+}
+
+/// The new retention in microseconds, if it is shorter than before.
+fn shortened_retention(before: &FeatureView, next: &FeatureView) -> Option<i64> {
+    next.retention_micros
+        .filter(|micros| *micros < before.retention_micros.unwrap_or(i64::MAX))
 }
 
 /// A dry run, and the objects that depend on the definitions that it changes.
@@ -93,6 +99,7 @@ impl Impact<'_> {
         let object = match after {
             Record::View(view) => {
                 change.backfills = view.backfill().map(|it| it.features.clone()).unwrap_or_default();
+                change.warnings = self.warnings(&view.definition);
                 Kind::View.named(&view.definition.name)
             }
             Record::Service(service) => Kind::Service.named(&service.name),
@@ -123,6 +130,73 @@ impl Impact<'_> {
         Ok(change)
     }
 
+    /// Describes the data that a view's new declaration discards, and names the versions that need it.
+    fn warnings(&self, next: &FeatureView) -> Vec<String> {
+        let before = self.run.before.views.get(&next.name);
+        let retention = before.and_then(|view| shortened_retention(&view.definition, next));
+        let (mut datasets, mut broken, mut limited) = (Vec::new(), Vec::new(), Vec::new());
+        for object in self.dependencies.graph.downstream(&Kind::View.named(&next.name)) {
+            if retention.is_some() && self.dependencies.joined_datasets.contains(&object) {
+                datasets.push(object.label());
+            }
+            if let Some(model) = self.dependencies.versions.get(&object)
+                && let Some(service) = model.pinned_service()
+                && self.reads_view(service, model, &next.name)
+            {
+                if self.new_problem(service, model).is_some() {
+                    broken.push(object.label());
+                } else if retention.is_some() {
+                    limited.push(object.label());
+                }
+            }
+        }
+        let deleted = retention.map(|micros| {
+            format!(
+                "rows older than {} will be permanently deleted, except each entity's current row",
+                format_time_span(micros)
+            )
+        });
+        let affected = [
+            (
+                "datasets that cannot be verified or rebuilt once their rows are deleted",
+                datasets,
+            ),
+            ("model versions that can no longer serve", broken),
+            (
+                "model versions that cannot predict as of times whose rows are deleted",
+                limited,
+            ),
+        ];
+        let affected = affected
+            .into_iter()
+            .filter(|(_, names)| !names.is_empty())
+            .map(|(label, names)| format!("{label}: {}", names.join(", ")));
+        deleted.into_iter().chain(affected).collect()
+    }
+
+    /// Whether a model's inputs are computed from a view.
+    fn reads_view(&self, service: ServiceRef<'_>, model: &VersionSpec, view: &str) -> bool {
+        let Ok(revision) = self.run.before.definitions(service) else {
+            return false;
+        };
+        let inputs = revision.inputs_of(model);
+        inputs
+            .iter()
+            .flat_map(|input| &input.columns)
+            .any(|(name, _)| name == view)
+    }
+
+    /// Why a model cannot compute its inputs after the dry run, if it could before.
+    fn new_problem(&self, service: ServiceRef<'_>, model: &VersionSpec) -> Option<Rejection> {
+        let problem = |catalog: &ControlState| {
+            ServicePlan::from_catalog(catalog, service)
+                .ok()?
+                .check_available(&model.signature)
+                .err()
+        };
+        problem(&self.run.after).filter(|_| problem(&self.run.before).is_none())
+    }
+
     /// Rejects an edit after which a deployed version could no longer compute its inputs.
     fn check(&self, edit: &Edit) -> Result<(), Rejection> {
         let Some(Record::View(view)) = &edit.after else {
@@ -134,13 +208,7 @@ impl Impact<'_> {
         }
         let downstream = self.dependencies.graph.downstream(&Kind::View.named(name));
         for (deployment, service, model) in self.deployed(&downstream) {
-            let problem = |catalog| {
-                ServicePlan::from_catalog(catalog, service)
-                    .ok()?
-                    .check_available(&model.signature)
-                    .err()
-            };
-            if let (None, Some(problem)) = (problem(&self.run.before), problem(&self.run.after)) {
+            if let Some(problem) = self.new_problem(service, model) {
                 return Err(Rejection::WrongState {
                     kind: "feature view".to_owned(),
                     name: name.clone(),

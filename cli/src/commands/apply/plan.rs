@@ -153,6 +153,7 @@ fn details(change: &v1::PlannedChange) -> Vec<String> {
     fields
         .chain(reordered)
         .chain(impact.map(|(label, names)| format!("{label}: {}", names.join(", "))))
+        .chain(change.warnings.iter().map(|it| format!("warning: {it}")))
         .collect()
 }
 
@@ -166,6 +167,7 @@ fn with_details(mut rows: Json, planned: &Planned) -> Json {
         row["backfills"] = json!(change.backfills);
         row["stale_datasets"] = json!(change.stale_datasets);
         row["deployments"] = json!(change.deployments);
+        row["warnings"] = json!(change.warnings);
     }
     rows
 }
