@@ -317,3 +317,24 @@ def test_a_plan_warns_that_a_shorter_retention_deletes_rows(live: covey.Client, 
         "model versions that can no longer serve: risk@1",
         "model versions that cannot predict as of times whose rows are deleted: risk@2",
     ]
+
+
+def test_a_source_reports_a_rename_target_that_its_view_no_longer_has(tmp_path: Path) -> None:
+    lake = tmp_path / "lake"
+    lake.mkdir()
+    with covey.start(tmp_path / "node", timeout=60, options=["--allow-source", str(lake)]) as client:
+        client.apply(covey.Entity(name="card", join_keys={"id": "int64"}), CARDS)
+        source = covey.Source(
+            name="lake", view="cards", address=str(lake), rename={"years": "age"}, every="1s"
+        )
+        client.apply(source)
+        client.apply(replace(CARDS, columns=CARDS.columns[:1]))
+        error = "`rename` targets column `age`, which view `cards` no longer has"
+        wait_until(lambda: error in json.dumps(cli(client, "source", "list")))
+        wait_until(lambda: error in json.dumps(cli(client, "doctor")))
+        (lake / "_rows.csv").write_text("id,cap,years,event_time\n1,100,3,2025-01-01T00:00:00Z\n")
+        (lake / "_rows.csv").rename(lake / "rows.csv")
+        client.apply(CARDS)
+        wait_until(lambda: cli(client, "source", "list")[0]["rows"] == 1)
+        wait_until(lambda: not cli(client, "source", "list")[0]["trouble"])
+        assert "source/lake" not in json.dumps(cli(client, "doctor"))

@@ -239,8 +239,10 @@ impl Cluster for ClusterApi {
     ) -> Result<Response<v1::ExamineReply>, Status> {
         let caller = Caller::of(&request);
         let cluster = doctor::examine(&self.context, &caller, doctor::ArtifactCounts::Fresh);
-        let (cluster, deployments) = tokio::join!(cluster, covey_serving::findings(&self.context, &caller));
-        let mut findings = [cluster?, deployments].concat();
+        let deployments = covey_serving::findings(&self.context, &caller);
+        let sources = covey_features::sources::findings(&self.context, &caller);
+        let (cluster, deployments, sources) = tokio::join!(cluster, deployments, sources);
+        let mut findings = [cluster?, deployments, sources].concat();
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         Ok(Response::new(v1::ExamineReply { findings }))
     }

@@ -11,12 +11,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_files::FileReadError;
+use covey_files::{ColumnSelection, FileReadError};
+use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_sources::Address;
+use covey_state::catalog::InstalledView;
 use covey_state::source::{Source, SourceCommand, SourceRecord};
 use covey_state::{Command, Key, Record};
 use tokio::task::{AbortHandle, JoinSet};
@@ -28,6 +30,8 @@ use crate::schema;
 
 /// How often a node checks which sources to read, and the retry delay after a transient cluster error.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long `covey doctor` waits for the sources. Unavailable groups have their own findings and must not delay them.
+const FINDINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The name under which rows of sources are written.
 const READER: &str = "sources";
 
@@ -52,9 +56,7 @@ impl From<Failure> for IngestError {
 pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
     check_allowed(context, &source.from)?;
     let view = schema::usable(context, caller, &source.view).await?;
-    let columns =
-        covey_files::ColumnSelection::for_view((&view.join_keys, &view.definition), Vec::new()).types;
-    if let Some(unknown) = source.rename.values().find(|name| !columns.contains_key(*name)) {
+    if let Some(unknown) = unknown_target(&source, &view) {
         let reason = format!("view `{}` has no column `{unknown}`", source.view);
         return Err(Failure::invalid("rename", reason));
     }
@@ -71,6 +73,59 @@ pub async fn list(context: &Context, caller: &Caller) -> Result<Vec<SourceRecord
     let mut books = to_source_records(context.groups.list(caller, Key::Source(String::new())).await?);
     books.sort_by(|one, other| one.source.name.cmp(&other.source.name));
     Ok(books)
+}
+
+/// A finding for each source that is blocked, or will be at its next poll.
+pub async fn findings(context: &Context, caller: &Caller) -> Vec<v1::Finding> {
+    let deadline = caller.deadline.min(Instant::now() + FINDINGS_TIMEOUT);
+    let caller = &caller.clone().with_deadline(deadline);
+    let records = list(context, caller).await.unwrap_or_default();
+    let catalog = context.control.current();
+    let finding = |record: &SourceRecord| {
+        let source = &record.source;
+        let view = catalog.views.get(&source.view);
+        let (what, next) = match view.map(|view| check_rename(source, view)) {
+            None => (
+                format!("its view `{}` does not exist", source.view),
+                "apply the view, or remove the source".to_owned(),
+            ),
+            Some(Err(error)) => (error.message, error.hint),
+            Some(Ok(())) if record.trouble.is_empty() => return None,
+            // The error may quote ingested data, which needs permission on the view.
+            Some(Ok(())) => (
+                "its last poll failed".to_owned(),
+                "see the error with `covey source list`".to_owned(),
+            ),
+        };
+        Some(v1::Finding {
+            severity: v1::Severity::Warning.into(),
+            topic: "source".to_owned(),
+            subject: format!("source/{}", source.name),
+            what,
+            next,
+        })
+    };
+    records.iter().filter_map(finding).collect()
+}
+
+/// A target of the source's `rename` that the view does not accept, if any.
+fn unknown_target<'a>(source: &'a Source, view: &InstalledView) -> Option<&'a String> {
+    let columns = ColumnSelection::for_view((&view.join_keys, &view.definition), Vec::new()).types;
+    source.rename.values().find(|name| !columns.contains_key(*name))
+}
+
+/// Checks that no target of the source's `rename` has been renamed or dropped since the source was declared.
+fn check_rename(source: &Source, view: &InstalledView) -> Result<(), FileReadError> {
+    let Some(unknown) = unknown_target(source, view) else {
+        return Ok(());
+    };
+    Err(FileReadError::new(
+        format!(
+            "`rename` targets column `{unknown}`, which view `{}` no longer has",
+            source.view
+        ),
+        "restore the column or its `renamed_from`, or remove the source and apply it with another `rename`",
+    ))
 }
 
 async fn propose(context: &Context, caller: &Caller, command: SourceCommand) -> Result<(), Failure> {
@@ -170,10 +225,16 @@ async fn read_once(
     failed: &mut FailedFiles,
 ) -> Result<(), IngestError> {
     let mut session = IngestSession::open(context, (&source.name, id)).await?;
-    let read = match check_allowed(context, &source.from) {
+    let address = check_allowed(context, &source.from)
+        .map_err(IngestError::from)
+        .and_then(|address| {
+            check_rename(source, &session.view)?;
+            Ok(address)
+        });
+    let read = match address {
         Ok(Address::Directory(directory)) => files::read(&mut session, directory, failed).await,
         Ok(Address::Topic(name)) => topic::read(&mut session, &name, until).await,
-        Err(failure) => Err(failure.into()),
+        Err(error) => Err(error),
     };
     let message = read.as_ref().err().map(ToString::to_string).unwrap_or_default();
     let reported = session.report_status(&message).await;

@@ -30,7 +30,8 @@ pub(super) struct IngestSession<'a> {
     pub(super) pending: SourceReport,
     /// The id of this cluster.
     pub(super) cluster: u128,
-    view: Arc<InstalledView>,
+    /// The view's schema when the session was opened.
+    pub(super) view: Arc<InstalledView>,
     /// Limits row warnings to the first affected batch, so that a stream does not flood the log.
     warned: Once,
 }
