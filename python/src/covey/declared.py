@@ -34,6 +34,7 @@ _ARROW = {
     9: pa.date32(),
 }
 _VECTOR, _LIST = 10, 11
+_SCHEMAS = "schemas"
 
 
 @dataclass
@@ -58,10 +59,10 @@ class Inputs:
 
 def view_columns(name: str, provided: Iterable[str]) -> Plan[dict[str, pa.DataType]]:
     """Returns the columns that a view accepts; empty if its schema is unavailable."""
-    cache = yield from effects.get_cache()
+    cache = yield from _schemas()
     cached = cache.get(f"view {name}")
     # An unknown column may have been added since the schema was cached.
-    if isinstance(cached, Inputs) and cached.types.keys() >= set(provided):
+    if cached is not None and cached.types.keys() >= set(provided):
         return cached.types
     try:
         catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
@@ -85,9 +86,9 @@ def view_columns(name: str, provided: Iterable[str]) -> Plan[dict[str, pa.DataTy
 
 def service_inputs(name: str) -> Plan[Inputs]:
     """Returns a feature service's inputs: its views' join keys and its request features."""
-    cache = yield from effects.get_cache()
+    cache = yield from _schemas()
     cached = cache.get(f"service {name}")
-    if isinstance(cached, Inputs):
+    if cached is not None:
         return cached
     try:
         catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
@@ -129,9 +130,9 @@ def _key_types(catalog: features.Catalog, entities: set[str]) -> dict[str, pa.Da
 
 def deployment_inputs(name: str) -> Plan[Inputs]:
     """Returns a deployment's input columns."""
-    cache = yield from effects.get_cache()
+    cache = yield from _schemas()
     cached = cache.get(f"deployment {name}")
-    if isinstance(cached, Inputs):
+    if cached is not None:
         return cached
     try:
         inputs = yield from _deployment_inputs(name)
@@ -174,6 +175,11 @@ def _signature_types(signature: Iterable[registry.SignatureField]) -> dict[str, 
 def invalidate_schemas() -> Plan[None]:
     """Invalidates cached schemas after definitions may have changed."""
     cache = yield from effects.get_cache()
-    for name in [name for name, cached in cache.copy().items() if isinstance(cached, Inputs)]:
-        # Another thread may have removed it already.
-        cache.pop(name, None)
+    # A lookup in progress keeps the previous mapping, so its outdated result is discarded too.
+    cache[_SCHEMAS] = {}
+
+
+def _schemas() -> Plan[dict[str, Inputs]]:
+    cache = yield from effects.get_cache()
+    schemas: dict[str, Inputs] = cache.setdefault(_SCHEMAS, {})
+    return schemas

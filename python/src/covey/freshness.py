@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
-from typing import Any, Literal, TypeAlias
+from typing import Literal, TypeAlias
 
 from . import effects
 from .effects import Plan
@@ -18,6 +19,7 @@ from .wire import common_pb2 as common
 Consistency: TypeAlias = Literal["local", "linearizable"] | str | timedelta | Mapping[int, int] | None
 
 _POSITIONS = "positions"
+_POSITIONS_LOCK = threading.Lock()
 _UNKNOWN = 2**64 - 1
 
 
@@ -42,10 +44,13 @@ def consistency(requested: Consistency) -> Plan[common.Consistency]:
 
 def record_writes(positions: Mapping[int, int]) -> Plan[None]:
     """Records the log positions of this client's writes."""
-    cache: dict[str, Any] = yield from effects.get_cache()
-    recorded = cache.setdefault(_POSITIONS, {})
-    for group, index in positions.items():
-        recorded[group] = max(index, recorded.get(group, 0))
+    cache = yield from effects.get_cache()
+    with _POSITIONS_LOCK:
+        # Readers in other threads iterate over the mapping, so it is replaced and never modified.
+        recorded = dict(cache.get(_POSITIONS, {}))
+        for group, index in positions.items():
+            recorded[group] = max(index, recorded.get(group, 0))
+        cache[_POSITIONS] = recorded
 
 
 def by_group(positions: Iterable[common.LogPosition]) -> dict[int, int]:
