@@ -6,6 +6,8 @@ import json
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -338,3 +340,23 @@ def test_a_source_reports_a_rename_target_that_its_view_no_longer_has(tmp_path: 
         wait_until(lambda: cli(client, "source", "list")[0]["rows"] == 1)
         wait_until(lambda: not cli(client, "source", "list")[0]["trouble"])
         assert "source/lake" not in json.dumps(cli(client, "doctor"))
+
+
+def test_a_build_fails_if_its_view_is_deleted_meanwhile(tmp_path: Path) -> None:
+    rows = pd.concat([ROWS.assign(event_time=ROWS.event_time + pd.Timedelta(seconds=it)) for it in range(50)])
+    with covey.start(tmp_path / "node", timeout=60) as client, ThreadPoolExecutor(1) as pool:
+        client.apply(covey.Entity(name="card", join_keys={"id": "int64"}), CARDS, PAYMENTS, SERVICE)
+        client.push("cards", CAPS, event_time="2024-12-01")
+        client.push("payments", rows.reset_index(drop=True))
+        build = pool.submit(client.apply, DATASET)
+        # Pinning the revision is the first step of a build.
+        wait_until(lambda: build.done() or "revision/risk@1" in dict(client.lineage()))
+        with suppress(covey.StateError):
+            client.delete("view", "payments")
+        if "dataset/risk@1" not in dict(client.lineage()):
+            assert isinstance(build.exception(), covey.Error)
+            assert "dataset/risk@1" not in dict(client.lineage())
+        elif build.exception() is None:
+            # The build won the race.
+            built = client.dataset("risk").to_pandas()
+            assert (len(built), built.used.isna().sum()) == (336 * 50, 0)

@@ -27,9 +27,10 @@ use covey_runtime::revisions;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::erasure::Erasure;
+use covey_state::lifecycle::{Deletion, LifecycleCommand};
 use covey_state::output::CommandOutput;
 use covey_state::read::Cutoff;
-use covey_state::{Command, GroupId, Key, Record, Rejection, Timestamp};
+use covey_state::{ClusterVersion, Command, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
@@ -107,6 +108,7 @@ pub async fn build(
         service_revision: inputs.revision,
     };
     let caller = &with_step_deadline(caller);
+    check_views_exist(ctx, caller, &inputs.schemas).await?;
     let group = ctx.groups.group_of_name(&name);
     let response = ctx
         .groups
@@ -115,6 +117,7 @@ pub async fn build(
     match response.response {
         CommandOutput::Number(version) => {
             withdraw_if_erased(ctx, caller, (&name, version), &log_indexes).await?;
+            withdraw_if_deleted(ctx, caller, (&name, version), &inputs.schemas).await?;
             Ok((
                 self::manifest(ctx, caller, &name, Some(version)).await?,
                 built.warnings,
@@ -125,6 +128,47 @@ pub async fn build(
             format!("{other:?} is not a version"),
         )),
     }
+}
+
+/// Rejects a build that read a view which has since been deleted, even if another view has taken its name.
+async fn check_views_exist(ctx: &Context, caller: &Caller, schemas: &Schemas) -> Result<(), Failure> {
+    if ctx.control.current().version() < ClusterVersion::V3 {
+        return Ok(());
+    }
+    let keys: Vec<Key> = schemas.keys().cloned().map(Key::View).collect();
+    let records = ctx
+        .groups
+        .get_many(caller, GroupId::CONTROL, keys, Consistency::Linearizable)
+        .await?;
+    for ((name, read), record) in schemas.iter().zip(records) {
+        if !matches!(record, Some(Record::View(view)) if view.ids().any(|id| id == read.id)) {
+            return Err(Failure::Rejected(Rejection::WrongState {
+                kind: "feature view".to_owned(),
+                name: name.clone(),
+                state: "gone: it was deleted or its rows were replaced while the dataset was built"
+                    .to_owned(),
+                hint: "apply the view if it was deleted, and build the dataset again".to_owned(),
+            }));
+        }
+    }
+    Ok(())
+}
+
+/// Deletes a new version if one of its views was deleted while it was being registered.
+async fn withdraw_if_deleted(
+    ctx: &Context,
+    caller: &Caller,
+    (name, version): (&str, u64),
+    schemas: &Schemas,
+) -> Result<(), Failure> {
+    let checked = check_views_exist(ctx, caller, schemas).await;
+    if matches!(checked, Err(Failure::Rejected(Rejection::WrongState { .. }))) {
+        let deletion = Deletion::Dataset(name.to_owned(), Some(version));
+        let command = Command::Lifecycle(LifecycleCommand::Delete(deletion));
+        let group = ctx.groups.group_of_name(name);
+        ctx.groups.propose_unique(caller, group, command).await?;
+    }
+    checked
 }
 
 /// Erases a new version if entities were erased after its rows had been read: the search for them may have come before the version was

@@ -397,7 +397,7 @@ fn execute_query(
 ) -> Result<Reply, Fault> {
     for id in query.views() {
         if RetiredState::of(view, id)? == Some(RetiredState::Cleared) {
-            return Err(Failure::unavailable("a view whose rows were replaced while they were read").into());
+            return Err(Failure::unavailable("a view that was replaced or deleted while it was read").into());
         }
     }
     Ok(match query {
