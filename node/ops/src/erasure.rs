@@ -102,7 +102,7 @@ pub async fn erase(
     records::erase_predictions(ctx, caller, &target, &mut report).await?;
     let sets = datasets::erase(ctx, caller, &target, &mut report).await?;
     batches::erase(ctx, caller, (&target, &sets), &mut report).await?;
-    models::report_affected(ctx, caller, &sets, &mut report).await?;
+    models::report_affected(ctx, caller, (&target, &sets), &mut report).await?;
     let nodes = purge::purge_cluster(ctx, caller, &report.positions).await;
     let erased = report.erased.into_iter();
     Ok(v1::EraseEntitiesReply {

@@ -1,21 +1,22 @@
 //! Reports the model versions that were trained on an erased entity.
 //!
-//! Their files hold categories, ranges and split thresholds from the training set. They are not erased, because versions are immutable
-//! and may be serving.
+//! Their files hold categories, ranges and split thresholds from the training set, or the example rows of an import. They are not
+//! erased, because versions are immutable and may be serving.
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::registry::VersionSpec;
 use covey_state::{Key, Record};
 
 use super::datasets::{DatasetMatches, KIND};
-use super::{ContainsEntity, Report};
+use super::{ContainsEntity, Report, Target};
 
 /// Adds those versions to the report. `sets` says which training sets hold one of the entities.
 pub(super) async fn report_affected(
     ctx: &Context,
     caller: &Caller,
-    sets: &DatasetMatches,
+    (target, sets): (&Target, &DatasetMatches),
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut versions = ctx
@@ -27,6 +28,13 @@ pub(super) async fn report_affected(
         let Record::ModelVersion(version) = record else {
             continue;
         };
+        if may_have_examples(target, &version.spec) {
+            report.remaining.push(format!(
+                "model `{}@{}`, whose verification rows may hold these entities: register it with other example rows, and delete \
+                 this version",
+                version.model, version.number
+            ));
+        }
         let Some(dataset) = &version.spec.lineage.dataset else {
             continue;
         };
@@ -47,4 +55,14 @@ pub(super) async fn report_affected(
         ));
     }
     Ok(())
+}
+
+/// Whether a version has verification rows with the entities' features or join keys. The rows cannot be searched, because most lack
+/// the keys.
+fn may_have_examples(target: &Target, spec: &VersionSpec) -> bool {
+    let mut views = target.views.iter().map(|(view, _)| &view.definition.name);
+    let mut keys = target.aliases.iter().flatten();
+    spec.verification.is_some()
+        && (views.any(|view| spec.lineage.view_versions.contains_key(view))
+            || keys.any(|key| spec.signature.iter().any(|input| input.name == *key)))
 }
