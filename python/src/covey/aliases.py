@@ -10,6 +10,7 @@ from .declared import invalidate_schemas
 from .effects import Plan
 from .errors import Error, InvalidError, StateError, warn
 from .frame import Frame
+from .lengths import Timestamp, timestamp_micros
 from .records import to_frame, to_record
 from .rollouts import find_deployment, pause, pending_replica
 from .wire import registry_pb2 as registry
@@ -55,10 +56,61 @@ def delete_alias(model: str, alias: str, *, force: bool = False, reason: str = "
     yield from effects.call(api.SET_ALIAS, request)
 
 
-def alias_history(model: str, alias: str) -> Plan[Frame]:
-    """Returns an alias's moves, oldest first. Version 0 means that the alias did not exist."""
-    reply = yield from effects.call(api.ALIAS_HISTORY, registry.AliasHistoryRequest(model=model, alias=alias))
+def alias_history(model: str, alias: str, *, at: Timestamp | None = None) -> Plan[Frame]:
+    """Returns an alias's moves, oldest first. Version 0 means that the alias did not exist.
+
+    Args:
+        model: The model name.
+        alias: The alias.
+        at: Returns only the move that was in effect at this time, if the alias existed then.
+    """
+    micros = None if at is None else timestamp_micros("at", at)
+    request = registry.AliasHistoryRequest(model=model, alias=alias, at_micros=micros)
+    reply = yield from effects.call(api.ALIAS_HISTORY, request)
     return to_frame([to_record(each) for each in reply.moves], ["at", "version", "previous", "by", "reason"])
+
+
+def protect_alias(model: str, alias: str) -> Plan[None]:
+    """Requires that one user approves each move of an alias, and that another user performs it."""
+    yield from effects.call(api.PROTECT_ALIAS, registry.ProtectAliasRequest(model=model, alias=alias))
+
+
+def unprotect_alias(model: str, alias: str) -> Plan[None]:
+    """Removes an alias's protection and its pending approval."""
+    request = registry.ProtectAliasRequest(model=model, alias=alias, lift=True)
+    yield from effects.call(api.PROTECT_ALIAS, request)
+
+
+def approve_alias(model: str, alias: str, version: int | None = None, *, delete: bool = False) -> Plan[None]:
+    """Approves one move of a protected alias for another user to perform, replacing any earlier approval.
+
+    Args:
+        model: The model name.
+        alias: The protected alias.
+        version: The version that `Client.set_alias` may point the alias to.
+        delete: Whether to approve `Client.delete_alias` instead.
+    """
+    check_version(version)
+    if bool(delete) == (version is not None):
+        reason = f"version is {version} and delete is {delete}"
+        raise InvalidError(reason, "pass either a version or delete=True")
+    request = registry.ApproveAliasRequest(model=model, alias=alias, version=version)
+    yield from effects.call(api.APPROVE_ALIAS, request)
+
+
+def protected_aliases() -> Plan[Frame]:
+    """Lists the protected aliases of all models.
+
+    `approved_by` and `approved_version` are null unless an approval is pending. Version 0 approves deletion.
+    """
+    reply = yield from effects.call(api.LIST_MODELS, registry.ListModelsRequest())
+    records = [
+        {"model": model.name, "alias": alias}
+        | ({"approved_by": approval.by, "approved_version": approval.version} if approval.by else {})
+        for model in reply.models
+        for alias, approval in sorted(model.protected.items())
+    ]
+    return to_frame(records, ["model", "alias", "approved_by", "approved_version"])
 
 
 def wait_until_served(model: str, alias: str | None, version: int) -> Plan[None]:

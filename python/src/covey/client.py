@@ -17,6 +17,7 @@ from . import (
     applying,
     batches,
     datasets,
+    dead_letters,
     effects,
     jobs,
     lifecycle,
@@ -24,6 +25,7 @@ from . import (
     models,
     monitoring,
     objects,
+    pipelines,
     reports,
     rollouts,
     serving,
@@ -93,6 +95,7 @@ class Client:
     rollout = _blocking(rollouts.rollout)
     rollback = _blocking(lifecycle.rollback)
     push = _blocking(store.push)
+    dead_letters = _blocking(dead_letters.dead_letters)
     features = _blocking(store.read_features)
     nearest = _blocking(store.nearest)
     dataset = _blocking(datasets.dataset)
@@ -103,11 +106,18 @@ class Client:
     wait_for_job = _blocking(jobs.wait_for_job)
     cancel_job = _blocking(jobs.cancel_job)
     job_log = _blocking(jobs.job_log)
+    start_pipeline = _blocking(pipelines.start_pipeline)
+    wait_for_pipeline = _blocking(pipelines.wait_for_pipeline)
+    pipeline_runs = _blocking(pipelines.pipeline_runs)
     log_model = _blocking(models.log_model)
     load_model = _blocking(local.load_model)
     set_alias = _blocking(aliases.set_alias)
     delete_alias = _blocking(aliases.delete_alias)
     alias_history = _blocking(aliases.alias_history)
+    protect_alias = _blocking(aliases.protect_alias)
+    unprotect_alias = _blocking(aliases.unprotect_alias)
+    approve_alias = _blocking(aliases.approve_alias)
+    protected_aliases = _blocking(aliases.protected_aliases)
     report = _blocking(reports.report)
     predict = _blocking(serving.predict)
     predict_all = _blocking(batches.predict_all)
@@ -147,6 +157,7 @@ class AsyncClient:
     rollout = _async(rollouts.rollout)
     rollback = _async(lifecycle.rollback)
     push = _async(store.push)
+    dead_letters = _async(dead_letters.dead_letters)
     features = _async(store.read_features)
     nearest = _async(store.nearest)
     dataset = _async(datasets.dataset)
@@ -157,11 +168,18 @@ class AsyncClient:
     wait_for_job = _async(jobs.wait_for_job)
     cancel_job = _async(jobs.cancel_job)
     job_log = _async(jobs.job_log)
+    start_pipeline = _async(pipelines.start_pipeline)
+    wait_for_pipeline = _async(pipelines.wait_for_pipeline)
+    pipeline_runs = _async(pipelines.pipeline_runs)
     log_model = _async(models.log_model)
     load_model = _async(local.load_model)
     set_alias = _async(aliases.set_alias)
     delete_alias = _async(aliases.delete_alias)
     alias_history = _async(aliases.alias_history)
+    protect_alias = _async(aliases.protect_alias)
+    unprotect_alias = _async(aliases.unprotect_alias)
+    approve_alias = _async(aliases.approve_alias)
+    protected_aliases = _async(aliases.protected_aliases)
     report = _async(reports.report)
     predict = _async(serving.predict)
     predict_all = _async(batches.predict_all)

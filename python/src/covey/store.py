@@ -232,7 +232,7 @@ class _PushTotals:
         for message, (count, first) in self._warnings.items():
             warn(f"{message} (rows: {count}, the first is row {first})")
         if rejection := self.rejection():
-            next_step = f"correct them and push again; `covey feature dead-letters {view}` lists them"
+            next_step = f'correct them and push again; client.dead_letters("{view}") lists them'
             if self._accepted + self._present == 0:
                 raise InvalidError(rejection, next_step)
             warn(f"{rejection}\nnext: {next_step}")
