@@ -10,7 +10,7 @@ import pytest
 from catboost import CatBoostClassifier
 from lightgbm import LGBMClassifier, LGBMRegressor
 from numpy.testing import assert_allclose
-from sklearn import cluster, ensemble, linear_model, model_selection, neighbors, svm
+from sklearn import cluster, ensemble, linear_model, model_selection, svm
 from sklearn import preprocessing as pre
 from sklearn.calibration import CalibratedClassifierCV
 from sklearn.compose import TransformedTargetRegressor, make_column_transformer
@@ -232,13 +232,6 @@ def test_probes_have_sentinels_and_unscaled_thresholds() -> None:
     model.fit([[10.0], [30.0]], [0, 1])
     assert native.probe_values(model, Signature((Input("x0"),))) == {0: [-7, 20]}
     assert native.probe_values(object(), Signature((Input("x0"),))) == {}
-
-
-def test_nearest_neighbors_are_native_only_with_a_warning(client: covey.Client) -> None:
-    model = make_pipeline(neighbors.KNeighborsRegressor(1)).fit([[1], [2]], [0.0, 1.0])
-    assert client.log_model(model, name="neighbors").runtime == "python"
-    with pytest.warns(UserWarning, match="ties"):
-        assert client.log_model(model, name="neighbors", runtime="native").runtime == "native"
 
 
 def test_an_unsupported_part_is_named() -> None:

@@ -90,3 +90,40 @@ def test_a_model_that_cannot_be_verified_is_rejected(
     arguments: dict[str, Any] = {"example": ROWS, **options}
     with pytest.raises(covey.InvalidError, match=reason):
         client.log_model(model, name="unverifiable", **arguments)
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"requirements": ["--upgrade"]}, "requirements: `--upgrade`"),
+        ({"memory": "lots"}, "memory: `lots` is not a size"),
+        ({"memory": "4 GiB"}, "memory: `4 GiB` is not a size"),
+        ({"memory": 2**30}, "memory: `1073741824` is not a size"),
+        ({"memory": "64MB"}, "memory: `64MB` is out of range"),
+        ({"classes": ["low", "mid", "high"]}, r"classes: \['low', 'mid', 'high'\] .* 2 outputs"),
+        ({"classes": "low"}, r"classes: \['low'\]"),
+        ({"service_revision": 2}, "service_revision"),
+    ],
+)
+def test_the_arguments_of_a_native_model_are_validated(
+    client: covey.Client, options: dict[str, Any], reason: str
+) -> None:
+    model = LGBMClassifier(n_estimators=2, verbose=-1).fit(ROWS, ROWS["debt"] > 50)
+    with pytest.raises(covey.InvalidError, match=reason):
+        client.log_model(model, name="misconfigured", example=ROWS, **options)
+    with pytest.raises(covey.NotFoundError):
+        client.get("model", "misconfigured")
+
+
+@pytest.mark.parametrize(
+    ("options", "ignored"),
+    [
+        ({"memory": "64MiB"}, "`memory`"),
+        ({"requirements": "holidays==0.60", "memory": "1.5gb"}, "`requirements` and `memory`"),
+    ],
+)
+def test_a_native_model_warns_about_python_runtime_arguments(
+    client: covey.Client, options: dict[str, Any], ignored: str
+) -> None:
+    with pytest.warns(UserWarning, match=f"natively, which ignores {ignored};"):
+        assert client.log_model(regressor(), name="overconfigured", **options).runtime == "native"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -12,16 +12,18 @@ import pyarrow as pa
 from . import aliases, api, arguments, artifacts, declared, effects
 from .display import Card
 from .effects import Plan
-from .errors import InvalidError, PermissionDeniedError, StateError, warn
+from .errors import Error, InvalidError, PermissionDeniedError, StateError, warn
 from .importing import native, original
 from .importing.inputs import to_arrow
 from .runtime import stored
+from .runtime.options import WorkerOptions
 from .tables import Rows, to_parquet
 from .wire import features_pb2 as features
 from .wire import registry_pb2 as registry
 
 # Errors about these fields concern one conversion, so another may succeed.
 _CONVERSION_ERROR = re.compile(r"(file|verification) is invalid")
+_TIES = "ONNX can break distance ties between nearest neighbors differently"
 
 
 @dataclass(frozen=True)
@@ -88,24 +90,26 @@ def log_model(
         classes: The class names of a model that has no `classes_`.
         runtime: `auto` uses the Python runtime only if no native conversion passes verification.
         tolerance: The allowed relative difference from the original's outputs.
-        requirements: For the Python runtime: pip requirements besides the detected ones.
-        memory: For the Python runtime: the worker's memory limit. Defaults to `2GiB`.
+        requirements: For the Python runtime: pip requirements besides the detected ones. A native
+            version ignores them, with a warning.
+        memory: For the Python runtime: the worker's memory limit. Defaults to `2GiB`. A native version
+            ignores it, with a warning.
     """
     if runtime not in ("auto", "native", "python"):
         raise InvalidError(f"runtime: `{runtime}` is unknown", "use `auto`, `native` or `python`")
-    names, packages = arguments.names("inputs", inputs), arguments.names("requirements", requirements)
+    names, labels = arguments.names("inputs", inputs), arguments.listed("classes", classes)
+    worker = WorkerOptions(arguments.names("requirements", requirements), memory)
     types = (yield from _feature_types(service)) if service else {}
-    recorded = original.record(
-        model, original.Options(example, names, method, list(classes), tolerance, types)
-    )
+    recorded = original.record(model, original.Options(example, names, method, labels, tolerance, types))
     request = _request(name, (service, service_revision), recorded.names, alias)
-    yield from _upload_rows(recorded, request)
-
-    def python_files() -> dict[str, bytes]:
-        predictor = recorded.predictor
-        return stored.describe(predictor.signature, memory) | stored.serialize(predictor, packages)
-
-    result = yield from _import_best(recorded, request, runtime, python_files)
+    yield from _upload_expected(recorded, request)
+    if recorded.example is not None:
+        data = to_parquet(to_arrow(recorded.example, recorded.names))
+        request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", data)))
+    result = yield from _import_best(recorded, request, runtime, worker)
+    if result.runtime == "native" and worker.given():
+        ignored = " and ".join(f"`{each}`" for each in worker.given())
+        warn(f'the version is served natively, which ignores {ignored}; to override, pass runtime="python"')
     if result.verification is None:
         warn("the version is unverified, because the cluster has not been upgraded to version 3")
     if alias:
@@ -153,46 +157,45 @@ def _feature_types(service: str) -> Plan[dict[str, pa.DataType]]:
     return {name: kind for name, kind in types.items() if kind in (pa.string(), pa.int64(), pa.bool_())}
 
 
-def _upload_rows(recorded: original.Original, request: registry.ImportModelRequest) -> Plan[None]:
+def _upload_expected(recorded: original.Original, request: registry.ImportModelRequest) -> Plan[None]:
     rows = yield from artifacts.upload(original.EXPECTED_FILE, recorded.expected_file())
     request.expected.rows.CopyFrom(rows)
     request.expected.relative_tolerance = recorded.relative_tolerance
     request.expected.absolute_tolerance = recorded.absolute_tolerance
-    if recorded.example is not None:
-        data = to_parquet(to_arrow(recorded.example, recorded.names))
-        request.reference.CopyFrom((yield from artifacts.upload("reference.parquet", data)))
 
 
 def _import_best(
-    recorded: original.Original,
-    request: registry.ImportModelRequest,
-    runtime: str,
-    python_files: Callable[[], dict[str, bytes]],
+    recorded: original.Original, request: registry.ImportModelRequest, runtime: str, worker: WorkerOptions
 ) -> Plan[Logged]:
-    """Tries the native conversions, then the Python runtime, and last the conversions with a caveat."""
+    """Tries the native conversions, then the Python runtime, and last a conversion that breaks ties."""
     reasons: list[str] = []
-    inexact = []
+    last_resort = None
     try:
         for conversion in () if runtime == "python" else recorded.conversions():
-            if conversion.caveat:
-                inexact.append(conversion)
-                reasons.append(conversion.caveat)
+            if conversion.breaks_ties:
+                last_resort = conversion
             elif logged := (yield from _import_native(conversion, request, reasons)):
                 return logged
     except native.UnsupportedError as error:
         reasons.append(str(error))
-    kind = type(recorded.predictor.model).__name__
-    why = f"the {kind} cannot be served natively: {recorded.with_row(reasons[0])}" if reasons else ""
-    try:
-        if runtime == "native":
-            raise InvalidError(why, 'pass runtime="auto" to use the Python runtime')
-        return (yield from _import_python(recorded, request, python_files(), why))
-    except (InvalidError, PermissionDeniedError):
-        for conversion in inexact:
-            if logged := (yield from _import_native(conversion, request, reasons)):
-                warn(f"{conversion.caveat}; the Python runtime would serve this model exactly")
-                return logged
-        raise
+    failure: Error = InvalidError("", 'pass runtime="auto" to use the Python runtime')
+    if runtime != "native":
+        try:
+            return (yield from _import_python(recorded, request, worker))
+        except (InvalidError, PermissionDeniedError) as error:
+            failure = error
+    if last_resort:
+        recorded, reasons = original.with_ties(recorded), []
+        yield from _upload_expected(recorded, request)
+        if logged := (yield from _import_native(last_resort, request, reasons)):
+            warn(f"{_TIES}, but did not on any probe; the Python runtime would serve this model exactly")
+            return logged
+    if not reasons:
+        raise failure
+    kind, note = type(recorded.predictor.model).__name__, f" ({_TIES})" if last_resort else ""
+    reason = f"the {kind} cannot be served natively: {recorded.with_row(reasons[0])}{note}"
+    reason += f". Python runtime: {failure.reason}" if failure.reason else ""
+    raise type(failure)(reason, failure.next_step, failure.code)
 
 
 def _import_native(
@@ -211,18 +214,20 @@ def _import_native(
 
 
 def _import_python(
-    recorded: original.Original, request: registry.ImportModelRequest, files: dict[str, bytes], why: str
+    recorded: original.Original, request: registry.ImportModelRequest, worker: WorkerOptions
 ) -> Plan[Logged]:
+    predictor = recorded.predictor
+    files = stored.describe(predictor.signature, worker.memory)
+    files |= stored.serialize(predictor, worker.requirements)
     description = yield from artifacts.upload(stored.DESCRIPTION, files.pop(stored.DESCRIPTION))
     for name, data in files.items():
         request.files.append((yield from artifacts.upload(name, data)))
     try:
         return (yield from _import(request, description))
     except (InvalidError, PermissionDeniedError, StateError) as error:
-        reason = f"{why}{why and '. Python runtime: '}{recorded.with_row(error.reason)}"
         # Callers expect `InvalidError` for a model that cannot be served.
         kind = PermissionDeniedError if isinstance(error, PermissionDeniedError) else InvalidError
-        raise kind(reason, error.next_step, error.code) from None
+        raise kind(recorded.with_row(error.reason), error.next_step, error.code) from None
 
 
 def _import(request: registry.ImportModelRequest, file: registry.Artifact) -> Plan[Logged]:

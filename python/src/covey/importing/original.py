@@ -7,6 +7,7 @@ import threading
 import time
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -15,7 +16,7 @@ import pyarrow as pa
 
 from ..errors import Error, InvalidError, warn
 from ..tables import to_parquet
-from . import inputs, native, outputs, probes, trained_inputs
+from . import inputs, native, outputs, probes, ties, trained_inputs
 from .onnx_graph import OnnxGraph
 from .predictor import Columns, Matrix, Predictor, take
 
@@ -97,9 +98,7 @@ def record(model: Any, options: Options) -> Original:
     if not isinstance(options.tolerance, (int, float)) or not 0 <= options.tolerance < 1:
         raise InvalidError(f"tolerance: {options.tolerance!r} is out of range", "use 0 <= tolerance < 1")
     try:
-        # Probes are unusual on purpose.
-        with _FILTERS_LOCK, warnings.catch_warnings(), np.errstate(all="ignore"):
-            warnings.filterwarnings("ignore", module=_LIBRARIES)
+        with _silenced():
             original = _record(unwrap(model), options)
             disagreements = 0 if options.method else _label_disagreements(original)
     except Error:
@@ -115,6 +114,34 @@ def record(model: Any, options: Options) -> Original:
             f'{len(original.expected)} rows; pass method="predict" to serve it instead of probabilities'
         )
     return original
+
+
+def with_ties(original: Original) -> Original:
+    """Adds probes at which a nearest-neighbor model has to break a distance tie.
+
+    They are not among the usual probes, because the original itself may break a tie differently in
+    another batch, which would fail the verification of the Python runtime.
+    """
+    predictor, rows, expected = original.predictor, [original.rows], [original.expected]
+    with _silenced():
+        budget = _row_budget(predictor, take(original.rows, slice(_ROWS_MIN)))
+        base = original.example or original.rows
+        for batch in ties.batches(predictor.model, predictor.signature.inputs, base, budget):
+            accepted = probes.accepted(predictor.predict, batch)
+            if len(accepted[0]):
+                rows.append(accepted)
+                expected.append(predictor.predict(accepted))
+    columns, results = [np.concatenate(parts) for parts in zip(*rows, strict=True)], np.vstack(expected)
+    finite = np.isfinite(results).all(axis=1)
+    return replace(original, rows=take(columns, finite), expected=results[finite])
+
+
+@contextmanager
+def _silenced() -> Iterator[None]:
+    """Hides the warnings of model libraries, because probes are unusual on purpose."""
+    with _FILTERS_LOCK, warnings.catch_warnings(), np.errstate(all="ignore"):
+        warnings.filterwarnings("ignore", module=_LIBRARIES)
+        yield
 
 
 def _record(model: Any, options: Options) -> Original:

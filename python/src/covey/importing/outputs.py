@@ -43,8 +43,10 @@ def describe(predictor: Predictor, rows: Any, classes: Sequence[object]) -> Sign
     known: list[Any] = list(classes) or ([] if own is None else list(own))
     if known and np.ndim(known[0]):
         names = [f"{target}_{name}" for target, each in enumerate(known) for name in each]
+        _check_classes(classes, len(names) == width, width)
         return replace(signature, outputs=_numbered(names, width))
     names = [str(name) for name in known]
+    _check_classes(classes, len(names) > 1 and width in (1, len(names)), width)
     if not names and width == 1 and isinstance(values[0, 0], str):
         reason = f"the model returns labels such as `{values[0, 0]}`, and does not list them"
         raise InvalidError(reason, "pass every possible label to log_model(..., classes=[...])")
@@ -56,6 +58,12 @@ def describe(predictor: Predictor, rows: Any, classes: Sequence[object]) -> Sign
         return replace(signature, answer="classes", outputs=tuple(names))
     columns = result if isinstance(result, dict) else getattr(result, "columns", names)
     return replace(signature, outputs=_numbered([str(name) for name in columns], width))
+
+
+def _check_classes(classes: Sequence[object], is_valid: bool, width: int) -> None:
+    if classes and not is_valid:
+        reason = f"classes: {list(classes)} does not fit a model with {width} outputs per row"
+        raise InvalidError(reason, "name every class, in the order of the model's outputs")
 
 
 def _numbered(names: Sequence[str], width: int) -> tuple[str, ...]:

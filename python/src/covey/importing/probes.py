@@ -32,7 +32,7 @@ def synthetic(inputs: Sequence[Input], notable: Notable) -> Columns:
         if spec.is_text:
             return random.choice(np.array(known or ["a", "b", "1"], dtype=object), _SYNTHETIC_ROWS)
         values = np.array(known, dtype=float) if known else random.uniform(0, 3, _SYNTHETIC_ROWS)
-        return _representable(spec, random.choice(values, _SYNTHETIC_ROWS))
+        return representable(spec, random.choice(values, _SYNTHETIC_ROWS))
 
     return [column(position, spec) for position, spec in enumerate(inputs)]
 
@@ -41,7 +41,7 @@ def variations(inputs: Sequence[Input], base: Columns, notable: Notable, budget:
     """Yields batches of about `budget` rows in total. Each row is a base row with one value replaced."""
     random = np.random.default_rng(0)
     missing = [[None if spec.is_text else np.nan] for spec in inputs]
-    unusual = [[_UNSEEN, ""] if spec.is_text else _representable(spec, _SENTINELS) for spec in inputs]
+    unusual = [[_UNSEEN, ""] if spec.is_text else representable(spec, _SENTINELS) for spec in inputs]
     edges = [_edges(spec, notable.get(position, ())) for position, spec in enumerate(inputs)]
     kinds: list[tuple[Any, int]] = [(missing, budget // 4), (unusual, budget // 4), (edges, budget // 2)]
     for values, rows in kinds:
@@ -90,10 +90,10 @@ def _edges(spec: Input, notable: Sequence[float | str]) -> Any:
         near = [np.nextafter(narrow, np.float32(limit)) for limit in (-np.inf, np.inf)]
     else:
         near = [values - 1, values + 1]
-    return np.unique(_representable(spec, np.concatenate([values, *near])))
+    return np.unique(representable(spec, np.concatenate([values, *near])))
 
 
-def _representable(spec: Input, values: Any) -> Any:
+def representable(spec: Input, values: Any) -> Any:
     """Rounds numbers to values that an input's type can hold."""
     if spec.dtype.startswith("float"):
         return np.asarray(values).astype(spec.dtype).astype(float)

@@ -28,7 +28,7 @@ def convert(source: Path, target: Path) -> None:
         "python": [stored.SIGNATURE],
     }
     with contextlib.suppress(native.UnsupportedError, StopIteration):
-        conversion = next(each for each in recorded.conversions() if not each.caveat)
+        conversion = next(each for each in recorded.conversions() if not each.breaks_ties)
         result["native"] = name = f"covey-{conversion.file}"
         files[name] = conversion.data
     target.mkdir()

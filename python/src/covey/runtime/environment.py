@@ -16,32 +16,25 @@ import venv
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from packaging.requirements import InvalidRequirement, Requirement
+from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from ..errors import InvalidError
+from .options import parse_requirement
 
 _INSTALL = ("-m", "pip", "install", "--quiet", "--no-input", "--disable-pip-version-check", "--no-cache-dir")
 
 
 def merge(detected: Sequence[str], requested: Sequence[str]) -> list[str]:
     """Combines requirements. A requested one replaces the detected one for its package."""
-    replaced = {canonicalize_name(parse(line).name) for line in requested}
-    return [*(line for line in detected if canonicalize_name(parse(line).name) not in replaced), *requested]
-
-
-def parse(line: str) -> Requirement:
-    """Parses one requirement."""
-    try:
-        return Requirement(line)
-    except InvalidRequirement:
-        reason = f"requirements: `{line}` is not a requirement"
-        raise InvalidError(reason, "use `name`, `name==1.2` or `name @ URL`") from None
+    replaced = {canonicalize_name(parse_requirement(line).name) for line in requested}
+    kept = [line for line in detected if canonicalize_name(parse_requirement(line).name) not in replaced]
+    return [*kept, *requested]
 
 
 def interpreter(requirements: Sequence[str], cache: Path, variables: Mapping[str, str]) -> Path | None:
     """Returns an interpreter with these packages, or None if this one has them. pip gets `variables`."""
-    if all(_is_satisfied(parse(line)) for line in requirements):
+    if all(_is_satisfied(parse_requirement(line)) for line in requirements):
         return None
     bases = [path for path in (*site.getsitepackages(), site.getusersitepackages()) if path in sys.path]
     installed = sorted(str(path) for base in bases for path in Path(base).glob("*.dist-info"))

@@ -12,8 +12,8 @@ class Conversion:
 
     file: str
     data: bytes
-    # Why it can differ from the original even if it passes verification.
-    caveat: str = ""
+    # Whether it selects nearest neighbors, and so may break distance ties differently from the original.
+    breaks_ties: bool = False
 
 
 class UnsupportedError(Exception):

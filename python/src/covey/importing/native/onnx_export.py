@@ -20,8 +20,7 @@ def convert(model: Any, signature: Signature) -> Conversion | None:
         return None
     parts = [model, *getattr(getattr(model, "best_estimator_", model), "get_params", dict)().values()]
     kinds = [type(part).__name__ for part in parts]
-    has_ties = any("Neighbors" in kind or kind in _NEIGHBOR_MODELS for kind in kinds)
-    caveat = "ONNX breaks ties between nearest neighbors differently" if has_ties else ""
+    has_neighbors = any("Neighbors" in kind or kind in _NEIGHBOR_MODELS for kind in kinds)
     try:
         from skl2onnx import to_onnx
     except ImportError:
@@ -32,7 +31,9 @@ def convert(model: Any, signature: Signature) -> Conversion | None:
     except Exception as error:
         reason = str(error).partition("\n")[0][:_REASON_MAX]
         raise UnsupportedError(f"skl2onnx cannot convert the {type(model).__name__}: {reason}") from error
-    return Conversion("model.onnx", converted.SerializeToString(), caveat)
+    # The parameters do not show an estimator that a nested search has selected.
+    has_top_k = any(node.op_type == "TopK" for node in converted.graph.node)
+    return Conversion("model.onnx", converted.SerializeToString(), has_neighbors or has_top_k)
 
 
 def _tensors(model: Any, signature: Signature) -> list[tuple[str, Any]]:
