@@ -319,6 +319,8 @@ def test_a_plan_warns_that_a_shorter_retention_deletes_rows(live: covey.Client, 
         "model versions that can no longer serve: risk@1",
         "model versions that cannot predict as of times whose rows are deleted: risk@2",
     ]
+    (change,) = live.plan(replace(CARDS, ttl="90d", retention="100d"))
+    assert change.warnings == warnings("ttl: 90d\nretention: 100d")
 
 
 def test_a_source_reports_a_rename_target_that_its_view_no_longer_has(tmp_path: Path) -> None:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import warnings
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
 from lightgbm import LGBMClassifier, LGBMRegressor
+from test_changes import cli
 
 import covey
 
@@ -40,6 +42,26 @@ def test_a_difference_outside_the_example_is_found(client: covey.Client, value: 
         client.log_model(model, name="differing", alias="live", example=ROWS, runtime="native")
     with pytest.raises(covey.NotFoundError):
         client.load_model("differing", 1)
+
+
+def test_an_erasure_names_the_versions_whose_rows_may_hold_the_entity(tmp_path: Path) -> None:
+    features = ROWS.add_prefix("people__")
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        columns = [covey.Column("debt", "float64"), covey.Column("age", "int64")]
+        client.apply(
+            covey.Entity(name="person", join_keys={"person_id": "int64"}),
+            covey.FeatureView(name="people", entity="person", columns=columns),
+            covey.FeatureService(name="people", views=[covey.Selection("people")]),
+        )
+        for name, rows, service in [
+            ("featured", features, "people"),
+            ("keyed", ROWS.assign(person_id=range(len(ROWS))), None),
+            ("unrelated", ROWS, None),
+        ]:
+            model = LGBMRegressor(n_estimators=5, verbose=-1).fit(rows, ROWS["debt"])
+            client.log_model(model, name=name, example=rows, service=service)
+        left = cli(client, "feature", "erase", "--entity", "person_id=7")["left"]
+    assert [each.partition(",")[0] for each in left] == ["model `featured@1`", "model `keyed@1`"]
 
 
 def test_inputs_in_another_order_are_rejected(client: covey.Client) -> None:

@@ -47,6 +47,8 @@ class Change(Card):
     backfills: list[str] = field(default_factory=list)
     # Dataset versions that become stale, as NAME@VERSION.
     stale_datasets: list[str] = field(default_factory=list)
+    # Data that the change discards, and the versions that need it.
+    warnings: list[str] = field(default_factory=list)
 
 
 def plan(*definitions: Definition, atomic: bool = False) -> Plan[list[Change]]:
@@ -86,6 +88,7 @@ def _change(kind: str, name: str, planned: wire.PlannedChange) -> Change:
         list(planned.deployments),
         list(planned.backfills),
         list(planned.stale_datasets),
+        list(planned.warnings),
     )
 
 
