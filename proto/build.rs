@@ -33,6 +33,10 @@ const BOXED_VALUES: [&str; 11] = [
     "date_list",
 ];
 
+/// Gives the service traits native async methods. The lifetime bounds that `async_trait` adds disable the compiler's trait cache, so it
+/// would prove `Send` for the whole server again in every handler.
+const NATIVE_ASYNC: &str = "#[trait_variant::make(Send)]";
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={ROOT}");
     let mut files = Vec::new();
@@ -53,6 +57,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .map(|field| format!(".covey.v1.Value.kind.{field}"));
     boxed
         .fold(tonic_prost_build::configure(), tonic_prost_build::Builder::boxed)
+        .trait_attribute(".", NATIVE_ASYNC)
         .bytes(".")
         .btree_map(".")
         .compile_fds(descriptors)?;

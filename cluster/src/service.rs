@@ -79,7 +79,6 @@ pub(crate) fn timeout_ms(until: Instant) -> u64 {
 
 type FrameStream = Pin<Box<dyn Stream<Item = Result<wire::Frame, Status>> + Send>>;
 
-#[tonic::async_trait]
 impl PeerService for PeerEndpoint {
     type ExchangeStream = FrameStream;
     type InstallSnapshotStream = ReceiverStream<Result<wire::SnapshotReply, Status>>;

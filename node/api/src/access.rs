@@ -41,7 +41,6 @@ fn sender<T>(request: &Request<T>) -> Result<Principal, Failure> {
     Ok(guard.requester().principal.clone())
 }
 
-#[tonic::async_trait]
 impl Access for AccessApi {
     async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Result<Response<v1::Identity>, Status> {
         // Credentials are checked here even while authentication is off, so that they can be tested before it is turned on.
@@ -175,7 +174,6 @@ impl Access for AccessApi {
     }
 }
 
-#[tonic::async_trait]
 impl Audit for AccessApi {
     type ListAuditStream = BoxStream<'static, Result<v1::ListAuditReply, Status>>;
 

@@ -22,7 +22,6 @@ impl AlertingApi {
     }
 }
 
-#[tonic::async_trait]
 impl Alerting for AlertingApi {
     async fn apply_alert_rule(
         &self,

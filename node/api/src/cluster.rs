@@ -41,7 +41,6 @@ impl ClusterApi {
     }
 }
 
-#[tonic::async_trait]
 impl Cluster for ClusterApi {
     async fn get_status(
         &self,
@@ -257,7 +256,6 @@ impl Cluster for ClusterApi {
     }
 }
 
-#[tonic::async_trait]
 impl Admin for ClusterApi {
     async fn get_node(&self, _: Request<v1::GetNodeRequest>) -> Result<Response<v1::GetNodeReply>, Status> {
         Ok(Response::new(admin::describe(&self.context)))

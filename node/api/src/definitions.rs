@@ -81,7 +81,6 @@ impl DefinitionsApi {
     }
 }
 
-#[tonic::async_trait]
 impl Definitions for DefinitionsApi {
     async fn check_definitions(
         &self,

@@ -63,7 +63,6 @@ impl FeaturesApi {
     }
 }
 
-#[tonic::async_trait]
 impl Features for FeaturesApi {
     async fn apply_catalog(
         &self,

@@ -31,7 +31,6 @@ impl MonitoringApi {
     }
 }
 
-#[tonic::async_trait]
 impl Monitoring for MonitoringApi {
     async fn apply_monitor(
         &self,

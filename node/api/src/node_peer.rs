@@ -74,7 +74,6 @@ fn parse_digest(bytes: bytes::Bytes) -> Result<Digest, Failure> {
     Ok(Digest::new((*bytes).try_into().map_err(invalid)?))
 }
 
-#[tonic::async_trait]
 impl NodePeer for NodePeerApi {
     async fn put_chunk(
         &self,

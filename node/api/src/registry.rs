@@ -58,7 +58,6 @@ fn model_reply(model: Model, aliases: BTreeMap<String, u64>) -> v1::Model {
     reply
 }
 
-#[tonic::async_trait]
 impl Registry for RegistryApi {
     async fn create_model(
         &self,

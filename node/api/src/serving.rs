@@ -31,7 +31,6 @@ impl ServingApi {
     }
 }
 
-#[tonic::async_trait]
 impl Serving for ServingApi {
     async fn apply_deployment(
         &self,

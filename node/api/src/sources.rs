@@ -21,7 +21,6 @@ impl SourcesApi {
     }
 }
 
-#[tonic::async_trait]
 impl Sources for SourcesApi {
     async fn apply_source(
         &self,

@@ -122,7 +122,6 @@ fn page_size(limit: u32, default: usize) -> usize {
     }
 }
 
-#[tonic::async_trait]
 impl Tracking for TrackingApi {
     async fn list_experiments(
         &self,

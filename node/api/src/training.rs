@@ -112,7 +112,6 @@ impl TrainingApi {
     }
 }
 
-#[tonic::async_trait]
 impl Training for TrainingApi {
     async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, pii_policy) = (Caller::of(&request), Guard::pii_policy(request.extensions()));

@@ -52,7 +52,6 @@ impl InferenceApi {
     }
 }
 
-#[tonic::async_trait]
 impl GrpcInferenceService for InferenceApi {
     async fn server_live(
         &self,
