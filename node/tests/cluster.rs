@@ -131,6 +131,21 @@ async fn three_nodes_replicate_every_group_and_survive_the_loss_of_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_not_settled_until_a_new_node_has_been_placed() {
+    let mut cluster = Nodes::empty();
+    let mut first = cluster.next_node();
+    first.set_fail_points("move::placing=sleep(1500)");
+    cluster.bootstrap(first, 1, 3);
+    until("both groups are on the first node", || async {
+        cluster.status().await.filter(|it| it.members_in_place == 2)
+    })
+    .await;
+    cluster.join();
+    // Both nodes follow the control group, and one holds the data group.
+    assert_eq!(cluster.settled(2).await.members_wanted, 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fourth_node_takes_over_and_the_first_is_removed_permanently() {
     let mut cluster = Nodes::start(3, GROUPS).await;
     let fourth = cluster.join();

@@ -12,7 +12,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::output::CommandOutput;
 use covey_state::topology::NodeSpec;
-use covey_state::topology::{Cluster, Node, NodeState};
+use covey_state::topology::{Cluster, Node, NodeState, Placement};
 use covey_state::{Command, GroupId, NodeId};
 use uuid::Uuid;
 
@@ -41,6 +41,7 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
     let settled = catalog
         .placements
         .iter()
+        .filter(|(group, placement)| **group != GroupId::CONTROL || has_all_nodes(&catalog, placement))
         .filter(|(group, placement)| {
             leaders
                 .get(*group)
@@ -64,6 +65,12 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
         members_in_place,
         artifacts: Some(reports.artifacts()),
     })
+}
+
+/// Whether the control group's placement has every active node. Otherwise a node has just joined, and groups are about to move.
+fn has_all_nodes(catalog: &ControlState, control: &Placement) -> bool {
+    let mut nodes = catalog.nodes.values();
+    nodes.all(|node| node.state != NodeState::Active || control.contains(node.id))
 }
 
 /// Gives a joining node its id and the other nodes of the cluster.
