@@ -14,12 +14,15 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::fresh_catalog;
 
 /// How often to check whether every node runs a newer release, if the operator has enabled automatic finalization.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// How long finalizing waits for nodes that have just restarted to announce their release.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The upgrade status, with the definitions whose values change on finalization.
 pub async fn status(context: &Context, caller: &Caller) -> Result<v1::Upgrade, Failure> {
@@ -33,6 +36,10 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::Upgrade, F
 
 /// Raises the cluster version to the newest one that this binary supports.
 pub async fn finalize(context: &Context, caller: &Caller) -> Result<v1::Upgrade, Failure> {
+    let deadline = Instant::now() + ANNOUNCEMENT_TIMEOUT.min(caller.remaining() / 2);
+    let is_announced = |catalog: &ControlState| find_outdated_node(catalog).is_none();
+    // After a timeout, the check below names the node.
+    let _ = context.control.wait_for(is_announced, deadline).await;
     let catalog = fresh_catalog(context, caller).await?;
     if catalog.version() >= ClusterVersion::CURRENT {
         return Ok(describe(&catalog));
