@@ -6,6 +6,8 @@ import signal
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -37,6 +39,16 @@ def test_a_directory_keeps_its_data_and_has_one_node_at_a_time(tmp_path: Path) -
     with covey.start(directory) as client:
         view = covey.FeatureView(name="cards", entity="card", columns=[covey.Column("x", "int64")])
         assert client.apply(view)[0].version == 1
+
+
+def test_nodes_that_start_at_the_same_time_get_their_own_ports(tmp_path: Path) -> None:
+    names = ["first", "second", "third"]
+    with ThreadPoolExecutor(len(names)) as threads, ExitStack() as stack:
+        started = threads.map(lambda name: covey.start(tmp_path / name, timeout=60), names)
+        clients = [stack.enter_context(each) for each in started]
+        for client, name in zip(clients, names, strict=True):
+            client.apply(covey.Entity(name=name, join_keys={"id": "string"}))
+        assert [each.list("entity")["name"].to_pylist() for each in clients] == [[name] for name in names]
 
 
 @pytest.mark.parametrize("stop_signal", [signal.SIGKILL, signal.SIGTERM, signal.SIGINT])

@@ -19,7 +19,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from . import keeper
+from . import keeper, ports
 from .errors import Error, InvalidError, UnavailableError
 
 _READY_SECONDS = 60.0
@@ -92,11 +92,18 @@ def run(directory: Path, *, port: int | None, stays: bool, options: Sequence[str
         return running
     if not (directory / "identity.json").exists():
         _initialize(executable, directory)
-    requested = port or _PORT
-    api = requested if _is_free(requested) else _free_port(port)
-    endpoint = f"127.0.0.1:{api}"
-    command = [executable, "start", "--data-dir", str(directory), "--api-listen", endpoint]
-    command += ["--peer-listen", f"127.0.0.1:{_free_port(None)}", *options]
+    with ports.Reservations() as reservations:
+        api = reservations.reserve(port or _PORT)
+        if api is None and port:
+            raise InvalidError(f"port {port} is in use", "choose another port, or omit `port`")
+        endpoint = api or reservations.reserve_any()
+        command = [executable, "start", "--data-dir", str(directory), "--api-listen", endpoint]
+        command += ["--peer-listen", reservations.reserve_any(), *options]
+        return _spawn(command, directory, endpoint, stays=stays)
+
+
+def _spawn(command: Sequence[str], directory: Path, endpoint: str, *, stays: bool) -> Node:
+    """Starts a node and waits until it listens."""
     with (directory / _LOG).open("ab") as log:
         process = subprocess.Popen(  # noqa: S603 (own binary)
             command if stays else [sys.executable, "-I", "-S", keeper.__file__, *command],
@@ -192,22 +199,3 @@ def _is_locked(directory: Path) -> bool:
     except BlockingIOError:
         return True
     return False
-
-
-def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        # Bind as a server would, so that a port with connections still closing counts as free.
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
-
-
-def _free_port(requested: int | None) -> int:
-    if requested:
-        raise InvalidError(f"port {requested} is in use", "choose another port, or omit `port`")
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
