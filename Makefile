@@ -163,9 +163,12 @@ python-install: python-environment
 	@$(PIP) install --force-reinstall --no-deps $(PYTHON)/wheel/*.whl
 	@$(PIP) install $(PYTHON)/wheel/*.whl
 
+# The tests of a file share fixtures, so each file runs in one worker.
+PYTEST_WORKERS = --numprocesses auto --maxprocesses 4 --dist loadfile --no-loadscope-reorder
+
 .PHONY: python-check
 python-check: python-install
-	@cd python && for tool in "ruff check" "ruff format --check" mypy pytest; do \
+	@cd python && for tool in "ruff check" "ruff format --check" mypy "pytest $(PYTEST_WORKERS)"; do \
 		OMP_NUM_THREADS=1 $(PYTHON)/environment/bin/python -m $$tool || exit 1; done
 
 SEQUENCES ?= 500

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import subprocess
 import sys
 import venv
@@ -16,8 +17,11 @@ def cached(name: str, requirements: Sequence[str]) -> Path:
     directory = Path(sys.prefix).parent / name
     python, installed = directory / "environment" / "bin" / "python", directory / "installed.txt"
     requested = "\n".join(requirements)
-    if not installed.exists() or installed.read_text() != requested:
-        venv.create(directory / "environment", clear=True, with_pip=True)
-        subprocess.run([str(python), *INSTALL, *requirements], check=True)
-        installed.write_text(requested)
+    # Concurrent tests may need the same environment.
+    with directory.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not installed.exists() or installed.read_text() != requested:
+            venv.create(directory / "environment", clear=True, with_pip=True)
+            subprocess.run([str(python), *INSTALL, *requirements], check=True)
+            installed.write_text(requested)
     return python

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import atexit
 import json
 import os
 import re
-import socket
 import subprocess
 import sys
 import time
 from pathlib import Path
 from typing import Any
 
+from covey.ports import Reservations
+
 ROOT = Path(__file__).parents[2]
 # The timeout for a command or condition, allowing for a slow, busy machine.
 _TIMEOUT_SECONDS = 120
 _POLL_SECONDS = 0.1
+_RESERVED = Reservations()
+atexit.register(_RESERVED.close)
 
 
 def blocks(page: str, language: str) -> list[tuple[str, str]]:
@@ -41,10 +45,8 @@ def commands(page: str) -> list[str]:
 
 
 def free_address() -> str:
-    """An unused local address."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+    """An unused local address that no concurrent test gets."""
+    return _RESERVED.reserve_any()
 
 
 class Shell:
@@ -61,8 +63,8 @@ class Shell:
 
     def localize(self, text: str) -> str:
         """Replaces documented ports with free ones, and system directories with relative paths."""
-        for address in re.findall(r"127\.0\.0\.1:74\d\d\b", text):
-            self._addresses.setdefault(address, free_address())
+        for address in set(re.findall(r"127\.0\.0\.1:74\d\d\b", text)) - self._addresses.keys():
+            self._addresses[address] = free_address()
         text = re.sub(r"127\.0\.0\.1:74\d\d\b", lambda match: self._addresses[match[0]], text)
         return re.sub(r" /(var|backups|elsewhere)\b", r" \1", text)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import shutil
-import socket
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from google.protobuf.message import Message
+from manual import free_address
 
 import covey
 from covey import effects, keeper
@@ -27,8 +27,7 @@ NODES = 2
 class Node:
     def __init__(self, binary: str, directory: Path) -> None:
         self.binary, self.directory = binary, directory
-        with socket.create_server(("127.0.0.1", 0)) as api, socket.create_server(("127.0.0.1", 0)) as peer:
-            self.endpoint, peer_address = (f"127.0.0.1:{each.getsockname()[1]}" for each in (api, peer))
+        self.endpoint, peer_address = free_address(), free_address()
         self.options = [
             f"--data-dir={directory}",
             f"--api-listen={self.endpoint}",
