@@ -164,6 +164,14 @@ def test_a_version_that_needs_another_column_takes_over_only_when_promoted(live:
     assert scores(live) == before
 
 
+def test_a_rollback_returns_to_the_version_that_served_last(live: covey.Client) -> None:
+    assert [train(live, "live"), live.rollback("risk"), train(live, "live")] == [2, 1, 3]
+    # Version 3 first replaces version 1, and then version 2.
+    live.set_alias("risk", "live", 2)
+    live.set_alias("risk", "live", 3)
+    assert live.rollback("risk") == live.predict("risk", ROWS[:1]).version == 2
+
+
 def test_a_version_takes_over_if_callers_have_the_column_that_it_adds(live: covey.Client) -> None:
     live.apply(replace(SERVICE, request={"amount": "float64", "fee": "float64"}), DATASET)
     assert live.predict("risk", ROWS[:1]).version == 1

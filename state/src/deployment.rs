@@ -135,10 +135,11 @@ pub struct DeploymentRecord {
     #[n(5)]
     #[serde(skip)]
     pub scaled: Option<AutoscalingState>,
-    /// The last version change that the alias history does not record: old and new version.
+    /// The last version change that the alias history does not record: the old and the new version, and when the new one was last
+    /// known to serve.
     #[n(6)]
     #[serde(skip)]
-    pub last_switch: Option<(u64, u64)>,
+    pub last_switch: Option<(u64, u64, Timestamp)>,
     /// The revision of the service that the ensemble names, as of its last change.
     #[n(7)]
     #[serde(skip)]

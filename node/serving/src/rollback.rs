@@ -104,19 +104,20 @@ async fn previous_version(
         .as_ref()
         .map(|it| it.stable)
         .filter(|stable| ![0, target].contains(stable));
+    let mut moves = match &record.spec.target {
+        Target::Alias(alias) => registry::alias_history(context, caller, &record.spec.model, alias).await?,
+        Target::Version(_) => Vec::new(),
+    };
+    // Without a rollout, the replicas follow the alias, so a later move to another version supersedes the recorded switch.
+    let has_left = |since| {
+        let mut later = moves.iter().filter(|it| it.at > since);
+        record.progress.is_none() && later.any(|it| it.version.is_some_and(|version| version != target))
+    };
     let switched = record
         .last_switch
-        .filter(|(old, new)| *new == target && old != new)
-        .map(|(old, _)| old);
-    let previous = match (stable.or(switched), &record.spec.target) {
-        (None, Target::Alias(alias)) => {
-            let last = registry::alias_history(context, caller, &record.spec.model, alias)
-                .await?
-                .pop();
-            last.and_then(|moved| moved.previous)
-        }
-        (known, _) => known,
-    };
+        .filter(|(old, new, at)| *new == target && old != new && !has_left(*at))
+        .map(|(old, ..)| old);
+    let previous = stable.or(switched).or_else(|| moves.pop()?.previous);
     previous.ok_or_else(|| {
         Failure::Rejected(Rejection::WrongState {
             kind: "deployment".to_owned(),

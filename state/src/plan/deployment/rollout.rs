@@ -46,7 +46,7 @@ pub(in crate::plan) fn update_rollout(
             None if previous.is_settled_on(*version) => {}
             None => {
                 // The target has moved on from the rolled-back version, so the replicas follow it again.
-                record.last_switch = Some((previous.stable, *version));
+                record.last_switch = Some((previous.stable, *version, draft.now));
                 draft.put(key, record);
                 return Ok(CommandOutput::Number(previous.number));
             }
@@ -73,7 +73,7 @@ pub(in crate::plan) fn update_rollout(
         && !is_revert
         && ![0, update.progress.stable].contains(&previous.stable)
     {
-        record.last_switch = Some((previous.stable, update.progress.stable));
+        record.last_switch = Some((previous.stable, update.progress.stable, draft.now));
     }
     if update.progress != previous {
         record.progress = Some(update.progress);
@@ -108,8 +108,12 @@ pub(super) fn keep_rollback(previous: &DeploymentRecord, next: &mut DeploymentRe
             .filter(|progress| progress.rolled_back.is_some());
     }
     next.last_switch = match (previous.effective_spec().target, next.effective_spec().target) {
-        (Target::Version(old), Target::Version(new)) if old != new => Some((old, new)),
-        _ => previous.last_switch,
+        (Target::Version(old), Target::Version(new)) if old != new => Some((old, new, next.changed_at)),
+        // Earlier alias moves did not affect a fixed version.
+        (Target::Version(_), _) => previous
+            .last_switch
+            .map(|(old, new, _)| (old, new, next.changed_at)),
+        (Target::Alias(_), _) => previous.last_switch,
     };
 }
 
