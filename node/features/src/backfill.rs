@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 
 /// How long one view is backfilled before its progress is reported and the next view takes its turn. Also the retry interval.
 const TURN: Duration = Duration::from_secs(1);
-/// The size of a step. A request that shares a CPU with a step can wait until it ends.
-const STEP_ROWS: u64 = 256;
+/// The size of a step. A request that shares a CPU with a step can wait until it ends, and each step costs a log sync.
+const STEP_ROWS: u64 = 160;
 
 /// Runs as long as the node does.
 pub async fn run(ctx: Context) {
