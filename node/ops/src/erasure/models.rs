@@ -30,8 +30,7 @@ pub(super) async fn report_affected(
         };
         if may_have_examples(target, &version.spec) {
             report.remaining.push(format!(
-                "model `{}@{}`, whose verification rows may hold these entities: register it with other example rows, and delete \
-                 this version",
+                "model `{}@{}`, whose verification rows may hold these entities: delete it if its example rows included them",
                 version.model, version.number
             ));
         }
