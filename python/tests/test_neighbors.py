@@ -54,6 +54,16 @@ def test_a_model_that_differs_on_ties_is_rejected(client: covey.Client, model: A
         client.get("model", "tied")
 
 
+def test_a_tie_between_grid_lines_is_found(client: covey.Client) -> None:
+    random = np.random.default_rng(0)
+    random.normal(size=120)
+    rows = random.integers(0, 4, (60, 2)).astype(float)
+    # The conversion of this model matches on the grid and its midpoints, but not at (1.75, 2).
+    model = KNeighborsClassifier(3).fit(rows, random.integers(0, 2, 60))
+    with pytest.raises(covey.InvalidError, match="distance ties"):
+        client.log_model(model, name="quarters", example=rows, runtime="native")
+
+
 def test_the_python_runtime_is_preferred_and_otherwise_recommended(
     client: covey.Client, tmp_path: Path
 ) -> None:

@@ -21,7 +21,7 @@ _DECIMALS = 10
 
 def batches(model: Any, inputs: Sequence[Input], base: Columns, budget: int) -> Iterator[Columns]:
     """Yields batches of about `budget` rows in total, derived from the training rows or else from `base`."""
-    random, count = np.random.default_rng(0), budget // 4
+    random, count = np.random.default_rng(0), budget // 5
     training = None if any(spec.is_text for spec in inputs) else _training_rows(model)
     if training is not None and training.shape[1] == len(inputs):
         base = [probes.representable(spec, column) for spec, column in zip(inputs, training.T, strict=True)]
@@ -32,6 +32,12 @@ def batches(model: Any, inputs: Sequence[Input], base: Columns, budget: int) -> 
     yield take(base, random.permutation(len(base[0]))[:count])
     yield [random.permutation(column) for column in sample()]
     yield [_midpoints(*each) for each in zip(inputs, sample(), sample(), strict=True)]
+    # Any value of one input keeps the ties between training rows that agree in it.
+    shifted, positions = sample(), random.integers(len(inputs), size=count)
+    for position, (spec, other) in enumerate(zip(inputs, sample(), strict=True)):
+        between = _midpoints(spec, shifted[position], other, 0.25)
+        shifted[position][positions == position] = between[positions == position]
+    yield shifted
     # An imputer searches for neighbors only if a value is missing.
     incomplete, positions = sample(), random.integers(len(inputs), size=count)
     for position, spec in enumerate(inputs):
@@ -39,12 +45,12 @@ def batches(model: Any, inputs: Sequence[Input], base: Columns, budget: int) -> 
     yield incomplete
 
 
-def _midpoints(spec: Input, left: Any, right: Any) -> Any:
-    """The midpoints of integers. Those of other numbers would test rounding instead of ties."""
+def _midpoints(spec: Input, left: Any, right: Any, fraction: float = 0.5) -> Any:
+    """Points between integers. Those of other numbers would test rounding instead of ties."""
     if spec.is_text or spec.categories is not None:
         return left
     are_integers = (left == np.rint(left)) & (right == np.rint(right))
-    return probes.representable(spec, np.where(are_integers, (left + right) / 2, left))
+    return probes.representable(spec, np.where(are_integers, left + (right - left) * fraction, left))
 
 
 def _training_rows(model: Any) -> Matrix | None:
