@@ -75,7 +75,7 @@ def test_a_pipeline_promotes_only_a_better_candidate(retraining: covey.Client) -
 
     assert client.node
     kept = asyncio.run(run_again(client.node.endpoint))
-    assert (kept["stage"], kept["candidate"]) == ("kept", 3)
+    assert (kept["stage"], kept["candidate"], kept["champion"]) == ("kept", 3, None)
     assert client.get("model", "retrained", alias="live")["version"] == 2
     names = [each["pipeline"] for each in client.pipeline_runs()]
     assert names.index("retrained_again") < names.index("retrained")

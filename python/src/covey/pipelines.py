@@ -30,7 +30,7 @@ def start_pipeline(name: str, *, as_of: Timestamp | None = None, reason: str = "
     """
     micros = 0 if as_of is None else timestamp_micros("as_of", as_of)
     request = monitoring.StartPipelineRequest(name=name, as_of_micros=micros, reason=reason)
-    return to_record((yield from effects.call(api.START_PIPELINE, request)))
+    return _record((yield from effects.call(api.START_PIPELINE, request)))
 
 
 def pipeline_runs(name: str | None = None) -> Plan[Frame]:
@@ -39,7 +39,7 @@ def pipeline_runs(name: str | None = None) -> Plan[Frame]:
     if name and not runs:
         # Reports a misspelled name.
         yield from objects.get("pipeline", name)
-    return to_frame([to_record(each) for each in runs], _COLUMNS)
+    return to_frame([_record(each) for each in runs], _COLUMNS)
 
 
 def wait_for_pipeline(
@@ -70,7 +70,19 @@ def wait_for_pipeline(
         raise StateError(f"{subject} failed: {run.reason}", "fix the error and start the pipeline again")
     if run.stage == "promoted":
         yield from _wait_for_promotion(run)
-    return to_record(run)
+    return _record(run)
+
+
+def _record(run: monitoring.PipelineRun) -> Record:
+    """A run's fields. Those that its stage does not record are None."""
+    record = to_record(run)
+    for name in ("dataset_version", "job", "candidate", "champion"):
+        record[name] = record[name] or None
+    if run.stage not in ("promoted", "kept"):
+        record["candidate_metric"] = record["champion_metric"] = None
+    elif run.stage == "promoted" and not run.champion:
+        record["champion_metric"] = None
+    return record
 
 
 def _runs(name: str) -> Plan[list[monitoring.PipelineRun]]:

@@ -150,9 +150,9 @@ class Training(Normalized):
 
 @dataclass(frozen=True)
 class Gate(Normalized):
-    """The metric and margin by which a candidate must beat the champion."""
+    """The metric, such as `auc` or `rmse`, and the margin by which a candidate must beat the champion."""
 
-    metric: Literal["auc", "log_loss"]
+    metric: str
     margin: float = 0.0
 
 
