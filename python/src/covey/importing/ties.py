@@ -29,11 +29,14 @@ def batches(model: Any, inputs: Sequence[Input], base: Columns, budget: int) -> 
     def sample() -> Columns:
         return take(base, np.resize(random.permutation(len(base[0])), count))
 
+    def recombined() -> Columns:
+        return [random.permutation(column) for column in sample()]
+
     yield take(base, random.permutation(len(base[0]))[:count])
-    yield [random.permutation(column) for column in sample()]
+    yield recombined()
     yield [_midpoints(*each) for each in zip(inputs, sample(), sample(), strict=True)]
     # Any value of one input keeps the ties between training rows that agree in it.
-    shifted, positions = sample(), random.integers(len(inputs), size=count)
+    shifted, positions = recombined(), random.integers(len(inputs), size=count)
     for position, (spec, other) in enumerate(zip(inputs, sample(), strict=True)):
         between = _midpoints(spec, shifted[position], other, 0.25)
         shifted[position][positions == position] = between[positions == position]
