@@ -1,9 +1,10 @@
-//! Exact quality metrics over gathered rows, defined as in scikit-learn.
+//! Exact metrics over gathered rows, without their uncertainty. [`crate::quality`] has the full vocabulary.
 //!
 //! Invariant: every function of labels rejects empty input and vectors of different lengths.
 
 pub mod calibration;
 
+use crate::algorithm::Output;
 use crate::boosting::ranking::mean_ndcg;
 use crate::clusters::members::squared_distance;
 use crate::error::{Error, Result};
@@ -11,6 +12,7 @@ use crate::frame::Frame;
 use crate::model::Artifact;
 use crate::model::parameters::Parameters;
 use crate::preprocess::encode::Encoder;
+use crate::quality::{Metric, Sample};
 use crate::training::growing::query_ids;
 
 /// −ln of the probability given to the label, the probability clipped to [ε, 1 − ε] as scikit-learn does for
@@ -22,79 +24,17 @@ pub(crate) fn row_log_loss(label: f64, prediction: f64) -> f64 {
 
 /// Area under the ROC curve: the fraction of correctly ranked (positive, negative) pairs, counting ties as half.
 pub fn auc(labels: &[f64], scores: &[f64]) -> Result<f64> {
-    check(labels, scores)?;
-    check_binary(labels)?;
-    let mut order: Vec<usize> = (0..labels.len()).collect();
-    order.sort_by(|left, right| scores[*left].total_cmp(&scores[*right]));
-    let (mut negatives, mut twice_ordered, mut start): (u128, u128, usize) = (0, 0, 0);
-    while start < order.len() {
-        let score = scores[order[start]];
-        let tied = order[start..]
-            .iter()
-            .take_while(|row| scores[**row] == score)
-            .count()
-            .max(1);
-        let positives = order[start..start + tied]
-            .iter()
-            .filter(|row| labels[**row] > 0.5)
-            .count() as u128;
-        let tied_negatives = tied as u128 - positives;
-        twice_ordered += positives * (2 * negatives + tied_negatives);
-        negatives += tied_negatives;
-        start += tied;
-    }
-    let positives = labels.len() as u128 - negatives;
-    if positives == 0 || negatives == 0 {
-        return Err(Error::TooFew {
-            what: "classes among the labels",
-            actual: 1,
-            needed: 2,
-        });
-    }
-    Ok(twice_ordered as f64 / 2.0 / (positives * negatives) as f64)
+    binary(&Metric::Auc, Output::Number, labels, scores)
 }
 
 /// Average precision: the precision at each threshold, weighted by the increase in recall. Tied scores form one threshold.
 pub fn average_precision(labels: &[f64], scores: &[f64]) -> Result<f64> {
-    let (mut rows, mut positives, mut sum) = (0, 0, 0.0);
-    for (tied, hits) in group_by_score(labels, scores)? {
-        rows += tied;
-        positives += hits;
-        sum += hits as f64 * (positives as f64 / rows as f64);
-    }
-    Ok(sum / positives as f64)
+    binary(&Metric::AveragePrecision, Output::Number, labels, scores)
 }
 
 /// Recall within the top `rate` fraction of rows by score. Rows tied at the cutoff count proportionally.
 pub fn recall_at(labels: &[f64], scores: &[f64], rate: f64) -> Result<f64> {
-    let groups = group_by_score(labels, scores)?;
-    let (mut remaining, mut true_positives) = (rate * labels.len() as f64, 0.0);
-    for (tied, hits) in &groups {
-        let taken = remaining.min(*tied as f64);
-        true_positives += *hits as f64 * taken / *tied as f64;
-        remaining -= taken;
-    }
-    let positives: u64 = groups.iter().map(|(_, hits)| hits).sum();
-    Ok(true_positives / positives as f64)
-}
-
-/// The (rows, positives) counts of each score, in descending score order.
-fn group_by_score(labels: &[f64], scores: &[f64]) -> Result<Vec<(u64, u64)>> {
-    check(labels, scores)?;
-    check_binary(labels)?;
-    let mut order: Vec<usize> = (0..labels.len()).collect();
-    order.sort_by(|left, right| scores[*right].total_cmp(&scores[*left]));
-    let groups = order.chunk_by(|one, other| scores[*one] == scores[*other]);
-    let positives = |rows: &[usize]| rows.iter().filter(|row| labels[**row] > 0.5).count() as u64;
-    let groups: Vec<(u64, u64)> = groups.map(|rows| (rows.len() as u64, positives(rows))).collect();
-    if groups.iter().all(|(_, positives)| *positives == 0) {
-        return Err(Error::TooFew {
-            what: "rows with the label 1",
-            actual: 0,
-            needed: 1,
-        });
-    }
-    Ok(groups)
+    binary(&Metric::RecallAtTop(100.0 * rate), Output::Number, labels, scores)
 }
 
 /// Mean NDCG at 30 with exponential gains, as in LightGBM. Rows with the same value in `column` form a query.
@@ -127,46 +67,17 @@ pub fn inertia(model: &Artifact, rows: &Frame) -> Result<Option<f64>> {
 
 /// Mean −ln probability of the label, in nats.
 pub fn log_loss(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
-    check_binary(labels)?;
-    mean(labels, probabilities, row_log_loss)
+    binary(&Metric::LogLoss, Output::Probability, labels, probabilities)
 }
 
 /// Mean squared difference between probability and label.
 pub fn brier(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
-    mean(labels, probabilities, |label, probability| {
-        (probability - label) * (probability - label)
-    })
+    Metric::Brier.value(&Sample::new(Output::Probability, labels, probabilities))
 }
 
-/// Fraction of rows classified correctly. A probability of at least ½ predicts label 1.
-pub fn accuracy(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
-    let is_correct =
-        |label: f64, probability: f64| f64::from(u8::from((label > 0.5) == (probability >= 0.5)));
-    mean(labels, probabilities, is_correct)
-}
-
-/// Root mean squared error.
-pub fn rmse(labels: &[f64], predictions: &[f64]) -> Result<f64> {
-    let squared = mean(labels, predictions, |label, prediction| {
-        (label - prediction) * (label - prediction)
-    })?;
-    Ok(squared.sqrt())
-}
-
-/// Mean absolute error.
-pub fn mae(labels: &[f64], predictions: &[f64]) -> Result<f64> {
-    mean(labels, predictions, |label, prediction| {
-        (label - prediction).abs()
-    })
-}
-
-fn mean(labels: &[f64], predictions: &[f64], row_metric: impl Fn(f64, f64) -> f64) -> Result<f64> {
-    check(labels, predictions)?;
-    let rows = labels.iter().zip(predictions);
-    Ok(rows
-        .map(|(label, prediction)| row_metric(*label, *prediction))
-        .sum::<f64>()
-        / labels.len() as f64)
+fn binary(metric: &Metric, output: Output, labels: &[f64], predictions: &[f64]) -> Result<f64> {
+    check_binary(labels)?;
+    metric.value(&Sample::new(output, labels, predictions))
 }
 
 /// Rejects labels other than 0 and 1, for which these metrics are meaningless.
@@ -182,7 +93,8 @@ fn check_binary(labels: &[f64]) -> Result<()> {
     })
 }
 
-fn check(labels: &[f64], predictions: &[f64]) -> Result<()> {
+/// Rejects empty input, vectors of different lengths and values that are not finite.
+pub(crate) fn check(labels: &[f64], predictions: &[f64]) -> Result<()> {
     if labels.len() != predictions.len() {
         let (expected, actual) = (labels.len(), predictions.len());
         return Err(Error::Shape {

@@ -25,7 +25,7 @@ pub fn table(labels: &[f64], probabilities: &[f64]) -> Result<Vec<CalibrationBin
     super::check(labels, probabilities)?;
     let mut bins = vec![CalibrationBin::default(); CALIBRATION_BINS];
     for (label, probability) in labels.iter().zip(probabilities) {
-        let bin = ((probability * CALIBRATION_BINS as f64) as usize).min(CALIBRATION_BINS - 1);
+        let bin = bin_of(*probability);
         bins[bin].rows += 1;
         bins[bin].predicted += probability;
         bins[bin].observed += label;
@@ -37,9 +37,7 @@ pub fn table(labels: &[f64], probabilities: &[f64]) -> Result<Vec<CalibrationBin
     Ok(bins)
 }
 
-/// Expected calibration error (ECE): the row-weighted mean gap between predicted and observed rates.
-pub fn expected_error(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
-    let bins = table(labels, probabilities)?;
-    let gap = |bin: &CalibrationBin| bin.rows as f64 * (bin.predicted - bin.observed).abs();
-    Ok(bins.iter().map(gap).sum::<f64>() / labels.len() as f64)
+/// The index of a probability's bin.
+pub(crate) fn bin_of(probability: f64) -> usize {
+    ((probability * CALIBRATION_BINS as f64) as usize).min(CALIBRATION_BINS - 1)
 }
