@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, GroupId, Timestamp};
+use crate::labels::LabelRule;
 use crate::read::Cutoff;
 use crate::registry::Artifact;
 
@@ -125,4 +126,8 @@ pub struct DatasetManifest {
     #[n(13)]
     #[serde(skip)]
     pub service_revision: Option<u64>,
+    /// For a labeled set from a prediction log: the deployment's label policy, if it had one, and the maturity cutoff.
+    #[n(14)]
+    #[serde(skip)]
+    pub labels: Option<LabelRule>,
 }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ensemble::{Ensemble, Member};
 use crate::id::{NodeId, Timestamp};
+use crate::labels::LabelPolicy;
 use crate::revision::ServiceRef;
 use crate::rollout::{Progress, Rollout};
 use crate::scaling::{AutoscalingState, Scaling};
@@ -68,6 +69,10 @@ pub struct Deployment {
     #[n(9)]
     #[serde(skip)]
     pub scaling: Option<Scaling>,
+    /// When labels are complete, and what a missing label means. With `None`, every prediction counts as mature.
+    #[n(10)]
+    #[serde(skip)]
+    pub labels: Option<LabelPolicy>,
 }
 
 impl Deployment {

@@ -5,10 +5,13 @@
 //!
 //! Invariant: the predictions of one flush expire together, so deleting them costs as little as storing them.
 
+use std::collections::BTreeMap;
+
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
+use crate::labels::LabelSource;
 use crate::registry::VersionId;
 use crate::value::{DataType, Value};
 use crate::window::DAY;
@@ -17,6 +20,10 @@ use crate::window::DAY;
 pub const PREDICTION_LOG_RETENTION_MICROS: i64 = 400 * DAY;
 /// Width of an early label bucket, in microseconds. A bucket's labels expire together, at least one bucket later.
 pub const EARLY_LABEL_BUCKET_MICROS: i64 = DAY;
+/// Maximum number of corrections per prediction.
+pub const CORRECTIONS_MAX: usize = 16;
+/// Maximum number of days that [`LogChanges`] tracks individually.
+pub const CHANGED_DAYS_MAX: usize = 256;
 
 /// One column of the prediction log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -72,13 +79,17 @@ pub struct ServedPrediction {
     /// When it expires; from then on it counts as deleted.
     #[n(3)]
     pub until: Timestamp,
-    /// Its label, once it has arrived.
+    /// Its current label, once one has arrived.
     #[n(4)]
     pub label: Option<JoinedLabel>,
+    /// The labels that corrections have replaced, oldest first.
+    #[cbor(n(5), skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub replaced: Vec<JoinedLabel>,
 }
 
 /// A label joined to its prediction.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct JoinedLabel {
     /// The ground truth: 0 or 1 for classification, otherwise the value.
     #[n(0)]
@@ -86,10 +97,14 @@ pub struct JoinedLabel {
     /// The index of the entry that joined the two, so that a read as of an earlier index can leave the label out.
     #[n(1)]
     pub log_index: u64,
+    /// The class name, if the label was given as one.
+    #[n(2)]
+    #[serde(skip)]
+    pub class: Option<String>,
 }
 
 /// A label that waits for its prediction.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct EarlyLabel {
     /// The ground truth.
     #[n(0)]
@@ -97,6 +112,10 @@ pub struct EarlyLabel {
     /// Length of the time windows that outcomes are grouped by, in microseconds.
     #[n(1)]
     pub window_micros: i64,
+    /// The class name, if the label was given as one.
+    #[n(2)]
+    #[serde(skip)]
+    pub class: Option<String>,
 }
 
 /// The number of early labels in the newest non-empty bucket.
@@ -108,6 +127,85 @@ pub struct EarlyLabels {
     /// The number received in it, including those since joined.
     #[n(1)]
     pub count: u64,
+}
+
+/// When a deployment's predictions and labels last changed, so that readers can cache results. Changes are numbered from 1. Expiry and
+/// erasure are not recorded: see [`ServedPrediction::until`] and [`crate::clock::GroupClock::erased`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+pub struct LogChanges {
+    /// The last changes to any day.
+    #[n(0)]
+    pub newest: LastChanges,
+    /// The last changes to each recently changed day of event time.
+    #[n(1)]
+    pub days: BTreeMap<Timestamp, LastChanges>,
+    /// An upper bound for the last changes to all other days.
+    #[n(2)]
+    pub others: LastChanges,
+}
+
+/// The numbers of the last changes to a part of the prediction log; 0 if there was none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
+pub struct LastChanges {
+    /// The last change to predictions or labels.
+    #[n(0)]
+    pub any: u64,
+    /// The last change to labels.
+    #[n(1)]
+    pub labels: u64,
+}
+
+impl ServedPrediction {
+    /// Its label as it was after the log entry `through`.
+    pub fn label_as_of(&self, through: u64) -> Option<(&JoinedLabel, LabelSource)> {
+        let history = self.replaced.iter().chain(&self.label).enumerate();
+        let visible = history.take_while(|(_, label)| label.log_index <= through);
+        visible.last().map(|(position, label)| match position {
+            0 => (label, LabelSource::Reported),
+            _ => (label, LabelSource::Corrected),
+        })
+    }
+}
+
+impl LastChanges {
+    fn latest(self, other: Self) -> Self {
+        Self {
+            any: self.any.max(other.any),
+            labels: self.labels.max(other.labels),
+        }
+    }
+}
+
+impl LogChanges {
+    /// Records one change to these days, each with whether its labels changed.
+    pub fn record(&mut self, days: &BTreeMap<Timestamp, bool>) {
+        let number = self.newest.any + 1;
+        for (day, has_labels) in days {
+            let change = LastChanges {
+                any: number,
+                labels: if *has_labels { number } else { 0 },
+            };
+            let last = self.days.entry(*day).or_insert(self.others);
+            *last = last.latest(change);
+            self.newest = self.newest.latest(change);
+        }
+        let surplus = self.days.len().saturating_sub(CHANGED_DAYS_MAX);
+        if surplus > 0 {
+            let mut oldest: Vec<_> = self.days.iter().map(|(day, last)| (*day, *last)).collect();
+            oldest.sort_by_key(|(day, last)| (last.any, *day));
+            for (day, last) in oldest.into_iter().take(surplus) {
+                self.days.remove(&day);
+                self.others = self.others.latest(last);
+            }
+        }
+    }
+
+    /// An upper bound for the last changes to event times from `from` (inclusive) to `until` (exclusive).
+    pub fn between(&self, from: Timestamp, until: Timestamp) -> LastChanges {
+        let days = self.days.range(from.floor_to(DAY)..);
+        let days = days.take_while(|(day, _)| **day < until);
+        days.fold(self.others, |all, (_, last)| all.latest(*last))
+    }
 }
 
 impl ServedRows {
@@ -221,6 +319,25 @@ mod tests {
         assert_eq!(remaining.features[0].values, [Value::Int64(3)]);
         assert_eq!(remaining.take_first(9).len(), 1);
         assert!(remaining.is_empty() && remaining.day().is_none());
+    }
+
+    #[test]
+    fn change_is_never_forgotten_when_its_day_is_no_longer_tracked() {
+        let day = |number: i64| Timestamp::from_micros(number * DAY);
+        let mut changes = LogChanges::default();
+        changes.record(&BTreeMap::from([(day(0), true)]));
+        changes.record(&BTreeMap::from([(day(1), false)]));
+        let last = |changes: &LogChanges, from, until| {
+            let last = changes.between(day(from), day(until));
+            (last.any, last.labels)
+        };
+        assert_eq!(last(&changes, 0, 1), (1, 1));
+        assert_eq!(last(&changes, 1, 2), (2, 0));
+        assert_eq!(last(&changes, 2, 9), (0, 0));
+        changes.record(&(2..1_000).map(|number| (day(number), false)).collect());
+        assert_eq!(changes.days.len(), CHANGED_DAYS_MAX);
+        assert_eq!(last(&changes, 0, 1), (3, 1));
+        assert_eq!((changes.newest.any, changes.newest.labels), (3, 1));
     }
 
     #[test]

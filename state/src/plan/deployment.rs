@@ -11,15 +11,18 @@ use std::ops::ControlFlow;
 use crate::deployment::{Deployment, DeploymentRecord, Target};
 use crate::id::NodeId;
 use crate::key::Key;
+use crate::labels::{DefaultLabel, LabelPolicy};
 use crate::output::CommandOutput;
 use crate::plan::draft::{Draft, PlanError, PlanResult};
 use crate::plan::drift::check_retention;
-use crate::plan::field::{check_limit, check_name, conflict, ensure, wrong_state};
+use crate::plan::field::{check_finite, check_limit, check_name, check_text, conflict, ensure, wrong_state};
 use crate::plan::topology;
+use crate::prediction_log::PREDICTION_LOG_RETENTION_MICROS;
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::topology::NodeState;
 use crate::version::ClusterVersion;
+use crate::window::format_time_span;
 
 pub(super) use rollout::update_rollout;
 pub(super) use scaling::scale;
@@ -154,6 +157,9 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
     if let Some(retention) = spec.log_retention_micros {
         check_retention("log_retention_micros", retention)?;
     }
+    if let Some(policy) = &spec.labels {
+        check_label_policy(spec, policy)?;
+    }
     ensure(
         (1..=QUEUE_LIMIT_MAX).contains(&spec.queue_limit),
         "queue_limit",
@@ -168,6 +174,35 @@ pub fn check(spec: &Deployment) -> Result<(), Rejection> {
     match &spec.rollout {
         Some(plan) => rollout::check(spec, plan),
         None => Ok(()),
+    }
+}
+
+fn check_label_policy(spec: &Deployment, policy: &LabelPolicy) -> Result<(), Rejection> {
+    ensure(spec.log_predictions, "labels", || {
+        "labels are joined to logged predictions only: set `log_predictions`".to_owned()
+    })?;
+    ensure(policy.maturity_micros > 0, "labels.maturity", || {
+        "it is missing or not above zero: set how long a label can take to arrive, such as `30d`".to_owned()
+    })?;
+    let retention = spec
+        .log_retention_micros
+        .unwrap_or(PREDICTION_LOG_RETENTION_MICROS);
+    ensure(policy.maturity_micros < retention, "labels.maturity", || {
+        format!(
+            "predictions would expire after {} and mature after {}: raise `log_retention`",
+            format_time_span(retention),
+            format_time_span(policy.maturity_micros)
+        )
+    })?;
+    match &policy.default {
+        None => Ok(()),
+        Some(DefaultLabel::Number(number)) => check_finite("labels.default", *number),
+        Some(DefaultLabel::Class(name)) => {
+            ensure(!name.is_empty(), "labels.default", || {
+                "the class name is empty".to_owned()
+            })?;
+            check_text("labels.default", name)
+        }
     }
 }
 
