@@ -4,6 +4,7 @@
 
 mod certificate;
 mod cluster_wide;
+mod connections;
 mod display;
 mod key;
 mod mail;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use certificate::received_files;
+pub use connections::Connections;
 pub use key::KeySource;
 pub use options::Options;
 pub use receivers::{AlertFormat, AlertTransport, Receiver, Receivers};
@@ -57,9 +59,8 @@ const DISK_FULL_AT_RANGE: RangeInclusive<u8> = 50..=100;
 const VERIFY_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The default log filter: events on which an operator should act. The consensus library logs every step of every group at
-/// `info`, and every failed attempt to reach a node at `warn`; the node logs its own summary of both. The Kafka client does the same
-/// with brokers.
-const LOG_FILTER: &str = "info,openraft=error,rskafka=error";
+/// `info`, and every failed attempt to reach a node at `warn`; the node logs its own summary of both.
+const LOG_FILTER: &str = "info,openraft=error";
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
@@ -120,6 +121,8 @@ pub struct Config {
     pub allow_job_images: bool,
     /// The locations that ingestion sources may read.
     pub allowed_sources: Vec<Address>,
+    /// The credentials of ingestion sources.
+    pub connections: Connections,
     /// This node's certificate and trusted CA, or `None` without TLS.
     pub tls: Option<Identity>,
     /// The source of the keys for encryption at rest, or `None` if it is off.
@@ -156,6 +159,7 @@ impl Config {
         let allowed_sources = allowed_sources.collect::<Result<_, String>>();
         let config = Self {
             allowed_sources: allowed_sources.map_err(|reason| Failure::invalid("allow-source", reason))?,
+            connections: Connections::open(options.connections.as_deref())?,
             key: KeySource::choose(options.key_file, options.key_command, &data_dir)?,
             data_dir,
             api_listen,

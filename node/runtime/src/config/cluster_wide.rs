@@ -23,6 +23,10 @@ impl Config {
                 "alert-receivers",
                 self.receivers.names().collect::<Vec<_>>().join(" "),
             ),
+            (
+                "connections",
+                self.connections.names().collect::<Vec<_>>().join(" "),
+            ),
             ("allow-external-models", is_on(self.allow_external_models)),
             ("python-runtime", is_on(self.python_runtime.is_some())),
             ("finalize-upgrades", is_on(self.finalize_upgrades)),

@@ -37,6 +37,11 @@ impl fmt::Display for Config {
         writeln!(f, "allow-job-images = {}", self.allow_job_images)?;
         let sources: Vec<String> = self.allowed_sources.iter().map(Address::to_string).collect();
         writeln!(f, "allow-source = {sources:?}")?;
+        writeln!(
+            f,
+            "connections = {:?}",
+            self.connections.names().collect::<Vec<_>>()
+        )?;
         self.show_encryption(f)?;
         writeln!(
             f,

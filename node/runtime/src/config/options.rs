@@ -87,10 +87,14 @@ pub struct Options {
     /// Allow users with the `run` permission on jobs to run container images with Docker or Podman
     #[arg(long, env = "COVEY_ALLOW_JOB_IMAGES", value_parser = BoolishValueParser::new())]
     pub allow_job_images: bool,
-    /// Location that ingestion sources may read, using the credentials in the node's environment: a directory, s3://BUCKET/PATH
-    /// or kafka://HOST:PORT. May be repeated. Use the same values on every node
+    /// Location that ingestion sources may read: a directory, s3://BUCKET/PATH, kafka://HOST:PORT, or the URL of a schema registry
+    /// or table catalog. May be repeated. Use the same values on every node
     #[arg(long, env = "COVEY_ALLOW_SOURCE", value_name = "PLACE", value_delimiter = ' ')]
     pub allow_source: Vec<String>,
+    /// File that defines named connections: credentials for Kafka brokers, schema registries and table catalogs. A source selects
+    /// one with `connection`. Use the same file on every node
+    #[arg(long, env = "COVEY_CONNECTIONS", value_name = "FILE")]
+    pub connections: Option<PathBuf>,
     /// Cluster CA certificate, as created by `covey cert create-ca`. Together with --tls-cert and --tls-key, enforces TLS on the
     /// API and peer ports [default: the files issued by the cluster when the node joined, if any]
     #[arg(long, env = "COVEY_TLS_CA", value_name = "FILE")]
@@ -147,7 +151,7 @@ pub struct Options {
     /// Log format [default: text]
     #[arg(long, env = "COVEY_LOG_FORMAT", value_enum)]
     pub log_format: Option<LogFormat>,
-    /// Log filter, such as `info,covey_cluster=debug` [default: info,openraft=error,rskafka=error]
+    /// Log filter, such as `info,covey_cluster=debug` [default: info,openraft=error]
     #[arg(long, env = "COVEY_LOG", value_name = "FILTER")]
     pub log_filter: Option<String>,
     /// YAML configuration file. Keys are the names of node options without the leading dashes, such as `data-dir`
@@ -231,6 +235,7 @@ impl Options {
             allow_source: Some(self.allow_source)
                 .filter(|given| !given.is_empty())
                 .unwrap_or(file.allow_source),
+            connections: self.connections.or(file.connections),
             tls_ca: self.tls_ca.or(file.tls_ca),
             tls_cert: self.tls_cert.or(file.tls_cert),
             tls_key: self.tls_key.or(file.tls_key),
