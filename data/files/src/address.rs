@@ -11,6 +11,8 @@ pub enum Address {
     Directory(StorageLocation),
     /// `kafka://host:port/topic`; `kafkas://` with TLS.
     Topic(TopicName),
+    /// The URL of a schema registry or catalog, without a trailing slash. It is only valid in the allowlist.
+    Http(String),
 }
 
 /// A directory or a single file.
@@ -18,7 +20,7 @@ pub enum Address {
 pub enum StorageLocation {
     /// A local path.
     Local(PathBuf),
-    /// `s3://bucket/prefix`.
+    /// `s3://bucket/prefix`, or Hadoop's `s3a://` and `s3n://`.
     Bucket {
         /// The bucket's name.
         name: String,
@@ -53,16 +55,22 @@ impl FromStr for Address {
             "file" if rest.starts_with('/') && is_safe => {
                 Ok(Self::Directory(StorageLocation::Local(rest.into())))
             }
-            "s3" if is_name(host) && is_safe => Ok(Self::Directory(StorageLocation::Bucket {
-                name: host.to_owned(),
-                prefix: path.to_owned(),
-            })),
+            "s3" | "s3a" | "s3n" if is_name(host) && is_safe => {
+                Ok(Self::Directory(StorageLocation::Bucket {
+                    name: host.to_owned(),
+                    prefix: path.to_owned(),
+                }))
+            }
             "kafka" | "kafkas" if host.split(',').all(is_broker) && (path.is_empty() || is_name(path)) => {
                 Ok(Self::Topic(TopicName {
                     brokers: host.split(',').map(str::to_owned).collect(),
                     has_tls: scheme == "kafkas",
                     topic: path.to_owned(),
                 }))
+            }
+            "http" | "https" if is_safe && is_plain_url(host, path) => {
+                let url = format!("{scheme}://{}/{path}", host.to_ascii_lowercase());
+                Ok(Self::Http(url.trim_end_matches('/').to_owned()))
             }
             _ => Err(format!(
                 "`{text}` must be /path, s3://bucket/path or kafka://host:port/topic, without `..`"
@@ -79,6 +87,15 @@ pub fn is_safe_relative_path(path: &str) -> bool {
 fn is_name(text: &str) -> bool {
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
     is_safe_relative_path(text) && text.chars().all(is_allowed)
+}
+
+/// Whether a URL has no query, fragment or escape, so that every HTTP client resolves it to the same host and path.
+fn is_plain_url(host: &str, path: &str) -> bool {
+    let consists_of = |text: &str, symbols: &str| {
+        text.chars()
+            .all(|character| character.is_ascii_alphanumeric() || symbols.contains(character))
+    };
+    !host.is_empty() && consists_of(host, ".-_:[]") && consists_of(path, "/.-_~:=+,")
 }
 
 fn is_broker(text: &str) -> bool {
@@ -106,6 +123,9 @@ impl Address {
                     && name.brokers.iter().all(|broker| allowed.brokers.contains(broker))
                     && (allowed.topic.is_empty() || allowed.topic == name.topic)
             }
+            (Self::Http(url), Self::Http(root)) => url
+                .strip_prefix(root.as_str())
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
             (_, _) => false,
         }
     }
@@ -133,6 +153,7 @@ impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(location) => location.fmt(f),
+            Self::Http(url) => f.write_str(url),
             Self::Topic(TopicName {
                 brokers,
                 has_tls,
@@ -170,6 +191,12 @@ mod tests {
             ("kafka://a:9092/cards", "kafkas://a:9092", false),
             ("kafka://a:9092/wages", "kafka://a:9092/cards", false),
             ("/lake", "s3://lake", false),
+            ("s3a://lake/cards", "s3://lake", true),
+            ("https://Catalog:8181/api/", "https://catalog:8181", true),
+            ("https://catalog:8181", "https://catalog", false),
+            ("https://catalog.example", "https://catalog", false),
+            ("http://catalog/api", "https://catalog", false),
+            ("https://catalog/api2", "https://catalog/api", false),
         ] {
             assert_eq!(is_within(address, allowed), expected, "{address} in {allowed}");
         }
@@ -191,7 +218,10 @@ mod tests {
             "/srv/../etc",
             "s3://lake/a/../b",
             "s3://",
-            "http://lake/a",
+            "ftp://lake/a",
+            "http://lake/a/%2e%2e/b",
+            "http://lake/a?b",
+            "https://me:secret@lake",
             "kafka://a/cards",
             "s3://me:secret@lake",
         ] {

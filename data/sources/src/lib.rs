@@ -1,14 +1,15 @@
 //! Reads external data sources: directories, S3-compatible stores, Delta Lake and Iceberg tables, and Kafka topics.
 //!
-//! This crate finds files and messages; `covey-files` parses them into rows. Invariants: nothing outside the given address is
-//! read, whatever a table's metadata says; a table that cannot be read from its data files alone is rejected, naming the feature.
+//! This crate finds files and messages; `covey-files` parses them into rows. Invariants: nothing outside the given address and
+//! its [`Access`] is read, whatever a table's metadata says; a table's files are read only through its log.
 //! Backups in an object store are written and read through [`Bucket`].
 
 mod bucket;
+#[cfg(feature = "lake")]
 mod delta;
+#[cfg(feature = "lake")]
 mod iceberg;
 mod message;
-mod records;
 mod store;
 mod table;
 #[cfg_attr(not(feature = "kafka"), path = "topic_disabled.rs")]
@@ -17,5 +18,9 @@ mod topic;
 pub use bucket::{Bucket, ObjectReader, ObjectWriter};
 pub use covey_files::address::{Address, StorageLocation, TopicName};
 pub use message::Message;
-pub use table::{DataFile, Table};
+pub use store::Access;
+pub use table::{
+    COMMITS_MAX, Commit, CommitKind, DataFile, FetchedFile, Listing, SkippedFile, Snapshot, Table,
+    TableVersion,
+};
 pub use topic::{Partition, Topic};

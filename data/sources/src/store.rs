@@ -1,138 +1,224 @@
 //! Lists and reads the files under a local or S3-compatible directory.
 //!
-//! An object store is configured by the AWS environment variables, such as `AWS_ENDPOINT_URL` and `AWS_ACCESS_KEY_ID`.
+//! A path is relative to the directory, or an absolute address. Invariant: a file outside the directory is read only if the
+//! store's [`Access`] allows it.
 
-use std::fs::{File, Metadata};
-use std::io::{self, Read as _, Seek as _};
+#![cfg_attr(not(feature = "lake"), allow(dead_code))]
+
+mod local;
+mod objects;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::sync::{Mutex, PoisonError};
 
+use bytes::Bytes;
 use covey_files::FileReadError;
-use futures::TryStreamExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::path::Path as ObjectPath;
-use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
-use tokio::io::AsyncWriteExt as _;
+use covey_files::address::{Address, StorageLocation, is_safe_relative_path};
+use object_store::aws::AmazonS3;
 
-use covey_files::address::{StorageLocation, is_safe_relative_path};
+pub(crate) use self::objects::connect;
 
 /// Maximum number of files in a directory, log or table.
 pub(crate) const FILES_MAX: usize = 1_000_000;
-/// Maximum size of a table metadata file.
+/// The directory of a Delta table's transaction log.
+pub(crate) const DELTA_LOG: &str = "_delta_log";
+/// Maximum size of a table metadata file that is read whole.
 const METADATA_BYTES_MAX: u64 = 256 << 20;
-/// How long an object store request is retried.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Download part size. Each part gets its own request timeout.
-const PART_BYTES: u64 = 16 << 20;
+
+/// What may be read in addition to a table's own directory.
+#[derive(Debug, Clone)]
+pub enum Access {
+    /// These locations, if the table's metadata names them. Symlinks cannot lead there.
+    Listed(Vec<Address>),
+    /// Everything, for a command that runs with its user's own permissions.
+    Any,
+}
+
+impl Access {
+    /// Whether an address may be read.
+    pub fn allows(&self, address: &Address) -> bool {
+        match self {
+            Self::Listed(allowed) => allowed.iter().any(|root| address.is_within(root)),
+            Self::Any => true,
+        }
+    }
+}
 
 /// A readable directory.
 #[derive(Debug)]
 pub(crate) struct Store {
+    /// The directory as the user named it.
     pub(crate) directory: StorageLocation,
-    kind: Kind,
-}
-
-#[derive(Debug)]
-enum Kind {
-    Local(PathBuf),
-    Bucket(AmazonS3, String),
+    /// The directory with symlinks resolved.
+    pub(crate) root: StorageLocation,
+    pub(crate) access: Access,
+    /// Clients by bucket name.
+    buckets: Mutex<BTreeMap<String, AmazonS3>>,
 }
 
 /// A listed file.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Entry {
     /// Slash-separated path relative to the directory.
     pub(crate) path: String,
     /// Changes with its content.
     pub(crate) version: String,
+    /// Its size.
+    pub(crate) bytes: u64,
+}
+
+/// The result of a listing.
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    /// The files, sorted by path.
+    pub(crate) entries: Vec<Entry>,
+    /// The paths that cannot be read, each with the reason.
+    pub(crate) unreadable: Vec<(String, &'static str)>,
+    /// A directory that has a Delta log, if any.
+    pub(crate) delta_table: Option<String>,
+}
+
+/// A resolved path.
+enum Target {
+    Local(PathBuf),
+    Object(AmazonS3, String),
 }
 
 impl Store {
-    pub(crate) fn open(directory: StorageLocation) -> Result<Self, FileReadError> {
-        let kind = match &directory {
-            StorageLocation::Local(path) => Kind::Local(
-                path.canonicalize()
-                    .map_err(|error| FileReadError::unreadable(path, &error))?,
-            ),
-            StorageLocation::Bucket { name, prefix } => Kind::Bucket(connect(name)?, prefix.clone()),
-        };
-        Ok(Self { directory, kind })
+    pub(crate) fn open(directory: StorageLocation, access: Access) -> Result<Self, FileReadError> {
+        Ok(Self {
+            root: resolve_root(&directory)?,
+            directory,
+            access,
+            buckets: Mutex::default(),
+        })
     }
 
-    /// Recursively lists a subdirectory, sorted by path; empty if it does not exist. Skips names that start with a dot or
-    /// underscore, which writers use for marker files.
-    pub(crate) async fn list(&self, subdirectory: &str) -> Result<Vec<Entry>, FileReadError> {
-        let mut entries = match &self.kind {
-            Kind::Local(root) => {
-                let (root, subdirectory) = (root.clone(), subdirectory.to_owned());
-                let walked = tokio::task::spawn_blocking(move || walk(&root, subdirectory)).await;
-                walked.map_err(|error| store_error(&self.directory, &error))??
-            }
-            Kind::Bucket(bucket, prefix) => {
-                let listed = objects(bucket, prefix, subdirectory).await;
-                listed.map_err(|error| store_error(&self.directory, &error))?
-            }
+    /// Whether the directory is gone, or is a symlink that has changed since it was opened.
+    pub(crate) fn has_moved(&self) -> bool {
+        !resolve_root(&self.directory).is_ok_and(|root| root == self.root)
+    }
+
+    /// Recursively lists a subdirectory; empty if it does not exist. Skips the names that writers use for marker files.
+    pub(crate) async fn list(&self, subdirectory: &str) -> Result<Contents, FileReadError> {
+        let name = subdirectory.to_owned();
+        let listed = match self.resolve(subdirectory)? {
+            Target::Local(path) => blocking(move || local::walk(&path, &name)).await,
+            Target::Object(bucket, key) => objects::walk(&bucket, &key, &name).await,
         };
-        if entries.len() > FILES_MAX {
-            let message = format!("`{}` has more than {FILES_MAX} files", self.directory);
-            return Err(FileReadError::new(
-                message,
-                "read its subdirectories separately, or move old files elsewhere",
-            ));
+        let mut contents = listed.map_err(|error| self.io_error(subdirectory, &error))?;
+        self.check_count(contents.entries.len() + contents.unreadable.len())?;
+        contents.entries.sort_by(|one, other| one.path.cmp(&other.path));
+        Ok(contents)
+    }
+
+    /// The files directly in a subdirectory whose names are greater than `after`, sorted by path.
+    pub(crate) async fn children(
+        &self,
+        subdirectory: &str,
+        after: &str,
+    ) -> Result<Vec<Entry>, FileReadError> {
+        let after = after.to_owned();
+        let listed = match self.resolve(subdirectory)? {
+            Target::Local(path) => blocking(move || local::children(&path, &after)).await,
+            Target::Object(bucket, key) => objects::children(&bucket, &key, &after, FILES_MAX + 1).await,
+        };
+        let mut entries = listed.map_err(|error| self.io_error(subdirectory, &error))?;
+        self.check_count(entries.len())?;
+        for entry in &mut entries {
+            entry.path = join_path(subdirectory, &entry.path);
         }
         entries.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(entries)
     }
 
-    /// Returns the entry if the address points to a single file.
-    pub(crate) async fn single(&self) -> Option<Entry> {
-        let version = match &self.kind {
-            Kind::Local(root) => file_version(&root.metadata().ok().filter(Metadata::is_file)?),
-            Kind::Bucket(_, prefix) if prefix.is_empty() => return None,
-            Kind::Bucket(bucket, prefix) => object_version(bucket.head(&key(prefix, "").ok()?).await.ok()?),
+    /// The names directly in a subdirectory, in any order.
+    pub(crate) async fn names(&self, subdirectory: &str) -> Result<Vec<String>, FileReadError> {
+        let names = self.some_names(subdirectory, FILES_MAX + 1).await?;
+        self.check_count(names.len())?;
+        Ok(names)
+    }
+
+    /// At least `count` of the names directly in a subdirectory, or all of them.
+    pub(crate) async fn some_names(
+        &self,
+        subdirectory: &str,
+        count: usize,
+    ) -> Result<Vec<String>, FileReadError> {
+        let names = self.resolve(subdirectory)?.names(count).await;
+        names.map_err(|error| self.io_error(subdirectory, &error))
+    }
+
+    /// Like [`Self::some_names`], for a directory next to this one or to one of its ancestors. Empty without permission to list it.
+    pub(crate) async fn probe(
+        &self,
+        place: &StorageLocation,
+        count: usize,
+    ) -> Result<Vec<String>, FileReadError> {
+        match self.target(place.clone())?.names(count).await {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Vec::new()),
+            names => names.map_err(|error| self.io_error(&place.to_string(), &error)),
+        }
+    }
+
+    /// A file's size and version; `None` if there is no such file. The empty path is the address itself.
+    pub(crate) async fn head(&self, path: &str) -> Result<Option<Entry>, FileReadError> {
+        let name = path.to_owned();
+        let entry = match self.resolve(path)? {
+            Target::Local(file) => blocking(move || local::head(&file, name)).await,
+            Target::Object(bucket, key) => objects::head(&bucket, &key, name).await,
         };
-        let path = String::new();
-        Some(Entry { path, version })
+        entry.map_err(|error| self.io_error(path, &error))
     }
 
     /// Opens a file. A remote object is first copied to an anonymous temporary file.
     pub(crate) async fn file(&self, path: &str) -> Result<File, FileReadError> {
-        let name = self.display_name(path);
-        if !path.is_empty() && !is_safe_relative_path(path) {
-            return Err(self.outside_error(path));
+        let file = match self.resolve(path)? {
+            Target::Local(file) => blocking(move || local::open(&file)).await,
+            Target::Object(bucket, key) => objects::download(&bucket, &key).await,
+        };
+        file.map_err(|error| self.io_error(path, &error))
+    }
+
+    /// Reads a part of a file, which must be inside the file.
+    pub(crate) async fn range(&self, path: &str, range: Range<u64>) -> Result<Bytes, FileReadError> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
         }
-        match &self.kind {
-            Kind::Local(root) => {
-                let unreadable = |error| FileReadError::unreadable(Path::new(&name), &error);
-                let full_path: PathBuf = root.join(path).components().collect();
-                let resolved = full_path.canonicalize().map_err(unreadable)?;
-                match resolved.starts_with(root) && resolved.is_file() {
-                    true => File::open(resolved).map_err(unreadable),
-                    false => Err(self.outside_error(path)),
-                }
-            }
-            Kind::Bucket(bucket, prefix) => fetch(bucket, prefix, path)
-                .await
-                .map_err(|error| store_error(&name, &*error)),
+        if range.end - range.start > METADATA_BYTES_MAX {
+            return Err(self.corrupt_error(path, &format!("it has more than {METADATA_BYTES_MAX} bytes")));
+        }
+        let bytes = match self.resolve(path)? {
+            Target::Local(file) => blocking(move || local::read(&file, range)).await,
+            Target::Object(bucket, key) => objects::read(&bucket, &key, range).await,
+        };
+        bytes.map_err(|error| self.io_error(path, &error))
+    }
+
+    /// Reads a whole table metadata file; `None` if there is no such file.
+    pub(crate) async fn try_bytes(&self, path: &str) -> Result<Option<Vec<u8>>, FileReadError> {
+        match self.head(path).await? {
+            Some(entry) => Ok(Some(self.range(path, 0..entry.bytes).await?.into())),
+            None => Ok(None),
         }
     }
 
     /// Reads a whole table metadata file.
     pub(crate) async fn bytes(&self, path: &str) -> Result<Vec<u8>, FileReadError> {
-        let (mut file, mut bytes) = (self.file(path).await?.take(METADATA_BYTES_MAX + 1), Vec::new());
-        let read = tokio::task::spawn_blocking(move || file.read_to_end(&mut bytes).map(|_| bytes)).await;
-        let bytes = read.map_err(io::Error::other).flatten();
-        let bytes = bytes.map_err(|error| self.corrupt_error(path, &error))?;
-        match bytes.len() as u64 > METADATA_BYTES_MAX {
-            true => Err(self.corrupt_error(path, &format!("it has more than {METADATA_BYTES_MAX} bytes"))),
-            false => Ok(bytes),
-        }
+        let bytes = self.try_bytes(path).await?;
+        bytes.ok_or_else(|| self.corrupt_error(path, &"it does not exist"))
     }
 
     /// A file's name for messages.
     pub(crate) fn display_name(&self, path: &str) -> String {
-        let name = format!("{}/{path}", self.directory.to_string().trim_end_matches('/'));
-        name.trim_end_matches('/').to_owned()
+        if is_absolute(path) {
+            return path.to_owned();
+        }
+        join_path(&self.directory.to_string(), path)
     }
 
     /// The error for a corrupt file.
@@ -146,130 +232,167 @@ impl Store {
         let message = format!("`{path}` is not a file within `{}`", self.directory);
         FileReadError::new(message, "move the file into that directory")
     }
+
+    /// The relative path of an absolute address inside the directory.
+    pub(crate) fn relative_path(&self, address: &str) -> Option<String> {
+        let address = parse_absolute(address)?.to_string();
+        [&self.root, &self.directory].into_iter().find_map(|root| {
+            let rest = address.strip_prefix(root.to_string().trim_end_matches('/'))?;
+            rest.strip_prefix('/').map(str::to_owned)
+        })
+    }
+
+    /// Finds a path, and checks that it may be read.
+    fn resolve(&self, path: &str) -> Result<Target, FileReadError> {
+        let location = match is_absolute(path) {
+            true => parse_absolute(path),
+            false => (path.is_empty() || is_safe_relative_path(path)).then(|| child(&self.root, path)),
+        };
+        let location = match location.ok_or_else(|| self.outside_error(path))? {
+            StorageLocation::Local(file) => StorageLocation::Local(file.canonicalize().unwrap_or(file)),
+            object @ StorageLocation::Bucket { .. } => object,
+        };
+        let address = Address::Directory(location.clone());
+        let is_inside = match (&location, &self.root) {
+            (StorageLocation::Local(file), StorageLocation::Local(root)) => file.starts_with(root),
+            (_, root) => address.is_within(&Address::Directory(root.clone())),
+        };
+        let may_leave = is_absolute(path) || matches!(self.access, Access::Any);
+        match is_inside || (may_leave && self.access.allows(&address)) {
+            true => self.target(location),
+            false => Err(self.outside_error(path)),
+        }
+    }
+
+    fn target(&self, location: StorageLocation) -> Result<Target, FileReadError> {
+        let (name, key) = match location {
+            StorageLocation::Local(path) => return Ok(Target::Local(path)),
+            StorageLocation::Bucket { name, prefix } => (name, prefix),
+        };
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let bucket = match buckets.get(&name) {
+            Some(bucket) => bucket.clone(),
+            None => connect(&name)?,
+        };
+        buckets.insert(name, bucket.clone());
+        Ok(Target::Object(bucket, key))
+    }
+
+    fn check_count(&self, files: usize) -> Result<(), FileReadError> {
+        if files <= FILES_MAX {
+            return Ok(());
+        }
+        let message = format!("`{}` has more than {FILES_MAX} files", self.directory);
+        let hint = "read its subdirectories separately, or move old files elsewhere";
+        Err(FileReadError::new(message, hint))
+    }
+
+    fn io_error(&self, path: &str, error: &io::Error) -> FileReadError {
+        let name = self.display_name(path);
+        match name.starts_with("s3") && name.contains("://") {
+            true => objects::store_error(&name, error),
+            false => FileReadError::unreadable(Path::new(&name), error),
+        }
+    }
 }
 
-/// Creates a client for a bucket.
-pub(crate) fn connect(name: &str) -> Result<AmazonS3, FileReadError> {
-    covey_tls::external::install_crypto_provider();
-    let retry = RetryConfig {
-        retry_timeout: RETRY_TIMEOUT,
-        ..RetryConfig::default()
-    };
-    let bucket = AmazonS3Builder::from_env()
-        .with_bucket_name(name)
-        .with_retry(retry);
-    bucket
-        .build()
-        .map_err(|error| store_error(&format!("s3://{name}"), &error))
+impl Target {
+    async fn names(self, count: usize) -> io::Result<Vec<String>> {
+        match self {
+            Self::Local(path) => blocking(move || local::names(&path, count)).await,
+            Self::Object(bucket, key) => {
+                let entries = objects::children(&bucket, &key, "", count).await?;
+                Ok(entries.into_iter().map(|entry| entry.path).collect())
+            }
+        }
+    }
 }
 
-fn store_error(name: &dyn std::fmt::Display, error: &dyn std::error::Error) -> FileReadError {
-    let hint = "check the address, and AWS_ENDPOINT_URL, AWS_REGION and the keys in the environment";
-    FileReadError::new(format!("`{name}`: {error}"), hint)
+/// The location of a relative path in a directory.
+pub(crate) fn child(directory: &StorageLocation, path: &str) -> StorageLocation {
+    match directory {
+        StorageLocation::Local(root) => StorageLocation::Local(root.join(path).components().collect()),
+        StorageLocation::Bucket { name, prefix } => StorageLocation::Bucket {
+            name: name.clone(),
+            prefix: join_path(prefix, path),
+        },
+    }
 }
 
-fn is_marker(name: &str) -> bool {
-    name.starts_with(['.', '_'])
+/// Whether a path is an address rather than relative to a directory.
+pub(crate) fn is_absolute(path: &str) -> bool {
+    path.starts_with('/') || path.starts_with("file:/") || path.contains("://")
+}
+
+/// Parses an absolute path, including the `file:/path` form that Hadoop writes.
+fn parse_absolute(path: &str) -> Option<StorageLocation> {
+    let hadoop = path.strip_prefix("file:").filter(|rest| !rest.starts_with("//"));
+    match hadoop.unwrap_or(path).parse::<Address>() {
+        Ok(Address::Directory(location)) => Some(location),
+        Ok(Address::Topic(_) | Address::Http(_)) | Err(_) => None,
+    }
+}
+
+fn resolve_root(directory: &StorageLocation) -> Result<StorageLocation, FileReadError> {
+    match directory {
+        StorageLocation::Local(path) => match path.canonicalize() {
+            Ok(root) => Ok(StorageLocation::Local(root)),
+            Err(error) => Err(FileReadError::unreadable(path, &error)),
+        },
+        StorageLocation::Bucket { .. } => Ok(directory.clone()),
+    }
+}
+
+/// Whether a file or directory holds a writer's markers or temporary data. As in Spark, `_column=value` is a partition.
+fn is_hidden(name: &str, is_directory: bool) -> bool {
+    name.starts_with('.') || (name.starts_with('_') && !(is_directory && name.contains('=')))
 }
 
 fn join_path(directory: &str, name: &str) -> String {
-    format!("{directory}/{name}").trim_matches('/').to_owned()
+    match (directory.trim_end_matches('/'), name) {
+        (parent, "") if !parent.is_empty() => parent.to_owned(),
+        (_, "") => directory.to_owned(),
+        _ if directory.is_empty() => name.to_owned(),
+        (parent, _) => format!("{parent}/{name}"),
+    }
 }
 
-fn key(prefix: &str, path: &str) -> Result<ObjectPath, object_store::Error> {
-    Ok(ObjectPath::parse(join_path(prefix, path))?)
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::other)?
 }
 
-fn file_version(metadata: &Metadata) -> String {
-    let modified = metadata
-        .modified()
-        .ok()
-        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-    format!("{} {}", metadata.len(), modified.unwrap_or_default().as_micros())
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn object_version(object: ObjectMeta) -> String {
-    object
-        .e_tag
-        .unwrap_or_else(|| format!("{} {}", object.size, object.last_modified))
-}
-
-/// Does not follow directory symlinks, which may form cycles.
-fn walk(root: &Path, first: String) -> Result<Vec<Entry>, FileReadError> {
-    let (mut entries, mut directories) = (Vec::new(), vec![first]);
-    while let Some(directory) = directories.pop().filter(|_| entries.len() <= FILES_MAX) {
-        let full_path = root.join(&directory);
-        let unreadable = |error| FileReadError::unreadable(&full_path, &error);
-        let listed = match std::fs::read_dir(&full_path) {
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
-                ) =>
-            {
-                continue;
-            }
-            listed => listed.map_err(unreadable)?,
-        };
-        for entry in listed {
-            let entry = entry.map_err(unreadable)?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let path = join_path(&directory, &name);
-            match entry.path().metadata() {
-                _ if is_marker(&name) => {}
-                _ if entry.file_type().is_ok_and(|kind| kind.is_dir()) => directories.push(path),
-                Ok(metadata) if metadata.is_file() => {
-                    let version = file_version(&metadata);
-                    entries.push(Entry { path, version });
-                }
-                _ => {}
-            }
+    #[tokio::test]
+    async fn file_outside_the_directory_needs_an_absolute_path_and_an_allowlist_entry() {
+        let outer = tempfile::tempdir().unwrap();
+        let path = |name: &str| outer.path().join(name).display().to_string();
+        for name in ["table", "shared", "private"] {
+            std::fs::create_dir(path(name)).unwrap();
+            std::fs::write(path(&format!("{name}/file")), name).unwrap();
         }
-    }
-    Ok(entries)
-}
-
-async fn objects(
-    bucket: &AmazonS3,
-    prefix: &str,
-    subdirectory: &str,
-) -> Result<Vec<Entry>, object_store::Error> {
-    let directory = key(prefix, subdirectory)?;
-    let (mut listed, mut entries) = (bucket.list(Some(&directory)), Vec::new());
-    while let Some(object) = listed.try_next().await?.filter(|_| entries.len() <= FILES_MAX) {
-        let rest = object.location.as_ref().strip_prefix(directory.as_ref());
-        let rest = rest.unwrap_or_default().trim_start_matches('/');
-        if !rest.split('/').any(is_marker) {
-            let path = join_path(subdirectory, rest);
-            entries.push(Entry {
-                path,
-                version: object_version(object),
-            });
+        std::os::unix::fs::symlink(path("shared/file"), path("table/link")).unwrap();
+        std::os::unix::fs::symlink(path("private/file"), path("shared/link")).unwrap();
+        let access = Access::Listed(vec![path("shared").parse().unwrap()]);
+        let store = Store::open(StorageLocation::Local(path("table").into()), access).unwrap();
+        assert_eq!(store.bytes("file").await.unwrap(), b"table");
+        assert_eq!(store.try_bytes("missing").await.unwrap(), None);
+        let shared = format!("file:{}", path("shared/file"));
+        assert_eq!(store.bytes(&shared).await.unwrap(), b"shared");
+        for outside in [
+            "link",
+            "../shared/file",
+            &path("private/file"),
+            &path("shared/link"),
+        ] {
+            let error = store.bytes(outside).await.unwrap_err();
+            assert!(error.message.contains("is not a file within"), "{outside}");
         }
+        assert_eq!(store.relative_path(&path("table/a/b")).unwrap(), "a/b");
+        assert_eq!(store.relative_path(&path("table2/a")), None);
     }
-    Ok(entries)
-}
-
-async fn fetch(
-    bucket: &AmazonS3,
-    prefix: &str,
-    path: &str,
-) -> Result<File, Box<dyn std::error::Error + Send + Sync>> {
-    let key = key(prefix, path)?;
-    let head = bucket.head(&key).await?;
-    let mut copy = tokio::fs::File::from_std(tempfile::tempfile()?);
-    for part in 0..head.size.div_ceil(PART_BYTES) {
-        // Require the same object version for all parts.
-        let options = object_store::GetOptions {
-            if_match: head.e_tag.clone(),
-            range: Some((part * PART_BYTES..head.size.min((part + 1) * PART_BYTES)).into()),
-            ..Default::default()
-        };
-        copy.write_all(&bucket.get_opts(&key, options).await?.bytes().await?)
-            .await?;
-    }
-    copy.flush().await?;
-    let mut copy = copy.into_std().await;
-    copy.rewind()?;
-    Ok(copy)
 }

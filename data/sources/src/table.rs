@@ -1,114 +1,177 @@
-//! Resolves an address to its current data files: all tabular files in a directory, or those of a table's latest snapshot.
+//! Resolves an address to its data files: all tabular files in a directory, or those of a table's snapshot.
 
-use std::path::Path;
+#![cfg_attr(not(feature = "lake"), allow(dead_code, unused_imports))]
 
-use covey_files::{ColumnSelection, FileReadError, TableFile, is_table};
+mod directory;
+mod file;
+mod snapshot;
 
-use crate::store::Store;
-use crate::{delta, iceberg};
-use covey_files::address::{StorageLocation, is_safe_relative_path};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A plain directory, Delta Lake table or Iceberg table, detected from its contents.
+use covey_files::FileReadError;
+use covey_files::address::StorageLocation;
+
+pub(crate) use self::file::Deletes;
+pub use self::file::{DataFile, FetchedFile};
+pub(crate) use self::snapshot::TableLog;
+pub use self::snapshot::{COMMITS_MAX, Commit, CommitKind, Snapshot, TableVersion};
+use crate::store::{Access, Store};
+
+/// A plain directory, Delta Lake table or Iceberg table, detected from its contents at every read.
 #[derive(Debug)]
-pub struct Table(Store);
+pub struct Table {
+    /// `None` for a table in a catalog.
+    store: Option<Arc<Store>>,
+    /// The formats that it may have.
+    logs: Vec<Box<dyn TableLog>>,
+    /// Whether the directory is known not to be inside a table.
+    is_outside_tables: AtomicBool,
+}
 
-/// A data file.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DataFile {
-    /// Relative to the table's directory; empty if the address is the file itself.
-    pub path: String,
-    /// Changes with its content; empty for the files of snapshots, which never change.
-    pub version: String,
-    /// Partition values by column, if they are not stored in the file.
-    pub constants: Vec<(String, String)>,
+/// The files at an address.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// The data files, sorted by path.
+    pub files: Vec<DataFile>,
+    /// The other files of a plain directory, except for hidden ones and empty ones.
+    pub skipped: Vec<SkippedFile>,
+}
+
+/// A file that is not read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SkippedFile {
+    /// Its name for messages.
+    pub name: String,
+    /// Why it is not read.
+    pub reason: String,
 }
 
 impl Table {
-    /// Opens the table in a directory.
+    /// Opens a directory or a single file.
     ///
     /// # Errors
-    /// If the directory does not exist or the object store settings are invalid.
-    pub fn open(directory: StorageLocation) -> Result<Self, FileReadError> {
-        Store::open(directory).map(Self)
+    /// If a local directory does not exist.
+    pub fn open(directory: StorageLocation, access: Access) -> Result<Self, FileReadError> {
+        let store = Arc::new(Store::open(directory, access)?);
+        let logs: Vec<Box<dyn TableLog>> = vec![
+            #[cfg(feature = "lake")]
+            Box::new(crate::delta::Reader::new(Arc::clone(&store))),
+            #[cfg(feature = "lake")]
+            Box::new(crate::iceberg::Reader::new(Arc::clone(&store))),
+        ];
+        Ok(Self {
+            store: Some(store),
+            logs,
+            is_outside_tables: AtomicBool::new(false),
+        })
     }
 
-    /// Lists the current data files, sorted by path.
-    ///
-    /// # Errors
-    /// If listing fails, there are over a million files, or the table cannot be read from its data files alone.
-    pub async fn files(&self) -> Result<Vec<DataFile>, FileReadError> {
-        let store = &self.0;
-        let snapshot = match delta::files(store).await? {
-            None => iceberg::files(store).await?,
-            found => found,
-        };
-        if let Some(files) = snapshot {
-            let escaping = files.iter().find(|file| !is_safe_relative_path(&file.path));
-            let error = escaping.map(|file| store.outside_error(&file.path));
-            return error.map_or(Ok(files), Err);
+    /// A table that is found through a catalog.
+    pub(crate) fn with_log(log: Box<dyn TableLog>) -> Self {
+        Self {
+            store: None,
+            logs: vec![log],
+            is_outside_tables: AtomicBool::new(true),
         }
-        let mut entries = store.list("").await?;
-        entries.retain(|entry| is_table(Path::new(&entry.path)));
-        if entries.is_empty() {
-            entries.extend(store.single().await);
+    }
+
+    /// Whether its directory is gone or its symlink has changed, so that it must be opened again.
+    pub fn has_moved(&self) -> bool {
+        self.store.as_ref().is_some_and(|store| store.has_moved())
+    }
+
+    /// The current snapshot; `None` for a plain directory.
+    ///
+    /// # Errors
+    /// If the table's metadata cannot be read or needs an unsupported feature.
+    pub async fn latest(&self) -> Result<Option<Box<dyn Snapshot>>, FileReadError> {
+        for log in &self.logs {
+            if let Some(snapshot) = log.latest().await? {
+                return Ok(Some(snapshot));
+            }
         }
-        let file = |entry: crate::store::Entry| DataFile {
-            path: entry.path,
-            version: entry.version,
-            constants: Vec::new(),
+        Ok(None)
+    }
+
+    /// An earlier snapshot; `None` if it has expired or the table has been replaced.
+    ///
+    /// # Errors
+    /// As [`Self::latest`].
+    pub async fn at(&self, version: &TableVersion) -> Result<Option<Box<dyn Snapshot>>, FileReadError> {
+        for log in &self.logs {
+            if let Some(snapshot) = log.at(version).await? {
+                return Ok(Some(snapshot));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether a version is certainly still the current one. The cost does not depend on the table's history.
+    ///
+    /// # Errors
+    /// If the store or catalog cannot be reached.
+    pub async fn is_latest(&self, version: &TableVersion) -> Result<bool, FileReadError> {
+        for log in &self.logs {
+            if log.is_latest(version).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Lists the current files of the table or directory.
+    ///
+    /// # Errors
+    /// As [`Self::latest`] and [`Self::list_directory`].
+    pub async fn list(&self) -> Result<Listing, FileReadError> {
+        let Some(snapshot) = self.latest().await? else {
+            return self.list_directory().await;
         };
-        Ok(entries.into_iter().map(file).collect())
+        let mut files = snapshot.files().await?;
+        files.sort_by(|one, other| one.path.cmp(&other.path));
+        let skipped = Vec::new();
+        Ok(Listing { files, skipped })
     }
 
-    /// A data file's name for messages.
-    pub fn display_name(&self, file: &DataFile) -> String {
-        self.0.display_name(&file.path)
-    }
-
-    /// Fetches a data file for [`Self::rows`].
+    /// Lists an address that has no snapshot.
     ///
     /// # Errors
-    /// If it cannot be fetched or is a symlink that leaves the directory.
-    pub async fn fetch(&self, file: &DataFile) -> Result<std::fs::File, FileReadError> {
-        self.0.file(&file.path).await
+    /// If listing fails, there are over a million files, or the directory is inside a table or contains one.
+    pub async fn list_directory(&self) -> Result<Listing, FileReadError> {
+        let Some(store) = &self.store else {
+            return Ok(Listing::default());
+        };
+        let listing = directory::list(store).await?;
+        let has_files = listing.files.iter().any(|file| !file.path.is_empty());
+        if has_files && !self.is_outside_tables.load(Ordering::Relaxed) {
+            directory::check_outside_tables(store).await?;
+            self.is_outside_tables.store(true, Ordering::Relaxed);
+        }
+        Ok(listing)
     }
-
-    /// Opens a fetched file for reading. Blocks.
-    ///
-    /// # Errors
-    /// As [`TableFile::open`].
-    pub fn rows(
-        &self,
-        (file, fetched): (&DataFile, std::fs::File),
-        selection: ColumnSelection,
-        rows_per_batch: usize,
-    ) -> Result<TableFile, FileReadError> {
-        let name = self.display_name(file);
-        TableFile::from_file(fetched, Path::new(&name), selection, rows_per_batch)?
-            .with_constants(&file.constants)
-    }
-}
-
-/// Fails without the `lake` feature. Tables are still detected, because reading one as plain files would return deleted rows.
-pub(crate) fn require_lake(store: &Store, format: &str) -> Result<(), FileReadError> {
-    if cfg!(feature = "lake") {
-        return Ok(());
-    }
-    let what = format!(
-        "the {format} table `{}` needs the Cargo feature `lake`",
-        store.directory
-    );
-    Err(FileReadError::new(what, "rebuild Covey with `--features lake`"))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+
+    fn open(directory: &Path) -> Table {
+        let location = StorageLocation::Local(directory.to_owned());
+        Table::open(location, Access::Listed(Vec::new())).unwrap()
+    }
+
+    fn write(directory: &Path, name: &str, content: &str) {
+        let path = directory.join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
+    }
 
     #[tokio::test]
     async fn directory_lists_tabular_files_recursively() {
         let directory = tempfile::tempdir().unwrap();
-        std::fs::create_dir(directory.path().join("day=2")).unwrap();
         for name in [
             "b.csv",
             "a.jsonl.gz",
@@ -117,53 +180,74 @@ mod tests {
             ".c.csv",
             "metadata",
         ] {
-            std::fs::write(directory.path().join(name), "").unwrap();
+            write(directory.path(), name, "");
         }
-        let table = Table::open(StorageLocation::Local(directory.path().to_owned())).unwrap();
-        let found = table.files().await.unwrap();
+        let table = open(directory.path());
+        let found = table.list().await.unwrap().files;
         let names: Vec<&str> = found.iter().map(|file| file.path.as_str()).collect();
         assert_eq!(names, ["a.jsonl.gz", "b.csv", "day=2/0.parquet"]);
-        std::fs::write(directory.path().join("b.csv"), "a\n").unwrap();
-        let later = table.files().await.unwrap();
-        assert_eq!((later[0] == found[0], later[1] == found[1]), (true, false));
-        let one = Table::open(StorageLocation::Local(directory.path().join("b.csv"))).unwrap();
-        let single = one.files().await.unwrap();
+        write(directory.path(), "b.csv", "a\n");
+        let later = table.list().await.unwrap().files;
+        assert_eq!(later[0].id(), found[0].id());
+        assert_ne!(later[1].id(), found[1].id());
+        let single = open(&directory.path().join("b.csv")).list().await.unwrap().files;
         assert_eq!(single[0].version, later[1].version);
-        assert_eq!(one.fetch(&single[0]).await.unwrap().metadata().unwrap().len(), 2);
+        assert_eq!(
+            single[0].fetch().await.unwrap().file().metadata().unwrap().len(),
+            2
+        );
     }
 
     #[tokio::test]
-    async fn symlinks_and_delta_logs_cannot_escape_the_directory() {
+    async fn every_visible_file_is_a_candidate_or_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["_day=1/000000_0", "_temporary/0.csv", "part-0.orc"] {
+            write(directory.path(), name, "content");
+        }
+        let Listing { files, skipped } = open(directory.path()).list().await.unwrap();
+        let files: Vec<_> = files
+            .iter()
+            .map(|it| (it.path.as_str(), it.needs_check()))
+            .collect();
+        assert_eq!(files, [("_day=1/000000_0", true)]);
+        assert!(
+            matches!(&skipped[..], [file] if file.name.ends_with("/part-0.orc")),
+            "{skipped:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn directory_inside_or_around_a_table_is_rejected() {
+        for (marker, format) in [
+            ("_delta_log/00000000000000000000.json", "Delta"),
+            ("metadata/00000-a.metadata.json", "Iceberg"),
+        ] {
+            let lake = tempfile::tempdir().unwrap();
+            let table = lake.path().join("table");
+            write(&table, marker, "{}");
+            write(&table, "data/shop=a/0.parquet", "");
+            let inside = open(&table.join("data/shop=a")).list().await.unwrap_err();
+            assert!(
+                inside.message.contains(&format!("is inside the {format} table")),
+                "{inside}"
+            );
+            let around = open(lake.path()).list().await.unwrap_err();
+            assert!(
+                around.message.contains(&format!("contains the {format} table")),
+                "{around}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn symlink_cannot_escape_the_directory() {
         let outer = tempfile::tempdir().unwrap();
         let directory = outer.path().join("rows");
         std::fs::create_dir(&directory).unwrap();
-        std::fs::write(outer.path().join("secret.csv"), "a\n1\n").unwrap();
+        write(outer.path(), "secret.csv", "a\n1\n");
         std::os::unix::fs::symlink(outer.path().join("secret.csv"), directory.join("link.csv")).unwrap();
-        let table = Table::open(StorageLocation::Local(directory.clone())).unwrap();
-        let try_fetch = async || {
-            let files = table.files().await?;
-            table.fetch(&files[0]).await.map(drop)
-        };
-        assert!(
-            try_fetch()
-                .await
-                .unwrap_err()
-                .message
-                .contains("is not a file within")
-        );
-        std::fs::create_dir(directory.join("_delta_log")).unwrap();
-        let absolute = format!("file://{}/secret.csv", outer.path().display());
-        for path in ["../secret.csv", "%2E%2E/secret.csv", &absolute] {
-            let commit = format!("{{\"add\": {{\"path\": \"{path}\"}}}}\n");
-            std::fs::write(directory.join(format!("_delta_log/{:020}.json", 0)), commit).unwrap();
-            assert!(
-                try_fetch()
-                    .await
-                    .unwrap_err()
-                    .message
-                    .contains("is not a file within"),
-                "{path}"
-            );
-        }
+        let files = open(&directory).list().await.unwrap().files;
+        let error = files[0].fetch().await.unwrap_err();
+        assert!(error.message.contains("is not a file within"), "{error}");
     }
 }

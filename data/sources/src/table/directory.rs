@@ -1,0 +1,131 @@
+//! Lists the data files of a plain directory.
+//!
+//! Invariant: the files of a Delta or Iceberg table are never listed as plain files, since they include deleted rows.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use covey_files::address::StorageLocation;
+use covey_files::{FileReadError, is_table, skip_reason_by_name};
+
+use super::{DataFile, Listing, SkippedFile};
+use crate::store::{Contents, DELTA_LOG, Entry, Store, child};
+
+/// The directory of an Iceberg table's metadata.
+const ICEBERG_METADATA: &str = "metadata";
+/// How many names of a directory are examined to recognize Iceberg metadata.
+const PROBED_NAMES: usize = 100;
+
+/// Lists the files in the directory, or the file that the address names.
+pub(super) async fn list(store: &Arc<Store>) -> Result<Listing, FileReadError> {
+    let mut contents = store.list("").await?;
+    check_contains_no_table(store, &contents)?;
+    // Object stores represent directories as empty objects.
+    contents
+        .entries
+        .retain(|entry| entry.bytes > 0 || is_table(Path::new(&entry.path)));
+    if contents.entries.is_empty() {
+        contents.entries.extend(store.head("").await?);
+    }
+    let skipped = |path: &str, reason: String| SkippedFile {
+        name: store.display_name(path),
+        reason,
+    };
+    let mut listing = Listing::default();
+    for (path, reason) in contents.unreadable {
+        listing.skipped.push(skipped(&path, reason.to_owned()));
+    }
+    for Entry { path, version, .. } in contents.entries {
+        let file = DataFile {
+            version,
+            ..DataFile::new(Arc::clone(store), path)
+        };
+        let reason = file
+            .needs_check()
+            .then(|| skip_reason_by_name(Path::new(&file.path)));
+        match reason.flatten() {
+            Some(reason) => listing.skipped.push(skipped(&file.path, reason)),
+            None => listing.files.push(file),
+        }
+    }
+    Ok(listing)
+}
+
+/// Rejects a directory inside a table, such as a partition. Only names are read outside the address.
+pub(super) async fn check_outside_tables(store: &Store) -> Result<(), FileReadError> {
+    for ancestor in ancestors(&store.root) {
+        let log = store.probe(&child(&ancestor, DELTA_LOG), 1).await?;
+        let metadata = store
+            .probe(&child(&ancestor, ICEBERG_METADATA), PROBED_NAMES)
+            .await?;
+        let is_manifest =
+            |name: &str| name.ends_with(".avro") && (name.starts_with("snap-") || name.contains("-m"));
+        let format = match metadata
+            .iter()
+            .any(|name| is_iceberg_metadata(name) || is_manifest(name))
+        {
+            _ if !log.is_empty() => "Delta",
+            true => "Iceberg",
+            false => continue,
+        };
+        return Err(FileReadError::new(
+            format!("`{}` is inside the {format} table `{ancestor}`", store.directory),
+            "use the table's address, because only its log shows which files are current",
+        ));
+    }
+    Ok(())
+}
+
+fn check_contains_no_table(store: &Store, contents: &Contents) -> Result<(), FileReadError> {
+    let iceberg_table = contents.entries.iter().find_map(|entry| {
+        let (directory, name) = entry.path.rsplit_once('/')?;
+        let (table, last) = directory.rsplit_once('/').unwrap_or(("", directory));
+        (last == ICEBERG_METADATA && is_iceberg_metadata(name)).then_some(table)
+    });
+    let (format, table) = match (contents.delta_table.as_deref(), iceberg_table) {
+        (Some(table), _) => ("Delta", table),
+        (None, Some(table)) => ("Iceberg", table),
+        (None, None) => return Ok(()),
+    };
+    let name = store.display_name(table);
+    Err(match table {
+        "" if cfg!(feature = "lake") => FileReadError::new(
+            format!("the {format} table `{name}` has no commit"),
+            "retry when its first commit is complete",
+        ),
+        "" => FileReadError::new(
+            format!("the {format} table `{name}` needs the Cargo feature `lake`"),
+            "rebuild Covey with `--features lake`",
+        ),
+        _ => FileReadError::new(
+            format!("`{}` contains the {format} table `{name}`", store.directory),
+            "read each table at its own address, because only its log shows which files are current",
+        ),
+    })
+}
+
+/// Whether a name has the form `v7.metadata.json` or `00007-<uuid>.metadata.json`.
+fn is_iceberg_metadata(name: &str) -> bool {
+    let version = name.trim_start_matches('v').split(['-', '.']).next();
+    name.contains(".metadata.json") && version.is_some_and(|version| version.parse::<u64>().is_ok())
+}
+
+/// The directories above a location, nearest first.
+fn ancestors(location: &StorageLocation) -> Vec<StorageLocation> {
+    match location {
+        StorageLocation::Local(path) => {
+            let parents = path.ancestors().skip(1);
+            parents
+                .map(|parent| StorageLocation::Local(parent.to_owned()))
+                .collect()
+        }
+        StorageLocation::Bucket { name, prefix } => {
+            let parents = Path::new(prefix).ancestors().skip(1);
+            let bucket = |parent: &Path| StorageLocation::Bucket {
+                name: name.clone(),
+                prefix: parent.to_string_lossy().into_owned(),
+            };
+            parents.map(bucket).collect()
+        }
+    }
+}
