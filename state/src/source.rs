@@ -1,11 +1,22 @@
 //! Sources: external locations from which the cluster ingests a view's rows automatically, and their read offsets.
 
+mod options;
+mod progress;
+
 use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
+
+pub use self::options::{
+    Envelope, IcebergCatalog, MessageFormat, OnRecreate, SourceOptions, StartPosition, TableMode,
+};
+pub use self::progress::{
+    Advance, Counts, LANES_MAX, LISTED_ERRORS_MAX, Lag, LagUnit, LaneStatus, MARK_DATA_BYTES_MAX, MarkChange,
+    MarkIssue, SKIP_REASONS_MAX, SourceStatus,
+};
 
 /// Maximum number of marks updated per report.
 pub const MARKS_MAX: usize = 10_000;
@@ -22,7 +33,8 @@ pub struct Source {
     /// The address of a directory, table or topic; immutable, except for a topic's brokers.
     #[n(2)]
     pub from: String,
-    /// Maps source column names to view column names; immutable.
+    /// Maps source fields to view columns; mutable since cluster version 3. For a topic, a field may also be a dotted path or
+    /// message metadata such as `$key`.
     #[n(3)]
     pub rename: BTreeMap<String, String>,
     /// The interval for polling for new files and retrying failures, in microseconds.
@@ -31,6 +43,11 @@ pub struct Source {
     /// Whether messages that were deleted before they were read are skipped; otherwise the source stops there.
     #[n(5)]
     pub skip_lost: bool,
+    /// Further settings, since cluster version 3.
+    #[n(6)]
+    #[cbor(skip_if = "SourceOptions::is_empty")]
+    #[serde(skip)]
+    pub options: SourceOptions,
 }
 
 /// A source and its ingestion status.
@@ -54,12 +71,17 @@ pub struct SourceRecord {
     /// When rows were last read.
     #[n(5)]
     pub read_at: Option<Timestamp>,
-    /// The error blocking ingestion; empty if none.
+    /// The error blocking ingestion, before cluster version 3; empty if none. Later errors are in `status`.
     #[n(6)]
     pub trouble: String,
-    /// The location of the last row too malformed to store as a dead letter; empty if none.
+    /// The location of the last row too malformed to store as a dead letter before cluster version 3; empty if none.
     #[n(7)]
     pub unreadable: String,
+    /// Counters, lag and errors, since cluster version 3.
+    #[n(8)]
+    #[cbor(skip_if = "SourceStatus::is_empty")]
+    #[serde(skip)]
+    pub status: SourceStatus,
 }
 
 /// The read position in a file or partition.
@@ -72,6 +94,19 @@ pub struct Mark {
     /// The position.
     #[n(1)]
     pub reached: IngestPosition,
+    /// Reader-defined data, since cluster version 3; at most [`MARK_DATA_BYTES_MAX`].
+    #[n(2)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    #[serde(skip)]
+    pub data: BTreeMap<String, String>,
+    /// Why the file or partition is not read, since cluster version 3.
+    #[n(3)]
+    #[serde(skip)]
+    pub issue: Option<MarkIssue>,
+    /// A partition's end offset when the mark was written, since cluster version 3.
+    #[n(4)]
+    #[serde(skip)]
+    pub end: Option<i64>,
 }
 
 /// The ingested part of a file or partition.
@@ -102,7 +137,7 @@ pub struct Offsets {
     pub inherited: i64,
 }
 
-/// A source reader's progress since its last report.
+/// A source reader's progress since its last report, before cluster version 3.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct SourceReport {
     /// New marks, by file path or partition number; `None` for a deleted file.
@@ -127,20 +162,70 @@ pub struct SourceReport {
 pub enum SourceCommand {
     /// Declares it, or changes its mutable fields.
     #[n(0)]
-    Put(#[n(0)] Source),
+    Put(#[n(0)] Box<Source>),
     /// Removes it with its marks. Ingested rows remain.
     #[n(1)]
     Remove(#[n(0)] String),
     /// Applies a progress report if the source is still at this revision. Returns the new revision.
     #[n(2)]
     Report(#[n(0)] String, #[n(1)] u64, #[n(2)] SourceReport),
+    /// Since cluster version 3: advances some marks, independently of the others.
+    #[n(3)]
+    Advance(#[n(0)] String, #[n(1)] Box<Advance>),
+}
+
+impl Source {
+    /// Whether it reads a Kafka topic.
+    pub fn is_topic(&self) -> bool {
+        self.from.starts_with("kafka")
+    }
+
+    /// Whether `rename` selects Kafka message metadata.
+    fn renames_metadata(&self) -> bool {
+        let is_metadata = |field: &String| {
+            let root = field.split_once('.').map_or(field.as_str(), |(root, _)| root);
+            ["$key", "$headers", "$timestamp", "$partition", "$offset"].contains(&root)
+        };
+        self.is_topic() && self.rename.keys().any(is_metadata)
+    }
+}
+
+impl Mark {
+    /// A mark with only a position, as stored before cluster version 3.
+    pub const fn new(cluster: u128, reached: IngestPosition) -> Self {
+        Self {
+            cluster,
+            reached,
+            data: BTreeMap::new(),
+            issue: None,
+            end: None,
+        }
+    }
+
+    /// The error of a failed file or partition.
+    pub const fn error(&self) -> Option<&String> {
+        match &self.issue {
+            Some(MarkIssue::Failed(error)) => Some(error),
+            Some(MarkIssue::Skipped(_)) | None => None,
+        }
+    }
 }
 
 impl SourceCommand {
     /// The name of the source.
     pub const fn name(&self) -> &String {
         match self {
-            Self::Put(Source { name, .. }) | Self::Remove(name) | Self::Report(name, ..) => name,
+            Self::Put(source) => &source.name,
+            Self::Remove(name) | Self::Report(name, ..) | Self::Advance(name, _) => name,
+        }
+    }
+
+    /// Whether it needs cluster version 3.
+    pub(crate) fn needs_v3(&self) -> bool {
+        match self {
+            Self::Put(source) => !source.options.is_empty() || source.renames_metadata(),
+            Self::Remove(_) | Self::Report(..) => false,
+            Self::Advance(..) => true,
         }
     }
 }
