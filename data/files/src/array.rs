@@ -18,6 +18,7 @@ use covey_state::value::list::Element;
 use covey_state::{DataType, Timestamp, Value};
 use parquet::errors::ParquetError;
 
+use super::conventions::Conventions;
 use super::encode::EncodeError;
 use super::number::preserves_digits;
 use super::{cell, sequence};
@@ -26,6 +27,9 @@ use super::{cell, sequence};
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 /// The time zone of every timestamp that is written.
 const UTC: &str = "UTC";
+
+/// The text of a binary value that is not valid UTF-8.
+pub(crate) const NOT_TEXT: &str = "(bytes)";
 
 /// A value that could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -213,7 +217,8 @@ pub(crate) fn is_text(arrow: &ArrowType) -> bool {
     )
 }
 
-fn is_binary(arrow: &ArrowType) -> bool {
+/// Whether an Arrow type holds byte strings of any length.
+pub(crate) fn is_binary(arrow: &ArrowType) -> bool {
     matches!(
         arrow,
         ArrowType::Binary | ArrowType::LargeBinary | ArrowType::BinaryView
@@ -282,7 +287,7 @@ pub(crate) fn read(array: &dyn Array, target: Option<DataType>) -> Result<Vec<Ce
                 match std::str::from_utf8(bytes) {
                     Ok(text) => typed(Value::String(text.to_owned())),
                     Err(_) => Err(CellError {
-                        text: "(bytes)".to_owned(),
+                        text: NOT_TEXT.to_owned(),
                         reason: "is not valid UTF-8; write it as text".to_owned(),
                     }),
                 }
@@ -315,7 +320,7 @@ fn convert_cell(value: &Value, target: Option<DataType>) -> Cell {
 }
 
 fn parse_cell(text: String, target: Option<DataType>) -> Cell {
-    cell::parse(&text, target).map_err(|reason| CellError { text, reason })
+    cell::parse_with(&text, target, Conventions::CANONICAL).map_err(|reason| CellError { text, reason })
 }
 
 /// Reads decimals, converting to floats only if no digits are lost.

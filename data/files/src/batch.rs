@@ -1,11 +1,19 @@
 //! A batch of rows from a file: typed values, row positions and parse errors.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use covey_state::value::Content;
 use covey_state::{DataType, Value};
+use serde_json::{Map, Value as Json};
 
+use super::conventions::Conventions;
+use super::options::FormatOptions;
 use super::selection::ColumnSelection;
 use super::{FileReadError, cell};
+
+/// The maximum size of the text of a malformed row that is kept.
+const RAW_TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// The position of a row in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,13 +45,27 @@ pub struct BadCell {
     pub reason: String,
 }
 
-/// A line that is not a valid row, for instance because it has more cells than there are columns.
+/// A rejected row, such as a line with more cells than there are columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadRow {
     /// Its position in the file.
     pub location: RowLocation,
     /// The error message, with a hint.
     pub reason: String,
+    /// Its cells as a JSON object, or its text if it is malformed. [`crate::RowDecoder::for_replay`] decodes it again.
+    pub raw: String,
+}
+
+impl BadRow {
+    /// A row that cannot be split into cells.
+    pub(crate) fn malformed(location: RowLocation, reason: String, text: &str) -> Self {
+        let raw = text[..text.floor_char_boundary(RAW_TEXT_BYTES_MAX)].to_owned();
+        Self {
+            location,
+            reason,
+            raw,
+        }
+    }
 }
 
 /// A batch of rows from a file.
@@ -59,6 +81,8 @@ pub struct Batch {
     pub bad_cells: Vec<BadCell>,
     /// Lines that are not valid rows and are therefore not among the rows above.
     pub bad_rows: Vec<BadRow>,
+    /// All cells of invalid rows under the file's names, by [`RowLocation::row`]. See [`crate::ReadOptions::keep_raw`].
+    pub raw_rows: BTreeMap<u64, Map<String, Json>>,
 }
 
 impl Batch {
@@ -75,17 +99,17 @@ impl Batch {
     pub fn from_pairs(
         pairs: &[(String, String)],
         selection: &ColumnSelection,
+        options: &FormatOptions,
     ) -> Result<Self, FileReadError> {
+        let conventions = Conventions::UNKNOWN.with_options(options);
         let found: Vec<String> = pairs.iter().map(|(name, _)| name.clone()).collect();
         let mut batch = Self::default();
         batch.begin_row(RowLocation { row: 0, line: 0 });
         for (name, (_, text)) in selection.names(&found)?.iter().zip(pairs) {
             let Some(name) = name else { continue };
-            batch.put(
-                name,
-                cell::parse(text, selection.types.get(name).copied()),
-                || text.clone(),
-            );
+            let parsed = cell::parse_with(text, selection.types.get(name).copied(), conventions);
+            let position = batch.ensure_column(name);
+            batch.put(position, parsed, || text.clone());
         }
         Ok(batch)
     }
@@ -93,6 +117,22 @@ impl Batch {
     /// The number of rows.
     pub fn rows(&self) -> usize {
         self.locations.len()
+    }
+
+    /// The size of its strings, bytes and lists, and of its malformed rows.
+    pub fn bytes(&self) -> usize {
+        let values: usize = self.columns.iter().flatten().map(payload_bytes).sum();
+        values + self.bad_rows.iter().map(|row| row.raw.len()).sum::<usize>()
+    }
+
+    /// The cells of a row as a JSON object, which [`crate::RowDecoder::for_replay`] decodes again.
+    pub fn raw(&self, row: usize) -> String {
+        let cells = self.raw_rows.get(&self.locations[row].row).cloned();
+        let cells = cells.unwrap_or_else(|| {
+            let values = self.columns.iter().map(|column| cell::to_json(&column[row]));
+            self.names.iter().cloned().zip(values).collect()
+        });
+        Json::Object(cells).to_string()
     }
 
     /// Looks up a column by name.
@@ -116,23 +156,46 @@ impl Batch {
         }
     }
 
-    /// Sets a value of the current row. A value that could not be read is stored as its original text.
-    pub(super) fn put(&mut self, name: &str, parsed: Result<Value, String>, text: impl FnOnce() -> String) {
+    /// The position of a column, which is added with nulls if it is new.
+    pub(super) fn ensure_column(&mut self, name: &str) -> usize {
         let known = self.names.iter().position(|known| known == name);
-        let position = known.unwrap_or_else(|| {
+        known.unwrap_or_else(|| {
             self.names.push(name.to_owned());
             self.columns.push(vec![Value::Null; self.locations.len()]);
             self.names.len() - 1
-        });
+        })
+    }
+
+    /// Sets a value of the current row. A value that could not be read is stored as its original text.
+    pub(super) fn put(
+        &mut self,
+        position: usize,
+        parsed: Result<Value, String>,
+        text: impl FnOnce() -> String,
+    ) {
         let row = self.locations.len() - 1;
         self.columns[position][row] = parsed.unwrap_or_else(|reason| {
             self.bad_cells.push(BadCell {
                 row,
-                column: name.to_owned(),
+                column: self.names[position].clone(),
                 reason,
             });
             Value::String(text())
         });
+    }
+
+    /// The payload of the current row, in bytes.
+    pub(super) fn last_row_bytes(&self) -> usize {
+        let values = self.columns.iter().filter_map(|column| column.last());
+        values.map(payload_bytes).sum()
+    }
+
+    /// The current row's value in a column, if it was read from `text` and that text is ambiguous without its file. Raw cells hold
+    /// this value instead of the text.
+    pub(super) fn settled_value(&self, position: usize, text: &str) -> Option<Json> {
+        let value = self.columns[position].last()?;
+        let is_settled = Conventions::UNKNOWN.is_ambiguous(text, value.data_type());
+        is_settled.then(|| cell::to_json(value))
     }
 
     /// Parses the unreadable values of a column again, as another type.
@@ -194,6 +257,15 @@ impl Batch {
     }
 }
 
+/// The size of a string, bytes or list value.
+pub(crate) fn payload_bytes(value: &Value) -> usize {
+    match value.content() {
+        Content::Null | Content::Bits(_) => 0,
+        Content::Text(text) => text.len(),
+        Content::Bytes(bytes) => bytes.len(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -208,7 +280,7 @@ mod tests {
             } else {
                 Ok(Value::Int64(1))
             };
-            batch.put("a", parsed, || "x".to_owned());
+            batch.put(0, parsed, || "x".to_owned());
         }
         batch.retain(|row| row != 0);
         assert_eq!(batch.columns, [[Value::Int64(1), Value::String("x".to_owned())]]);

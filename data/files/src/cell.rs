@@ -5,31 +5,54 @@
 use covey_state::{DataType, Timestamp, Value};
 use serde_json::Value as Json;
 
+use super::conventions::{Conventions, Dates, Decimal};
 use super::missing::is_missing;
+use super::number::NumberShape;
+use super::options::{DateOrder, DecimalSeparator};
 use super::{boolean, number, sequence, timestamp};
 
 /// Maximum number of characters of an invalid value quoted in a message.
 const QUOTED_MAX: usize = 60;
 
-/// Parses a string. The error includes a hint.
+/// Parses a string that has no context. The error includes a hint.
 pub(crate) fn parse(text: &str, target: Option<DataType>) -> Result<Value, String> {
+    parse_with(text, target, Conventions::UNKNOWN)
+}
+
+/// Parses a string by the conventions of its column.
+pub(crate) fn parse_with(
+    text: &str,
+    target: Option<DataType>,
+    conventions: Conventions,
+) -> Result<Value, String> {
     if is_missing(text, target) {
         return Ok(Value::Null);
     }
+    let Conventions { decimal, dates } = conventions;
     let value = match target {
-        None => Ok(infer_value(text)),
+        None => Ok(infer_value(text, decimal)),
         Some(DataType::String) => Ok(Value::String(text.to_owned())),
         Some(DataType::Bool) => boolean::parse(text).map(Value::Bool),
-        Some(DataType::Int64) => number::parse_i64(text).map(Value::Int64),
-        Some(DataType::Float64) => number::parse_f64(text).map(Value::Float64),
-        Some(DataType::Timestamp) => timestamp::parse(text).map(Value::Timestamp),
-        Some(DataType::Int32) => number::parse_i32(text).map(Value::Int32),
-        Some(DataType::Float32) => number::parse_f32(text).map(Value::Float32),
-        Some(DataType::Date) => timestamp::parse(text).and_then(to_date),
+        Some(DataType::Int64) => number::parse_i64(text, decimal).map(Value::Int64),
+        Some(DataType::Float64) => number::parse_f64(text, decimal).map(Value::Float64),
+        Some(DataType::Timestamp) => parse_timestamp(text, dates).map(Value::Timestamp),
+        Some(DataType::Int32) => number::parse_i32(text, decimal).map(Value::Int32),
+        Some(DataType::Float32) => number::parse_f32(text, decimal).map(Value::Float32),
+        Some(DataType::Date) => parse_timestamp(text, dates).and_then(to_date),
         Some(DataType::Bytes) => sequence::parse_bytes(text),
         Some(target @ (DataType::Vector(_) | DataType::List(_))) => return sequence::parse(text, target),
     };
     value.map_err(|reason| format_error(text, &reason))
+}
+
+fn parse_timestamp(text: &str, dates: Dates) -> Result<Timestamp, String> {
+    let order = dates.order_of(text);
+    timestamp::parse_in_order(text, order).map_err(|reason| {
+        match order.is_none() && timestamp::parse_in_order(text, Some(DateOrder::DayFirst)).is_ok() {
+            true => format!("{reason}, or set `date_order` (--date-order) to dmy or mdy"),
+            false => reason,
+        }
+    })
 }
 
 /// Converts a timestamp at midnight to a date.
@@ -46,11 +69,18 @@ pub(super) fn format_error(value: &str, reason: &str) -> String {
 }
 
 /// Infers the type from the string. A number with leading zeros is a code, so it stays a string.
-fn infer_value(text: &str) -> Value {
+fn infer_value(text: &str, decimal: Decimal) -> Value {
     match text {
         "true" | "True" | "TRUE" => return Value::Bool(true),
         "false" | "False" | "FALSE" => return Value::Bool(false),
         _ => {}
+    }
+    if decimal == Decimal::Given(DecimalSeparator::Comma) && number::shape(text) != NumberShape::Plain {
+        let parsed = match text.contains(',') {
+            true => number::parse_f64(text, decimal).map(Value::Float64),
+            false => number::parse_i64(text, decimal).map(Value::Int64),
+        };
+        return parsed.unwrap_or_else(|_| Value::String(text.to_owned()));
     }
     let digits = text.trim_start_matches(['-', '+']);
     let is_code = digits.starts_with('0') && digits.len() > 1 && !digits.starts_with("0.");
@@ -145,7 +175,7 @@ pub(crate) fn convert(value: Value, target: Option<DataType>) -> Result<Value, S
         (
             value @ (Value::Int64(_) | Value::Float64(_)),
             DataType::Bool | DataType::Timestamp | DataType::Date | DataType::Int32 | DataType::Float32,
-        ) => parse(&value.to_string(), Some(target)),
+        ) => parse_with(&value.to_string(), Some(target), Conventions::CANONICAL),
         (Value::Timestamp(at), DataType::Date) => {
             to_date(at).map_err(|reason| format_error(&timestamp::to_text(at.micros()), &reason))
         }

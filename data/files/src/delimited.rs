@@ -1,22 +1,32 @@
 //! Delimited text files: CSV with commas, semicolons, tabs or pipes, including the titles, totals and remarks that spreadsheets
-//! add.
-//!
-//! Detects the delimiter and header line by choosing those that match the most expected column names.
+//! add. The extracted sheet of a workbook is read the same way.
 
-use std::io::{Cursor, Read};
+mod escape;
+mod header;
+mod records;
 
+use std::borrow::Cow;
+use std::fs::File;
+use std::sync::Arc;
+
+use covey_state::DataType;
 use csv::ByteRecord;
+use serde_json::{Map, Value as Json};
 
 use super::batch::{BadRow, Batch, RowLocation};
-use super::notes::Notes;
+use super::conventions::Conventions;
+use super::missing::is_missing;
+use super::options::{Escape, FormatOptions};
+use super::read_state::{Capacity, RAW_CELL_BYTES, ReadState};
 use super::selection::{ColumnMapping, ColumnSelection};
-use super::text_stream::{TextStream, decode_text};
+use super::text_stream::decode_text;
+use super::workbook::sheet::{self, CellKind};
 use super::{FileReadError, cell};
+use header::Header;
+use records::Records;
 
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
-/// Limits on the search for the header line, from the start of the file.
-const HEAD_BYTES: u64 = 256 << 10;
-const HEAD_LINES: usize = 30;
+/// The delimiters that are detected.
+pub(crate) const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// Lowercase labels that start a report's totals line.
 const TOTALS: [&str; 10] = [
     "total",
@@ -39,115 +49,140 @@ const WINDOWS: &str = "cells that are not UTF-8 read as Windows-1252";
 
 /// Reads rows from a delimited file.
 pub(super) struct DelimitedReader {
-    records: csv::Reader<TextStream>,
+    records: Records,
     /// The column names in the file; `names` are those in the batch.
     pub(super) file_columns: Vec<String>,
     names: ColumnMapping,
-    delimiter: u8,
-    /// Whether a space follows each delimiter.
-    is_spaced: bool,
+    /// For each column of the batch, its position in the file and its declared type.
+    selected: Vec<(usize, Option<DataType>)>,
+    layout: Layout,
     rows: u64,
 }
 
-/// A candidate delimiter and header line.
-struct HeaderCandidate {
-    delimiter: u8,
-    /// The position of the header line among the records.
-    header_index: usize,
-    matched: usize,
-    cells: usize,
+/// How cells are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    Plain,
+    /// A space follows each delimiter.
+    Spaced,
+    /// As described in [`sheet`].
+    Sheet,
 }
 
 impl DelimitedReader {
     /// Finds the delimiter and the header line.
     pub(super) fn open(
-        mut stream: TextStream,
-        selection: &ColumnSelection,
-        notes: &mut Notes,
+        file: &Arc<File>,
+        options: &FormatOptions,
+        state: &mut ReadState,
     ) -> Result<Self, FileReadError> {
-        let mut head = Vec::new();
-        stream
-            .by_ref()
-            .take(HEAD_BYTES)
-            .read_to_end(&mut head)
-            .map_err(|error| FileReadError::corrupt(&error))?;
-        let candidates = DELIMITERS
-            .into_iter()
-            .filter_map(|delimiter| find_header(&head, delimiter, selection));
-        // Ties go to the first candidate.
-        let best = candidates.reduce(|best, next| {
-            if (next.matched, next.cells) > (best.matched, best.cells) {
-                next
-            } else {
-                best
-            }
-        });
-        let Some(best) = best else {
-            return Err(FileReadError::new(
-                "the file is empty",
-                "provide a file with a header line followed by rows",
-            ));
-        };
-        let end = line_end(&head);
-        // Terminate the last line too, because lines are counted by their terminators.
-        let all: TextStream = Box::new(Cursor::new(head).chain(stream).chain(Cursor::new(vec![end])));
-        let mut records = reader(all, best.delimiter, end);
-        let mut record = ByteRecord::new();
-        for position in 0..=best.header_index {
-            let line = next_record(&mut records, &mut record)?.unwrap_or_default();
-            if position < best.header_index {
-                notes.add(TITLE, line);
-            }
+        let delimiters = options
+            .delimiter
+            .map_or(DELIMITERS.to_vec(), |delimiter| vec![delimiter]);
+        let header = Header::find(file, (delimiters.as_slice(), options.escape), &state.selection)?;
+        let mut reader = Self::after_header(file, &header, Layout::Plain, state)?;
+        let later_names = reader.file_columns.get(1..).unwrap_or_default();
+        if !later_names.is_empty() && later_names.iter().all(|name| name.starts_with(' ')) {
+            reader.layout = Layout::Spaced;
         }
-        let file_columns: Vec<String> = record
-            .iter()
-            .map(|name| decode_text(name).0.into_owned())
-            .collect();
-        Ok(Self {
-            records,
-            delimiter: best.delimiter,
-            names: selection.names(&file_columns)?,
-            is_spaced: file_columns.len() > 1 && file_columns[1..].iter().all(|name| name.starts_with(' ')),
-            file_columns,
-            rows: 0,
-        })
+        Ok(reader)
     }
 
-    /// The next rows, or `None` at the end.
+    /// Finds the header row of an extracted sheet.
+    pub(super) fn open_sheet(file: &Arc<File>, state: &mut ReadState) -> Result<Self, FileReadError> {
+        let header = Header::find(file, (b",".as_slice(), Some(Escape::Quote)), &state.selection)?;
+        Self::after_header(file, &header, Layout::Sheet, state)
+    }
+
+    fn after_header(
+        file: &Arc<File>,
+        header: &Header,
+        layout: Layout,
+        state: &mut ReadState,
+    ) -> Result<Self, FileReadError> {
+        let mut reader = Self {
+            records: Records::open(file, header.dialect)?,
+            file_columns: Vec::new(),
+            names: Vec::new(),
+            selected: Vec::new(),
+            layout,
+            rows: 0,
+        };
+        let mut record = ByteRecord::new();
+        for position in 0..=header.index {
+            let line = reader.next_record(&mut record)?.unwrap_or_default();
+            if position < header.index {
+                state.notes.add(TITLE, line);
+            }
+        }
+        let names = record.iter().map(|name| layout.decode(name).1.into_owned());
+        reader.file_columns = names.collect();
+        reader.names = state.selection.names(&reader.file_columns)?;
+        let selected =
+            reader.names.iter().enumerate().filter_map(|(index, name)| {
+                Some((index, state.selection.types.get(name.as_ref()?).copied()))
+            });
+        reader.selected = selected.collect();
+        Ok(reader)
+    }
+
+    /// Reads rows until `capacity` is full or the file ends.
     pub(super) fn next_batch(
         &mut self,
-        selection: &ColumnSelection,
-        rows_max: usize,
-        notes: &mut Notes,
-    ) -> Result<Option<Batch>, FileReadError> {
+        state: &mut ReadState,
+        capacity: &mut Capacity,
+    ) -> Result<Batch, FileReadError> {
         let mut batch = Batch::with_columns(self.names.iter().flatten().cloned().collect());
         let mut record = ByteRecord::new();
-        while batch.rows() + batch.bad_rows.len() < rows_max {
-            let Some(line) = next_record(&mut self.records, &mut record)? else {
+        while !capacity.is_full() {
+            let Some(line) = self.next_record(&mut record)? else {
                 break;
             };
-            if let Some(skipped) = self.skip_reason(&record, selection) {
-                notes.add(skipped, line);
+            if let Some(skipped) = self.skip_reason(&record, &state.selection) {
+                state.notes.add(skipped, line);
                 continue;
             }
             let location = RowLocation { row: self.rows, line };
             self.rows += 1;
-            if let Some(reason) = self.shape_error(&record) {
-                batch.bad_rows.push(BadRow { location, reason });
+            if let Some(reason) = self.row_error(&record) {
+                let row = BadRow::malformed(location, reason, &self.line_text(&record));
+                capacity.charge(row.raw.len());
+                batch.bad_rows.push(row);
                 continue;
             }
-            self.read(&record, selection, location, (&mut batch, notes));
+            self.read(&record, location, &mut batch, state);
+            let mut bytes = batch.last_row_bytes();
+            if state.keeps_last_row(&batch) {
+                let cells = self.raw_cells(&record, &batch);
+                bytes += record.as_slice().len() + cells.len() * RAW_CELL_BYTES;
+                batch.raw_rows.insert(location.row, cells);
+            }
+            capacity.charge(bytes);
         }
-        Ok((batch.rows() + batch.bad_rows.len() > 0).then_some(batch))
+        Ok(batch)
     }
 
-    /// Returns an error if the cell count is wrong. Spreadsheets omit trailing empty cells.
-    fn shape_error(&self, record: &ByteRecord) -> Option<String> {
+    fn next_record(&mut self, record: &mut ByteRecord) -> Result<Option<u64>, FileReadError> {
+        let line = self.records.next_record(record)?;
+        Ok(match self.layout {
+            Layout::Sheet => line.map(|_| sheet::take_row_number(record)),
+            Layout::Plain | Layout::Spaced => line,
+        })
+    }
+
+    /// Why a record cannot be read as a row. Spreadsheets omit trailing empty cells.
+    fn row_error(&self, record: &ByteRecord) -> Option<String> {
+        if self.layout == Layout::Sheet {
+            return self.selected.iter().find_map(|&(index, target)| {
+                let reason = sheet::cell_error(record.get(index)?, target)?;
+                Some(format!("column `{}`: {reason}", self.file_columns[index]))
+            });
+        }
         let (cells, names) = (record.len(), self.names.len());
         if record.iter().skip(names).any(|cell| !cell.is_empty()) {
             return Some(format!(
                 "the row has {cells} cells but the header has {names}; quote cells that contain `{}`",
-                char::from(self.delimiter)
+                char::from(self.records.dialect.delimiter)
             ));
         }
         let last = record.iter().next_back().unwrap_or_default();
@@ -156,31 +191,64 @@ impl DelimitedReader {
         })
     }
 
-    fn read(
-        &self,
-        record: &ByteRecord,
-        selection: &ColumnSelection,
-        location: RowLocation,
-        (batch, notes): (&mut Batch, &mut Notes),
-    ) {
+    fn read(&self, record: &ByteRecord, location: RowLocation, batch: &mut Batch, state: &mut ReadState) {
         batch.begin_row(location);
-        for (name, bytes) in self.names.iter().zip(record) {
-            let Some(name) = name else { continue };
-            let (text, is_utf8) = decode_text(bytes);
+        for (position, &(index, target)) in self.selected.iter().enumerate() {
+            let Some(bytes) = record.get(index) else { break };
+            let (kind, text, is_utf8) = self.layout.decode(bytes);
             if !is_utf8 {
-                notes.add(WINDOWS, location.line);
+                state.notes.add(WINDOWS, location.line);
             }
-            let text = if self.is_spaced {
-                strip_padding(&text)
-            } else {
-                &text
+            let text = self.layout.strip_padding(&text);
+            let parsed = match kind {
+                CellKind::Number => cell::parse_with(text, target, Conventions::CANONICAL),
+                CellKind::Text | CellKind::Error => state.parser.parse(&batch.names[position], text, target),
             };
-            batch.put(
-                name,
-                cell::parse(text, selection.types.get(name).copied()),
-                || text.to_owned(),
-            );
+            batch.put(position, parsed, || text.to_owned());
         }
+    }
+
+    /// All cells of the batch's last row.
+    fn raw_cells(&self, record: &ByteRecord, batch: &Batch) -> Map<String, Json> {
+        let mut cells = Map::new();
+        for (index, (name, bytes)) in self.file_columns.iter().zip(record).enumerate() {
+            let (kind, text, _) = self.layout.decode(bytes);
+            let text = self.layout.strip_padding(&text);
+            let position = self
+                .selected
+                .binary_search_by_key(&index, |(index, _)| *index)
+                .ok();
+            let number = (kind == CellKind::Number)
+                .then(|| sheet::exact_number(text))
+                .flatten();
+            let typed = number.or_else(|| batch.settled_value(position?, text));
+            let cell = typed.unwrap_or_else(|| match is_missing(text, Some(DataType::String)) {
+                true => Json::Null,
+                false => text.into(),
+            });
+            if !name.trim().is_empty() {
+                cells.insert(name.clone(), cell);
+            }
+        }
+        cells
+    }
+
+    /// A record as one line of text.
+    fn line_text(&self, record: &ByteRecord) -> String {
+        let delimiter = char::from(self.records.dialect.delimiter);
+        let quoted = |bytes: &[u8]| {
+            let text = self.layout.decode(bytes).1;
+            match text.contains([delimiter, '"']) {
+                true => format!("\"{}\"", text.replace('"', "\"\"")),
+                false => text.into_owned(),
+            }
+        };
+        let mut line = String::new();
+        for (index, bytes) in record.iter().enumerate() {
+            line.extend((index > 0).then_some(delimiter));
+            line.push_str(&quoted(bytes));
+        }
+        line
     }
 
     /// Why a line is skipped, if it is not a row.
@@ -195,8 +263,8 @@ impl DelimitedReader {
                 .is_some_and(|name| selection.types.contains_key(name))
         };
         let declared = (0..self.names.len()).filter(|position| is_declared(&self.names[*position]));
-        let is_missing = |position: usize| record.get(position).is_none_or(is_empty);
-        if TOTALS.contains(&first.as_str()) && declared.into_iter().any(is_missing) {
+        let is_blank = |position: usize| record.get(position).is_none_or(is_empty);
+        if TOTALS.contains(&first.as_str()) && declared.into_iter().any(is_blank) {
             return Some(TOTAL);
         }
         // A line end within the only cell comes from an unclosed quote, which may have swallowed rows, so the line is not
@@ -205,79 +273,24 @@ impl DelimitedReader {
     }
 }
 
-/// The byte that ends the lines of a file. A carriage return before it is removed from the last cell.
-fn line_end(head: &[u8]) -> u8 {
-    let is_cr_only = !head.contains(&b'\n') && head.contains(&b'\r');
-    if is_cr_only { b'\r' } else { b'\n' }
-}
-
-fn reader(stream: TextStream, delimiter: u8, end: u8) -> csv::Reader<TextStream> {
-    let mut builder = csv::ReaderBuilder::new();
-    builder.delimiter(delimiter).has_headers(false).flexible(true);
-    builder.terminator(csv::Terminator::Any(end)).from_reader(stream)
-}
-
-/// Reads the next record. Returns its one-based starting line, or `None` at the end.
-fn next_record(
-    records: &mut csv::Reader<TextStream>,
-    record: &mut ByteRecord,
-) -> Result<Option<u64>, FileReadError> {
-    let has_record = records
-        .read_byte_record(record)
-        .map_err(|error| FileReadError::corrupt(&error))?;
-    if !has_record {
-        return Ok(None);
+impl Layout {
+    /// A cell's kind and text, and whether it was valid UTF-8.
+    fn decode(self, bytes: &[u8]) -> (CellKind, Cow<'_, str>, bool) {
+        let (kind, bytes) = match self {
+            Self::Sheet => sheet::split_cell(bytes),
+            Self::Plain | Self::Spaced => (CellKind::Text, bytes),
+        };
+        let (text, is_utf8) = decode_text(bytes);
+        (kind, text, is_utf8)
     }
-    let earliest = record.position().map_or(1, csv::Position::line);
-    let embedded_newlines = record.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
-    let last = record
-        .iter()
-        .next_back()
-        .and_then(|last| last.strip_suffix(b"\r"));
-    if let Some(last) = last.map(<[u8]>::to_vec) {
-        record.truncate(record.len() - 1);
-        record.push_field(&last);
-    }
-    // The reader skips blank lines before a record, so the line is counted back from the record's end. The last record may have
-    // no line end.
-    Ok(Some(
-        records
-            .position()
-            .line()
-            .saturating_sub(embedded_newlines + 1)
-            .max(earliest),
-    ))
-}
 
-/// The best header line if `delimiter` is the delimiter.
-fn find_header(head: &[u8], delimiter: u8, selection: &ColumnSelection) -> Option<HeaderCandidate> {
-    let records = reader(Box::new(Cursor::new(head.to_vec())), delimiter, line_end(head)).into_byte_records();
-    let mut best: Option<HeaderCandidate> = None;
-    for (header_index, record) in records.map_while(Result::ok).take(HEAD_LINES).enumerate() {
-        let cells: Vec<String> = record
-            .iter()
-            .map(|cell| decode_text(cell).0.into_owned())
-            .collect();
-        if cells.iter().all(|cell| cell.trim().is_empty()) {
-            continue;
+    /// Strips the space after the delimiter, and the quotes that the parser misses after that space.
+    fn strip_padding(self, text: &str) -> &str {
+        if self != Self::Spaced {
+            return text;
         }
-        let matched = selection.count_known(&cells);
-        if best.as_ref().is_none_or(|best| matched > best.matched) {
-            let cells = cells.len();
-            best = Some(HeaderCandidate {
-                delimiter,
-                header_index,
-                matched,
-                cells,
-            });
-        }
+        let text = text.trim_start();
+        let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+        quoted.unwrap_or(text)
     }
-    best
-}
-
-/// Strips the space after the delimiter, and the quotes that the parser misses after that space.
-fn strip_padding(text: &str) -> &str {
-    let text = text.trim_start();
-    let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
-    quoted.unwrap_or(text)
 }

@@ -2,33 +2,34 @@
 //!
 //! The file is split into objects while it is read, so a malformed object affects only its own row.
 
+mod decoder;
+mod fields;
+mod mapper;
+
+use std::fs::File;
 use std::io::{BufReader, Read};
+use std::sync::Arc;
 
 use serde_json::{Map, Value as Json};
 
 use super::batch::{BadRow, Batch, RowLocation};
-use super::selection::{ColumnMapping, ColumnSelection};
-use super::text_stream::{TextStream, decode_text};
+use super::read_state::{Capacity, RAW_CELL_BYTES, ReadState};
+use super::selection::ColumnSelection;
+use super::text_stream::{self, RECORD_BYTES_MAX, TextStream, decode_text};
 use super::{FileReadError, cell};
-
-/// Maximum size of one object.
-const OBJECT_BYTES_MAX: usize = 16 << 20;
+pub use decoder::RowDecoder;
+use fields::SelectedFields;
+use mapper::ObjectMapper;
 
 /// Reads rows from a JSON file.
 pub(super) struct JsonRowReader {
     bytes: std::io::Bytes<BufReader<TextStream>>,
     line: u64,
     rows: u64,
-    keys: Keys,
+    fields: SelectedFields,
+    mapper: ObjectMapper,
     /// All columns so far: a later object may leave some out.
     columns: Vec<String>,
-}
-
-/// The keys of the latest object, and their names in the batch.
-#[derive(Default)]
-struct Keys {
-    file_columns: Vec<String>,
-    names: ColumnMapping,
 }
 
 /// An unparsed object and its starting line.
@@ -37,70 +38,67 @@ struct RawObject {
     line: u64,
 }
 
-impl Batch {
-    /// Builds rows from messages of one JSON object each. An invalid message affects only its own row.
-    pub fn from_messages<'a>(
-        messages: impl Iterator<Item = (RowLocation, &'a [u8])>,
-        selection: &ColumnSelection,
-    ) -> Self {
-        let (mut batch, mut keys) = (Self::default(), Keys::default());
-        for (location, message) in messages {
-            let read = match serde_json::from_slice(message) {
-                Ok(object) => keys
-                    .read(&object, selection, location, &mut batch)
-                    .map_err(|failure| failure.message),
-                Err(error) => Err(format!("it is not a JSON object ({error})")),
-            };
-            batch
-                .bad_rows
-                .extend(read.err().map(|reason| BadRow { location, reason }));
-        }
-        batch
-    }
-}
-
 impl JsonRowReader {
-    pub(super) fn open(stream: TextStream) -> Self {
-        Self {
-            bytes: BufReader::new(stream).bytes(),
+    pub(super) fn open(file: &Arc<File>, selection: &ColumnSelection) -> Result<Self, FileReadError> {
+        Ok(Self {
+            bytes: BufReader::new(text_stream::open(file)?).bytes(),
             line: 1,
             rows: 0,
-            keys: Keys::default(),
+            fields: SelectedFields::new(selection),
+            mapper: ObjectMapper::new(selection.clone()),
             columns: Vec::new(),
-        }
+        })
     }
 
-    /// The keys of all objects so far.
+    /// The keys of the latest object.
     pub(super) fn file_columns(&self) -> &[String] {
-        &self.keys.file_columns
+        self.mapper.latest_keys()
     }
 
-    /// The next rows, or `None` at the end. Columns are in order of first appearance; omitted keys are null.
+    /// Reads rows until `capacity` is full or the file ends. Columns are in order of first appearance; omitted keys are null.
     pub(super) fn next_batch(
         &mut self,
-        selection: &ColumnSelection,
-        rows_max: usize,
-    ) -> Result<Option<Batch>, FileReadError> {
+        state: &mut ReadState,
+        capacity: &mut Capacity,
+    ) -> Result<Batch, FileReadError> {
         let mut batch = Batch::with_columns(self.columns.clone());
-        while batch.rows() + batch.bad_rows.len() < rows_max {
+        while !capacity.is_full() {
             let Some(raw) = self.next_object()? else { break };
             let location = RowLocation {
                 row: self.rows,
                 line: raw.line,
             };
             self.rows += 1;
-            match serde_json::from_str::<Map<String, Json>>(&decode_text(&raw.text).0) {
-                Ok(object) => self.keys.read(&object, selection, location, &mut batch)?,
-                Err(error) => {
-                    let original = decode_text(&raw.text).0.into_owned();
-                    let reason =
-                        cell::format_error(&original, &format!("is not a JSON object ({error}); fix it"));
-                    batch.bad_rows.push(BadRow { location, reason });
-                }
+            let text = decode_text(&raw.text).0;
+            if location.row == 0 {
+                check_orientation(&text, &state.selection)?;
             }
+            let parsed = match self.fields.parse(text.as_bytes()) {
+                Ok(parsed) => parsed,
+                Err(error) => {
+                    let reason =
+                        cell::format_error(&text, &format!("is not a JSON object ({error}); fix it"));
+                    let row = BadRow::malformed(location, reason, &text);
+                    capacity.charge(row.raw.len());
+                    batch.bad_rows.push(row);
+                    continue;
+                }
+            };
+            let object = fields::borrowed(&parsed);
+            self.mapper
+                .add((location, &mut batch), &object, &[], &mut state.parser)?;
+            let mut bytes = batch.last_row_bytes();
+            if state.keeps_last_row(&batch)
+                && let Ok(mut cells) = serde_json::from_str::<Map<String, Json>>(&text)
+            {
+                cells.extend(self.mapper.settled_values(&object, &batch));
+                bytes += text.len() + cells.len() * RAW_CELL_BYTES;
+                batch.raw_rows.insert(location.row, cells);
+            }
+            capacity.charge(bytes);
         }
         self.columns.clone_from(&batch.names);
-        Ok((batch.rows() + batch.bad_rows.len() > 0).then_some(batch))
+        Ok(batch)
     }
 
     /// Reads the next object, or else the rest of the line.
@@ -123,9 +121,9 @@ impl JsonRowReader {
                 return Ok(Some(raw));
             }
             raw.text.push(byte);
-            if raw.text.len() > OBJECT_BYTES_MAX {
+            if raw.text.len() > RECORD_BYTES_MAX {
                 let message = format!(
-                    "the object in line {} has more than {OBJECT_BYTES_MAX} bytes",
+                    "the object in line {} has more than {RECORD_BYTES_MAX} bytes",
                     raw.line
                 );
                 return Err(FileReadError::new(
@@ -154,35 +152,18 @@ impl JsonRowReader {
     }
 }
 
-impl Keys {
-    /// Adds an object to a batch.
-    fn read(
-        &mut self,
-        object: &Map<String, Json>,
-        selection: &ColumnSelection,
-        location: RowLocation,
-        batch: &mut Batch,
-    ) -> Result<(), FileReadError> {
-        if !object.is_empty() && object.values().all(Json::is_object) {
-            return Err(FileReadError::new(
-                "the file is column-oriented, not row-oriented",
-                "write one object per row: in pandas with to_json(orient=\"records\", lines=True)",
-            ));
-        }
-        if !self.file_columns.iter().eq(object.keys()) {
-            let file_columns: Vec<String> = object.keys().cloned().collect();
-            (self.names, self.file_columns) = (selection.names(&file_columns)?, file_columns);
-        }
-        batch.begin_row(location);
-        for (name, json) in self.names.iter().zip(object.values()) {
-            let Some(name) = name else { continue };
-            let original = || json.as_str().map_or_else(|| json.to_string(), str::to_owned);
-            batch.put(
-                name,
-                cell::value_from_json(json, selection.types.get(name).copied()),
-                original,
-            );
-        }
-        Ok(())
+/// Rejects pandas' default layout, which has one object per column.
+fn check_orientation(first: &str, selection: &ColumnSelection) -> Result<(), FileReadError> {
+    let Ok(object) = serde_json::from_str::<Map<String, Json>>(first) else {
+        return Ok(());
+    };
+    let has_paths = selection.renames.iter().any(|(from, _)| from.contains('.'));
+    match !has_paths && !object.is_empty() && object.values().all(Json::is_object) {
+        true => Err(FileReadError::new(
+            "the file is column-oriented, not row-oriented",
+            "write one object per row: in pandas with to_json(orient=\"records\", lines=True), \
+             or select nested fields with a rename such as `parent.field`",
+        )),
+        false => Ok(()),
     }
 }

@@ -10,6 +10,8 @@ const LISTED_LINES_MAX: usize = 5;
 pub(crate) struct Notes {
     /// For each kind, in the order of first occurrence: how often it occurred, and the first lines.
     kinds: Vec<(&'static str, u64, Vec<u64>)>,
+    /// Notes about the file as a whole.
+    pub(crate) general: Vec<String>,
 }
 
 impl Notes {
@@ -42,7 +44,11 @@ impl Notes {
             };
             text + more
         };
-        self.kinds.iter().map(text).collect()
+        self.general
+            .iter()
+            .cloned()
+            .chain(self.kinds.iter().map(text))
+            .collect()
     }
 }
 

@@ -1,28 +1,75 @@
 //! Parses numbers in common locale formats: `1234.5`, `1,234.50`, `1.234,50`, `1 234,5`, `1'234`, `1e3`.
 //!
-//! Invariant: a number whose value depends on the locale is rejected. A lone point is always the decimal separator. A lone comma
-//! before three digits is ambiguous, except in an integer column, where it groups digits.
+//! Invariant: a number whose value depends on the locale is read by its column's conventions, or rejected. Only a lone dot or
+//! comma before three digits is ambiguous.
+
+use std::borrow::Cow;
+
+use crate::conventions::Decimal;
+use crate::options::DecimalSeparator;
 
 /// Separators that only ever group digits: spaces of all widths, apostrophes and Python's underscore.
 const GROUPING: [char; 8] = [
     ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}', '_', '\u{2007}',
 ];
+/// From this magnitude, spreadsheets export an integer rounded to at most six digits, as in `4.11111E+15`.
+const ROUNDED_FROM: u64 = 100_000_000_000;
+/// From this magnitude, they also do so in a narrow column.
+const ROUNDED_IF_NARROW_FROM: u64 = 1_000_000;
+
+/// What the dots and commas of a number show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NumberShape {
+    /// It has neither.
+    Plain,
+    /// Its only separator may also group digits.
+    Ambiguous(DecimalSeparator),
+    /// It can only be read with this decimal separator.
+    Shows {
+        decimal: DecimalSeparator,
+        /// Whether it groups digits with the other separator.
+        is_grouped: bool,
+    },
+}
+
+/// Classifies a text, which may not be a valid number.
+pub(crate) fn shape(text: &str) -> NumberShape {
+    let text = text.trim().trim_start_matches(['-', '+', '\u{2212}']).as_bytes();
+    let Some(last) = text.iter().rposition(|byte| matches!(byte, b'.' | b',')) else {
+        return NumberShape::Plain;
+    };
+    let (before, after) = (&text[..last], &text[last + 1..]);
+    let (found, other, other_byte) = match text[last] {
+        b'.' => (DecimalSeparator::Dot, DecimalSeparator::Comma, b','),
+        _ => (DecimalSeparator::Comma, DecimalSeparator::Dot, b'.'),
+    };
+    let is_digits = |part: &[u8]| part.iter().all(u8::is_ascii_digit);
+    let is_first_group = (1..=3).contains(&before.len()) && before[0] != b'0' && is_digits(before);
+    if is_first_group && after.len() == 3 && is_digits(after) {
+        return NumberShape::Ambiguous(found);
+    }
+    let is_repeated = before.contains(&text[last]);
+    NumberShape::Shows {
+        decimal: if is_repeated { other } else { found },
+        is_grouped: is_repeated || before.contains(&other_byte),
+    }
+}
 
 /// Parses a 64-bit integer.
-pub(super) fn parse_i64(text: &str) -> Result<i64, String> {
-    let text = normalize(text, true)?;
+pub(super) fn parse_i64(text: &str, decimal: Decimal) -> Result<i64, String> {
     if let Ok(number) = text.parse() {
         return Ok(number);
     }
-    let (digits, decimals) = text.split_once('.').unwrap_or((&text, ""));
-    let is_exponential = text.contains(['e', 'E']);
-    if is_exponential {
-        return text
-            .parse()
-            .ok()
-            .and_then(exact_integer)
-            .ok_or_else(not_an_integer);
+    let text = normalize(text, true, decimal)?;
+    let float: f64 = text.parse().map_err(|_| not_a_number())?;
+    if let Some((mantissa, _)) = text.split_once(['e', 'E']) {
+        let integer = exact_integer(float).ok_or_else(not_an_integer)?;
+        return match is_rounded(&text, mantissa, integer.unsigned_abs()) {
+            true => Err(lost_digits()),
+            false => Ok(integer),
+        };
     }
+    let (digits, decimals) = text.split_once('.').unwrap_or((&*text, ""));
     if decimals.bytes().any(|digit| digit != b'0') {
         return Err(not_an_integer());
     }
@@ -30,6 +77,24 @@ pub(super) fn parse_i64(text: &str) -> Result<i64, String> {
         "" | "-" | "+" => Ok(0),
         digits => digits.parse().map_err(|_| overflow_error()),
     }
+}
+
+/// Whether scientific notation has probably dropped digits of an integer. R's `1e+15` and Java's `1.2E7` are exact.
+fn is_rounded(text: &str, mantissa: &str, magnitude: u64) -> bool {
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit);
+    let written = digits.skip_while(|digit| *digit == b'0').count();
+    let has_omitted_digits = written < magnitude.to_string().len();
+    let is_suspect = match text.contains("E+") {
+        true => magnitude >= ROUNDED_IF_NARROW_FROM,
+        false => magnitude >= ROUNDED_FROM && written > 1,
+    };
+    has_omitted_digits && is_suspect
+}
+
+/// The error for an integer that a spreadsheet has rounded.
+pub(super) fn lost_digits() -> String {
+    "may have lost digits, because spreadsheets round long numbers; format the column as text and export it again"
+        .to_owned()
 }
 
 /// The error for a number that overflows int64.
@@ -53,17 +118,19 @@ pub(super) fn exact_integer(number: f64) -> Option<i64> {
 }
 
 /// Parses a 32-bit integer.
-pub(super) fn parse_i32(text: &str) -> Result<i32, String> {
+pub(super) fn parse_i32(text: &str, decimal: Decimal) -> Result<i32, String> {
     let out_of_range = || {
         let (min, max) = (i32::MIN, i32::MAX);
         format!("does not fit int32, which ranges from {min} to {max}; declare the column as int64")
     };
-    i32::try_from(parse_i64(text)?).map_err(|_| out_of_range())
+    i32::try_from(parse_i64(text, decimal)?).map_err(|_| out_of_range())
 }
 
 /// Parses a finite 64-bit float.
-pub(super) fn parse_f64(text: &str) -> Result<f64, String> {
-    let number: f64 = normalize(text, false)?.parse().map_err(|_| not_a_number())?;
+pub(super) fn parse_f64(text: &str, decimal: Decimal) -> Result<f64, String> {
+    let number: f64 = normalize(text, false, decimal)?
+        .parse()
+        .map_err(|_| not_a_number())?;
     if number.is_finite() {
         Ok(number)
     } else {
@@ -72,8 +139,10 @@ pub(super) fn parse_f64(text: &str) -> Result<f64, String> {
 }
 
 /// Parses to the nearest finite 32-bit float.
-pub(super) fn parse_f32(text: &str) -> Result<f32, String> {
-    let number: f32 = normalize(text, false)?.parse().map_err(|_| not_a_number())?;
+pub(super) fn parse_f32(text: &str, decimal: Decimal) -> Result<f32, String> {
+    let number: f32 = normalize(text, false, decimal)?
+        .parse()
+        .map_err(|_| not_a_number())?;
     if number.is_finite() {
         Ok(number)
     } else {
@@ -90,21 +159,19 @@ fn not_a_number() -> String {
     "is not a number; correct it, or leave it empty".to_owned()
 }
 
-/// Removes grouping and normalizes the decimal separator to a point.
-fn normalize(text: &str, is_integer: bool) -> Result<String, String> {
-    let text = text.trim().replace('\u{2212}', "-");
+/// Removes grouping and normalizes the decimal separator to a dot. The result may still be invalid, as in `1-2`.
+fn normalize(text: &str, is_integer: bool, decimal: Decimal) -> Result<Cow<'_, str>, String> {
+    let text = match text.contains('\u{2212}') {
+        true => Cow::Owned(text.trim().replace('\u{2212}', "-")),
+        false => Cow::Borrowed(text.trim()),
+    };
     if !text.bytes().any(|byte| byte.is_ascii_digit()) {
         return Err(not_a_number());
     }
-    if text
-        .bytes()
-        .all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte))
-        && text.matches('.').count() <= 1
-    {
-        return match text.parse::<f64>() {
-            Ok(_) => Ok(text),
-            Err(_) => Err(not_a_number()),
-        };
+    let separator = decimal_separator(&text, is_integer, decimal)?;
+    let is_plain = |byte: u8| byte.is_ascii_digit() || b"+-.eE".contains(&byte);
+    if separator == '.' && text.bytes().all(is_plain) {
+        return Ok(text);
     }
     let unsigned = text.trim_start_matches(['-', '+']);
     let sign = &text[..text.len() - unsigned.len()];
@@ -114,39 +181,38 @@ fn normalize(text: &str, is_integer: bool) -> Result<String, String> {
     if sign.len() > 1 || !unsigned.chars().all(is_known) {
         return Err(not_a_number());
     }
-    let (digits, decimals) = match decimal_separator(unsigned, is_integer)? {
-        Some(separator) => unsigned.rsplit_once(separator).ok_or_else(not_a_number)?,
-        None => (unsigned, ""),
-    };
+    let (digits, decimals) = unsigned.rsplit_once(separator).unwrap_or((unsigned, ""));
     let digits = strip_grouping(digits)?;
     match decimals.bytes().all(|byte| byte.is_ascii_digit()) {
-        true if decimals.is_empty() => Ok(format!("{sign}{digits}")),
-        true => Ok(format!("{sign}{digits}.{decimals}")),
+        true if decimals.is_empty() => Ok(Cow::Owned(format!("{sign}{digits}"))),
+        true => Ok(Cow::Owned(format!("{sign}{digits}.{decimals}"))),
         false => Err(not_a_number()),
     }
 }
 
-/// Finds the decimal separator, if any.
-fn decimal_separator(text: &str, is_integer: bool) -> Result<Option<char>, String> {
-    let separators: Vec<char> = text
-        .chars()
-        .filter(|separator| !separator.is_ascii_digit())
-        .collect();
-    match separators.as_slice() {
-        [','] => {
-            let (before, after) = text.split_once(',').unwrap_or_default();
-            let may_group = after.len() == 3 && (1..=3).contains(&before.len()) && !before.starts_with('0');
-            match (may_group, is_integer) {
-                (false, _) => Ok(Some(',')),
-                (true, true) => Ok(None),
-                (true, false) => Err(format!(
-                    "may be {before}{after} or {before}.{after}; write it without the comma"
-                )),
-            }
-        }
-        [separator] => Ok((*separator == '.').then_some('.')),
-        [others @ .., last @ ('.' | ',')] if !others.contains(last) => Ok(Some(*last)),
-        _ => Ok(None),
+/// The decimal separator by which to read a number, which need not contain it.
+fn decimal_separator(text: &str, is_integer: bool, decimal: Decimal) -> Result<char, String> {
+    let character = |separator| match separator {
+        DecimalSeparator::Dot => '.',
+        DecimalSeparator::Comma => ',',
+    };
+    match (shape(text), decimal) {
+        (NumberShape::Plain, _) => Ok('.'),
+        (NumberShape::Shows { decimal: shown, .. }, Decimal::Given(given)) if shown != given => Err(format!(
+            "is not a number with the `decimal_separator` `{}`; correct the value or the option",
+            character(given)
+        )),
+        (NumberShape::Shows { decimal: shown, .. }, _) => Ok(character(shown)),
+        (NumberShape::Ambiguous(found), _) => decimal
+            .for_ambiguous(found, is_integer)
+            .map(character)
+            .ok_or_else(|| {
+                let (before, after) = text.split_once(character(found)).unwrap_or_default();
+                format!(
+                    "may be {before}{after} or {before}.{after}; \
+                     set `decimal_separator` (--decimal-separator) to dot or comma"
+                )
+            }),
     }
 }
 
@@ -170,7 +236,30 @@ fn strip_grouping(text: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::Decimal;
+
+    fn parse_f64(text: &str) -> Result<f64, String> {
+        super::parse_f64(text, Decimal::Unknown)
+    }
+
+    fn parse_i64(text: &str) -> Result<i64, String> {
+        super::parse_i64(text, Decimal::Unknown)
+    }
+
+    #[test]
+    fn integers_that_a_spreadsheet_has_rounded_are_rejected() {
+        for text in ["4.11111E+15", "4.11111e15", "4E+15", "1.23E+08"] {
+            assert!(parse_i64(text).unwrap_err().contains("lost digits"), "{text}");
+        }
+        for (text, expected) in [
+            ("1e+15", 1_000_000_000_000_000),
+            ("1.2E7", 12_000_000),
+            ("1.5E+3", 1_500),
+            ("4.111111111111111E+15", 4_111_111_111_111_111),
+        ] {
+            assert_eq!(parse_i64(text), Ok(expected), "{text}");
+        }
+    }
 
     #[test]
     fn grouping_and_decimal_separators_are_distinguished() {

@@ -5,7 +5,7 @@ use covey_state::catalog::{FeatureView, JoinKey};
 use covey_state::event::DELETED;
 use covey_state::{DataType, Timestamp, Value};
 
-use crate::batch::{Batch, RowLocation};
+use crate::batch::{BadRow, Batch};
 use crate::selection::{ColumnSelection, UndeclaredColumns};
 
 /// The event time column.
@@ -45,6 +45,8 @@ pub struct IngestFilter {
     event_time: Option<Timestamp>,
     /// How many rows have neither a key nor an event time, and the line of the first of them.
     skipped: (u64, u64),
+    /// Whether such rows are skipped instead of rejected.
+    skips_keyless: bool,
 }
 
 /// The rows to send, and the rejected ones with their reasons.
@@ -52,8 +54,8 @@ pub struct IngestFilter {
 pub struct FilteredBatch {
     /// The rows to send.
     pub batch: Batch,
-    /// The location of each rejected row, and the reason.
-    pub rejected: Vec<(RowLocation, String)>,
+    /// The rejected rows.
+    pub rejected: Vec<BadRow>,
 }
 
 impl IngestFilter {
@@ -63,7 +65,15 @@ impl IngestFilter {
             keys,
             event_time,
             skipped: (0, 0),
+            skips_keyless: true,
         }
+    }
+
+    /// Rejects rows with neither a key nor an event time, instead of skipping them.
+    #[must_use]
+    pub fn rejecting_keyless(mut self) -> Self {
+        self.skips_keyless = false;
+        self
     }
 
     /// Splits a batch into accepted and rejected rows.
@@ -74,20 +84,21 @@ impl IngestFilter {
             batch.names.push(EVENT_TIME.to_owned());
             batch.columns.push(vec![Value::Timestamp(at); rows]);
         }
-        let mut rejected: Vec<(RowLocation, String)> = batch
-            .bad_rows
-            .drain(..)
-            .map(|row| (row.location, row.reason))
-            .collect();
+        let mut rejected = std::mem::take(&mut batch.bad_rows);
         let mut keep = vec![true; rows];
         for (row, keep) in keep.iter_mut().enumerate() {
             let location = batch.locations[row];
-            if has_event_time && self.lacks_key_and_time(&batch, row) {
+            if has_event_time && self.skips_keyless && self.lacks_key_and_time(&batch, row) {
                 let (count, first) = self.skipped;
                 self.skipped = (count + 1, if count == 0 { location.line } else { first });
                 *keep = false;
             } else if let Some(reason) = Self::rejection_reason(&batch, row) {
-                rejected.push((location, reason));
+                let raw = batch.raw(row);
+                rejected.push(BadRow {
+                    location,
+                    reason,
+                    raw,
+                });
                 *keep = false;
             }
         }

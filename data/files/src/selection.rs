@@ -45,6 +45,12 @@ impl ColumnSelection {
         }
     }
 
+    /// Whether a rename reads the column `name` or a field nested in it.
+    pub fn renames_from(&self, name: &str) -> bool {
+        let mut sources = self.renames.iter().map(|(from, _)| from);
+        sources.any(|from| from == name || nested_path(from, name).is_some())
+    }
+
     /// The names that a file's columns have in the batch.
     pub fn names(&self, file_columns: &[String]) -> Result<ColumnMapping, FileReadError> {
         let mut names: ColumnMapping = vec![None; file_columns.len()];
@@ -133,8 +139,13 @@ impl ColumnSelection {
     }
 }
 
+/// The rest of a dotted path after its first field, if that is `field`. Field names may contain dots.
+pub(crate) fn nested_path<'a>(path: &'a str, field: &str) -> Option<&'a str> {
+    path.strip_prefix(field)?.strip_prefix('.')
+}
+
 /// Whether two names are equal, ignoring case and surrounding whitespace.
-fn matches_loosely(one: &str, other: &str) -> bool {
+pub(crate) fn matches_loosely(one: &str, other: &str) -> bool {
     one.trim().to_lowercase() == other.trim().to_lowercase()
 }
 

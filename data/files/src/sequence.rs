@@ -144,12 +144,18 @@ pub(super) fn from_array(array: &dyn Array, target: DataType) -> Result<Vec<Cell
         DataType::List(element) => element.data_type(),
         _ => DataType::Float32,
     };
-    let items = read(lists.values(), Some(element))?;
+    // A slice of lists shares the items of the whole array.
+    let first = ranges(lists.offsets()).next().map_or(0, |range| range.start);
+    let end = ranges(lists.offsets()).last().map_or(0, |range| range.end);
+    let items = read(&lists.values().slice(first, end - first), Some(element))?;
     let row = |(row, range): (usize, std::ops::Range<usize>)| {
         if lists.is_null(row) {
             return Ok(Value::Null);
         }
-        let values = items[range].iter().cloned().collect::<Result<Vec<_>, _>>()?;
+        let values = items[range.start - first..range.end - first]
+            .iter()
+            .cloned()
+            .collect::<Result<Vec<_>, _>>()?;
         build(&values, target).map_err(cell_error)
     };
     Ok(rows.enumerate().map(row).collect())

@@ -1,107 +1,116 @@
-//! Detects a tabular file's format and reads its rows in batches.
+//! Reads the rows of a tabular file of any supported format, in batches that are bounded in rows and bytes.
 
 use std::fs::File;
-use std::io::{Read, Seek};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use covey_state::Value;
 
 use crate::batch::Batch;
-use crate::error::FileReadError;
-use crate::selection::ColumnSelection;
-use crate::text_stream;
-
+use crate::cell_parser::CellParser;
 use crate::columnar::ParquetRowReader;
+use crate::constants::Constants;
+use crate::conventions::{Conventions, Survey};
 use crate::delimited::DelimitedReader;
+use crate::error::FileReadError;
+use crate::format::{detect_format, read_head};
 use crate::json_rows::JsonRowReader;
-use crate::notes::Notes;
+use crate::options::{FileFormat, ReadOptions};
+use crate::read_state::{Capacity, RawRows, ReadState};
+use crate::row_filter::EVENT_TIME;
+use crate::selection::ColumnSelection;
+use crate::text_stream::{RECORD_BYTES_MAX, decoded_bytes_max};
+use crate::workbook::Workbook;
 
-/// The hint for an unsupported file format.
-const FORMAT_HINT: &str = "use a .parquet, .csv, .tsv, .json or .jsonl file; save a spreadsheet as CSV UTF-8";
-
-enum Source {
-    Parquet(Box<ParquetRowReader>),
-    Delimited(Box<DelimitedReader>),
-    Json(Box<JsonRowReader>),
-}
+/// The memory for a reader's buffers and for a row's location.
+const BUFFER_BYTES: u64 = 1 << 20;
+const ROW_BYTES: u64 = 16;
 
 /// Reads a file in batches.
 pub struct TableFile {
+    path: PathBuf,
+    options: ReadOptions,
     source: Source,
-    selection: ColumnSelection,
-    rows_per_batch: usize,
-    notes: Notes,
-    /// Constant values for columns that the file lacks.
-    constants: Batch,
+    state: ReadState,
+    constants: Constants,
+    /// The memory of the format's reader, without the batch.
+    reader_bytes: u64,
+    is_cut: bool,
 }
 
 impl TableFile {
-    /// Opens a file, detecting its format from its magic bytes and extension.
+    /// Opens a file with the default options.
+    ///
+    /// # Errors
+    /// As [`Self::from_file`], or if the file cannot be opened.
     pub fn open(
         path: &Path,
         selection: ColumnSelection,
         rows_per_batch: usize,
     ) -> Result<Self, FileReadError> {
         let file = File::open(path).map_err(|error| FileReadError::unreadable(path, &error))?;
-        Self::from_file(file, path, selection, rows_per_batch)
+        Self::from_file(file, path, selection, ReadOptions::new(rows_per_batch))
     }
 
-    /// Like [`Self::open`], for a file that is already open.
+    /// Reads a regular file's header or metadata, but no rows. `path` is its name for messages and format detection.
+    ///
+    /// # Errors
+    /// If its format is not supported, it is corrupt, or a selected column is ambiguous or has an unreadable type.
     pub fn from_file(
-        mut file: File,
+        file: File,
         path: &Path,
         selection: ColumnSelection,
-        rows_per_batch: usize,
+        options: ReadOptions,
     ) -> Result<Self, FileReadError> {
-        let with_path = |cause: FileReadError| {
-            FileReadError::new(
-                format!("file `{}`: {}", path.display(), cause.message),
-                cause.hint,
-            )
-        };
-        let unreadable = |error| FileReadError::unreadable(path, &error);
-        let mut magic = Vec::new();
-        file.by_ref()
-            .take(4)
-            .read_to_end(&mut magic)
-            .map_err(unreadable)?;
-        file.rewind().map_err(unreadable)?;
-        let mut notes = Notes::default();
-        let source = match detect_format(path, &magic).map_err(with_path)? {
-            FileFormat::Parquet => ParquetRowReader::open(file, &selection, rows_per_batch)
-                .map(|reader| Source::Parquet(Box::new(reader))),
-            FileFormat::Delimited => text_stream::open(file)
-                .map_err(|error| FileReadError::corrupt(&error))
-                .and_then(|stream| DelimitedReader::open(stream, &selection, &mut notes))
-                .map(|reader| Source::Delimited(Box::new(reader))),
-            FileFormat::Json => text_stream::open(file)
-                .map_err(|error| FileReadError::corrupt(&error))
-                .map(|stream| Source::Json(Box::new(JsonRowReader::open(stream)))),
-        };
-        Ok(Self {
-            source: source.map_err(with_path)?,
-            selection,
-            rows_per_batch,
-            notes,
-            constants: Batch::default(),
-        })
+        Self::from_shared(Arc::new(file), path, selection, options).map_err(|cause| with_path(path, cause))
     }
 
-    /// Adds constant values, such as partition columns, for columns that the file lacks.
-    pub fn with_constants(mut self, constants: &[(String, String)]) -> Result<Self, FileReadError> {
-        self.constants = Batch::from_pairs(constants, &self.selection)?;
-        match self.constants.row_error(0) {
-            None => Ok(self),
-            Some(reason) => Err(FileReadError::new(
-                reason,
-                "declare the column with the table's type",
-            )),
-        }
+    /// Like [`Self::from_file`], but errors do not name the file.
+    pub(crate) fn from_shared(
+        file: Arc<File>,
+        path: &Path,
+        selection: ColumnSelection,
+        options: ReadOptions,
+    ) -> Result<Self, FileReadError> {
+        let is_in_table = options.fields.is_some() || options.excluded.is_some();
+        let format = match options.format.format {
+            _ if is_in_table => FileFormat::Parquet,
+            Some(format) => format,
+            None => detect_format(
+                path,
+                &read_head(&file).map_err(|error| FileReadError::corrupt(&error))?,
+            )?,
+        };
+        let constants = Constants::new(&options, &selection)?;
+        let raw_rows = match options.keep_raw {
+            false => RawRows::None,
+            true if constants.provides(EVENT_TIME) => RawRows::Invalid,
+            true => RawRows::InvalidOrUntimed,
+        };
+        let text_bytes = decoded_bytes_max(&file).min(RECORD_BYTES_MAX as u64);
+        let (source, state) = Input::File(file, format).start(selection, &options, raw_rows)?;
+        // A text record is held as bytes and as values.
+        let reader_bytes = match &source {
+            Source::Parquet(source) => source.memory_bytes(),
+            Source::Workbook(source) => source.memory_bytes(),
+            Source::Delimited(_) | Source::Json(_) => 2 * text_bytes,
+        };
+        Ok(Self {
+            path: path.to_owned(),
+            options,
+            source,
+            state,
+            constants,
+            reader_bytes,
+            is_cut: false,
+        })
     }
 
     /// The row count, if the file records it.
     pub fn rows(&self) -> Option<u64> {
         match &self.source {
             Source::Parquet(source) => source.rows,
-            Source::Delimited(_) | Source::Json(_) => None,
+            Source::Delimited(_) | Source::Json(_) | Source::Workbook(_) => None,
         }
     }
 
@@ -110,103 +119,162 @@ impl TableFile {
         matches!(self.source, Source::Parquet(_))
     }
 
-    /// The next rows, or `None` at the end.
-    pub fn next_batch(&mut self) -> Result<Option<Batch>, FileReadError> {
-        let mut next = match &mut self.source {
-            Source::Parquet(source) => source.next_batch(),
-            Source::Delimited(source) => {
-                source.next_batch(&self.selection, self.rows_per_batch, &mut self.notes)
-            }
-            Source::Json(source) => source.next_batch(&self.selection, self.rows_per_batch),
-        }?;
-        if let Some(batch) = &mut next {
-            for (name, constant) in self.constants.names.iter().zip(&self.constants.columns) {
-                if batch.column(name).is_none() {
-                    batch.names.push(name.clone());
-                    batch.columns.push(vec![constant[0].clone(); batch.rows()]);
-                }
-            }
-        }
-        Ok(next)
+    /// An estimate of the peak memory of reading, including one batch, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        let columns = self.state.selection.types.len().max(1);
+        let row_bytes = ROW_BYTES + (columns * size_of::<Value>()) as u64;
+        let values = row_bytes.saturating_mul(self.options.batch_rows as u64);
+        let parts = [self.reader_bytes, values, self.options.batch_bytes as u64];
+        parts.into_iter().fold(BUFFER_BYTES, u64::saturating_add)
     }
 
-    /// The file's columns that are not read. For JSON, those of the latest object.
+    /// The next rows, or `None` at the end.
+    ///
+    /// # Errors
+    /// If the file is corrupt or exceeds a limit. Invalid rows and values are reported in the batch.
+    pub fn next_batch(&mut self) -> Result<Option<Batch>, FileReadError> {
+        let next = self.read_batch().map_err(|cause| with_path(&self.path, cause))?;
+        Ok((next.rows() + next.bad_rows.len() > 0).then_some(next))
+    }
+
+    /// Whether the latest batch ended at the byte limit, before the row limit.
+    pub const fn is_cut(&self) -> bool {
+        self.is_cut
+    }
+
+    /// The file's columns and partition columns that are not read. For JSON, those of the latest object.
     pub fn ignored_columns(&self) -> Vec<String> {
-        let file_columns = match &self.source {
-            Source::Parquet(source) => &source.file_columns,
-            Source::Delimited(source) => &source.file_columns,
-            Source::Json(source) => source.file_columns(),
-        };
-        let names = self.selection.names(file_columns).unwrap_or_default();
-        let ignored = file_columns
-            .iter()
-            .zip(names)
-            .filter(|(name, mapped)| mapped.is_none() && !name.trim().is_empty());
-        ignored.map(|(name, _)| name.clone()).collect()
+        let (file_columns, selection) = (self.source.file_columns(), &self.state.selection);
+        let names = selection.names(file_columns).unwrap_or_default();
+        let ignored = file_columns.iter().zip(names).filter(|(name, mapped)| {
+            mapped.is_none() && !name.trim().is_empty() && !selection.renames_from(name)
+        });
+        let partitions = self
+            .constants
+            .ignored()
+            .filter(|name| !file_columns.contains(name));
+        ignored.map(|(name, _)| name).chain(partitions).cloned().collect()
     }
 
     /// Notes on input skipped so far, one sentence per kind.
     pub fn notes(&self) -> Vec<String> {
-        self.notes.messages()
+        self.state.notes.messages()
     }
-}
 
-enum FileFormat {
-    Parquet,
-    Delimited,
-    Json,
-}
-
-/// Whether the path has a supported extension.
-pub fn is_table(path: &Path) -> bool {
-    by_extension(&extension(path)).is_some()
-}
-
-/// The extension in lower case, without `.gz`.
-fn extension(path: &Path) -> String {
-    let name = path
-        .file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .to_lowercase();
-    let name = name.strip_suffix(".gz").unwrap_or(&name);
-    name.rsplit_once('.')
-        .map_or("", |(_, extension)| extension)
-        .to_owned()
-}
-
-fn by_extension(extension: &str) -> Option<FileFormat> {
-    match extension {
-        "parquet" => Some(FileFormat::Parquet),
-        "csv" | "tsv" | "tab" | "txt" | "psv" => Some(FileFormat::Delimited),
-        "json" | "jsonl" | "ndjson" => Some(FileFormat::Json),
-        _ => None,
-    }
-}
-
-/// Detects the format from the magic bytes, or else the extension.
-fn detect_format(path: &Path, magic: &[u8]) -> Result<FileFormat, FileReadError> {
-    match magic {
-        b"PAR1" => return Ok(FileFormat::Parquet),
-        b"PK\x03\x04" => return Err(FileReadError::new("it is a workbook or an archive", FORMAT_HINT)),
-        b"\x28\xb5\x2f\xfd" => {
-            return Err(FileReadError::new(
-                "it is compressed with zstd",
-                "decompress it with `zstd -d`, or use gzip",
-            ));
+    /// Whether the header or the first object has a selected column.
+    pub(crate) fn has_selected_columns(mut self) -> Result<bool, FileReadError> {
+        if self.is_parquet() {
+            return Ok(self.ignored_columns().len() < self.source.file_columns().len());
         }
-        _ => {}
+        Ok(!self.read_batch()?.names.is_empty())
     }
-    let extension = extension(path);
-    match by_extension(&extension) {
-        Some(FileFormat::Parquet) if magic.starts_with(text_stream::GZIP) => Err(FileReadError::new(
-            "it is compressed with gzip",
-            "decompress it with `gunzip`",
-        )),
-        Some(kind) => Ok(kind),
-        None => Err(FileReadError::new(
-            format!("it has the extension `{extension}`"),
-            FORMAT_HINT,
-        )),
+
+    fn read_batch(&mut self) -> Result<Batch, FileReadError> {
+        if let Source::Workbook(workbook) = &self.source {
+            let (sheet, note) = workbook.extract(self.options.format.sheet.as_deref())?;
+            let (selection, raw_rows) = (self.state.selection.clone(), self.state.raw_rows);
+            (self.source, self.state) =
+                Input::Sheet(Arc::new(sheet)).start(selection, &self.options, raw_rows)?;
+            self.state.notes.general.extend(note);
+        }
+        let mut capacity = Capacity::new(self.options.batch_rows, self.options.batch_bytes);
+        let mut batch = self.source.next_batch(&mut self.state, &mut capacity)?;
+        self.state.parser.check()?;
+        self.is_cut = capacity.is_cut();
+        let file_columns = self.source.file_columns();
+        self.constants
+            .fill(&mut batch, file_columns, &mut self.state.notes)?;
+        Ok(batch)
+    }
+}
+
+fn with_path(path: &Path, cause: FileReadError) -> FileReadError {
+    FileReadError::new(
+        format!("file `{}`: {}", path.display(), cause.message),
+        cause.hint,
+    )
+}
+
+/// Data that can be read more than once.
+#[derive(Clone)]
+enum Input {
+    File(Arc<File>, FileFormat),
+    /// The cells that [`Workbook::extract`] has written.
+    Sheet(Arc<File>),
+}
+
+impl Input {
+    /// Starts the pass that yields rows.
+    fn start(
+        self,
+        selection: ColumnSelection,
+        options: &ReadOptions,
+        raw_rows: RawRows,
+    ) -> Result<(Source, ReadState), FileReadError> {
+        let (input, surveyed, survey_options) = (self.clone(), selection.clone(), options.clone());
+        let parser = CellParser::for_file(
+            Conventions::UNKNOWN.with_options(&options.format),
+            Box::new(move || input.survey(surveyed, &survey_options)),
+        );
+        let mut state = ReadState::new(selection, parser);
+        state.raw_rows = raw_rows;
+        Ok((self.open(&mut state, options)?, state))
+    }
+
+    fn survey(&self, selection: ColumnSelection, options: &ReadOptions) -> Result<Survey, FileReadError> {
+        let mut state = ReadState::new(selection, CellParser::surveying());
+        let mut source = self.open(&mut state, options)?;
+        loop {
+            let mut capacity = Capacity::new(options.batch_rows, options.batch_bytes);
+            source.next_batch(&mut state, &mut capacity)?;
+            if !capacity.is_full() {
+                return Ok(state.parser.into_survey());
+            }
+        }
+    }
+
+    fn open(&self, state: &mut ReadState, options: &ReadOptions) -> Result<Source, FileReadError> {
+        Ok(match self {
+            Self::File(file, FileFormat::Parquet) => {
+                Source::Parquet(Box::new(ParquetRowReader::open(file, &state.selection, options)?))
+            }
+            Self::File(file, FileFormat::Csv) => {
+                Source::Delimited(Box::new(DelimitedReader::open(file, &options.format, state)?))
+            }
+            Self::File(file, FileFormat::Json) => {
+                Source::Json(Box::new(JsonRowReader::open(file, &state.selection)?))
+            }
+            Self::File(file, FileFormat::Xlsx) => Source::Workbook(Workbook::open(file)?),
+            Self::Sheet(file) => Source::Delimited(Box::new(DelimitedReader::open_sheet(file, state)?)),
+        })
+    }
+}
+
+enum Source {
+    Parquet(Box<ParquetRowReader>),
+    Delimited(Box<DelimitedReader>),
+    Json(Box<JsonRowReader>),
+    /// A workbook whose sheet is extracted when the first batch is read.
+    Workbook(Workbook),
+}
+
+impl Source {
+    /// Reads rows until `capacity` is full or the file ends.
+    fn next_batch(&mut self, state: &mut ReadState, capacity: &mut Capacity) -> Result<Batch, FileReadError> {
+        match self {
+            Self::Parquet(source) => source.next_batch(&mut state.parser, capacity),
+            Self::Delimited(source) => source.next_batch(state, capacity),
+            Self::Json(source) => source.next_batch(state, capacity),
+            Self::Workbook(_) => Ok(Batch::default()),
+        }
+    }
+
+    fn file_columns(&self) -> &[String] {
+        match self {
+            Self::Parquet(source) => &source.file_columns,
+            Self::Delimited(source) => &source.file_columns,
+            Self::Json(source) => source.file_columns(),
+            Self::Workbook(_) => &[],
+        }
     }
 }

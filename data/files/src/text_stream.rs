@@ -5,11 +5,18 @@
 
 use std::borrow::Cow;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::MultiGzDecoder;
+
+use crate::FileReadError;
+
+/// The maximum size of a CSV row or a JSON object.
+pub(super) const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// The gzip magic bytes.
 pub(super) const GZIP: &[u8] = &[0x1f, 0x8b];
@@ -17,15 +24,56 @@ pub(super) const GZIP: &[u8] = &[0x1f, 0x8b];
 /// A decoded text stream.
 pub(super) type TextStream = Box<dyn Read + Send>;
 
-/// Opens a text file.
-pub(super) fn open(mut file: File) -> io::Result<TextStream> {
-    let mut first = Vec::new();
-    file.by_ref().take(2).read_to_end(&mut first)?;
-    file.rewind()?;
-    let decompressed: TextStream = if first == GZIP {
-        Box::new(MultiGzDecoder::new(file))
+/// Reads a file without using the file's own offset, so that several passes can be open at once.
+pub(super) struct FileCursor {
+    file: Arc<File>,
+    offset: u64,
+}
+
+impl FileCursor {
+    pub(super) fn new(file: &Arc<File>) -> Self {
+        Self::at(file, 0)
+    }
+
+    pub(super) fn at(file: &Arc<File>, offset: u64) -> Self {
+        Self {
+            file: Arc::clone(file),
+            offset,
+        }
+    }
+}
+
+impl Read for FileCursor {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(buffer, self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}
+
+/// Starts a pass over a text file.
+pub(super) fn open(file: &Arc<File>) -> Result<TextStream, FileReadError> {
+    decode(FileCursor::new(file)).map_err(|error| FileReadError::corrupt(&error))
+}
+
+/// An upper bound for the size of a file's decoded text.
+pub(super) fn decoded_bytes_max(file: &File) -> u64 {
+    let mut magic = [0; 2];
+    let is_gzip = file.read_exact_at(&mut magic, 0).is_ok() && magic.starts_with(GZIP);
+    match file.metadata() {
+        // Two bytes of UTF-16 can take three in UTF-8.
+        Ok(metadata) if !is_gzip => metadata.len().saturating_add(metadata.len() / 2),
+        _ => u64::MAX,
+    }
+}
+
+/// Decodes the bytes of a text file.
+pub(super) fn decode(bytes: impl Read + Send + 'static) -> io::Result<TextStream> {
+    let mut bytes = BufReader::new(bytes);
+    let decompressed: TextStream = if bytes.fill_buf()?.starts_with(GZIP) {
+        Box::new(MultiGzDecoder::new(bytes))
     } else {
-        Box::new(file)
+        Box::new(bytes)
     };
     let mut decompressed = BufReader::new(decompressed);
     let encoding = detect_utf16(decompressed.fill_buf()?);
@@ -63,9 +111,8 @@ mod tests {
     fn read(bytes: &[u8]) -> String {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(bytes).unwrap();
-        file.rewind().unwrap();
         let mut all = Vec::new();
-        open(file).unwrap().read_to_end(&mut all).unwrap();
+        open(&Arc::new(file)).unwrap().read_to_end(&mut all).unwrap();
         decode_text(&all).0.into_owned()
     }
 

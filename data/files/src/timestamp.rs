@@ -10,19 +10,63 @@ use covey_state::Timestamp;
 use jiff::civil::DateTime;
 use jiff::{SignedDuration, Span};
 
+use crate::options::DateOrder;
+
 /// The Unix epoch.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
+/// What a date shows about the order of day and month. The character is its separator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DateShape {
+    /// The order does not matter, or it is not a numeric date that ends with the year.
+    Neutral,
+    /// It is valid in both orders.
+    Ambiguous(char),
+    /// It can only be read in this order.
+    Shows(DateOrder, char),
+}
+
+/// Classifies a text, which may not be a valid timestamp.
+pub(crate) fn shape(text: &str) -> DateShape {
+    let is_other = |character: char| !character.is_ascii_digit();
+    let text = text.trim_start_matches(is_other);
+    let mut fields = text.split(is_other);
+    let (Some(first), Some(second), Some(year)) = (fields.next(), fields.next(), fields.next()) else {
+        return DateShape::Neutral;
+    };
+    let separator = text[first.len()..].chars().next().unwrap_or_default();
+    if first.len() > 2 || year.len() != 4 || !"-/. ".contains(separator) {
+        return DateShape::Neutral;
+    }
+    match (first.parse::<u8>(), second.parse::<u8>()) {
+        (Ok(one @ 1..=12), Ok(other @ 1..=12)) if one != other => DateShape::Ambiguous(separator),
+        (Ok(13..), Ok(1..=12)) => DateShape::Shows(DateOrder::DayFirst, separator),
+        (Ok(1..=12), Ok(13..)) => DateShape::Shows(DateOrder::MonthFirst, separator),
+        _ => DateShape::Neutral,
+    }
+}
+
 /// Parses a timestamp. The error is worded to follow the quoted input in a sentence.
 pub fn parse(text: &str) -> Result<Timestamp, String> {
+    parse_in_order(text, None)
+}
+
+/// Like [`parse`], with the order of day and month in dates that end with the year.
+pub(crate) fn parse_in_order(text: &str, order: Option<DateOrder>) -> Result<Timestamp, String> {
     let text = text.trim();
+    if let Some(utc) = calendar::parse_iso(text.strip_suffix('Z').unwrap_or(text)) {
+        return since_epoch(utc, 0);
+    }
     if let Some(parsed) = numeric::parse(text) {
         return parsed;
     }
     let (local, zone) = zone::split(text)?;
-    let local = calendar::parse(local)?;
-    let seconds = i64::from(zone.offset(local)?.seconds());
-    let since_epoch = local.duration_since(EPOCH) - SignedDuration::from_secs(seconds);
+    let local = calendar::parse(local, order)?;
+    since_epoch(local, zone.offset(local)?.seconds())
+}
+
+fn since_epoch(local: DateTime, offset_seconds: i32) -> Result<Timestamp, String> {
+    let since_epoch = local.duration_since(EPOCH) - SignedDuration::from_secs(offset_seconds.into());
     i64::try_from(since_epoch.as_micros())
         .map(Timestamp::from_micros)
         .map_err(|_| "is out of range".to_owned())

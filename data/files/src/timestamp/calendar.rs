@@ -2,6 +2,8 @@
 
 use jiff::civil::{Date, DateTime, Time};
 
+use crate::options::DateOrder;
+
 const MONTHS: [&str; 12] = [
     "january",
     "february",
@@ -26,8 +28,36 @@ const WEEKDAYS: [&str; 7] = [
     "sunday",
 ];
 
+/// Parses the most common format, `2024-03-04T08:30:00` with an optional fraction, without allocating.
+pub(super) fn parse_iso(text: &str) -> Option<DateTime> {
+    let (clock, fraction) = text.split_at_checked(19)?;
+    let matches_pattern = |(byte, expected): (u8, u8)| match expected {
+        b'0' => byte.is_ascii_digit(),
+        b'T' => matches!(byte, b'T' | b' '),
+        _ => byte == expected,
+    };
+    if !clock
+        .bytes()
+        .zip("0000-00-00T00:00:00".bytes())
+        .all(matches_pattern)
+    {
+        return None;
+    }
+    let nanoseconds = match fraction.strip_prefix('.') {
+        None if fraction.is_empty() => 0,
+        Some(digits) if is_digits(digits, digits.len()) => {
+            let missing = 9_u32.checked_sub(u32::try_from(digits.len()).ok()?)?;
+            digits.parse::<i32>().ok()? * 10_i32.pow(missing)
+        }
+        _ => return None,
+    };
+    let part = |from: usize| clock[from..from + 2].parse::<i8>().ok();
+    let date = Date::new(clock[..4].parse().ok()?, part(5)?, part(8)?).ok()?;
+    Some(date.to_datetime(Time::new(part(11)?, part(14)?, part(17)?, nanoseconds).ok()?))
+}
+
 /// Parses a local date and time. A date alone means midnight.
-pub(super) fn parse(text: &str) -> Result<DateTime, String> {
+pub(super) fn parse(text: &str, order: Option<DateOrder>) -> Result<DateTime, String> {
     let text = with_space_before_time(text);
     let mut words: Vec<&str> = text
         .split_whitespace()
@@ -53,7 +83,7 @@ pub(super) fn parse(text: &str) -> Result<DateTime, String> {
         [time, meridiem] => parse_time(&format!("{time}{meridiem}"))?,
         _ => return Err(invalid_timestamp()),
     };
-    Ok(parse_date(&date.join("-"))?.to_datetime(time))
+    Ok(parse_date(&date.join("-"), order)?.to_datetime(time))
 }
 
 /// The error for an unrecognized format.
@@ -92,7 +122,7 @@ fn name_index(word: &str, names: &[&str]) -> Option<i8> {
     i8::try_from(position + 1).ok()
 }
 
-fn parse_date(text: &str) -> Result<Date, String> {
+fn parse_date(text: &str, order: Option<DateOrder>) -> Result<Date, String> {
     let date = |year: &str, month: i8, day: &str| match (year.len(), year.parse(), day.parse()) {
         (4, Ok(year), Ok(day)) => Date::new(year, month, day).map_err(|_| invalid_timestamp()),
         (2, Ok(_), Ok(_)) => Err("has a two-digit year; write all four digits, as in 2024-03-04".to_owned()),
@@ -122,6 +152,18 @@ fn parse_date(text: &str) -> Result<Date, String> {
     }
     if first.len() == 4 {
         return date(first, number(second).ok_or_else(invalid_timestamp)?, third);
+    }
+    if let Some(order) = order {
+        let (month, day, name) = match order {
+            DateOrder::DayFirst => (second, first, "dmy"),
+            DateOrder::MonthFirst => (first, second, "mdy"),
+        };
+        return match number(month).ok_or_else(invalid_timestamp)? {
+            13.. => Err(format!(
+                "is not a date in the `date_order` {name}; correct the value or the option"
+            )),
+            month => date(third, month, day),
+        };
     }
     match (number(first), number(second)) {
         (Some(day), Some(month @ 1..=12)) if day > 12 || day == month => date(third, month, first),

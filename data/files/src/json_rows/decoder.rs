@@ -1,0 +1,108 @@
+//! Builds batches from single JSON objects, such as messages and replayed dead letters.
+
+use serde_json::{Map, Value as Json};
+
+use super::fields::{self, SelectedFields};
+use super::mapper::{Fields, ObjectMapper};
+use crate::batch::{BadRow, Batch, RowLocation};
+use crate::cell_parser::CellParser;
+use crate::conventions::{Conventions, Decimal};
+use crate::options::FormatOptions;
+use crate::selection::ColumnSelection;
+
+/// Builds a batch from one object at a time. An invalid object affects only its own row.
+///
+/// The source of a rename may be a dotted path, and may start with the name of an `extra` value such as `$key`.
+pub struct RowDecoder {
+    fields: SelectedFields,
+    mapper: ObjectMapper,
+    parser: CellParser,
+    batch: Batch,
+    bytes: usize,
+}
+
+impl RowDecoder {
+    /// A decoder for messages. Only `options` can settle an ambiguous number or date in a string.
+    pub fn new(selection: ColumnSelection, options: &FormatOptions) -> Self {
+        Self::with_conventions(selection, Conventions::UNKNOWN.with_options(options))
+    }
+
+    /// A decoder for the [`BadRow::raw`] of a file's rows. It rejects every ambiguous number that `options` do not settle, because
+    /// the rest of the file is not known.
+    pub fn for_replay(selection: ColumnSelection, options: &FormatOptions) -> Self {
+        let unsettled = Conventions {
+            decimal: Decimal::Conflicting,
+            ..Conventions::UNKNOWN
+        };
+        Self::with_conventions(selection, unsettled.with_options(options))
+    }
+
+    fn with_conventions(selection: ColumnSelection, conventions: Conventions) -> Self {
+        Self {
+            fields: SelectedFields::new(&selection),
+            mapper: ObjectMapper::new(selection),
+            parser: CellParser::isolated(conventions),
+            batch: Batch::default(),
+            bytes: 0,
+        }
+    }
+
+    /// Adds the text of an object, without parsing its unselected fields.
+    pub fn push_bytes(&mut self, location: RowLocation, text: &[u8], extra: &[(&str, &Json)]) {
+        let added = match self.fields.parse(text) {
+            Ok(parsed) => self.add(location, &fields::borrowed(&parsed), extra),
+            Err(error) => Err(format!("it is not a JSON object ({error})")),
+        };
+        if let Err(reason) = added {
+            self.reject(location, reason, &String::from_utf8_lossy(text));
+        }
+    }
+
+    /// Adds a value, which must be an object.
+    pub fn push_value(&mut self, location: RowLocation, value: &Json, extra: &[(&str, &Json)]) {
+        match value {
+            Json::Object(object) => self.push_object(location, object, extra),
+            other => self.reject(location, "it is not a JSON object".to_owned(), &other.to_string()),
+        }
+    }
+
+    /// Adds an object.
+    pub fn push_object(
+        &mut self,
+        location: RowLocation,
+        object: &Map<String, Json>,
+        extra: &[(&str, &Json)],
+    ) {
+        let fields: Vec<(&str, &Json)> = object.iter().map(|(key, value)| (key.as_str(), value)).collect();
+        if let Err(reason) = self.add(location, &fields, extra) {
+            self.reject(location, reason, &Json::Object(object.clone()).to_string());
+        }
+    }
+
+    /// The [`Batch::bytes`] of the rows so far.
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes the rows so far. A batch has all columns that occurred in it or in an earlier one.
+    pub fn finish(&mut self) -> Batch {
+        let next = Batch::with_columns(self.batch.names.clone());
+        self.bytes = 0;
+        std::mem::replace(&mut self.batch, next)
+    }
+
+    fn add(&mut self, location: RowLocation, object: &Fields<'_>, extra: &Fields<'_>) -> Result<(), String> {
+        let added = self
+            .mapper
+            .add((location, &mut self.batch), object, extra, &mut self.parser);
+        added.map_err(|error| error.message)?;
+        self.bytes += self.batch.last_row_bytes();
+        Ok(())
+    }
+
+    fn reject(&mut self, location: RowLocation, reason: String, text: &str) {
+        let row = BadRow::malformed(location, reason, text);
+        self.bytes += row.raw.len();
+        self.batch.bad_rows.push(row);
+    }
+}
