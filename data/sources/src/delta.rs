@@ -1,199 +1,225 @@
-//! Lists the data files of a Delta table's latest version, from its last checkpoint and later commits.
+//! Reads Delta Lake tables. Delta Kernel resolves the log, its checkpoints, the protocol and deletion vectors; `covey-files`
+//! reads the data files.
 //!
-//! Implements reader version 1 of the Delta Transaction Log Protocol, and the version 3 features that leave data files readable
-//! on their own.
+//! Invariant: the kernel sees only the table's directory, whatever the log says.
 
-use std::collections::BTreeMap;
+mod actions;
+mod engine;
+mod layout;
+mod object_adapter;
 
+use std::sync::Arc;
+
+use async_trait::async_trait;
 use covey_files::FileReadError;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use delta_kernel::engine::arrow_data::EngineDataArrowExt as _;
+use delta_kernel::log_segment::LogSegment;
+use delta_kernel::scan::StatsOptions;
+use delta_kernel::{Engine, KernelError, KernelResult, SnapshotRef, Version};
 
-use crate::records;
-use crate::store::{FILES_MAX, Store};
-use crate::table::{DataFile, require_lake};
+use self::actions::CommitActions;
+use self::layout::Layout;
+use crate::store::{DELTA_LOG, FILES_MAX, Store};
+use crate::table::{COMMITS_MAX, Commit, DataFile, Snapshot, TableLog, TableVersion};
 
-const LOG: &str = "_delta_log";
-/// The checkpoint columns to read.
-const COLUMNS: &[&str] = &[
-    "add.path",
-    "add.partitionValues",
-    "add.deletionVector",
-    "metaData.configuration",
-    "protocol",
-];
-/// Reader features that a table may require. The first two must not be in use.
-const ACCEPTED_FEATURES: [&str; 6] = [
-    "deletionVectors",
-    "columnMapping",
-    "timestampNtz",
-    "typeWidening",
-    "vacuumProtocolCheck",
-    "variantType",
-];
+/// What the stamp of every Delta version starts with.
+const STAMP_PREFIX: &str = "delta ";
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Action {
-    add: Option<File>,
-    remove: Option<File>,
-    meta_data: Option<Metadata>,
-    protocol: Option<Protocol>,
+/// The transaction log of a directory that may be a Delta table.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    store: Arc<Store>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct File {
-    path: String,
-    partition_values: Option<BTreeMap<String, Option<String>>>,
-    deletion_vector: Option<IgnoredAny>,
+/// One version of a Delta table.
+#[derive(Debug)]
+struct DeltaSnapshot {
+    kernel: SnapshotRef,
+    version: TableVersion,
+    layout: Arc<Layout>,
 }
 
-#[derive(Default, Deserialize)]
-struct Metadata {
-    #[serde(default)]
-    configuration: BTreeMap<String, Option<String>>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Protocol {
-    reader_features: Option<Vec<String>>,
-}
-
-#[derive(Default)]
-struct Snapshot {
-    files: BTreeMap<String, File>,
-    metadata: Metadata,
-    protocol: Protocol,
-}
-
-/// Lists the table's data files; `None` if the directory is not a Delta table.
-pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, FileReadError> {
-    let log = store.list(LOG).await?;
-    if log.is_empty() {
-        return Ok(None);
+impl Reader {
+    pub(crate) const fn new(store: Arc<Store>) -> Self {
+        Self { store }
     }
-    require_lake(store, "Delta")?;
-    let log = Log::from_paths(log.iter().map(|entry| entry.path.as_str()));
-    let mut snapshot = Snapshot::default();
-    let mut checkpoints = log.checkpoints.iter().rev();
-    let checkpoint = checkpoints.find(|((_, parts), found)| *parts == found.len());
-    for path in checkpoint.into_iter().flat_map(|(_, parts)| parts) {
-        let actions = records::from_parquet(store.bytes(path).await?, COLUMNS).await;
-        snapshot.apply(actions.map_err(|error| store.corrupt_error(path, &error))?);
-    }
-    let first = checkpoint.map_or(0, |((version, _), _)| version.saturating_add(1));
-    for ((version, path), expected) in log.commits.range(first..).zip(first..) {
-        if *version != expected {
-            let reason = format!("version {expected} is missing before it, and no V1 checkpoint replaces it");
-            return Err(store.corrupt_error(path, &reason));
+
+    /// Loads a version, or the latest one. `None` if the log does not have it.
+    async fn load(&self, at: Option<Version>) -> Result<Option<DeltaSnapshot>, FileReadError> {
+        if self.store.some_names(DELTA_LOG, 1).await?.is_empty() {
+            return Ok(None);
         }
-        let bytes = store.bytes(path).await?;
-        let actions: Result<_, _> = serde_json::Deserializer::from_slice(&bytes).into_iter().collect();
-        snapshot.apply(actions.map_err(|error| store.corrupt_error(path, &error))?);
-    }
-    if let Some(unsupported) = snapshot.unsupported_feature() {
-        let message = format!(
-            "the Delta table `{}` has {unsupported}, which Covey does not read",
-            store.directory
-        );
-        return Err(FileReadError::new(
-            message,
-            "write its rows to a table without that feature, or to Parquet files",
-        ));
-    }
-    let files = snapshot
-        .files
-        .into_values()
-        .map(|file| file.into_data_file(store));
-    files.collect::<Result<_, _>>().map(Some)
-}
-
-/// The files of a transaction log.
-#[derive(Default)]
-struct Log<'a> {
-    commits: BTreeMap<u64, &'a str>,
-    /// Keyed by version and expected number of parts.
-    checkpoints: BTreeMap<(u64, usize), Vec<&'a str>>,
-}
-
-impl<'a> Log<'a> {
-    fn from_paths(paths: impl Iterator<Item = &'a str>) -> Self {
-        let mut log = Self::default();
-        for path in paths {
-            let segments: Vec<&str> = path[LOG.len() + 1..].split('.').collect();
-            let Ok(version) = segments[0].parse() else {
-                continue;
+        let loaded = engine::run(&self.store, move |engine| {
+            let builder = delta_kernel::Snapshot::builder_for(engine::ROOT);
+            let built = match at {
+                Some(version) => builder.at_version(version).build(engine),
+                None => builder.build(engine),
             };
-            let parts = match segments[1..] {
-                ["json"] => {
-                    log.commits.insert(version, path);
-                    None
-                }
-                ["checkpoint", "parquet"] => Some(1),
-                ["checkpoint", _, parts, "parquet"] => parts.parse().ok(),
-                _ => None,
-            };
-            if let Some(parts) = parts {
-                log.checkpoints.entry((version, parts)).or_default().push(path);
+            match built {
+                Err(error) if at.is_some() && is_expired(&error) => Ok(None),
+                Err(error) if matches!(error.without_backtrace(), KernelError::EmptyLog) => Ok(None),
+                built => built.map(Some),
             }
-        }
-        log
+        });
+        let Some(kernel) = loaded.await? else {
+            return Ok(None);
+        };
+        let number = kernel.version().cast_signed();
+        let stamp = stamp(&self.store, number).await?;
+        let layout = Layout::new(Arc::clone(&self.store), &kernel);
+        Ok(Some(DeltaSnapshot {
+            version: TableVersion {
+                table: kernel.table_configuration().metadata().id().to_owned(),
+                number,
+                schema: layout.digest(),
+                stamp: stamp.unwrap_or_else(|| STAMP_PREFIX.to_owned()),
+            },
+            layout: Arc::new(layout),
+            kernel,
+        }))
     }
 }
 
-impl Snapshot {
-    /// Applies one commit. It may remove a file and add it again, in any order.
-    fn apply(&mut self, actions: Vec<Action>) {
-        for removed in actions.iter().filter_map(|action| action.remove.as_ref()) {
-            self.files.remove(&removed.path);
-        }
-        for action in actions {
-            self.files
-                .extend(action.add.map(|file| (file.path.clone(), file)));
-            if let Some(metadata) = action.meta_data {
-                self.metadata = metadata;
-            }
-            if let Some(protocol) = action.protocol {
-                self.protocol = protocol;
-            }
-        }
+#[async_trait]
+impl TableLog for Reader {
+    async fn latest(&self) -> Result<Option<Box<dyn Snapshot>>, FileReadError> {
+        Ok(self.load(None).await?.map(DeltaSnapshot::boxed))
     }
 
-    /// Describes anything that prevents reading the data files on their own.
-    fn unsupported_feature(&self) -> Option<String> {
-        let mapping = self.metadata.configuration.get("delta.columnMapping.mode");
-        if mapping
-            .and_then(Option::as_deref)
-            .is_some_and(|mode| mode != "none")
-        {
-            return Some("column mapping".to_owned());
+    async fn at(&self, version: &TableVersion) -> Result<Option<Box<dyn Snapshot>>, FileReadError> {
+        if !version.stamp.starts_with(STAMP_PREFIX) {
+            return Ok(None);
         }
-        if self.files.values().any(|file| file.deletion_vector.is_some()) {
-            return Some("deletion vectors".to_owned());
-        }
-        if self.files.len() > FILES_MAX {
-            return Some(format!("more than {FILES_MAX} files"));
-        }
-        let mut features = self.protocol.reader_features.iter().flatten();
-        let unknown = features.find(|feature| !ACCEPTED_FEATURES.contains(&feature.as_str()));
-        unknown.map(|feature| format!("the feature `{feature}`"))
+        let loaded = self.load(Some(version.number.cast_unsigned())).await?;
+        Ok(loaded
+            .filter(|it| it.version == *version)
+            .map(DeltaSnapshot::boxed))
+    }
+
+    async fn is_latest(&self, version: &TableVersion) -> Result<bool, FileReadError> {
+        // Log cleanup deletes the oldest commits first. So if this one still exists, its successor was not just deleted.
+        Ok(version.stamp.starts_with(STAMP_PREFIX)
+            && stamp(&self.store, version.number.saturating_add(1))
+                .await?
+                .is_none()
+            && stamp(&self.store, version.number).await?.as_ref() == Some(&version.stamp))
     }
 }
 
-impl File {
-    fn into_data_file(self, store: &Store) -> Result<DataFile, FileReadError> {
-        let path = percent_encoding::percent_decode_str(&self.path).decode_utf8();
-        let path = path.ok().filter(|path| !path.contains(":/"));
-        let constants = self.partition_values.into_iter().flatten();
-        // An empty string also means null.
-        let constants =
-            constants.filter_map(|(name, text)| Some((name, text.filter(|text| !text.is_empty())?)));
-        Ok(DataFile {
-            path: path.ok_or_else(|| store.outside_error(&self.path))?.into_owned(),
-            version: String::new(),
-            constants: constants.collect(),
+impl DeltaSnapshot {
+    fn boxed(self) -> Box<dyn Snapshot> {
+        Box::new(self)
+    }
+}
+
+#[async_trait]
+impl Snapshot for DeltaSnapshot {
+    fn version(&self) -> &TableVersion {
+        &self.version
+    }
+
+    fn columns(&self) -> Vec<String> {
+        self.layout.column_names()
+    }
+
+    async fn files(&self) -> Result<Vec<DataFile>, FileReadError> {
+        let (kernel, layout) = (Arc::clone(&self.kernel), Arc::clone(&self.layout));
+        engine::run(&self.layout.store, move |engine| {
+            list_files(engine, kernel, &layout)
         })
+        .await
+    }
+
+    async fn commits_since(&self, base: &TableVersion) -> Result<Option<Vec<Commit>>, FileReadError> {
+        let store = &self.layout.store;
+        let count = usize::try_from(self.version.number.saturating_sub(base.number));
+        if base.table != self.version.table || !count.is_ok_and(|count| count <= COMMITS_MAX) {
+            return Ok(None);
+        }
+        // The log may have been restored from a backup and continued differently.
+        if stamp(store, base.number)
+            .await?
+            .is_some_and(|stamp| stamp != base.stamp)
+        {
+            return Ok(None);
+        }
+        if base.number == self.version.number {
+            return Ok(Some(Vec::new()));
+        }
+        let versions = (base.number.cast_unsigned() + 1, self.kernel.version());
+        let (kernel, layout) = (Arc::clone(&self.kernel), Arc::clone(&self.layout));
+        engine::run(store, move |engine| {
+            // Building a scan checks that the protocol is supported.
+            kernel.scan_builder().build()?;
+            match read_commits(engine, versions, &layout) {
+                Err(error) if is_expired(&error) => Ok(None),
+                commits => commits,
+            }
+        })
+        .await
     }
 }
+
+/// Identifies the content of a commit file; `None` if it does not exist.
+async fn stamp(store: &Store, number: i64) -> Result<Option<String>, FileReadError> {
+    let entry = store.head(&format!("{DELTA_LOG}/{number:020}.json")).await?;
+    Ok(entry.map(|entry| format!("{STAMP_PREFIX}{}", entry.version)))
+}
+
+/// Whether the log no longer has the requested versions.
+fn is_expired(error: &KernelError) -> bool {
+    matches!(
+        error.without_backtrace(),
+        KernelError::EmptyLog
+            | KernelError::MissingVersion(_)
+            | KernelError::StartVersionNotFound { .. }
+            | KernelError::FileNotFound(_)
+    )
+}
+
+fn list_files(engine: &dyn Engine, snapshot: SnapshotRef, layout: &Layout) -> KernelResult<Vec<DataFile>> {
+    let scan = snapshot.scan_builder().with_stats(StatsOptions::none());
+    let scan = scan.without_row_transforms().build()?;
+    let mut files = Vec::new();
+    for metadata in scan.scan_metadata(engine)? {
+        let rows = metadata?.scan_files.apply_selection_vector()?;
+        for action in actions::scanned_files(rows.try_into_record_batch()?)? {
+            files.push(layout.data_file(action)?);
+        }
+        if files.len() > FILES_MAX {
+            return Err(KernelError::generic(format!(
+                "it has more than {FILES_MAX} files"
+            )));
+        }
+    }
+    Ok(files)
+}
+
+/// Reads an inclusive range of commits. `None` if they list too many files, or their effect on the rows is unclear.
+fn read_commits(
+    engine: &dyn Engine,
+    (first, last): (Version, Version),
+    layout: &Layout,
+) -> KernelResult<Option<Vec<Commit>>> {
+    let log = engine::url(&format!("{DELTA_LOG}/"))?;
+    let segment = LogSegment::for_table_changes(engine.storage_handler().as_ref(), log, first, last)?;
+    let (schema, json) = (actions::commit_schema()?, engine.json_handler());
+    let (mut commits, mut files) = (Vec::new(), 0);
+    for file in &segment.listed.ascending_commit_files {
+        let mut actions = CommitActions::default();
+        for batch in json.read_json_files(std::slice::from_ref(&file.location), Arc::clone(&schema), None)? {
+            files += actions.extend(batch?.try_into_record_batch()?)?;
+            if files > FILES_MAX {
+                return Ok(None);
+            }
+        }
+        match layout.commits(file.version, actions)? {
+            Some(parts) => commits.extend(parts),
+            None => return Ok(None),
+        }
+    }
+    Ok(Some(commits))
+}
+
+#[cfg(test)]
+mod tests;

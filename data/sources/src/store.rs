@@ -343,11 +343,6 @@ fn resolve_root(directory: &StorageLocation) -> Result<StorageLocation, FileRead
     }
 }
 
-/// Whether a file or directory holds a writer's markers or temporary data. As in Spark, `_column=value` is a partition.
-fn is_hidden(name: &str, is_directory: bool) -> bool {
-    name.starts_with('.') || (name.starts_with('_') && !(is_directory && name.contains('=')))
-}
-
 fn join_path(directory: &str, name: &str) -> String {
     match (directory.trim_end_matches('/'), name) {
         (parent, "") if !parent.is_empty() => parent.to_owned(),

@@ -41,6 +41,8 @@ pub struct Listing {
 /// A file that is not read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SkippedFile {
+    /// Relative to the directory.
+    pub path: String,
     /// Its name for messages.
     pub name: String,
     /// Why it is not read.

@@ -8,8 +8,9 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
+use covey_files::is_marker;
 
-use super::{Contents, DELTA_LOG, Entry, FILES_MAX, is_hidden, join_path};
+use super::{Contents, DELTA_LOG, Entry, FILES_MAX, join_path};
 
 /// Lists a directory recursively, with `prefix` before each path. Does not follow directory symlinks, which may form cycles.
 pub(super) fn walk(root: &Path, prefix: &str) -> io::Result<Contents> {
@@ -27,7 +28,7 @@ pub(super) fn walk(root: &Path, prefix: &str) -> io::Result<Contents> {
             if name == DELTA_LOG && !names(&listed.path(), 1)?.is_empty() {
                 contents.delta_table = Some(join_path(prefix, &directory));
             }
-            if is_hidden(&name, is_directory) {
+            if is_marker(&format!("{name}{}", if is_directory { "/" } else { "" })) {
                 continue;
             }
             let relative = join_path(&directory, &name);

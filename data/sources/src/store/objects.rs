@@ -8,14 +8,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use covey_files::FileReadError;
+use covey_files::{FileReadError, is_marker};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::{Error as PathError, Path as ObjectPath};
 use object_store::{GetOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use tokio::io::AsyncWriteExt as _;
 
-use super::{Contents, DELTA_LOG, Entry, FILES_MAX, is_hidden, join_path};
+use super::{Contents, DELTA_LOG, Entry, FILES_MAX, join_path};
 
 /// How long an object store request is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -50,7 +50,7 @@ pub(super) async fn walk(bucket: &AmazonS3, directory: &str, prefix: &str) -> io
     while contents.entries.len() + contents.unreadable.len() <= FILES_MAX {
         match pages.next().await? {
             None => break,
-            Some(Page::InvalidKey(path)) if path.ends_with('/') || is_hidden_path(&path) => {}
+            Some(Page::InvalidKey(path)) if path.ends_with('/') || is_marker(&path) => {}
             Some(Page::InvalidKey(path)) => {
                 let reason = "its key has an empty, `.` or `..` segment, or a control character";
                 contents.unreadable.push((join_path(prefix, &path), reason));
@@ -59,10 +59,10 @@ pub(super) async fn walk(bucket: &AmazonS3, directory: &str, prefix: &str) -> io
                 for entry in entries {
                     let (parent, _) = entry.path.rsplit_once('/').unwrap_or_default();
                     let (table, name) = parent.rsplit_once('/').unwrap_or(("", parent));
-                    if name == DELTA_LOG && !is_hidden_path(&format!("{table}/")) {
+                    if name == DELTA_LOG && !is_marker(&format!("{table}/")) {
                         contents.delta_table = Some(join_path(prefix, table));
                     }
-                    if !is_hidden_path(&entry.path) {
+                    if !is_marker(&entry.path) {
                         let path = join_path(prefix, &entry.path);
                         contents.entries.push(Entry { path, ..entry });
                     }
@@ -215,11 +215,6 @@ impl<'a> Pages<'a> {
         }
         Ok(None)
     }
-}
-
-fn is_hidden_path(path: &str) -> bool {
-    let (directories, name) = path.rsplit_once('/').unwrap_or(("", path));
-    is_hidden(name, false) || directories.split('/').any(|name| is_hidden(name, true))
 }
 
 fn entry(path: String, object: ObjectMeta) -> Entry {

@@ -28,6 +28,7 @@ pub(super) async fn list(store: &Arc<Store>) -> Result<Listing, FileReadError> {
         contents.entries.extend(store.head("").await?);
     }
     let skipped = |path: &str, reason: String| SkippedFile {
+        path: path.to_owned(),
         name: store.display_name(path),
         reason,
     };

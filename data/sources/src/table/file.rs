@@ -80,14 +80,6 @@ impl DataFile {
         (size_of::<Self>() + self.path.len() + self.version.len() + constants) as u64
     }
 
-    /// Whether it still exists. A vacuum deletes the files of earlier snapshots.
-    ///
-    /// # Errors
-    /// If the store cannot be reached or the file may not be read.
-    pub async fn exists(&self) -> Result<bool, FileReadError> {
-        Ok(self.store.head(&self.path).await?.is_some())
-    }
-
     /// Fetches the file and its deleted rows.
     ///
     /// # Errors
