@@ -1,181 +1,163 @@
-//! Reads the new and changed files of a directory or table, one at a time.
+//! Reads a directory, a Delta table or an Iceberg table.
 //!
-//! Only rows that the view lacks are stored, so a file can be reread from the start at any time, and a table can move rows to
-//! other files, as compaction does.
+//! A directory, and a table in [append mode](append), are read file by file. In [follow mode](follow), the view equals the table.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+mod append;
+mod cursor;
+mod follow;
+mod ingest;
+mod rows;
+mod sorter;
 
-use covey_files::{DuplicateCounter, FileReadError, FilteredBatch, IngestFilter};
-use covey_runtime::caller::Caller;
+use std::collections::BTreeMap;
+
+use covey_files::FileReadError;
+use covey_files::connection::Credentials;
+use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_runtime::memory::Purpose;
-use covey_sources::{DataFile, StorageLocation, Table};
-use covey_state::source::{IngestPosition, MARKS_MAX, Mark};
-use tokio::sync::mpsc;
-use uuid::Uuid;
+use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
+use covey_sources::{Access, Address, Commit, CommitKind, DataFile, StorageLocation, Table};
+use covey_state::source::{IcebergCatalog, Source, TableMode};
 
 use super::session::IngestSession;
 use super::{IngestError, READER};
-use crate::push::PushId;
 
-/// The maximum number of files per source. Each has a checkpoint.
-const FILES_MAX: usize = 50_000;
-/// The maximum number of values and rows in a batch.
-const BATCH_VALUES: usize = 200_000;
-const BATCH_ROWS_MAX: usize = 10_000;
-/// The memory per row for duplicate detection within a file.
-const ROW_BYTES: u64 = 40;
-const COMPARING: Purpose = Purpose {
-    what: "detecting duplicate rows in this file",
-    hint: "write smaller files",
+const LISTING: Purpose = Purpose {
+    what: "listing the files of this source",
+    hint: "compact the files, or give the nodes more memory",
 };
 
-/// A file of a table with its bytes.
-type FetchedFile<'a> = (&'a Arc<Table>, &'a DataFile, std::fs::File);
-
-/// The files that could not be read or written, with the reasons. They are skipped until they or the view change, because each
-/// attempt would add their rejected rows to the dead letters again.
+/// What a reader keeps between polls. The checkpoints alone are enough to continue.
 #[derive(Default)]
-pub(super) struct FailedFiles(BTreeMap<(String, String, u32), FileReadError>);
+pub(super) struct ReaderState {
+    table: Option<Table>,
+    append: append::State,
+    follow: follow::State,
+}
 
-/// Reads new files. An unreadable file does not block the others.
+/// Checks that this node may use the source's catalog, if it has one.
+pub(super) fn check(context: &Context, source: &Source) -> Result<(), Failure> {
+    match &source.options.catalog {
+        Some(catalog) => catalog_credentials(context, catalog).map(drop),
+        None => Ok(()),
+    }
+}
+
+/// Reads what is new since the last poll.
 pub(super) async fn read(
-    session: &mut IngestSession<'_>,
+    session: &IngestSession,
     directory: StorageLocation,
-    failed: &mut FailedFiles,
+    state: &mut ReaderState,
 ) -> Result<(), IngestError> {
-    let table = Arc::new(Table::open(directory)?);
-    let files = table.files().await?;
-    if files.len() > FILES_MAX {
-        let what = format!("it has {} files, the limit is {FILES_MAX}", files.len());
-        return Err(FileReadError::new(what, "move old files away, or compact them").into());
-    }
-    prune_checkpoints(session, &files).await?;
-    let (mut first_fault, mut seen) = (None, BTreeSet::new());
-    for file in files {
-        let checkpoint = session.checkpoint(IngestPosition::File(file.version.clone()));
-        if session.checkpoints.get(&file.path) == Some(&checkpoint) {
-            continue;
-        }
-        let attempt = (file.path.clone(), file.version.clone(), session.schema_version());
-        let fault = match failed.0.get(&attempt) {
-            Some(fault) => Some(fault.clone()),
-            None => match table.fetch(&file).await {
-                Err(fault) => Some(fault),
-                Ok(fetched) => {
-                    let fault = ingest_file(session, (&table, &file, fetched), checkpoint).await?;
-                    failed
-                        .0
-                        .extend(fault.clone().map(|fault| (attempt.clone(), fault)));
-                    fault
-                }
-            },
-        };
-        seen.insert(attempt);
-        first_fault = first_fault.or(fault);
-    }
-    failed.0.retain(|attempt, _| seen.contains(attempt));
-    first_fault.map_or(Ok(()), |fault| Err(fault.into()))
-}
-
-/// Writes a file's rows and its checkpoint, or returns the file's error.
-async fn ingest_file(
-    session: &mut IngestSession<'_>,
-    (table, file, fetched): FetchedFile<'_>,
-    checkpoint: Mark,
-) -> Result<Option<FileReadError>, Failure> {
-    match read_file(session, (table, file, fetched)).await {
-        Ok((rows, rejected)) => {
-            (session.pending.rows, session.pending.refused) = (rows, rejected);
-            session.pending.marks.insert(file.path.clone(), Some(checkpoint));
-            session.report().await.map(|()| None)
-        }
-        Err(IngestError::Cluster(failure)) if failure.is_transient() => Err(failure),
-        Err(IngestError::External(fault)) => Ok(Some(fault)),
-        Err(error) => {
-            let what = format!("file `{}`: {error}", table.display_name(file));
-            Ok(Some(FileReadError::new(
-                what,
-                "it is read again when it or the view changes",
-            )))
-        }
+    let table = match state.table.take().filter(|table| !table.has_moved()) {
+        Some(table) => table,
+        None => open(session, directory)?,
+    };
+    let table = &*state.table.insert(table);
+    match session.record.source.options.mode.unwrap_or_default() {
+        TableMode::Append => append::read(session, table, &mut state.append).await,
+        TableMode::Follow => follow::read(session, table, &mut state.follow).await,
     }
 }
 
-/// Removes the checkpoints of files that no longer exist.
-async fn prune_checkpoints(session: &mut IngestSession<'_>, files: &[DataFile]) -> Result<(), IngestError> {
-    let existing: BTreeSet<&String> = files.iter().map(|file| &file.path).collect();
-    let removed: Vec<String> = session
-        .checkpoints
-        .keys()
-        .filter(|path| !existing.contains(path))
-        .cloned()
-        .collect();
-    for chunk in removed.chunks(MARKS_MAX / 10) {
-        session
-            .pending
-            .marks
-            .extend(chunk.iter().map(|path| (path.clone(), None)));
-        session.report().await?;
-    }
-    Ok(())
+fn open(session: &IngestSession, directory: StorageLocation) -> Result<Table, IngestError> {
+    let access = Access::Listed(session.context.config.allowed_sources.clone());
+    let Some(catalog) = &session.record.source.options.catalog else {
+        return Ok(Table::open(directory, access)?);
+    };
+    let credentials = catalog_credentials(&session.context, catalog)?;
+    Ok(Table::open_catalog(directory, access, catalog, credentials)?)
 }
 
-/// Writes the rows of a file, and returns how many were stored and how many rejected.
-async fn read_file(
-    session: &mut IngestSession<'_>,
-    (table, file, fetched): FetchedFile<'_>,
-) -> Result<(u64, u64), IngestError> {
-    let mut batches = batches(session, (table, file, fetched));
-    let caller = Caller::internal(READER);
-    let (mut copies, mut totals) = (DuplicateCounter::default(), (0, 0));
-    loop {
-        let crashed = || {
-            FileReadError::new(
-                format!("the reader crashed on file `{}`", table.display_name(file)),
-                "rewrite the file",
-            )
-        };
-        let Some(FilteredBatch { batch, rejected }) = batches.recv().await.ok_or_else(crashed)?? else {
-            return Ok(totals);
-        };
-        if let Some((location, _)) = rejected.last() {
-            // The reason would quote values, which not all users who can see the source may read.
-            session.pending.unreadable = format!("line {} of {}", location.line, table.display_name(file));
-        }
-        caller.reserve(
-            &session.context.memory.requests,
-            COMPARING,
-            ROW_BYTES * batch.rows() as u64,
-        )?;
-        let numbers = copies.number(&batch).copies;
-        let id = PushId::Unique(Uuid::new_v4().as_u128());
-        let (rows, dead_letters) = session.write(batch, id, numbers).await?;
-        totals = (totals.0 + rows, totals.1 + dead_letters + rejected.len() as u64);
+fn catalog_credentials(context: &Context, catalog: &IcebergCatalog) -> Result<Credentials, Failure> {
+    let invalid = |reason: String| Failure::invalid("catalog.url", reason);
+    let url: Address = catalog.url.parse().map_err(invalid)?;
+    if !matches!(url, Address::Http(_)) {
+        return Err(invalid(format!("`{url}` must start with http:// or https://")));
     }
+    let mut allowed = context.config.allowed_sources.iter();
+    if !allowed.any(|root| url.is_within(root)) {
+        let node = context.groups.node();
+        let reason =
+            format!("node {node} may not read `{url}`; start every node with --allow-source for this URL");
+        return Err(Failure::Denied { reason });
+    }
+    let Some(name) = &catalog.connection else {
+        return Ok(Credentials::default());
+    };
+    let credentials = context.config.connections.get(name)?.credentials(&url);
+    credentials.cloned().ok_or_else(|| {
+        let reason = format!("`{name}` has no entry for `{url}`; add one to the --connections file");
+        Failure::invalid("catalog.connection", reason)
+    })
 }
 
-/// The batches of a file and then `None`, from a thread that reads the next one while one is written.
-fn batches(
-    session: &IngestSession<'_>,
-    (table, file, fetched): FetchedFile<'_>,
-) -> mpsc::Receiver<Result<Option<FilteredBatch>, FileReadError>> {
-    let (table, file, columns) = (Arc::clone(table), file.clone(), session.columns());
-    let mut filter = IngestFilter::new(session.keys(), None);
-    let (sender, receiver) = mpsc::channel(1);
-    tokio::task::spawn_blocking(move || {
-        let rows = (BATCH_VALUES / columns.types.len()).min(BATCH_ROWS_MAX);
-        let mut opened = table.rows((&file, fetched), columns, rows);
-        loop {
-            let next = opened.as_mut().map_err(|fault| fault.clone());
-            let next = next.and_then(|rows| rows.next_batch());
-            let is_last = !matches!(next, Ok(Some(_)));
-            let next = next.map(|batch| batch.map(|batch| filter.apply(batch)));
-            if sender.blocking_send(next).is_err() || is_last {
-                return;
+/// Changes whenever the same file may give other rows, or other rows may be accepted.
+fn settings(session: &IngestSession) -> String {
+    format!("{} {}", session.fingerprint(), session.view.changed_at.micros())
+}
+
+/// The files whose rows commits add and remove on balance. Compactions are left out, so a file may not be in any current
+/// snapshot, and may occur more than once.
+#[derive(Default)]
+struct NetChange {
+    added: Vec<DataFile>,
+    removed: Vec<DataFile>,
+}
+
+impl NetChange {
+    /// Added files keep the order of their commits.
+    fn of(commits: &[Commit]) -> Self {
+        let changes = || commits.iter().filter(|commit| commit.kind != CommitKind::Rewrite);
+        let mut balances: BTreeMap<(&str, &str), i64> = BTreeMap::new();
+        for commit in changes() {
+            for (files, step) in [(&commit.added, 1), (&commit.removed, -1)] {
+                files
+                    .iter()
+                    .for_each(|file| *balances.entry(file.id()).or_default() += step);
             }
         }
-    });
-    receiver
+        let mut net = Self::default();
+        for commit in changes() {
+            for (files, step, kept) in [
+                (&commit.added, 1, &mut net.added),
+                (&commit.removed, -1, &mut net.removed),
+            ] {
+                for file in files {
+                    if let Some(balance) = balances.get_mut(&file.id()).filter(|it| it.signum() == step) {
+                        *balance -= step;
+                        kept.push(file.clone());
+                    }
+                }
+            }
+        }
+        net
+    }
+}
+
+/// Charges a list of files to the memory budget, with a copy or a checkpoint for each.
+fn reserve_files<'a>(
+    session: &IngestSession,
+    files: impl IntoIterator<Item = &'a DataFile>,
+) -> Result<Lease, Failure> {
+    let bytes: u64 = files.into_iter().map(DataFile::memory_bytes).sum();
+    let budget = &session.context.memory.requests;
+    budget.reserve(LeaseOwner::unique(READER), LISTING, 2 * bytes)
+}
+
+/// Like [`reserve_files`], for the files of commits.
+fn reserve_commits(session: &IngestSession, commits: &[Commit]) -> Result<Lease, Failure> {
+    let files = commits
+        .iter()
+        .flat_map(|commit| commit.added.iter().chain(&commit.removed));
+    reserve_files(session, files)
+}
+
+/// The error for an address that should be a table.
+fn no_table_error(session: &IngestSession, hint: &str) -> IngestError {
+    let message = format!(
+        "there is no Delta or Iceberg table at `{}`",
+        session.record.source.from
+    );
+    FileReadError::new(message, hint).into()
 }

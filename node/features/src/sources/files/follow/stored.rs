@@ -1,0 +1,141 @@
+//! Reads what the view has: the current versions of some events, or all its rows.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_state::event::Event;
+use covey_state::{GroupId, Key, Record, Row, Timestamp, Value};
+use futures::future::try_join_all;
+
+use super::decide::{Intent, StoredVersion};
+use super::entry::{Entry, EventId, RowShape};
+use crate::group::{self, Bounds, Query, READING, SpinePage, SpineRow};
+use crate::sources::files::sorter::Sorter;
+use crate::sources::session::IngestSession;
+use crate::sources::{IngestError, READER};
+
+/// The current version of each intent's event, in the same order.
+pub(super) async fn versions(
+    session: &IngestSession,
+    shape: &RowShape,
+    intents: &[Intent],
+) -> Result<Vec<Option<StoredVersion>>, Failure> {
+    let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
+    for (index, intent) in intents.iter().enumerate() {
+        let group = session.view.span.group_of_entity(&intent.id.entity);
+        by_group.entry(group).or_default().push(index);
+    }
+    let mut reads = Vec::new();
+    for (group, indexes) in &by_group {
+        let ids: Vec<&EventId> = indexes.iter().map(|index| &intents[*index].id).collect();
+        reads.push(versions_in_group(session, shape, *group, ids));
+    }
+    let found = try_join_all(reads).await?;
+    let mut versions = vec![None; intents.len()];
+    for (index, version) in by_group.values().flatten().zip(found.into_iter().flatten()) {
+        versions[*index] = version;
+    }
+    Ok(versions)
+}
+
+async fn versions_in_group(
+    session: &IngestSession,
+    shape: &RowShape,
+    group: GroupId,
+    ids: Vec<&EventId>,
+) -> Result<Vec<Option<StoredVersion>>, Failure> {
+    let (groups, view, caller) = (&session.context.groups, &session.view, Caller::internal(READER));
+    let keys: Vec<Key> = ids
+        .iter()
+        .map(|id| Key::Event(id.entity.clone(), view.id, id.event.clone()))
+        .collect();
+    let events = groups
+        .get_many(&caller, group, keys, Consistency::Linearizable)
+        .await?;
+    let (mut versions, mut live, mut keys) = (Vec::new(), Vec::new(), Vec::new());
+    for (index, record) in events.into_iter().enumerate() {
+        let event = record.and_then(|record| Event::try_from(record).ok());
+        let current = event.and_then(|event| event.current().copied());
+        if let Some(version) = current.filter(|version| !version.deleted) {
+            live.push(index);
+            keys.push(Key::History(
+                ids[index].entity.clone(),
+                view.id,
+                Reverse(version.row),
+            ));
+        }
+        versions.push(current.map(|version| StoredVersion {
+            created_time: version.row.created_time,
+            digest: None,
+        }));
+    }
+    if keys.is_empty() {
+        return Ok(versions);
+    }
+    let rows = groups
+        .get_many(&caller, group, keys, Consistency::Linearizable)
+        .await?;
+    let positions = positions(session);
+    for (index, record) in live.into_iter().zip(rows) {
+        if let (Some(Record::Row(row)), Some(version)) = (record, &mut versions[index]) {
+            let entry = shape.stored_entry(&ids[index].entity, row.event_time, values_at(&row, &positions));
+            version.digest = Some(entry.digest);
+        }
+    }
+    Ok(versions)
+}
+
+/// Adds an entry for every row of the view.
+pub(super) async fn add_all_rows(
+    session: &IngestSession,
+    shape: &RowShape,
+    entries: &mut Sorter<Entry>,
+) -> Result<(), IngestError> {
+    let context = &session.context;
+    for group in session.view.span.iter() {
+        let (caller, fresh) = (Caller::internal(READER), Bounds::fresh(Consistency::Linearizable));
+        let (_, point) = group::run_query(context, &caller, group, fresh, Query::Point).await?;
+        let mut after = None;
+        loop {
+            // Each page has its own deadline and memory.
+            let caller = Caller::internal(READER);
+            let page = SpinePage {
+                view: session.view.id,
+                timestamp: None,
+                from: Timestamp::MIN,
+                until: Timestamp::MAX,
+                columns: positions(session),
+                after,
+                keep_ties: true,
+            };
+            let page = group::read_history(context, &caller, (group, point.index), page).await?;
+            let bytes: usize = page.rows.iter().map(SpineRow::bytes).sum();
+            caller.reserve(&context.memory.requests, READING, 2 * bytes as u64)?;
+            let (rows, shape) = (page.rows, shape.clone());
+            let entry = move |row: SpineRow| shape.stored_entry(&row.entity, row.event_time, row.values);
+            let reduced = context
+                .compute
+                .run(move || rows.into_iter().map(entry).collect::<Vec<_>>());
+            entries.extend(reduced.await).await?;
+            session.heartbeat().await?;
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The positions of the view's declared columns in stored rows.
+fn positions(session: &IngestSession) -> Vec<usize> {
+    session.view.columns().map(|(position, _)| position).collect()
+}
+
+fn values_at(row: &Row, positions: &[usize]) -> Vec<Value> {
+    let value = |position: &usize| row.values.get(*position).cloned().unwrap_or(Value::Null);
+    positions.iter().map(value).collect()
+}
